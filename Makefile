@@ -104,7 +104,7 @@ release-check: rocksdb ## Run every suite that CI does not, including the drills
 		upstream differential github operations accounts providers story agents agents-isolated daily llama \
 		package-quick package-test deploy-check attacks nemesis powercut \
 		drill-expiry drill-replace drill-go drill-records drill-refresh-kills drill-keycloak \
-		drill-people drill-isolation-kills kubernetes
+		drill-people drill-approvals drill-isolation-kills kubernetes
 
 # Set TEST on the command line. An environment variable named TEST must not deselect tests.
 TEST =
@@ -139,7 +139,7 @@ sdk-examples:
 	@cargo build --workspace --examples
 
 released:
-	@tests/releases/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17 158392b8
+	@tests/releases/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17 158392b8 7576f812
 
 install-test-tools:
 	@tests/harness/scripts/need.sh curl:curl ip:iproute2 openssl:openssl sysctl:procps
@@ -206,6 +206,9 @@ drill-records: rocksdb ## Kill gateways and nodes during 10,000 writes, and chec
 bench-records: rocksdb binary ## Measure the latency of recording in advance, and the size of a record on a node
 	@cargo build --workspace --bin drill-records
 	@$(WITH_BINARY) "$$CARGO_TARGET_DIR/debug/drill-records" benchmark
+
+drill-approvals: binary ## Kill gateways and leaders during 1,000 calls that are approved once, and check that none is sent twice
+	@APPROVED_CALLS=1000 $(WITH_BINARY) cargo test --workspace --test e2e approvals::kills -- --nocapture
 
 drill-replace: rocksdb ## Replace every node, restart every gateway and rotate all keys and certificates under load
 	@cargo build --workspace --bin chancery --bin drill-replace
@@ -365,7 +368,7 @@ drill-people: binary interop-tools ## Offboard three of five people at Keycloak 
 
 github: binary install-github ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
 	@PUSH_MIB=1024 $(IN_NAMESPACES) github $(ARGS)
-	@$(if $(ARGS),,$(IN_NAMESPACES) github test_presets && $(IN_NAMESPACES) github test_mcp_server)
+	@$(if $(ARGS),,$(IN_NAMESPACES) github test_presets && $(IN_NAMESPACES) github test_approvals && $(IN_NAMESPACES) github test_mcp_server)
 
 story: binary install-github install-agents install-console ## Test the run summary, the console and `review --propose` with Codex, gh and git: ARGS='-k proposal'; PICTURES=docs regenerates three screenshots
 	@$(IN_NAMESPACES) story $(ARGS)
@@ -373,6 +376,7 @@ story: binary install-github install-agents install-console ## Test the run summ
 github-quick: binary install-github
 	@$(IN_NAMESPACES) github -k test_ids -k gh_reads -k git_pushes -k public_clones -k linked_issues
 	@$(IN_NAMESPACES) github test_presets
+	@$(IN_NAMESPACES) github test_approvals -k gh_merges -k git_pushes
 
 differential-quick: binary install-differential
 	@$(IN_NAMESPACES) differential --seed 1 --rounds 1

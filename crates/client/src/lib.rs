@@ -113,7 +113,7 @@ pub use samples::Metrics;
 pub use statistics::Statistics;
 pub use token_source::{TokenPolicy, TokenSource};
 #[doc(hidden)]
-pub use tool_limit::{RuleText, current_rule_message};
+pub use tool_limit::{RuleText, current_rule_message, rule_needs_approval, set_rule_approval};
 pub use tool_limit::{ToolLimit, rule_message};
 pub use verifier::{
     Accepted, CertifiedAgent, Ended, Expectations, Hold, IncomingCall, InvalidRoots, KeyProof,

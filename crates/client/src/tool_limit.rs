@@ -11,12 +11,16 @@ const DELIMITERS: [char; 4] = [' ', ',', '|', '\''];
 const IN_PATTERN: &AsciiSet = &CONTROLS.add(b' ').add(b',').add(b'|').add(b'\'').add(b'%');
 const IN_LITERAL: &AsciiSet = &IN_PATTERN.add(b'*');
 
+/// How a single rule shows its grant's `approval=required`. With `=`, it would limit an argument.
+const APPROVAL: &str = "approval:required";
+
 /// A tool limit, parsed from text such as `payments.send(amount<=100,currency=EUR|USD)`. The
 /// parentheses can also contain `action:send|refund` and `location:https://pay.example`. Put its
 /// value in [`v1::MintRequest::tool_calls`].
 ///
 /// `branch~agent/*|dev` has patterns and `%XX` escapes. `!force` requires that the argument is absent,
-/// and `event?=COMMENT` or `ref?~agent/*` allows that.
+/// and `event?=COMMENT` or `ref?~agent/*` allows that. With `approval:required`, a gateway holds each
+/// call until a person approves it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ToolLimit(pub v1::ToolCalls);
 
@@ -81,7 +85,9 @@ fn take(calls: &mut api::ToolCalls, limit: &str) -> Result<(), String> {
         let number = text.parse::<u64>();
         number.map_err(|_| format!("`{text}` in `{limit}` must be a whole number, 0 or greater"))
     };
-    if let Some(actions) = limit.strip_prefix("action:") {
+    if limit == APPROVAL {
+        set_rule_approval(calls, true);
+    } else if let Some(actions) = limit.strip_prefix("action:") {
         calls.actions.extend(values(actions));
     } else if let Some(locations) = limit.strip_prefix("location:") {
         calls.locations.extend(values(locations));
@@ -169,7 +175,7 @@ impl fmt::Display for RuleText {
             one_of,
             minimum,
             maximum,
-        } in arguments
+        } in arguments.iter().filter(|it| !is_approval(it))
         {
             if !one_of.is_empty() {
                 limits.push(list_text(name, &Alternatives::decode(one_of)));
@@ -182,6 +188,7 @@ impl fmt::Display for RuleText {
                 limits.push(format!("{name}<={maximum}"));
             }
         }
+        limits.extend(rule_needs_approval(&self.0).then(|| APPROVAL.to_owned()));
         match limits.is_empty() {
             true => f.write_str(tool),
             false => write!(f, "{tool}({})", limits.join(",")),
@@ -213,23 +220,45 @@ fn list_text(name: &str, all: &Alternatives) -> String {
 #[doc(hidden)]
 #[must_use]
 pub fn current_rule_message(rule: &ToolCalls) -> api::ToolCalls {
-    let limit = |limit: &ArgumentLimit| {
-        let (one_of, minimum, maximum) = match &limit.values {
-            ArgumentValues::OneOf(values) => (values.clone(), 0, 0),
-            ArgumentValues::Between(least, most) => (Vec::new(), *least, *most),
-        };
-        api::ArgumentLimit {
-            name: limit.name.clone(),
-            one_of,
-            minimum,
-            maximum,
-        }
-    };
     api::ToolCalls {
         tool: rule.tool.to_string(),
         actions: rule.actions.iter().map(ToString::to_string).collect(),
         locations: rule.locations.iter().map(ToString::to_string).collect(),
-        arguments: rule.arguments.iter().map(limit).collect(),
+        arguments: rule.arguments.iter().map(limit_message).collect(),
+    }
+}
+
+fn limit_message(limit: &ArgumentLimit) -> api::ArgumentLimit {
+    let (one_of, minimum, maximum) = match &limit.values {
+        ArgumentValues::OneOf(values) => (values.clone(), 0, 0),
+        ArgumentValues::Between(least, most) => (Vec::new(), *least, *most),
+    };
+    api::ArgumentLimit {
+        name: limit.name.clone(),
+        one_of,
+        minimum,
+        maximum,
+    }
+}
+
+fn is_approval(limit: &api::ArgumentLimit) -> bool {
+    *limit == limit_message(&ArgumentLimit::approval())
+}
+
+/// [`ToolCalls::needs_approval`] for a message.
+#[doc(hidden)]
+#[must_use]
+pub fn rule_needs_approval(rule: &api::ToolCalls) -> bool {
+    rule.arguments.iter().any(is_approval)
+}
+
+/// [`ToolCalls::with_approval`] for a message.
+#[doc(hidden)]
+pub fn set_rule_approval(rule: &mut api::ToolCalls, is_needed: bool) {
+    rule.arguments.retain(|it| !is_approval(it));
+    if is_needed {
+        rule.arguments
+            .insert(0, limit_message(&ArgumentLimit::approval()));
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod accounts;
 mod api_kinds;
+mod approvals;
 mod assertions;
 mod budget_api;
 mod budgets;

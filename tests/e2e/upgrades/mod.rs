@@ -2,6 +2,7 @@
 //! node by node. `make test-all` provides the released binaries.
 
 mod advice;
+mod approvals;
 mod files;
 mod gateways;
 mod handover;

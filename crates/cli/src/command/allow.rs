@@ -5,7 +5,7 @@ use chancery_admin::{
     agent::get_agent,
     caller::{agent_id, who_am_i},
     connection::grants::{self, connection_of},
-    grant::{Grant, GrantView, audience},
+    grant::{Grant, GrantView, audience, needs_approval},
     write::WriteRequest,
 };
 use chancery_client::{Client, api, reasons};
@@ -73,6 +73,7 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
         Err(failure) => return Err(failure),
     };
     let held = agent.spec.as_ref().map_or(&[][..], |spec| &spec.grants);
+    warn_of_bypassed_approvals(&client, &agent, &grants, output).await;
     let broader = held
         .iter()
         .flat_map(|held| {
@@ -113,6 +114,44 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
         ));
     }
     Ok(())
+}
+
+/// Compares the added grants with the agent's others, including those of its grant sets.
+async fn warn_of_bypassed_approvals(
+    client: &Client,
+    agent: &api::Agent,
+    added: &[api::Grant],
+    output: Output,
+) {
+    let Some(spec) = agent
+        .spec
+        .as_ref()
+        .filter(|_| added.iter().any(|it| connection_of(it).is_some()))
+    else {
+        return;
+    };
+    let mut others = spec.grants.clone();
+    others.retain(|it| added.iter().all(|new| new.tool_calls != it.tool_calls));
+    for name in spec.grant_sets.iter().cloned() {
+        let found = client
+            .send(api::GetGrantSetRequest {
+                name,
+                ..Default::default()
+            })
+            .await;
+        others.extend(
+            found
+                .into_iter()
+                .flat_map(|it| it.grant_set)
+                .flat_map(|it| it.grants),
+        );
+    }
+    for (old, new) in others
+        .iter()
+        .flat_map(|old| added.iter().map(move |new| (old, new)))
+    {
+        grants::warn_of_bypassed_approvals(&[old.clone(), new.clone()], output.notes());
+    }
 }
 
 /// Adds `bearer` to a grant for an `http://` audience, because a service without TLS cannot check
@@ -234,6 +273,8 @@ fn may_bypass_limits(broad: &api::Grant, limited: &api::Grant) -> bool {
         rules.any(|wide| wide.is_path_rule() || wide.covers(narrow) && !narrow.covers(wide))
     };
     connection_of(limited).is_some()
+        && !needs_approval(broad)
+        && !needs_approval(limited)
         && audience(broad) == audience(limited)
         && narrow
             .iter()

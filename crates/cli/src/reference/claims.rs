@@ -93,7 +93,7 @@ const CLAIMS: [(&str, &str, &str); 19] = [
     (
         "authorization_details",
         "If tool calls are limited",
-        "The only tool calls that the token allows (RFC 9396). The service must enforce them.",
+        "The only tool calls that the token allows (RFC 9396). The service must enforce them. An entry with `\"approval\":\"required\"` allows nothing until a person approves the call at a gateway.",
     ),
     (
         "request",

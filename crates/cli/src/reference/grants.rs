@@ -8,7 +8,7 @@ use chancery_credential::{MAX_ACTORS, MAX_GRANT_SETS, MAX_TOOL_CALLS};
 use chancery_testing::{assert_generated_section, markdown_table};
 
 /// An example of each option, and its meaning.
-const OPTIONS: [(&str, &str); 7] = [
+const OPTIONS: [(&str, &str); 8] = [
     (
         "ttl=2m",
         "The longest lifetime of a token, from one second to under an hour. Default: the cluster's `ttl-cap`.",
@@ -28,6 +28,10 @@ const OPTIONS: [(&str, &str); 7] = [
     (
         "depth=1",
         "How many times a token may be delegated onward to another agent. `0` forbids delegation.",
+    ),
+    (
+        "approval=required",
+        "A gateway holds each call until [a person approves it](../guides/approve-calls.md). Only for a connection.",
     ),
     (
         "tool=pay.send(amount<=100)",
@@ -141,7 +145,9 @@ fn the_examples_parse_and_cover_the_options_that_the_parser_names() {
     named.remove("unknown");
     assert_eq!(named, OPTIONS.map(|(option, _)| name(option)).into());
     for (option, _) in OPTIONS {
-        grant(option).unwrap();
+        format!("connection:api GET / {option}")
+            .parse::<Grant>()
+            .unwrap();
     }
     for (limit, _) in TOOL_LIMITS {
         grant(&format!("tool={limit}")).unwrap();

@@ -36,7 +36,9 @@ pub mod fuzz_targets;
 pub use chancery_credential::ApiKind;
 pub use refusal::{REASON_HEADER, Refusal};
 pub use replay::{Attempt, MAX_REPLAY_BYTES, Replay};
-pub use rule::{Call, Decision, Denial, HttpCall, WEBSOCKET, decide, rule_from_message};
+pub use rule::{
+    Call, Decision, Denial, HttpCall, WEBSOCKET, decide, once_approved, rule_from_message,
+};
 pub use seal::{MAX_SECRET_BYTES, PublicSealingKey, SealError, SealingKey};
 pub use spec::{
     PLAIN_HTTP_PREFIX, api_kind, has_credential, is_plain_http, secret_count, secret_indexes,

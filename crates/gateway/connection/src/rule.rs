@@ -3,6 +3,8 @@
 //! A rule is a tool limit ([`ToolCalls`]). In a path rule, the tool is a path or a path prefix, the
 //! actions are methods, and the locations are origins. In an operation rule, the tool is an operation.
 
+use std::borrow::Cow;
+
 use chancery_client::api;
 use chancery_credential::{
     ArgumentLimit, ArgumentValues, ToolCall, ToolCallRefusal, ToolCalls, check_tool_call,
@@ -169,6 +171,18 @@ pub fn decide<'a>(rules: &'a [ToolCalls], call: &Call<'_>) -> Decision<'a> {
         }
     };
     allowing.map_or(Decision::Deny(Denial::NoRule), Decision::Allow)
+}
+
+/// The rules as they apply to a call that a person has approved. They are borrowed if none needs approval.
+#[must_use]
+pub fn once_approved(rules: &[ToolCalls]) -> Cow<'_, [ToolCalls]> {
+    match rules.iter().any(ToolCalls::needs_approval) {
+        true => rules
+            .iter()
+            .map(|it| it.clone().with_approval(false))
+            .collect(),
+        false => Cow::Borrowed(rules),
+    }
 }
 
 fn decide_request<'a>(

@@ -49,11 +49,30 @@ pub fn delegated_advice(
 
 fn grant(connection: &str, rules: &[ToolCalls], call: &Call<'_>) -> Option<String> {
     let suggested = suggest(rules, call).filter(|it| (1..=MAX_TOOL_CALLS).contains(&it.len()));
-    let text = suggested?.join(" ");
+    let mut text = suggested?.join(" ");
+    // Widening a limit must not remove the need for approval.
+    if rules
+        .iter()
+        .any(|it| it.needs_approval() && is_named_by(call, it))
+    {
+        text.push_str(" approval=required");
+    }
     // Fish reads a backslash between single quotes as an escape.
     let is_safe = !text.contains(['\'', '\\'])
         && (text.chars()).all(|it| matches!(it, ' '..='~') || it.is_alphanumeric());
     is_safe.then(|| format!("{} {text}", audience(connection)))
+}
+
+fn is_named_by(call: &Call<'_>, rule: &ToolCalls) -> bool {
+    let operations = match *call {
+        Call::Tool { name, .. } => {
+            return name.parse::<Scope>().is_ok_and(|it| rule.tool.matches(&it));
+        }
+        Call::Request { inspection, .. } => inspection.operations.as_deref().unwrap_or_default(),
+        Call::Operations { operations, .. } => operations,
+        Call::Http(_) | Call::McpSession => &[],
+    };
+    operations.iter().any(|it| rule.names_operation(&it.name))
 }
 
 fn no_suggestion(connection: &str) -> String {
@@ -120,7 +139,7 @@ fn tool_rule(
     let limits = rules
         .iter()
         .filter(|it| it.tool.matches(&tool))
-        .flat_map(|it| &it.arguments);
+        .flat_map(ToolCalls::limits);
     let mut names: Vec<_> = limits.map(|it| it.name.as_str()).collect();
     names.sort_unstable();
     names.dedup();

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use chancery_connection::Refusal;
+use chancery_connection::{Refusal, mcp::Cancellations};
 use chancery_credential::SpiffeId;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
@@ -38,6 +38,8 @@ pub(crate) struct Agent {
     overflow: Arc<Semaphore>,
     all_buffers: Arc<Semaphore>,
     pub(crate) pool: Arc<Pool>,
+    /// The agent's MCP calls that may wait for approval.
+    pub(crate) cancellations: Cancellations,
 }
 
 /// Bytes of request bodies that are held in memory.
@@ -96,6 +98,7 @@ impl Agents {
             overflow: Arc::new(Semaphore::new(1)),
             all_buffers: self.buffers.clone(),
             pool: Arc::new(Pool::new(self.streams_each)),
+            cancellations: Cancellations::default(),
         });
         all.insert(id.clone(), agent.clone());
         agent

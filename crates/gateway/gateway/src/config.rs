@@ -45,6 +45,8 @@ pub struct Limits {
     pub stream_age: Duration,
     /// How long open streams may continue once the gateway shuts down.
     pub drain: Duration,
+    /// How long a call waits for approval before it is refused.
+    pub approval_wait: Duration,
 }
 
 impl Default for Limits {
@@ -57,6 +59,8 @@ impl Default for Limits {
             stream_age: Duration::from_secs(3_600),
             // A model may take ten minutes to answer.
             drain: Duration::from_secs(11 * 60),
+            // Many clients give up after 30 s.
+            approval_wait: Duration::from_secs(25),
         }
     }
 }
@@ -82,6 +86,8 @@ impl Limits {
             "the maximum stream age must be more than zero and at most 7 days"
         } else if self.drain > WEEK {
             "the drain timeout must be at most 7 days"
+        } else if self.approval_wait > Duration::from_secs(600) {
+            "the wait for approval must be at most 10 minutes"
         } else {
             return Ok(());
         };

@@ -12,9 +12,9 @@ use tokio_util::{
 };
 
 use crate::{
-    Config, Error, accounts, agents::Agents, authorization::Authorizer, connections::Connections,
-    dial::Dialer, health, listener, peers::Peers, shared::Shared, telemetry::Telemetry,
-    workers::Workers,
+    Config, Error, accounts, agents::Agents, approvals::Approvals, authorization::Authorizer,
+    connections::Connections, dial::Dialer, health, listener, peers::Peers, shared::Shared,
+    telemetry::Telemetry, workers::Workers,
 };
 
 const SWEEP_INTERVAL: Duration = Duration::from_secs(5);
@@ -53,6 +53,7 @@ impl Gateway {
         let shared = Arc::new(Shared {
             limits: config.limits,
             authorizer: Authorizer::start(client.clone(), verifier.clone()),
+            approvals: Approvals::new(client.clone()),
             verifier,
             client,
             connections,
@@ -106,6 +107,8 @@ impl Gateway {
             follower.connections.follow(&follower.client, gate).await;
         });
         background.spawn(sweep(shared.clone()));
+        let poller = shared.clone();
+        background.spawn(async move { poller.approvals.poll().await });
         background.spawn(maintain_accounts(shared.clone()));
         let leasing = AbortOnDropHandle::new(tokio::spawn(lease(shared.clone())));
         if let Some((listener, _)) = self.health {

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chancery_client::{Ended, Rejected};
+use chancery_client::{Ended, Rejected, reasons};
 use chancery_connection::{
     Call, Denial, Refusal, advice, delegated_advice,
     mcp::{is_optional_method, is_safe_to_paste},
@@ -29,6 +29,15 @@ pub(crate) const MALFORMED: Code = Code(StatusCode::UNAUTHORIZED, "MALFORMED");
 pub(crate) const TOKEN_TOO_OLD: Code = Code(StatusCode::UNAUTHORIZED, "TOKEN_PREDATES_CONNECTION");
 pub(crate) const NO_RULES: Code = Code(StatusCode::FORBIDDEN, "TOKEN_WITHOUT_RULES");
 pub(crate) const NOT_GRANTED: Code = Code(StatusCode::FORBIDDEN, "CALL_NOT_GRANTED");
+pub(crate) const NEEDS_APPROVAL: Code = Code(StatusCode::FORBIDDEN, "CALL_NEEDS_APPROVAL");
+pub(crate) const DECLINED: Code = Code(StatusCode::FORBIDDEN, "CALL_DECLINED");
+pub(crate) const ALREADY_SENT: Code = Code(StatusCode::FORBIDDEN, "CALL_ALREADY_SENT");
+pub(crate) const APPROVAL_VOIDED: Code = Code(StatusCode::FORBIDDEN, "CALL_APPROVAL_VOIDED");
+pub(crate) const NOT_APPROVABLE: Code = Code(StatusCode::FORBIDDEN, "CALL_NOT_APPROVABLE");
+pub(crate) const CANCELLED: Code = Code(StatusCode::FORBIDDEN, "CALL_CANCELLED");
+pub(crate) const HELD_CALLS_FULL: Code = Code(StatusCode::FORBIDDEN, reasons::HELD_CALLS_FULL);
+pub(crate) const APPROVAL_UNAVAILABLE: Code =
+    Code(StatusCode::SERVICE_UNAVAILABLE, "CALL_APPROVAL_UNAVAILABLE");
 pub(crate) const NOT_PRICED: Code = Code(StatusCode::FORBIDDEN, "MODEL_NOT_PRICED");
 pub(crate) const TOOL_CALL: Code = Code(StatusCode::FORBIDDEN, "TOOL_CALL_NOT_ALLOWED");
 pub(crate) const HOST: Code = Code(StatusCode::FORBIDDEN, "HOST_NOT_IN_CONNECTION");

@@ -9,6 +9,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::{
     Limits,
     agents::Agents,
+    approvals::Approvals,
     authorization::Authorizer,
     connections::Connections,
     dial::Dialer,
@@ -21,6 +22,7 @@ pub(crate) struct Shared {
     pub(crate) client: Client,
     pub(crate) verifier: Verifier,
     pub(crate) authorizer: Authorizer,
+    pub(crate) approvals: Approvals,
     pub(crate) connections: Connections,
     pub(crate) agents: Agents,
     pub(crate) peers: Peers,

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, time::SystemTime};
 
-use chancery_client::{RuleText, api};
+use chancery_client::{RuleText, api, rule_needs_approval, set_rule_approval};
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_credential::MAX_TOOL_CALLS;
 use serde::Serialize;
@@ -42,6 +42,7 @@ impl FromStr for Grant {
             tool_calls,
             ..api::Grant::default()
         };
+        let mut is_approval_required = false;
         for word in words {
             match word.split_once('=') {
                 Some(("ttl", duration)) => {
@@ -61,6 +62,12 @@ impl FromStr for Grant {
                     let depth =
                         depth.ok_or("a grant's depth must be a whole number from 0 to 8")?;
                     grant.depth = Some(depth.into());
+                }
+                Some(("approval", "required")) => is_approval_required = true,
+                Some(("approval", _)) => {
+                    return Err(format!(
+                        "`{word}` is not a grant option: write `approval=required`, or leave it out"
+                    ));
                 }
                 Some(("tool", calls)) if calls.contains('(') && !calls.ends_with(')') => {
                     return Err(format!(
@@ -95,6 +102,9 @@ impl FromStr for Grant {
                     .to_owned(),
             );
         }
+        if is_approval_required || needs_approval(&grant) {
+            require_approval(&mut grant, is_approval_required)?;
+        }
         // A grant with conditions uses `limited_audience`, so that older nodes cannot mistake it
         // for an unconditional grant.
         let is_limited = grant != without_conditions(&grant);
@@ -121,6 +131,38 @@ fn check_rules(grant: &api::Grant, has_http_rules: bool) -> Result<(), String> {
     } else {
         Ok(())
     }
+}
+
+fn require_approval(grant: &mut api::Grant, has_option: bool) -> Result<(), String> {
+    let rules = &mut grant.tool_calls;
+    if !grant.audience.starts_with(AUDIENCE_PREFIX)
+        || grant.audience.contains('*')
+        || rules.is_empty()
+    {
+        return Err("only a gateway can hold a call for approval, so `approval=required` needs a connection and \
+                    a rule, as in `connection:NAME POST /PATH approval=required`".to_owned());
+    }
+    if !has_option && !rules.iter().all(rule_needs_approval) {
+        return Err("approval applies to a whole grant: put the rules that need it in a grant of their own, \
+                    with `approval=required`".to_owned());
+    }
+    rules
+        .iter_mut()
+        .for_each(|rule| set_rule_approval(rule, true));
+    Ok(())
+}
+
+/// Whether the grant has `approval=required`.
+pub fn needs_approval(grant: &api::Grant) -> bool {
+    grant.tool_calls.iter().any(rule_needs_approval)
+}
+
+/// The same grant with or without `approval=required`.
+pub fn with_approval(mut grant: api::Grant, is_needed: bool) -> api::Grant {
+    for rule in &mut grant.tool_calls {
+        set_rule_approval(rule, is_needed);
+    }
+    grant
 }
 
 /// Whether a word looks like a limit on an argument, such as `model=small`.
@@ -167,8 +209,8 @@ fn is_misspelt_bearer(word: &str) -> bool {
 fn unknown_option(word: &str) -> String {
     format!(
         "`{word}` is not a grant option. The options are `ttl=DURATION`, `bearer`, \
-         `from=TIME`, `until=TIME`, `depth=N` and `tool=CALLS`. If you meant a scope, write \
-         `scope={word}`"
+         `from=TIME`, `until=TIME`, `depth=N`, `tool=CALLS` and `approval=required`. If you meant \
+         a scope, write `scope={word}`"
     )
 }
 
@@ -193,6 +235,9 @@ pub struct GrantView {
     /// connection.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     rules: Vec<String>,
+    /// `required` if a person must approve each call.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    approval: Option<&'static str>,
 }
 
 impl fmt::Display for GrantView {
@@ -209,6 +254,7 @@ impl fmt::Display for GrantView {
             depth,
             tools,
             rules,
+            approval,
         } = self;
         f.write_str(audience)?;
         for scope in scopes {
@@ -231,12 +277,22 @@ impl fmt::Display for GrantView {
                 write!(f, " {name}={value}")?;
             }
         }
-        tools.iter().try_for_each(|tool| write!(f, " tool={tool}"))
+        tools
+            .iter()
+            .try_for_each(|tool| write!(f, " tool={tool}"))?;
+        approval
+            .iter()
+            .try_for_each(|it| write!(f, " approval={it}"))
     }
 }
 
 impl From<api::Grant> for GrantView {
-    fn from(grant: api::Grant) -> Self {
+    fn from(mut grant: api::Grant) -> Self {
+        let approval = (needs_approval(&grant) && grant.tool_calls.iter().all(rule_needs_approval))
+            .then_some("required");
+        if approval.is_some() {
+            grant = with_approval(grant, false);
+        }
         let rules = grant.tool_calls.iter().map(http_rule::text);
         let rules = rules.collect::<Option<Vec<_>>>();
         let rules = rules.filter(|_| audience(&grant).starts_with(AUDIENCE_PREFIX));
@@ -252,6 +308,7 @@ impl From<api::Grant> for GrantView {
             depth: grant.depth.map(|depth| depth.to_string()),
             tools: tools.map(tool_calls::text).collect(),
             rules: rules.unwrap_or_default(),
+            approval,
         }
     }
 }
@@ -259,6 +316,33 @@ impl From<api::Grant> for GrantView {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn approval_marks_every_rule_and_survives_a_round_trip() {
+        for typed in [
+            "connection:a tool=pulls.merge(repo=acme/app) tool=tags.write approval=required",
+            "connection:a POST /refunds DELETE /customers/ ttl=60s approval=required",
+        ] {
+            let grant = typed.parse::<Grant>().unwrap().0;
+            assert!(grant.tool_calls.iter().all(rule_needs_approval));
+            assert_eq!(GrantView::from(grant).to_string(), typed);
+        }
+        for (typed, why) in [
+            ("mail send approval=required", "needs a connection"),
+            ("mail send tool=a(approval:required)", "needs a connection"),
+            ("connection:a read approval=required", "and a rule"),
+            (
+                "connection:a GET / approval=yes",
+                "write `approval=required`",
+            ),
+            (
+                "connection:a tool=a(approval:required) tool=b",
+                "whole grant",
+            ),
+        ] {
+            assert!(typed.parse::<Grant>().unwrap_err().contains(why), "{typed}");
+        }
+    }
 
     #[test]
     fn grants_parse_with_their_options_and_malformed_ones_are_rejected() {

@@ -16,6 +16,7 @@ mod tests {
         for typed in [
             "search",
             "files.*",
+            "refund(amount<=100,approval:required)",
             "push(repo=acme/*,branch~dev|agent/*,!force,event?=COMMENT,base?~*/main)",
             "put(key~it%27s%20a%2C%2A|day=1/100%25/*)",
             "payments.send(amount>=1,amount<=100,currency=EUR|USD)",

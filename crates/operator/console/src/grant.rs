@@ -1,7 +1,7 @@
 //! Formats grants and identity provider rules as the command line accepts them.
 
 use chancery_admin::grant::GrantView;
-use chancery_client::api;
+use chancery_client::{api, set_rule_approval};
 use chancery_credential::Alternatives;
 
 use crate::pulse::role_name;
@@ -60,6 +60,7 @@ fn parse_stored(text: &str) -> Option<api::Grant> {
             {
                 rule.arguments.push(limit(name, values)?);
             }
+            (["approval", "required"], Some(rule)) => set_rule_approval(rule, true),
             (["action", action], Some(rule)) => rule.actions.push(word(action)?),
             (["location", location], Some(rule)) => rule.locations.push(word(location)?),
             (["tool", tool], _) => grant.tool_calls.push(api::ToolCalls {
@@ -138,6 +139,10 @@ mod tests {
             (
                 r#"connection:a[]+tool=t+branch=[]~["agent/*"]+tool?=["a", "b"]+tool=u"#,
                 "connection:a tool=t(branch~agent/*,tool?=a|b) tool=u",
+            ),
+            (
+                "connection:a[]+tool=t+approval=required+amount=Between(0, 5)+tool=u+approval=required",
+                "connection:a tool=t(amount<=5) tool=u approval=required",
             ),
             (r#"files["a]+1s+tool=x["]"#, "files scope=a]+1s+tool=x["),
         ] {

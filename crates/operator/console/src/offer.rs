@@ -4,7 +4,7 @@
 use chancery_admin::{connection::Registry, evidence::is_active, grant::audience};
 use chancery_client::api;
 use chancery_connection::{
-    AUDIENCE_PREFIX, ApiKind, Authority, Call, Decision, advice, api_kind, decide,
+    AUDIENCE_PREFIX, ApiKind, Authority, Call, Decision, advice, api_kind, decide, once_approved,
     operations::{Api, Operation},
     rule_from_message,
 };
@@ -42,7 +42,7 @@ pub(crate) fn remedy(
         .map(|it| it.tool_calls.iter().filter_map(rule_from_message).collect())
         .collect();
     let remedy = |call: Call<'_>| {
-        if (held.iter()).any(|it| matches!(decide(it, &call), Decision::Allow(_))) {
+        if (held.iter()).any(|it| matches!(decide(&once_approved(it), &call), Decision::Allow(_))) {
             return Some(Remedy::Granted);
         }
         // The gateway's own suggestion. One with a placeholder begins differently.

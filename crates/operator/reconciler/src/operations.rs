@@ -65,6 +65,9 @@ impl Operations {
     ) -> Result<(), Failure> {
         let written = || planned.iter().flat_map(Planned::grants);
         grants::check_against(&self.catalog, written(), notes)?;
+        for step in planned.iter() {
+            grants::warn_of_bypassed_approvals(step.grants(), notes);
+        }
         grants::warn_of_old_gateways(&self.registry, written(), notes).await;
         for name in desired.routes.keys() {
             if let Some(api) = self.catalog.api(name)? {

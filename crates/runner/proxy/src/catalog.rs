@@ -7,8 +7,8 @@ use std::{
 
 use chancery_client::{Client, TokenPolicy, TokenSource, api};
 use chancery_connection::{
-    ApiKind, Authority, Route, Target, api_kind, audience, mcp::is_endpoint, operations::Api,
-    provider::Kind, rule_from_message,
+    ApiKind, Authority, Route, Target, api_kind, audience, mcp::is_endpoint, once_approved,
+    operations::Api, provider::Kind, rule_from_message,
 };
 use chancery_credential::ToolCalls;
 use parking_lot::Mutex;
@@ -61,6 +61,8 @@ pub(crate) struct Connection {
 pub(crate) struct Grant {
     pub(crate) grant: api::Grant,
     pub(crate) rules: Vec<ToolCalls>,
+    /// The rules as they apply once a person has approved a call, if the grant requires that.
+    approved_rules: Option<Vec<ToolCalls>>,
     pub(crate) tokens: TokenSource,
     /// The last token that was used. It identifies the agent to a gateway once the agent is removed.
     pub(crate) last_token: Mutex<String>,
@@ -195,6 +197,8 @@ impl Table {
             let grants = connection.grants_of(&who);
             let with_rules = grants.filter(|grant| !grant.tool_calls.is_empty());
             connection.grants = with_rules.map(&grant).collect();
+            // The first grant that allows a call is used.
+            connection.grants.sort_by_key(|it| it.needs_approval());
         }
         for gone in previous.iter().flat_map(|table| &table.connections) {
             if connections.iter().all(|it| it.spec.name != gone.spec.name) {
@@ -306,16 +310,24 @@ impl Grant {
             first_pause: Duration::ZERO,
             ..TokenPolicy::default()
         };
+        let rules = Vec::from_iter(grant.tool_calls.iter().filter_map(rule_from_message));
+        let needs_approval = rules.iter().any(ToolCalls::needs_approval);
         Self {
             grant: grant.clone(),
-            rules: grant
-                .tool_calls
-                .iter()
-                .filter_map(rule_from_message)
-                .collect(),
+            approved_rules: needs_approval.then(|| once_approved(&rules).into_owned()),
+            rules,
             tokens: TokenSource::new(caller.clone(), request, policy),
             last_token: Mutex::default(),
         }
+    }
+
+    pub(crate) const fn needs_approval(&self) -> bool {
+        self.approved_rules.is_some()
+    }
+
+    /// The rules for the calls that a gateway forwards, or holds for approval.
+    pub(crate) fn possible_rules(&self) -> &[ToolCalls] {
+        self.approved_rules.as_ref().unwrap_or(&self.rules)
     }
 
     /// `now` is in seconds since the Unix epoch.

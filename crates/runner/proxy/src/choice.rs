@@ -14,12 +14,14 @@ use crate::{
     inspections::Inspections,
 };
 
-/// A JSON-RPC request to an MCP server that needs a rule, or lists the tools.
+/// A JSON-RPC message to an MCP server that needs a rule, lists the tools, or cancels a call.
 pub(crate) enum ToolRequest {
     Parsed(Message),
     /// The tool in the `Mcp-Name` header, for a body that is too large to buffer.
     Named(String),
     List,
+    /// A notification that cancels the request with this id.
+    Cancel(serde_json::Value),
 }
 
 impl ToolRequest {
@@ -30,6 +32,9 @@ impl ToolRequest {
         if message.method() == Some("tools/list") {
             return Some(Self::List);
         }
+        if let Some(id) = message.cancelled_id() {
+            return Some(Self::Cancel(id.clone()));
+        }
         let needs_rule = matches!(message.call(), Call::Tool { .. });
         needs_rule.then_some(Self::Parsed(message))
     }
@@ -37,7 +42,7 @@ impl ToolRequest {
     pub(crate) fn call(&self) -> Call<'_> {
         match self {
             Self::Parsed(message) => message.call(),
-            Self::List => Call::McpSession,
+            Self::List | Self::Cancel(_) => Call::McpSession,
             Self::Named(name) => Call::Tool {
                 name,
                 arguments: None,
@@ -50,7 +55,7 @@ impl ToolRequest {
         match self {
             Self::Parsed(message) => message.tool().or(message.method()).unwrap_or_default(),
             Self::Named(name) => name,
-            Self::List => "",
+            Self::List | Self::Cancel(_) => "",
         }
     }
 }
@@ -75,6 +80,14 @@ pub(crate) struct Choice<'a> {
 }
 
 impl ProgramCall<'_> {
+    /// Whether a gateway may hold the call for approval if it is sent with this choice.
+    pub(crate) fn may_be_held(&self, choice: &Choice<'_>) -> bool {
+        match &self.presented.delegated {
+            Some(delegated) => delegated.rules.iter().any(ToolCalls::needs_approval),
+            None => choice.grant.is_some_and(Grant::needs_approval),
+        }
+    }
+
     /// `None` if no connection has the host, or the delegated token's connection does not have it.
     /// `now` is in seconds since the Unix epoch.
     pub(crate) fn choose<'a>(&self, table: &'a Table, now: u64) -> Option<Choice<'a>> {
@@ -151,16 +164,17 @@ impl ProgramCall<'_> {
     pub(crate) fn pair<'a>(&self, connection: &'a Connection, now: u64) -> Option<[&'a Grant; 2]> {
         let call = self.call(connection);
         let valid = connection.grants.iter().filter(|it| it.is_valid_at(now));
-        let mut pairs = valid.clone().enumerate().flat_map(|(index, first)| {
+        let pairs = valid.clone().enumerate().flat_map(|(index, first)| {
             valid
                 .clone()
                 .skip(index + 1)
                 .map(move |second| [&**first, &**second])
         });
-        let mut pair = pairs.find(|pair| {
-            let rules = pair.map(|grant| grant.rules.as_slice()).concat();
+        let allowing = pairs.filter(|pair| {
+            let rules = pair.map(Grant::possible_rules).concat();
             matches!(decide(&rules, &call), Decision::Allow(_))
-        })?;
+        });
+        let mut pair = allowing.min_by_key(|pair| pair.iter().any(|it| it.needs_approval()))?;
         let by_path = Call::Http(self.http);
         pair.sort_by_key(|grant| !matches!(decide(&grant.rules, &by_path), Decision::Allow(_)));
         Some(pair)
@@ -190,7 +204,7 @@ impl ProgramCall<'_> {
 
     fn decide<'a>(&self, connection: &Connection, grant: &'a Grant) -> Decision<'a> {
         match connection.kind != ApiKind::Mcp || connection.has_mcp_endpoint(self.http.target) {
-            true => decide(&grant.rules, &self.call(connection)),
+            true => decide(grant.possible_rules(), &self.call(connection)),
             false => Decision::Deny(Denial::NoRule),
         }
     }
@@ -247,11 +261,25 @@ impl ProgramCall<'_> {
             advice(agent, name, &rules, &call)
         );
         Refusal {
-            request_id: match self.tool {
-                Some(ToolRequest::Parsed(message)) => message.request_id().cloned().map(Box::new),
-                _ => None,
-            },
+            request_id: self.request_id(),
             ..Refusal::new(StatusCode::FORBIDDEN, reason, message)
+        }
+    }
+
+    /// The answer to an MCP call that the program has cancelled.
+    pub(crate) fn cancelled(&self) -> Refusal {
+        let message =
+            "the client cancelled the call. It is not sent unless it had already been approved";
+        Refusal {
+            request_id: self.request_id(),
+            ..Refusal::new(StatusCode::FORBIDDEN, "CALL_CANCELLED", message)
+        }
+    }
+
+    fn request_id(&self) -> Option<Box<serde_json::Value>> {
+        match self.tool {
+            Some(ToolRequest::Parsed(message)) => message.request_id().cloned().map(Box::new),
+            _ => None,
         }
     }
 }

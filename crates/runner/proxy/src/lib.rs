@@ -130,6 +130,8 @@ struct Shared {
     /// Present if the program is isolated.
     policy: Option<Arc<Policy>>,
     refusals: Arc<Refusals>,
+    /// A cancellation may go to another gateway than its call, so the proxy ends a held call itself.
+    cancellations: chancery_connection::mcp::Cancellations,
 }
 
 impl Proxy {
@@ -163,6 +165,7 @@ impl Proxy {
             certificates: CertificateAuthority::generate()?,
             tunnels: Tunnels::new(config.inherited, config.nodes),
             peers: Peers::new(address),
+            cancellations: Default::default(),
             refusals: Arc::new(Refusals::new(config.notify, config.fails_at_budget)),
         });
         let table = shared.catalog.table();

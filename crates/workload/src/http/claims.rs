@@ -59,7 +59,10 @@ fn tool_calls(allowed: &ToolCalls) -> Value {
         "locations",
         allowed.locations.iter().map(|it| it.as_str()).collect(),
     );
-    let limits = allowed.arguments.iter().map(|limit| {
+    if allowed.needs_approval() {
+        object.insert("approval".to_owned(), json!("required"));
+    }
+    let limits = allowed.limits().iter().map(|limit| {
         let values = match &limit.values {
             ArgumentValues::OneOf(values) => json!(Alternatives::decode(values)),
             ArgumentValues::Between(least, most) => json!({ "minimum": least, "maximum": most }),

@@ -37,14 +37,14 @@ const REFUSED: &str = "CREDENTIAL_CALL_REFUSED";
 
 /// A mock AWS server (`aws_server.py`), which trusts the OIDC documents in its `published`
 /// directory.
-struct Moto {
+pub(super) struct Moto {
     _process: Process,
     directory: tempfile::TempDir,
-    port: u16,
+    pub(super) port: u16,
 }
 
 impl Moto {
-    fn start(upstream: &Upstream) -> Self {
+    pub(super) fn start(upstream: &Upstream) -> Self {
         let (directory, port) = (tempfile::tempdir().unwrap(), free_port());
         for (file, pem) in [
             ("server.pem", &upstream.certificate),
@@ -98,7 +98,7 @@ fn python(directory: &Path, file: &str, port: u16) -> Command {
     command
 }
 
-async fn deploy(upstream: Upstream, port: u16) -> Deployment {
+pub(super) async fn deploy(upstream: Upstream, port: u16) -> Deployment {
     let mappings = HOSTS.map(|host| format!("--connect-to={host}:443=127.0.0.1:{port}"));
     let flags: Vec<_> = mappings
         .iter()
@@ -124,7 +124,7 @@ async fn deploy(upstream: Upstream, port: u16) -> Deployment {
 }
 
 /// Starts `discovery publish --watch`. `connection test` fails before that, and succeeds afterwards.
-async fn publish(deployment: &Deployment, moto: &Moto) -> Process {
+pub(super) async fn publish(deployment: &Deployment, moto: &Moto) -> Process {
     let unpublished = deployment.run(&TEST);
     let printed = String::from_utf8([unpublished.stdout, unpublished.stderr].concat()).unwrap();
     assert!(!unpublished.status.success(), "{printed}");

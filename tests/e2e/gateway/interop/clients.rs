@@ -26,7 +26,7 @@ use super::{
     secret_search::{decrypted_backup, files_with, is_in_memory},
 };
 
-const MCP_KEY: &str = "mcp-1f7a5c93e8d2b064-secret";
+pub(super) const MCP_KEY: &str = "mcp-1f7a5c93e8d2b064-secret";
 const GRANTS: [&str; 5] = [
     "connection:openai POST /v1/chat/completions",
     "connection:anthropic POST /v1/messages",
@@ -35,7 +35,7 @@ const GRANTS: [&str; 5] = [
     "connection:docs tool=search(limit<=10)",
 ];
 
-fn start_mcp_server(directory: &Path, upstream: &Upstream, port: u16) -> Process {
+pub(super) fn start_mcp_server(directory: &Path, upstream: &Upstream, port: u16) -> Process {
     fs::write(directory.join("server.pem"), &upstream.certificate).unwrap();
     fs::write(directory.join("server.key"), &upstream.key).unwrap();
     let mut command = Command::new(tool("gateway/python/bin/python"));

@@ -1,5 +1,6 @@
 //! The gateway with third-party programs.
 
+mod approvals;
 mod aws;
 mod clients;
 mod github_app;

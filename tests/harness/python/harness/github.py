@@ -11,7 +11,7 @@ import ssl
 import subprocess
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from http.client import HTTPSConnection
 from pathlib import Path
@@ -40,6 +40,8 @@ class GitHub:
     def __init__(self, secrets: Iterable[str]) -> None:
         self.requests: list[Json] = []
         self.gitea_token = ""
+        # The head commit of every pull request.
+        self.head: Callable[[], str] = lambda: "a" * 40
         self._tokens: dict[str, Json] = {it: {"permissions": {"contents": "write"}} for it in secrets}
         self._graphql: subprocess.Popen[str] | None = None
         self._lock = threading.Lock()
@@ -91,7 +93,8 @@ class GitHub:
     def _execute(self, body: str, token: Json) -> tuple[Json, int]:
         assert self._graphql and self._graphql.stdin and self._graphql.stdout, "call start_backends first"
         with self._lock:
-            print(json.dumps({"body": body, "token": token}), file=self._graphql.stdin, flush=True)
+            query = {"body": body, "token": token, "head": self.head()}
+            print(json.dumps(query), file=self._graphql.stdin, flush=True)
             status, answer = json.loads(self._graphql.stdout.readline())
         return answer, status
 

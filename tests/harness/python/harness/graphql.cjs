@@ -1,5 +1,5 @@
 // The GraphQL API of github.py: runs queries against GitHub's published schema, with made-up values.
-// Each line of the input is {body, token}, and each line of the output is [status, response].
+// Each line of the input is {body, token, head}, and each line of the output is [status, response].
 const fs = require("node:fs");
 const readline = require("node:readline");
 const graphql = require("graphql");
@@ -40,6 +40,7 @@ function fieldResolver(source, args, token, { fieldName, parentType, returnType 
   const field = `${parentType.name}.${fieldName}`;
   const { repo } = source;
   if (field === "Query.repository") return lookUp(`Repository_${args.name}`, token);
+  if (args.input?.expectedHeadOid && args.input.expectedHeadOid !== FIELDS.headRefOid) throw new Error("Head branch was modified");
   if (field === "Query.node") return lookUp(args.id, token);
   if (field === "Query.nodes") return args.ids.map((id) => lookUp(id, token));
   if (field === "Repository.issues") return { repo, hasNextPage: !args.after };
@@ -64,7 +65,8 @@ function typeResolver(source, _token, _info, type) {
   return source.type ?? ["Issue", "User"].find((it) => names.includes(it)) ?? names[0];
 }
 
-function execute({ body, token }) {
+function execute({ body, token, head }) {
+  FIELDS.headRefOid = head;
   const { query, variables } = JSON.parse(body);
   const document = graphql.parse(query);
   // Some of gh's queries break validation rules that GitHub does not apply. The gateway's must pass all.

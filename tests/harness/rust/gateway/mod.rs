@@ -1,6 +1,7 @@
 //! Gateways in tests: their processes, an upstream server on loopback, and clients that call a
 //! gateway directly.
 
+mod approver;
 mod behaviour;
 mod caller;
 mod deployment;
@@ -10,6 +11,7 @@ mod socket;
 mod upstream;
 mod websocket;
 
+pub use approver::Approver;
 pub use caller::{Answer, Caller, next_chunk, read_to_end, text_body};
 pub use chancery_testing::Process;
 pub use deployment::{CONNECTION, Deployment, HOST, SECRET};

@@ -1,13 +1,16 @@
 //! `agent can`: checks whether a node would mint a token, without minting it.
 
+use std::time::SystemTime;
+
 use chancery_admin::{
     Failure, Kind,
     caller::agent_id,
     connection::{Registry, operations::Catalog},
-    grant::Grant,
+    evidence::is_active,
+    grant::{Grant, needs_approval, with_approval},
     http_rule, tool_calls,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, api, rule_needs_approval, set_rule_approval};
 use chancery_connection::{AUDIENCE_PREFIX, Denial};
 use clap::Args;
 use serde::Serialize;
@@ -22,6 +25,8 @@ use crate::{
 
 /// The reason code for rules that no grant covers.
 const RULES_NOT_GRANTED: &str = "TOOL_CALLS_NOT_GRANTED";
+/// The reason code for a call that only a grant with `approval=required` allows.
+const NEEDS_APPROVAL: &str = "CALL_NEEDS_APPROVAL";
 
 /// Arguments of `agent can`.
 #[derive(Debug, Args)]
@@ -116,6 +121,9 @@ impl CanArgs {
         {
             return Ok(answer);
         }
+        if wanted.tool_calls.iter().any(rule_needs_approval) {
+            return Ok(answer);
+        }
         let mut message = format!("no grant for {audience} allows the request `{typed}`");
         let quoted = typed.replace('\'', r"'\''");
         let mut remedy = format!(
@@ -130,7 +138,18 @@ impl CanArgs {
             {
                 return Ok(answer);
             }
-            let rules: Vec<_> = grants.into_iter().flat_map(|it| it.tool_calls).collect();
+            let now = SystemTime::UNIX_EPOCH
+                .elapsed()
+                .unwrap_or_default()
+                .as_secs();
+            let approved = |it: &api::Grant| with_approval(it.clone(), false).tool_calls;
+            let is_held = |it: &api::Grant| {
+                needs_approval(it) && is_active(it, now) && call.check(&approved(it)).is_ok()
+            };
+            if grants.iter().any(is_held) {
+                return Ok(awaiting_approval(&typed));
+            }
+            let rules: Vec<_> = grants.iter().flat_map(approved).collect();
             let denial = call.check(&rules).err().filter(|it| *it != Denial::NoRule);
             // A rule for the path could allow far more than the operation.
             if denial.is_some() && !typed.starts_with("tool=") {
@@ -152,6 +171,8 @@ impl CanArgs {
             }
         } else if answer.allowed {
             return Ok(answer);
+        } else if has_approval_grant(client, agent, &wanted).await {
+            return Ok(awaiting_approval(&typed));
         }
         let mut refusal = answer.refusal.unwrap_or_default();
         (refusal.reason, refusal.message) = (RULES_NOT_GRANTED.to_owned(), message);
@@ -161,6 +182,26 @@ impl CanArgs {
             ..api::CanResponse::default()
         })
     }
+}
+
+/// Whether a node would mint the token if its rules needed approval. Older nodes refuse the question.
+async fn has_approval_grant(client: &Client, agent: &str, wanted: &api::MintRequest) -> bool {
+    let mut wanted = wanted.clone();
+    for rule in &mut wanted.tool_calls {
+        set_rule_approval(rule, true);
+    }
+    ask(client, agent, wanted).await.is_ok_and(|it| it.allowed)
+}
+
+fn awaiting_approval(typed: &str) -> api::CanResponse {
+    let mut answer = api::CanResponse::default();
+    let refusal = answer.refusal.insert(Default::default());
+    NEEDS_APPROVAL.clone_into(&mut refusal.reason);
+    refusal.message = format!("the request `{typed}` needs approval");
+    refusal.remedy =
+        "a gateway holds such a call until a person approves it; `chancery held` lists those calls"
+            .to_owned();
+    answer
 }
 
 async fn ask(
@@ -239,8 +280,11 @@ pub async fn run(args: &CanArgs, output: Output) -> Result<(), Failure> {
         None => Ok(()),
         Some(refusal) => Err(Failure {
             kind: Kind::Refused,
+            message: match refusal.reason.as_str() {
+                NEEDS_APPROVAL => refusal.message,
+                _ => format!("the token would be refused: {}", refusal.message),
+            },
             reason: refusal.reason,
-            message: format!("the token would be refused: {}", refusal.message),
             next: refusal.remedy,
         }),
     }

@@ -44,6 +44,9 @@ pub struct RegistrationArgs {
     /// `tool=pay.send(amount<=100,currency=EUR|USD)`. `branch~agent/*` is a pattern, `!force`
     /// forbids an argument, and `event?=COMMENT` makes one optional.
     ///
+    /// `approval=required` makes a gateway hold each call until a person approves it with `chancery
+    /// held approve`. It applies only to connections.
+    ///
     /// A grant for a connection has rules in place of scopes, such as `connection:github GET,POST
     /// /repos/acme/`. A path that ends in `/` is a prefix, and `ANY` stands for every method. For an
     /// operation, a bundle or an MCP tool, use `tool=CALLS`.

@@ -28,6 +28,16 @@ pub struct DetailsView {
     duration_ms: u32,
     owners: Vec<String>,
     usage: Option<UsageView>,
+    /// Set if the call needed approval.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub approval: Option<ApprovalView>,
+}
+
+#[derive(Serialize)]
+pub struct ApprovalView {
+    number: u64,
+    /// Who approved or declined the call. Empty if nobody had answered.
+    answered_by: String,
 }
 
 #[derive(Serialize)]
@@ -105,6 +115,10 @@ impl DetailsView {
             error: details.error,
             duration_ms: details.duration_ms,
             owners: details.owners,
+            approval: details.approval.map(|it| ApprovalView {
+                number: it.number,
+                answered_by: it.answered_by,
+            }),
             usage: details.usage.map(|it| UsageView {
                 is_partly_priced: it.is_partly_priced(),
                 model: it.model,

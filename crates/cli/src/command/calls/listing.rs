@@ -57,7 +57,9 @@ impl Listing {
 
     /// Prints a record at once, on a line of its own.
     pub fn event(&self, record: api::DetailedRecord) -> Result<(), Failure> {
-        self.output.event(&self.view(record), &self.columns(true))
+        let view = self.view(record);
+        self.output
+            .event(&view, &self.columns(true, std::slice::from_ref(&view)))
     }
 
     fn view(&self, mut record: api::DetailedRecord) -> RecordView {
@@ -71,7 +73,8 @@ impl Listing {
     fn flush(&mut self) -> Result<(), Failure> {
         let records = std::mem::take(&mut self.waiting);
         if !self.output.is_json() {
-            let mut columns = self.columns(records.iter().any(|it| it.details.is_some()));
+            let has_details = records.iter().any(|it| it.details.is_some());
+            let mut columns = self.columns(has_details, &records);
             if self.is_by_details && records.iter().any(|it| !it.on_behalf_of.is_empty()) {
                 columns.insert(2, ("for", "/on_behalf_of"));
             }
@@ -85,11 +88,22 @@ impl Listing {
         Ok(())
     }
 
-    fn columns(&self, has_details: bool) -> Vec<Column> {
-        match (self.is_by_details, has_details) {
+    fn columns(&self, has_details: bool, records: &[RecordView]) -> Vec<Column> {
+        let mut columns = match (self.is_by_details, has_details) {
             (true, _) => ACTION_COLUMNS.to_vec(),
             (false, true) => RECORD_COLUMNS.into_iter().chain(DETAIL_COLUMNS).collect(),
             (false, false) => RECORD_COLUMNS.to_vec(),
+        };
+        if records
+            .iter()
+            .flat_map(|it| &it.details)
+            .any(|it| it.approval.is_some())
+        {
+            columns.extend([
+                ("request", "/approval/number"),
+                ("answered by", "/approval/answered_by"),
+            ]);
         }
+        columns
     }
 }

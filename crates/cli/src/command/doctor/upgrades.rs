@@ -9,7 +9,12 @@ use chancery_admin::{
         list_budgets,
         syntax::{Measure, describe},
     },
-    connection::{Registry, delivery::Probe, grants::connection_of},
+    connection::{
+        Registry,
+        delivery::Probe,
+        grants::{CALL_APPROVALS, connection_of},
+    },
+    grant::needs_approval,
     pages::{self, ListRequest},
 };
 use chancery_budget::Unit;
@@ -27,18 +32,40 @@ const MAX_NAMED: usize = 50;
 /// The most pages of 1,000 agents that are searched.
 const MAX_PAGES: usize = 100;
 
+struct OldGateways {
+    lack_operations: bool,
+    /// The names and addresses of those that cannot hold a call.
+    without_approvals: Vec<String>,
+}
+
 /// Returns nothing unless one of the gateways that answered is old.
 pub(super) async fn check(
     client: &Client,
     registry: &Registry,
     probes: &[Probe<'_>],
 ) -> Vec<Finding> {
-    let mut statuses = probes.iter().filter_map(|it| it.status.as_ref().ok());
-    if statuses.all(|it| it.capabilities.iter().any(|it| it == "operations")) {
+    let lacking = |capability: &str| {
+        let lacks = |it: &&Probe<'_>| {
+            it.status
+                .as_ref()
+                .is_ok_and(|it| !it.capabilities.iter().any(|it| it == capability))
+        };
+        Vec::from_iter(
+            probes
+                .iter()
+                .filter(lacks)
+                .map(|it| format!("{} at {}", it.gateway.name, it.address)),
+        )
+    };
+    let old = OldGateways {
+        lack_operations: !lacking("operations").is_empty(),
+        without_approvals: lacking(CALL_APPROVALS),
+    };
+    if old.without_approvals.is_empty() {
         return Vec::new();
     }
     let mut findings = Vec::new();
-    if let Err(failure) = search(client, registry, &mut findings).await {
+    if let Err(failure) = search(client, registry, &old, &mut findings).await {
         let what = format!(
             "the effects of upgrading the gateways were not checked: {}",
             failure.message
@@ -58,17 +85,21 @@ pub(super) async fn check(
 async fn search(
     client: &Client,
     registry: &Registry,
+    old: &OldGateways,
     findings: &mut Vec<Finding>,
 ) -> Result<(), Failure> {
-    let budgets = list_budgets(client, api::ListBudgetsRequest::default()).await?;
-    let keys = budgets
-        .iter()
-        .filter_map(|it| it.budget.as_ref()?.key.as_ref());
-    findings.extend(keys.filter_map(|key| of_budget(registry, key)));
+    if old.lack_operations {
+        let budgets = list_budgets(client, api::ListBudgetsRequest::default()).await?;
+        let keys = budgets
+            .iter()
+            .filter_map(|it| it.budget.as_ref()?.key.as_ref());
+        findings.extend(keys.filter_map(|key| of_budget(registry, key)));
+    }
 
     pages::for_each(client, api::ListGrantSetsRequest::default(), |set| {
         findings.extend(of_grants(
             registry,
+            old,
             &format!("grant set {}", set.name),
             &set.grants,
         ));
@@ -83,6 +114,7 @@ async fn search(
         for spec in agents.into_iter().filter_map(|it| it.spec) {
             findings.extend(of_grants(
                 registry,
+                old,
                 &format!("agent {}", spec.id),
                 &spec.grants,
             ));
@@ -121,8 +153,23 @@ fn of_budget(registry: &Registry, key: &api::BudgetKey) -> Option<Finding> {
     })
 }
 
-fn of_grants(registry: &Registry, holder: &str, grants: &[api::Grant]) -> Vec<Finding> {
+fn of_grants(
+    registry: &Registry,
+    old: &OldGateways,
+    holder: &str,
+    grants: &[api::Grant],
+) -> Vec<Finding> {
     let mut findings = Vec::new();
+    if grants.iter().any(needs_approval) {
+        let what = format!(
+            "{holder} has a grant with `approval=required`, whose calls are refused by gateway {}",
+            old.without_approvals.join(" and gateway ")
+        );
+        findings.push(Finding::warning(None, what, "upgrade the gateways"));
+    }
+    if !old.lack_operations {
+        return findings;
+    }
     for spec in registry.specs().filter(|it| api_kind(it) != ApiKind::Mcp) {
         let name = spec.name.as_str();
         let grants = grants.iter().filter(|it| connection_of(it) == Some(name));

@@ -116,6 +116,10 @@ struct LimitArgs {
     /// How long open requests may continue after SIGTERM
     #[arg(long, value_name = "DURATION", default_value_t = DurationArg(Limits::default().drain))]
     drain_timeout: DurationArg,
+    /// How long a call that needs approval waits for an answer before it is refused, up to 10m. A retry
+    /// succeeds after a later approval
+    #[arg(long, value_name = "DURATION", default_value_t = DurationArg(Limits::default().approval_wait))]
+    approval_wait: DurationArg,
 }
 
 impl LimitArgs {
@@ -127,6 +131,7 @@ impl LimitArgs {
             connections: self.max_connections,
             stream_age: self.max_stream_age.0,
             drain: self.drain_timeout.0,
+            approval_wait: self.approval_wait.0,
         }
     }
 }

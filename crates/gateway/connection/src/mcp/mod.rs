@@ -1,10 +1,12 @@
 //! Parses a JSON-RPC message from an MCP client, for the gateway and the proxy.
 
+mod cancellations;
 pub(crate) mod json;
 
 use percent_encoding::percent_decode_str;
 use serde_json::{Map, Value};
 
+pub use self::cancellations::{Cancellation, Cancellations};
 use crate::{Call, Target};
 
 const TOOLS_CALL: &str = "tools/call";
@@ -121,6 +123,13 @@ impl Message {
     #[must_use]
     pub fn request_id(&self) -> Option<&Value> {
         self.method().and(self.0.get("id"))
+    }
+
+    /// The id of the request that this notification cancels.
+    #[must_use]
+    pub fn cancelled_id(&self) -> Option<&Value> {
+        self.parameter("requestId")
+            .filter(|_| self.method() == Some("notifications/cancelled"))
     }
 
     /// The tool that is called.

@@ -33,6 +33,7 @@ pub use self::{
     expand::InvalidRule,
     fields::multipart_text,
     file::InvalidRoutes,
+    github::effect::{Effect, Merge, PullRequest},
     operation::{Lookup, Operation, Unclassified},
     request::Request,
 };
@@ -259,6 +260,21 @@ impl Api {
             }
         }
         Ok(operations)
+    }
+
+    /// What an approval of the request is bound to, if that is not simply the request itself.
+    ///
+    /// # Errors
+    /// The request is a merge that cannot be bound to one commit.
+    pub fn effect(
+        &self,
+        request: &Request<'_>,
+        operations: &[Operation],
+    ) -> Result<Option<Effect>, Unclassified> {
+        match self.kind {
+            ApiKind::GitHub => github::effect::of(request, operations),
+            _ => Ok(None),
+        }
     }
 
     /// What is known about a request that could not be classified. This is for its record: a server

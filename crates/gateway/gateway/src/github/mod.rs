@@ -1,6 +1,7 @@
 //! Resolves the opaque IDs in requests to GitHub to their repository and branch.
 
 mod links;
+pub(crate) mod pull;
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -67,13 +68,12 @@ pub(crate) async fn resolve(
             missing.push(id);
         }
     }
-    let ask = |query: Value| async move {
-        let answer = timeout(TIMEOUT, fetch(shared, secret, caller, route, query)).await;
-        answer.map_err(|_| failed("the lookup timed out"))?
+    let graphql = |query: Value| async move {
+        ask(shared, secret, caller, route, Question::GraphQl(query)).await
     };
     if !missing.is_empty() {
         let query = json!({ "query": QUERY, "variables": { "ids": missing } });
-        let (status, body) = ask(query).await?;
+        let (status, body) = graphql(query).await?;
         let fetched = body.pointer("/data/nodes").and_then(Value::as_array);
         let fetched = fetched.filter(|it| it.len() == missing.len()).ok_or_else(|| {
             failed(&format!(
@@ -88,7 +88,7 @@ pub(crate) async fn resolve(
     }
     if !links.is_empty() {
         // A rule without a `repo` limit does not depend on the answer.
-        let answer = ask(links::query(&links)).await.map(|it| it.1);
+        let answer = graphql(links::query(&links)).await.map(|it| it.1);
         links::apply(&links, &answer.unwrap_or_default(), operations);
     }
     for operation in operations {
@@ -114,13 +114,30 @@ pub(crate) async fn resolve(
     Ok(())
 }
 
+enum Question<'a> {
+    GraphQl(Value),
+    /// A `GET` of this path.
+    Rest(&'a str),
+}
+
+async fn ask(
+    shared: &Shared,
+    secret: &Secret,
+    caller: &Caller<'_>,
+    route: &Route<'_>,
+    question: Question<'_>,
+) -> Result<(StatusCode, Value), Refusal> {
+    let answer = timeout(TIMEOUT, fetch(shared, secret, caller, route, question)).await;
+    answer.map_err(|_| failed("the lookup timed out"))?
+}
+
 /// Asks the request's own server, with the credential and the sockets that the request would use.
 async fn fetch(
     shared: &Shared,
     secret: &Secret,
     caller: &Caller<'_>,
     route: &Route<'_>,
-    query: Value,
+    question: Question<'_>,
 ) -> Result<(StatusCode, Value), Refusal> {
     let upstream = secret
         .upstreams
@@ -144,12 +161,13 @@ async fn fetch(
             headers.insert(name, value.clone());
         }
     }
-    let path = match route.target.path().starts_with("/api/") {
-        true => "/api/graphql",
-        false => "/graphql",
+    let (method, path, body) = match (question, route.target.path().starts_with("/api/")) {
+        (Question::GraphQl(query), true) => (Method::POST, "/api/graphql", query.to_string()),
+        (Question::GraphQl(query), false) => (Method::POST, "/graphql", query.to_string()),
+        (Question::Rest(path), _) => (Method::GET, path, String::new()),
     };
     let head = Head {
-        method: Method::POST,
+        method,
         target: path.parse().map_err(|_| failed("the path is invalid"))?,
         headers,
         is_websocket: false,
@@ -165,9 +183,10 @@ async fn fetch(
         pool: &agent.pool,
         upstream,
         is_grpc: false,
+        is_single_use: false,
         further: &[],
     };
-    let body = query.to_string();
+
     let sent = upstream::send(
         &destination,
         head,
@@ -193,6 +212,6 @@ async fn fetch(
 
 fn failed(cause: &str) -> Refusal {
     UNREACHABLE.because(format!(
-        "the request was not sent, because the gateway could not look up its node IDs: {cause}"
+        "the request was not sent, because the gateway could not look up what it refers to: {cause}"
     ))
 }

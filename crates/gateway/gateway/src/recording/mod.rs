@@ -64,6 +64,7 @@ impl OpenRecord {
         details.owners.dedup();
         details.host.clone_from(&summary.host);
         details.is_anonymous = summary.is_anonymous;
+        details.approval.clone_from(&summary.approval);
         details.unclassified = Some(summary.is_unclassified);
         details.is_change = !matches!(&*summary.method, "GET" | "HEAD" | "OPTIONS");
         let (issued, mut tool) = (summary.issued.as_deref(), summary.tool.clone());

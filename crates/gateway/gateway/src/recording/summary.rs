@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use chancery_client::api::CallApproval;
 use chancery_connection::operations::Operation;
 use serde_json::Value;
 
@@ -27,6 +28,7 @@ pub(crate) struct Summary {
     /// What is known about such a request.
     pub(crate) probable_operations: Vec<Operation>,
     pub(crate) is_anonymous: bool,
+    pub(crate) approval: Option<CallApproval>,
     /// The short-lived credential to mask.
     pub(crate) issued: Option<Arc<Issued>>,
     /// The id of a JSON-RPC request, for its refusal.

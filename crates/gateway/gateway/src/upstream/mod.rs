@@ -42,6 +42,9 @@ pub(crate) struct Destination<'a> {
     pub(crate) upstream: &'a Upstream,
     /// Whether the request is a gRPC call. Those have their own connections.
     pub(crate) is_grpc: bool,
+    /// Whether the request may reach the server only once. It gets a new socket, because an idle one
+    /// could turn out to be dead.
+    pub(crate) is_single_use: bool,
 }
 
 /// A request without its body, with the credential attached.
@@ -67,7 +70,7 @@ pub(crate) async fn send(
 ) -> Result<(Response<Incoming>, Lease), Refusal> {
     let mut replay: Option<Replay> = None;
     for attempt in 0..=POOLED_ATTEMPTS {
-        let is_pooled = attempt < POOLED_ATTEMPTS && !head.is_websocket;
+        let is_pooled = attempt < POOLED_ATTEMPTS && !head.is_websocket && !to.is_single_use;
         let lease = match is_pooled.then(|| Pool::reuse(to)).flatten() {
             Some(lease) => lease,
             // Boxed, because few requests need these large futures.
@@ -93,8 +96,8 @@ pub(crate) async fn send(
             return Err(refusals::interrupted(&ended));
         }
         let cause = chancery_outbound::causes(failure.error());
-        let may_repeat =
-            is_unprocessed(failure.error()) || lease.is_reused() && head.method.is_safe();
+        let may_repeat = !to.is_single_use
+            && (is_unprocessed(failure.error()) || lease.is_reused() && head.method.is_safe());
         if may_repeat {
             lease.retire();
         }

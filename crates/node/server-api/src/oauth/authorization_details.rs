@@ -30,6 +30,8 @@ struct Detail {
     locations: Vec<String>,
     #[serde(default, deserialize_with = "arguments")]
     arguments: Vec<api::ArgumentLimit>,
+    #[serde(default, deserialize_with = "required")]
+    approval: bool,
 }
 
 #[derive(Deserialize)]
@@ -63,8 +65,21 @@ pub(crate) fn parse(json: &str) -> Result<Vec<ToolCalls>, Status> {
         locations: detail.locations,
         arguments: detail.arguments,
     };
+    let approvals = Vec::from_iter(details.iter().map(|it| it.approval));
     let messages: Vec<_> = details.into_iter().map(message).collect();
-    tool_calls(PARAMETER, &messages).map_err(|status| malformed(status.message()))
+    let rules = tool_calls(PARAMETER, &messages).map_err(|status| malformed(status.message()))?;
+    let marked = |(rule, approval): (ToolCalls, bool)| {
+        let is_needed = approval || rule.needs_approval();
+        rule.with_approval(is_needed)
+    };
+    Ok(rules.into_iter().zip(approvals).map(marked).collect())
+}
+
+fn required<'de, D: Deserializer<'de>>(json: D) -> Result<bool, D::Error> {
+    match String::deserialize(json)?.as_str() {
+        "required" => Ok(true),
+        _ => Err(de::Error::custom("`approval` must be `required`")),
+    }
 }
 
 /// Deserializes a list, and rejects an empty one, which in a token would mean "no limit".

@@ -4,17 +4,20 @@ use std::collections::BTreeSet;
 
 use chancery_client::{Client, api};
 use chancery_connection::{AUDIENCE_PREFIX, ApiKind, Authority, api_kind, rule_from_message};
-use chancery_credential::{Alternatives, ToolCalls, are_extended_rules};
+use chancery_credential::{Alternatives, RuleKind, ToolCalls, are_extended_rules};
 
 use super::{Registry, definition::hosts_of, delivery, operations::Catalog};
 use crate::{
     Failure, Notes,
-    grant::{audience, is_like_limit, sort_arguments},
+    grant::{GrantView, audience, is_like_limit, needs_approval, sort_arguments},
     http_rule::{is_methods, is_path},
 };
 
 /// How many agents, and how many grant sets, are searched for grants.
 const SEARCHED: u32 = 1_000;
+
+/// The capability of gateways that can hold calls for approval.
+pub const CALL_APPROVALS: &str = "call-approvals";
 
 /// The name of the connection that a grant is for.
 pub fn connection_of(grant: &api::Grant) -> Option<&str> {
@@ -40,6 +43,7 @@ pub async fn resolve(
         catalog.expand(grant)?;
         sort_arguments(grant);
     }
+    warn_of_bypassed_approvals(grants, notes);
     warn_of_old_gateways(&registry, grants.iter(), notes).await;
     Ok(())
 }
@@ -47,10 +51,11 @@ pub async fn resolve(
 /// Names the reachable gateways that would refuse the calls that these grants allow.
 pub async fn warn_of_old_gateways<'a>(
     registry: &Registry,
-    mut grants: impl Iterator<Item = &'a api::Grant>,
+    grants: impl Iterator<Item = &'a api::Grant>,
     notes: Notes,
 ) {
-    let needs_operations = grants.any(|grant| {
+    let grants = Vec::from_iter(grants);
+    let needs_operations = grants.iter().any(|grant| {
         let rules: Vec<_> = grant
             .tool_calls
             .iter()
@@ -62,18 +67,59 @@ pub async fn warn_of_old_gateways<'a>(
                 || api_kind(spec) != ApiKind::Mcp && rules.iter().any(ToolCalls::is_operation_rule)
         })
     });
-    if !needs_operations {
-        return;
-    }
+    let capability = match grants.iter().any(|it| needs_approval(it)) {
+        true => CALL_APPROVALS,
+        false if needs_operations => "operations",
+        false => return,
+    };
     for probe in delivery::probe(&registry.gateways).await {
         if probe
             .status
-            .is_ok_and(|it| !it.capabilities.iter().any(|it| it == "operations"))
+            .is_ok_and(|it| !it.capabilities.iter().any(|it| it == capability))
         {
             notes.note_always(&format!(
                 "gateway {} at {} is too old for these rules, and refuses their calls until you \
                  upgrade it",
                 probe.gateway.name, probe.address
+            ));
+        }
+    }
+}
+
+/// Warns about each grant with `approval=required` whose calls another of the same holder's grants
+/// allows without approval. A grant that allows only some of them, such as small refunds, is intended.
+pub fn warn_of_bypassed_approvals(grants: &[api::Grant], notes: Notes) {
+    let rules = |grant: &api::Grant| {
+        let rules = grant.tool_calls.iter().filter_map(rule_from_message);
+        Vec::from_iter(rules.map(|it| it.with_approval(false)))
+    };
+    let may_write = |rule: &ToolCalls| {
+        let is_read = |method: &str| matches!(method, "GET" | "HEAD" | "OPTIONS");
+        rule.actions.is_empty() || !rule.actions.iter().all(|it| is_read(it.as_str()))
+    };
+    for held in grants.iter().filter(|it| needs_approval(it)) {
+        let narrow = rules(held);
+        for plain in grants
+            .iter()
+            .filter(|it| audience(it) == audience(held) && !needs_approval(it))
+        {
+            let wide = rules(plain);
+            let verb = if narrow
+                .iter()
+                .any(|it| RuleKind::Http.covers(&wide, std::slice::from_ref(it)))
+            {
+                "allows"
+            } else if narrow.iter().any(ToolCalls::is_operation_rule)
+                && wide.iter().any(|it| it.is_path_rule() && may_write(it))
+            {
+                "may allow"
+            } else {
+                continue;
+            };
+            let [plain, held] = [plain, held].map(|it| GrantView::from(it.clone()));
+            notes.note_always(&format!(
+                "`{plain}` {verb} calls of `{held}` without approval, because grants only add access; \
+                 remove or narrow the first grant"
             ));
         }
     }
@@ -146,6 +192,9 @@ pub fn check_against<'a>(
 
 /// A warning about a literal value that probably matches no call.
 fn likely_mistake(spec: &api::ConnectionSpec, name: &str, value: &str) -> Option<String> {
+    if (name, value) == ("approval", "required") {
+        return Some("inside parentheses, `approval=required` limits an argument, and no call is held: write it after the rule".to_owned());
+    }
     if value.contains('*') {
         return Some(format!(
             "the `*` in `{name}={value}` is literal; for a pattern, write `{name}~{value}`"

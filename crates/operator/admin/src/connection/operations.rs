@@ -4,7 +4,7 @@ use std::{cell::OnceCell, collections::BTreeMap, path::Path, sync::Arc};
 
 use chancery_client::{api, current_rule_message};
 use chancery_connection::{ApiKind, api_kind, operations::Api, rule_from_message};
-use chancery_credential::{MAX_TOKEN_BYTES, MAX_TOOL_CALLS, ToolCalls};
+use chancery_credential::{MAX_TOKEN_BYTES, MAX_TOOL_CALLS, ToolCalls, is_provider_operation};
 
 use super::{
     Registry,
@@ -136,16 +136,24 @@ impl Catalog {
             };
             let mut rule = rule_from_message(written).ok_or_else(malformed)?;
             rule.arguments.sort();
-            if !rule.is_operation_rule() && rule.arguments.is_empty() {
+            if !rule.is_operation_rule() && rule.limits().is_empty() {
                 rules.push(rule);
                 continue;
             }
+            let needs_approval = rule.needs_approval();
             for mut rule in entry
                 .api()?
-                .expand(&rule)
+                .expand(&rule.with_approval(false))
                 .map_err(|why| invalid(why.to_string()))?
             {
                 rule.arguments.sort();
+                if needs_approval && is_provider_operation(&rule.tool.to_string()) {
+                    return Err(invalid(format!(
+                        "`{}` runs at the provider, so it cannot need approval: require approval for the model call instead",
+                        rule.tool
+                    )));
+                }
+                let rule = rule.with_approval(needs_approval);
                 if !rules.contains(&rule) {
                     rules.push(rule);
                 }

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     connection::operations::check_size,
-    grant::{Grant, GrantView},
+    grant::{Grant, GrantView, needs_approval, with_approval},
 };
 
 /// More values of one resource, or more paths, are replaced by their common directory.
@@ -69,6 +69,7 @@ pub fn propose(enforcer: &Enforcer, grants: &[api::Grant], calls: &[&RecordedCal
                         grant.depth,
                         grant.bearer,
                         grant.max_ttl_seconds,
+                        needs_approval(grant),
                     )))
             {
                 list.push(call);
@@ -164,6 +165,7 @@ impl<'a> Narrowing<'a> {
                 tool_calls: rules.iter().map(current_rule_message).collect(),
                 ..grant.clone()
             };
+            let narrowed = with_approval(narrowed, needs_approval(grant));
             // The agent chose the values, so the text must mean exactly these rules.
             let typed = rules_of(
                 &GrantView::from(narrowed.clone())

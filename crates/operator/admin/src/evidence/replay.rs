@@ -15,7 +15,11 @@ use chancery_credential::{RuleKind, ToolCalls};
 use serde_json::Number;
 
 use super::call::{RecordedCall, RecordedOperation};
-use crate::{Failure, connection::operations::Catalog, grant::audience};
+use crate::{
+    Failure,
+    connection::operations::Catalog,
+    grant::{audience, needs_approval},
+};
 
 /// The operation that allows a download without the connection's credential.
 pub(super) const ANONYMOUS_READ: &str = "public.read";
@@ -57,11 +61,13 @@ pub const fn is_active(grant: &api::Grant, now: u64) -> bool {
     grant.from <= now && (grant.until == 0 || now < grant.until)
 }
 
+/// A grant's rules, as they apply to calls that have any approval that they need.
 pub(super) fn rules_of(grant: &api::Grant) -> Vec<ToolCalls> {
     grant
         .tool_calls
         .iter()
         .filter_map(rule_from_message)
+        .map(|it| it.with_approval(false))
         .collect()
 }
 
@@ -91,6 +97,7 @@ impl Enforcer {
                     .all(|it| new.scopes.iter().any(|wide| covers(wide, it)));
             let has_terms = has_scopes
                 && (new.bearer || !old.bearer)
+                && (needs_approval(old) || !needs_approval(new))
                 && (call.principals.len() < 2 || depth(new) >= depth(old));
             let verdict = match self.grant_verdict(new, call) {
                 Verdict::Unknown

@@ -11,7 +11,7 @@ use std::{
 use chancery_client::{Error, reasons};
 use chancery_connection::{
     ApiKind, Authority, HttpCall, MAX_REPLAY_BYTES, REASON_HEADER, Refusal, Replay, Route, Target,
-    WEBSOCKET,
+    WEBSOCKET, mcp::Cancellation,
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header,
@@ -145,6 +145,7 @@ struct Prepared {
     body: Replay,
     presented: Presented,
     tool: Option<ToolRequest>,
+    cancellation: Option<Cancellation>,
     websocket: Option<OnUpgrade>,
     traffic: SharedTraffic,
     /// Present if the program is isolated.
@@ -213,8 +214,20 @@ impl Prepared {
                 None => name.map(|name| ToolRequest::Named(name.to_owned())),
             };
         }
+        let session = || format!("{} {:?}", to.upstream, head.headers.get("mcp-session-id"));
+        let cancellation = match &tool {
+            Some(ToolRequest::Parsed(message)) => message
+                .request_id()
+                .map(|id| shared.cancellations.watch(session(), id)),
+            Some(ToolRequest::Cancel(id)) => {
+                shared.cancellations.cancel(&session(), id);
+                None
+            }
+            _ => None,
+        };
         Ok(Self {
             method: head.method,
+            cancellation,
             target: remaining,
             headers: head.headers,
             body,
@@ -470,7 +483,19 @@ impl Prepared {
             is_upgrade: self.websocket.is_some(),
         };
         self.traffic.lock().sent += 1;
-        let sent = table.gateways.send(&outgoing).await;
+        let sending = table.gateways.send(&outgoing);
+        let sent = match self
+            .cancellation
+            .as_ref()
+            .filter(|_| call.may_be_held(choice))
+        {
+            None => sending.await,
+            Some(cancellation) => tokio::select! {
+                biased;
+                () = cancellation.cancelled() => Ok(refuse(&call.cancelled(), Some(&choice.connection.spec))),
+                sent = sending => sent,
+            },
+        };
         self.traffic.lock().finish(&sent);
         sent.map_err(|failure| match failure {
             Failure::NotSent(why) => unavailable(

@@ -1,6 +1,7 @@
 //! Classifies requests to GitHub, GitHub Enterprise Server and Gitea. An effect has the same
 //! operation over REST, GraphQL and git.
 
+pub(super) mod effect;
 #[cfg(any(test, fuzzing))]
 #[allow(clippy::indexing_slicing)]
 pub(crate) mod fuzz_targets;

@@ -179,7 +179,7 @@ impl Installation {
         let (mut permissions, mut repositories) = (BTreeMap::<&str, &str>::new(), BTreeSet::new());
         let mut reaches_many = false;
         let (paths, others): (Vec<_>, Vec<_>) = (limits.iter()).partition(|it| {
-            it.is_path_rule() || it.arguments.is_empty() && it.tool.to_string() == "*"
+            it.is_path_rule() || it.limits().is_empty() && it.tool.to_string() == "*"
         });
         for rule in others {
             let names = operations::repositories(rule, &self.account);
@@ -201,7 +201,7 @@ impl Installation {
             }
         }
         // A path rule with argument limits allows no call.
-        for limit in paths.into_iter().filter(|it| it.arguments.is_empty()) {
+        for limit in paths.into_iter().filter(|it| it.limits().is_empty()) {
             let pattern = limit.tool.to_string();
             let needed = match self.reach(&pattern) {
                 Reach::Many if self.covers_site(limit) => {

@@ -109,8 +109,13 @@ async fn classify(state: &mut State<'_>, ids: &dyn ResolveIds) -> Result<Inspect
         let wanted = inspection
             .wanted_bytes(request.body.len())
             .filter(|_| !request.is_complete);
-        let is_worth_reading = || match decide(state.rules(), &state.call(&inspection)) {
-            Decision::Allow(_) => false,
+        let is_worth_reading = || match decide(state.possible_rules(), &state.call(&inspection)) {
+            // More of the body may show that a plain rule allows it.
+            Decision::Allow(_) => {
+                state.approved_rules().is_some()
+                    && !is_allowed(state, &state.call(&inspection))
+                    && is_small
+            }
             // No argument can change this.
             Decision::Deny(Denial::Operation(_)) => is_small,
             _ => is_small || has_operation_rules,
@@ -140,7 +145,7 @@ async fn classify(state: &mut State<'_>, ids: &dyn ResolveIds) -> Result<Inspect
         && let Err(refusal) = ids.resolve(&state.route, operations).await
     {
         let is_denied = matches!(
-            decide(state.rules(), &state.call(&assumed)),
+            decide(state.possible_rules(), &state.call(&assumed)),
             Decision::Deny(_)
         );
         return is_denied.then_some(assumed).ok_or(refusal);

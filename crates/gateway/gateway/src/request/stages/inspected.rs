@@ -5,6 +5,7 @@ use chancery_connection::{
     mcp::Message,
     operations::{Inspection, Operation},
 };
+use chancery_credential::InstanceNumber;
 use http::Method;
 
 use super::{
@@ -99,5 +100,25 @@ async fn read_mcp<'a>(
     }
     summary.tool = message.tool().unwrap_or_default().to_owned();
     mcp::check_headers(&state.head.headers, Some(&message))?;
+    let cancellations = &state.agent.cancellations;
+    if let Some(id) = message.cancelled_id() {
+        cancellations.cancel(&session_name(state), id);
+    } else if let Some(id) = message
+        .request_id()
+        .filter(|_| state.approved_rules().is_some())
+    {
+        state.cancellation = Some(cancellations.watch(session_name(state), id));
+    }
     Ok(Some(message))
+}
+
+/// What makes the ids of an agent's MCP requests unique. A server without sessions leaves only the run.
+fn session_name(state: &State<'_>) -> String {
+    let token = state.context.token;
+    let instance = token.set.iter().find_map(InstanceNumber::from_set_name);
+    let session = state.head.headers.get("mcp-session-id");
+    format!(
+        "{} {} {instance:?} {session:?}",
+        state.route.connection, token.sub
+    )
 }

@@ -4,6 +4,7 @@
 //! Admitted ─► Inspected ─► Permitted ─► Reserved ─► Credentialed ─► Sent ─► the agent's response
 //! ```
 //!
+//! A call that needs approval waits for it after `Permitted` (`approved`).
 //! A message on a WebSocket goes from `Admitted` to `Reserved` too (`socket`).
 //!
 //! Each stage is a struct with private fields in a module of its own. Its constructors are in
@@ -12,6 +13,7 @@
 //! sent, its `Charge` is settled when the response ends.
 
 mod admitted;
+mod approved;
 mod aws;
 mod classify;
 mod credentialed;
@@ -68,6 +70,11 @@ pub(super) async fn forward(
     let inspected = admitted.inspect(&ids, &mut record.summary).await?;
     let mut permitted = inspected.permit(&mut record.summary).await?;
     permitted.observe(&ids, &mut record.summary).await?;
+    if permitted.state().needs_approval {
+        // Boxed, so that other requests do not carry this large future.
+        let sent = Box::pin(approved::send(permitted, &ids, record)).await?;
+        return sent.respond(shared, caller, record, &uri);
+    }
     let reserved = permitted.reserve(&record.summary).await?;
     let credentialed = reserved.attach_credential(caller).await?;
     let sent = credentialed.send(shared, caller, record).await?;

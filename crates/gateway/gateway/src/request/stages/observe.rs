@@ -119,7 +119,7 @@ pub(super) async fn request_usage(state: &mut State<'_>) -> Result<(), Refusal> 
     Ok(())
 }
 
-fn inspect(state: &mut State<'_>) -> Inspection {
+pub(super) fn inspect(state: &mut State<'_>) -> Inspection {
     let api = &state.context.connection.api;
     with_request(state, |request| api.inspect(request))
 }

@@ -1,6 +1,8 @@
 //! Stage 3: checks the call against the token's rules, and refuses what no rule may allow: another
 //! agent's MCP session, or an AWS call that returns credentials.
 
+use std::mem::discriminant;
+
 use chancery_connection::{ApiKind, Call, Decision, Refusal, decide};
 use chancery_credential::SpiffeId;
 
@@ -28,7 +30,7 @@ impl<'a> Inspected<'a> {
         let checked = check_rules(self.state(), &self.call(), summary);
         let (mut state, operations) = self.into_parts();
         summary.operations = operations;
-        state.is_anonymous = checked?;
+        (state.is_anonymous, state.needs_approval) = checked?;
         summary.is_anonymous = state.is_anonymous;
         if state.is_handshake() && summary.operations.iter().any(|it| !it.any.is_empty()) {
             if state.endpoint != Endpoint::ResponsesSocket {
@@ -67,17 +69,32 @@ impl<'a> Permitted<'a> {
         observe::request_usage(&mut self.0).await
     }
 
+    pub(super) fn state(&mut self) -> &mut State<'a> {
+        &mut self.0
+    }
+
     pub(super) fn into_state(self) -> Box<State<'a>> {
         self.0
     }
 }
 
-/// Returns whether the call must be sent without a credential.
-fn check_rules(state: &State<'_>, call: &Call<'_>, summary: &mut Summary) -> Result<bool, Refusal> {
+/// Returns whether the call must be sent without a credential, and whether it needs approval.
+fn check_rules(
+    state: &State<'_>,
+    call: &Call<'_>,
+    summary: &mut Summary,
+) -> Result<(bool, bool), Refusal> {
     if state.is_allowed_by_handshake() {
-        return Ok(false);
+        return Ok((false, false));
     }
-    let decision = decide(state.rules(), call);
+    let (mut decision, mut needs_approval) = (decide(state.rules(), call), false);
+    if let Some(rules) = state.approved_rules()
+        && !matches!(decision, Decision::Allow(_))
+    {
+        let approved = decide(rules, call);
+        needs_approval = discriminant(&approved) != discriminant(&decision);
+        decision = approved;
+    }
     // The call log gets the operation or the rule instead of the path, which may contain a secret.
     match (&decision, call) {
         (Decision::Deny(why), _) => {
@@ -96,7 +113,10 @@ fn check_rules(state: &State<'_>, call: &Call<'_>, summary: &mut Summary) -> Res
             summary.tool = rule.tool.to_string()
         }
     }
-    Ok(matches!(decision, Decision::AllowAnonymously(_)))
+    Ok((
+        matches!(decision, Decision::AllowAnonymously(_)),
+        needs_approval,
+    ))
 }
 
 /// Checks that the request's MCP session belongs to this connection and delegation chain.

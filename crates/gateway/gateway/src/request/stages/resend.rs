@@ -69,7 +69,7 @@ async fn with_valid_token(
         account.accept(used);
     }
     let is_rejected = first.0.status() == StatusCode::UNAUTHORIZED;
-    if !is_rejected || !account.reject(used).await {
+    if !is_rejected || !account.reject(used).await || to.is_single_use {
         return Ok(first);
     }
     drop(first);

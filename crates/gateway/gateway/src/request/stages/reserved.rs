@@ -11,6 +11,7 @@ use crate::{
     budgets::Charge,
     metering::{Endpoint, Estimate, stream_usage, uncountable},
     recording::Summary,
+    refusals::NEEDS_APPROVAL,
 };
 
 /// A permitted request that its budgets can pay for. It costs nothing unless it is sent.
@@ -22,6 +23,9 @@ pub(super) struct Reserved<'a> {
 impl<'a> Permitted<'a> {
     pub(super) async fn reserve(self, summary: &Summary) -> Result<Reserved<'a>, Refusal> {
         let mut state = self.into_state();
+        if state.needs_approval {
+            return Err(NEEDS_APPROVAL.because("this call needs approval"));
+        }
         let mut estimate = prepare(&mut state, summary)?;
         // A message that starts no response is part of an earlier call.
         let charge = match state.form == Form::Message

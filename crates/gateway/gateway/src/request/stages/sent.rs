@@ -20,6 +20,7 @@ use super::{
     state::State,
 };
 use crate::{
+    approvals::Dispatched,
     body::RequestBody,
     budgets::Funds,
     hygiene,
@@ -86,6 +87,8 @@ impl<'a> Credentialed<'a> {
             accepts_trailers: state.accepts_trailers,
         };
         let body = std::mem::replace(&mut state.body, RequestBody::Buffered(Bytes::new()));
+        let (dispatched, is_single_use) = state.approved.take().unzip();
+        let is_single_use = is_single_use == Some(true);
         let destination = Destination {
             dialer: &shared.dialer,
             verifier: &shared.verifier,
@@ -95,11 +98,13 @@ impl<'a> Credentialed<'a> {
             pool: &state.agent.pool,
             upstream: state.upstream,
             is_grpc: head.is_grpc(),
+            is_single_use,
             further: state.context.further.map_or(&[], |it| &it.tokens),
         };
         // OpenAI knows the option that asks for usage, and a signed body cannot be exchanged.
-        let may_fall_back =
-            state.aws.is_none() && !stream_usage::is_openai(state.route.upstream.host());
+        let may_fall_back = !is_single_use
+            && state.aws.is_none()
+            && !stream_usage::is_openai(state.route.upstream.host());
         let mut fallback = state.original_body.clone().filter(|_| may_fall_back);
         let (stream, sent_at) = (&state.stream, Instant::now());
         let must_finish = state.head.extensions.get::<MustFinish>();
@@ -114,6 +119,7 @@ impl<'a> Credentialed<'a> {
             &mut fallback,
             &mut is_unapplied,
             || {
+                dispatched.iter().for_each(Dispatched::set);
                 let mut open = open.lock();
                 open.accept();
                 charge.sent();

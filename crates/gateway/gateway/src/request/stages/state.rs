@@ -1,10 +1,12 @@
 //! The data that passes from stage to stage, and the only code that reads a request's body.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use bytes::Bytes;
 use chancery_connection::{
     Call, HttpCall, Refusal, Route, WEBSOCKET,
+    mcp::Cancellation,
+    once_approved,
     operations::{Inspection, models::Metered},
 };
 use chancery_credential::{Claims, ToolCalls};
@@ -15,6 +17,7 @@ use hyper::upgrade::OnUpgrade;
 use crate::{
     Limits,
     agents::{Agent, Agents, Reservation},
+    approvals::Dispatched,
     body::{RequestBody, Stream, buffer, read_at_least},
     budgets::CoveringBudgets,
     connections::{Connection, Connections, Upstream},
@@ -63,6 +66,13 @@ impl<'a> Context<'a> {
             further,
         }
     }
+
+    fn rules(self) -> &'a [ToolCalls] {
+        match self.further {
+            Some(further) => &further.rules,
+            None => &self.token.restrictions().tool_calls,
+        }
+    }
 }
 
 /// A request in progress. The stages keep it in a box, so that their futures do not each copy it.
@@ -96,6 +106,14 @@ pub(super) struct State<'a> {
     pub(super) aws: Option<AwsHeaders>,
     /// Set once a request to an MCP server has been permitted.
     pub(super) session: Option<Session>,
+    /// The rules as they apply after an approval, if any of them needs one.
+    approved_rules: Option<Vec<ToolCalls>>,
+    /// Set while the request is permitted, but may not go on without an approval.
+    pub(super) needs_approval: bool,
+    /// Set for an approved request, with whether it may reach the server only once.
+    pub(super) approved: Option<(Dispatched, bool)>,
+    /// Set for an MCP request that may need approval.
+    pub(super) cancellation: Option<Cancellation>,
 }
 
 /// How a call has arrived.
@@ -124,6 +142,8 @@ pub(super) enum BodyNeed {
     Whole(&'static str),
     /// The whole body of a model request must be in memory. It has a higher limit.
     ModelRequest,
+    /// The whole body must be in memory, because an approval is bound to it. It has the higher limit too.
+    Approval,
 }
 
 impl<'a> State<'a> {
@@ -163,6 +183,13 @@ impl<'a> State<'a> {
             accepts_trailers: false,
             aws: None,
             session: None,
+            approved_rules: match once_approved(context.rules()) {
+                Cow::Owned(rules) => Some(rules),
+                Cow::Borrowed(_) => None,
+            },
+            needs_approval: false,
+            approved: None,
+            cancellation: None,
         })
     }
 
@@ -175,11 +202,21 @@ impl<'a> State<'a> {
         self.form == Form::Message && !self.checks_messages
     }
 
+    /// The token's rules. Those that need approval allow nothing.
     pub(super) fn rules(&self) -> &'a [ToolCalls] {
-        match self.context.further {
-            Some(further) => &further.rules,
-            None => &self.context.token.restrictions().tool_calls,
-        }
+        self.context.rules()
+    }
+
+    /// The rules as they apply after an approval, if that differs. A WebSocket cannot be approved.
+    pub(super) fn approved_rules(&self) -> Option<&[ToolCalls]> {
+        self.approved_rules
+            .as_deref()
+            .filter(|_| self.form == Form::Request)
+    }
+
+    /// The rules that decide whether the request is refused without asking anyone.
+    pub(super) fn possible_rules(&self) -> &[ToolCalls] {
+        self.approved_rules().unwrap_or_else(|| self.rules())
     }
 
     pub(super) fn http(&self) -> HttpCall<'_> {
@@ -241,6 +278,10 @@ impl<'a> State<'a> {
             BodyNeed::Whole(what) => Some((what, limits.buffered_body_bytes)),
             BodyNeed::ModelRequest => Some((
                 "a model request that a rule or a budget has to check",
+                limits.model_request_bytes(),
+            )),
+            BodyNeed::Approval => Some((
+                "a request that needs approval",
                 limits.model_request_bytes(),
             )),
             BodyNeed::Nothing | BodyNeed::Empty => None,

@@ -37,6 +37,18 @@ pub(super) fn classify(api: &Api, request: &Request<'_>) -> Classified {
     Ok(operations)
 }
 
+/// The names and inputs of a request's mutations.
+pub(super) fn mutations(body: Value, size: usize) -> Result<Vec<(String, Value)>, Unclassified> {
+    let document = Document::parse(body, size)?;
+    let roots = document
+        .roots
+        .into_iter()
+        .filter(|it| document.is_mutation && it.name != "__typename");
+    Ok(roots
+        .map(|mut it| (it.name, it.arguments.remove("input").unwrap_or_default()))
+        .collect())
+}
+
 /// Classifies a query that is not confined, for the reason `why`, if only linked issues cause that.
 fn with_links(api: &Api, root: &mut Field, why: Unclassified) -> Classified {
     let links = links::take(root);

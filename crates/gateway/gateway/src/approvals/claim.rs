@@ -1,0 +1,137 @@
+//! The right to send a call that was approved once. Raft gives it to one attempt.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering},
+};
+
+use chancery_client::{Client, Error, api, reasons};
+use chancery_connection::Refusal;
+use tokio::runtime::Handle;
+use tokio_util::task::TaskTracker;
+
+use super::{Approvals, refusal, unavailable};
+use crate::refusals::APPROVAL_UNAVAILABLE;
+
+/// Set just before the first byte of a request is written.
+#[derive(Clone, Default)]
+pub(crate) struct Dispatched(Arc<AtomicBool>);
+
+impl Dispatched {
+    pub(crate) fn set(&self) {
+        self.0.store(true, Ordering::SeqCst);
+    }
+
+    pub(crate) fn is_set(&self) -> bool {
+        self.0.load(Ordering::SeqCst)
+    }
+}
+
+/// A claim, which is returned when it is dropped unless the request was dispatched. So it must outlive
+/// the future that sends the request.
+pub(crate) struct Claim {
+    client: Client,
+    tasks: TaskTracker,
+    /// `None` if there is nothing to return.
+    request: Option<api::ClaimHeldCallRequest>,
+    dispatched: Dispatched,
+}
+
+impl Approvals {
+    /// Claims an approved call for one attempt.
+    pub(crate) async fn claim(
+        &self,
+        number: u64,
+        dispatched: &Dispatched,
+        tasks: &TaskTracker,
+    ) -> Result<Claim, Refusal> {
+        let holder =
+            getrandom::u64().map_err(|why| APPROVAL_UNAVAILABLE.because(why.to_string()))?;
+        let request = api::ClaimHeldCallRequest {
+            number,
+            holder: holder.max(1),
+            release: false,
+        };
+        let mut claim = Claim {
+            client: self.client.clone(),
+            tasks: tasks.clone(),
+            request: Some(request),
+            dispatched: dispatched.clone(),
+        };
+        // In a task, so that a client that hangs up cannot make the release overtake the claim.
+        let claiming = tasks.spawn(async move { (claim.client.send(request).await, claim) });
+        let outcome;
+        (outcome, claim) = claiming
+            .await
+            .map_err(|why| APPROVAL_UNAVAILABLE.because(why.to_string()))?;
+        match outcome {
+            Ok(_) => Ok(claim),
+            Err(Error::Refused(why))
+                if why.reason == reasons::HELD_CALL_CHANGED
+                    || why.code == tonic::Code::NotFound =>
+            {
+                claim.request = None;
+                Err(self.lost(number).await)
+            }
+            Err(error) => {
+                claim.release().await;
+                Err(unavailable(&error))
+            }
+        }
+    }
+
+    /// Why a claim was refused.
+    async fn lost(&self, number: u64) -> Refusal {
+        let poll = api::PollHeldCallsRequest {
+            numbers: vec![number],
+            min_revision: String::new(),
+        };
+        let found = self
+            .client
+            .send(poll)
+            .await
+            .ok()
+            .and_then(|mut it| it.calls.pop());
+        // If the node is behind, assume that the call was sent.
+        let is_final = |it: &api::HeldCall| {
+            !matches!(
+                it.state(),
+                api::HeldCallState::Pending | api::HeldCallState::Approved
+            )
+        };
+        refusal(&found.filter(is_final).unwrap_or_else(|| api::HeldCall {
+            number,
+            state: api::HeldCallState::Claimed.into(),
+            ..api::HeldCall::default()
+        }))
+    }
+}
+
+impl Claim {
+    /// Like dropping it, but waits, so that an immediate retry finds the approval unused.
+    pub(crate) async fn release(mut self) {
+        if let Some(releasing) = self.start_release() {
+            let _ = releasing.await;
+        }
+    }
+
+    fn start_release(&mut self) -> Option<tokio::task::JoinHandle<()>> {
+        let request = self.request.take().filter(|_| !self.dispatched.is_set())?;
+        let call = self.client.send(api::ClaimHeldCallRequest {
+            release: true,
+            ..request
+        });
+        let release = async move {
+            if let Err(error) = call.await {
+                tracing::warn!(%error, number = request.number, "cannot return an unused approval");
+            }
+        };
+        Some(self.tasks.spawn_on(release, &Handle::try_current().ok()?))
+    }
+}
+
+impl Drop for Claim {
+    fn drop(&mut self) {
+        self.start_release();
+    }
+}

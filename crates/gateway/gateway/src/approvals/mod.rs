@@ -1,0 +1,197 @@
+//! Asks the cluster whether a person has approved a call, and waits for the answer.
+//!
+//! ```text
+//! Hold ── pending ──► wait, with one Poll for all calls ── approved once ──► Claim ──► send
+//! ```
+
+mod claim;
+mod description;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use chancery_client::{
+    Client, Error,
+    api::{self, HeldCallState},
+    reasons,
+};
+use chancery_connection::Refusal;
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, Semaphore, watch},
+    time::{Instant, sleep, timeout_at},
+};
+
+pub(crate) use self::{
+    claim::Dispatched,
+    description::{Content, Description},
+};
+use crate::refusals::{
+    ALREADY_SENT, APPROVAL_UNAVAILABLE, APPROVAL_VOIDED, DECLINED, HELD_CALLS_FULL, NEEDS_APPROVAL,
+};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+/// The most requests that calls wait for, which is a node's limit for one poll. Further calls are
+/// refused at once, with their request's number.
+const MAX_AWAITED: usize = 512;
+/// The most retries that wait for one request.
+const MAX_WAITERS: usize = 4;
+/// Keeps agents from using up the gateway's quota of calls to a node.
+const MAX_CONCURRENT_HOLDS: usize = 16;
+
+pub(crate) struct Approvals {
+    client: Client,
+    holds: Semaphore,
+    awaited: Mutex<BTreeMap<u64, Awaited>>,
+    added: Notify,
+}
+
+/// A pending request that calls wait for.
+struct Awaited {
+    /// A consistency token at which the request exists.
+    held_at: String,
+    latest: watch::Sender<api::HeldCall>,
+}
+
+impl Approvals {
+    pub(crate) fn new(client: Client) -> Self {
+        Self {
+            client,
+            holds: Semaphore::new(MAX_CONCURRENT_HOLDS),
+            awaited: Mutex::default(),
+            added: Notify::new(),
+        }
+    }
+
+    /// Finds or makes the call's request.
+    pub(crate) async fn hold(
+        &self,
+        request: &api::HoldCallRequest,
+    ) -> Result<(api::HeldCall, String), Refusal> {
+        let _turn = self.holds.acquire().await;
+        let response = self.client.send(request.clone()).await.map_err(not_held)?;
+        Ok((
+            response.call.unwrap_or_default(),
+            response.consistency_token,
+        ))
+    }
+
+    /// Returns a pending request once its state has changed, or else at the deadline.
+    pub(crate) async fn wait(
+        &self,
+        (call, held_at): (api::HeldCall, String),
+        deadline: Instant,
+    ) -> api::HeldCall {
+        let is_pending = |it: &api::HeldCall| it.state() == HeldCallState::Pending;
+        let may_wait = is_pending(&call) && Instant::now() < deadline;
+        let Some(mut latest) = may_wait.then(|| self.subscribe(&call, held_at)).flatten() else {
+            return call;
+        };
+        match timeout_at(deadline, latest.wait_for(|it| !is_pending(it))).await {
+            Ok(Ok(answered)) => answered.clone(),
+            _ => call,
+        }
+    }
+
+    fn subscribe(
+        &self,
+        call: &api::HeldCall,
+        held_at: String,
+    ) -> Option<watch::Receiver<api::HeldCall>> {
+        let mut all = self.awaited.lock();
+        all.retain(|_, it| !it.latest.is_closed());
+        if all.len() >= MAX_AWAITED && !all.contains_key(&call.number) {
+            return None;
+        }
+        let awaited = all.entry(call.number).or_insert_with(|| Awaited {
+            held_at,
+            latest: watch::Sender::new(call.clone()),
+        });
+        self.added.notify_one();
+        (awaited.latest.receiver_count() < MAX_WAITERS).then(|| awaited.latest.subscribe())
+    }
+
+    /// Polls the state of every awaited request. It never returns, and is idle while no call waits.
+    pub(crate) async fn poll(&self) {
+        loop {
+            let Some(request) = self.next_poll() else {
+                self.added.notified().await;
+                continue;
+            };
+            match self.client.send(request).await {
+                Ok(response) => {
+                    let mut all = self.awaited.lock();
+                    let changed = response
+                        .calls
+                        .into_iter()
+                        .filter(|it| it.state() != HeldCallState::Pending);
+                    for call in changed {
+                        if let Some(awaited) = all.remove(&call.number) {
+                            awaited.latest.send_replace(call);
+                        }
+                    }
+                }
+                Err(error) => tracing::warn!(%error, "cannot read the answers to held calls"),
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    fn next_poll(&self) -> Option<api::PollHeldCallsRequest> {
+        let mut all = self.awaited.lock();
+        all.retain(|_, it| !it.latest.is_closed());
+        // A number is a revision, so every other request exists at the token of the highest one.
+        let min_revision = all.last_key_value()?.1.held_at.clone();
+        Some(api::PollHeldCallsRequest {
+            numbers: all.keys().copied().collect(),
+            min_revision,
+        })
+    }
+}
+
+/// The refusal of a call whose request is in a state that does not let it through.
+pub(crate) fn refusal(call: &api::HeldCall) -> Refusal {
+    let (number, approver) = (call.number, call.answered_by.replace(char::is_control, "?"));
+    match call.state() {
+        HeldCallState::Pending => NEEDS_APPROVAL.because(format!(
+            "this call needs approval, and was not sent. It is request {number}. Ask a person to run \
+             `chancery held show {number}` and approve it, and then send the same call again"
+        )),
+        HeldCallState::Declined => DECLINED.because(match call.reason.replace(char::is_control, " ").trim() {
+            "" => format!("{approver} declined this call (request {number}), so do not repeat it"),
+            reason => format!("{approver} declined this call (request {number}), so do not repeat it. The reason: {reason}"),
+        }),
+        HeldCallState::Claimed => ALREADY_SENT.because(format!(
+            "request {number} was approved once, and an earlier attempt has used that approval. That \
+             attempt may have been executed: check its result before you ask again"
+        )),
+        HeldCallState::Superseded => APPROVAL_VOIDED.because(format!(
+            "this call was not sent, because a newer call with another effect has superseded request {number}"
+        )),
+        _ => APPROVAL_VOIDED.because(
+            "this call was not sent, because its request for approval has expired or was withdrawn: \
+             send it again to ask again",
+        ),
+    }
+}
+
+fn not_held(error: Error) -> Refusal {
+    let refusal = match &error {
+        Error::Refused(refusal) => Some(refusal),
+        Error::Unavailable { refusal, .. } => refusal.as_deref(),
+        _ => None,
+    };
+    match refusal {
+        Some(it) if it.reason == reasons::HELD_CALLS_FULL => HELD_CALLS_FULL.because(format!(
+            "this call needs approval, and was not sent: {}. Ask a person to answer the calls in \
+             `chancery held` first",
+            it.message
+        )),
+        _ => unavailable(&error),
+    }
+}
+
+fn unavailable(error: &Error) -> Refusal {
+    APPROVAL_UNAVAILABLE.because(format!(
+        "this call needs approval, and was not sent, because the cluster could not be asked: {error}"
+    ))
+}

@@ -1,0 +1,271 @@
+//! The detour of a call that only a rule with `approval=required` allows.
+//!
+//! ```text
+//! Permitted ─► wait for an answer ─► Reserved ─► Credentialed ─► claim ─► Sent
+//! ```
+//!
+//! The claim comes last, so that a call that its budget refuses keeps its approval.
+
+use chancery_client::api::{self, HeldCallState};
+use chancery_connection::{
+    ApiKind, Refusal,
+    operations::{Effect, Operation},
+};
+use http::{HeaderValue, header};
+use tokio::time::Instant;
+
+use super::{
+    classify::{ResolveIds, UpstreamResolver, request},
+    observe,
+    permitted::Permitted,
+    sent::Sent,
+    state::{BodyNeed, State},
+};
+use crate::{
+    approvals::{self, Content, Description, Dispatched},
+    body::RequestBody,
+    github::pull,
+    recording::Summary,
+    refusals::{self, CANCELLED, NOT_APPROVABLE, NOT_READY},
+    request::record::Record,
+};
+
+/// How often one call asks the cluster. It asks again if its request has gone or its effect has changed.
+const MAX_ROUNDS: usize = 4;
+
+/// Sends the call once it is approved. Dropping the future before that sends nothing.
+pub(super) async fn send<'a>(
+    mut permitted: Permitted<'a>,
+    via: &UpstreamResolver<'_>,
+    record: &mut Record<'_>,
+) -> Result<Sent<'a>, Refusal> {
+    let (shared, caller) = (via.shared, via.caller);
+    let cancellation = permitted.state().cancellation.take();
+    let (dispatched, mut claim) = (Dispatched::default(), None);
+    let interruption = async {
+        let cancelled = async {
+            match &cancellation {
+                Some(cancellation) => cancellation.cancelled().await,
+                None => std::future::pending().await,
+            }
+        };
+        let refusal = tokio::select! {
+            () = cancelled => CANCELLED.because("the client cancelled the call, so it was not sent"),
+            ended = shared.verifier.ended(caller.token) => refusals::ended(&ended),
+            () = shared.draining.cancelled() => NOT_READY.because("the gateway is shutting down, and has not sent the call: send it again"),
+        };
+        match dispatched.is_set() {
+            true => std::future::pending().await,
+            false => refusal,
+        }
+    };
+    let sending = async {
+        let once = await_approval(permitted.state(), via, &mut record.summary).await?;
+        permitted.state().needs_approval = false;
+        permitted.state().approved = Some((dispatched.clone(), once.is_some()));
+        let reserved = permitted.reserve(&record.summary).await?;
+        let credentialed = reserved.attach_credential(caller).await?;
+        if let Some(number) = once {
+            claim = Some(
+                shared
+                    .approvals
+                    .claim(number, &dispatched, &shared.tasks)
+                    .await?,
+            );
+        }
+        credentialed.send(shared, caller, record).await
+    };
+    let sent = tokio::select! {
+        biased;
+        refusal = interruption => Err(refusal),
+        sent = sending => sent,
+    };
+    if let Some(claim) = claim {
+        claim.release().await;
+    }
+    sent
+}
+
+/// Returns the number of the request that must be claimed, or `None` if the call may be sent without that.
+async fn await_approval(
+    state: &mut State<'_>,
+    via: &UpstreamResolver<'_>,
+    summary: &mut Summary,
+) -> Result<Option<u64>, Refusal> {
+    let (operations, effect) = examine(state, via).await?;
+    if effect == Some(Effect::PushHandshake) {
+        return Ok(None);
+    }
+    // With part of the body unread, the gateway would not notice that the client has given up.
+    let can_wait = matches!(state.body, RequestBody::Buffered(_));
+    let deadline = Instant::now() + state.context.limits.approval_wait * u32::from(can_wait);
+    let approvals = &via.shared.approvals;
+    let mut bound = bind(state, via, summary, &operations, effect.as_ref()).await?;
+    for _ in 0..MAX_ROUNDS {
+        let held = approvals.hold(&bound.request).await?;
+        let was_pending = held.0.state() == HeldCallState::Pending;
+        summary.approval = recorded(&held.0);
+        let call = approvals.wait(held, deadline).await;
+        summary.approval = recorded(&call);
+        let once = match call.state() {
+            HeldCallState::Approved => Some(call.number),
+            HeldCallState::ApprovedForATime => None,
+            HeldCallState::Unspecified => continue,
+            _ => return Err(approvals::refusal(&call)),
+        };
+        if was_pending && bound.pinned_body.is_some() {
+            // The pull request may have changed while the call waited.
+            let approved = std::mem::take(&mut bound.request.digest);
+            bound = bind(state, via, summary, &operations, effect.as_ref()).await?;
+            if bound.request.digest != approved {
+                continue;
+            }
+        }
+        if let Some(body) = bound.pinned_body {
+            let json = HeaderValue::from_static("application/json");
+            state.head.headers.insert(header::CONTENT_TYPE, json);
+            state.body = RequestBody::Buffered(body.into());
+        }
+        return Ok(once);
+    }
+    Err(approvals::refusal(&api::HeldCall::default()))
+}
+
+fn recorded(call: &api::HeldCall) -> Option<api::CallApproval> {
+    (call.number != 0).then(|| api::CallApproval {
+        number: call.number,
+        answered_by: call.answered_by.clone(),
+    })
+}
+
+/// Reads the whole body, except for the rest of a large push, and finds out what the request does.
+async fn examine(
+    state: &mut State<'_>,
+    ids: &dyn ResolveIds,
+) -> Result<(Vec<Operation>, Option<Effect>), Refusal> {
+    let connection = state.context.connection;
+    let classify = |state: &mut State<'_>| {
+        let operations = observe::inspect(state).operations.unwrap_or_default();
+        let effect = connection.api.effect(&request(state), &operations);
+        (operations, effect)
+    };
+    if connection.kind == ApiKind::GitHub {
+        state
+            .read_ahead(state.context.limits.buffered_body_bytes)
+            .await?;
+        if let (operations, Ok(push @ Some(Effect::Push(_)))) = classify(state) {
+            return Ok((operations, push));
+        }
+    }
+    state.read_body(BodyNeed::Approval).await?;
+    let (mut operations, effect) = classify(state);
+    if operations.iter().any(|it| !it.lookups.is_empty()) {
+        ids.resolve(&state.route, &mut operations).await?;
+    }
+    Ok((operations, effect.map_err(not_approvable)?))
+}
+
+fn not_approvable(why: impl std::fmt::Display) -> Refusal {
+    NOT_APPROVABLE.because(format!(
+        "the merge needs approval, which is bound to one commit: {why}"
+    ))
+}
+
+/// A call as it is put to an approver.
+struct Bound {
+    request: api::HoldCallRequest,
+    /// For a merge: the body that makes the server check the head commit.
+    pinned_body: Option<String>,
+}
+
+async fn bind(
+    state: &State<'_>,
+    via: &UpstreamResolver<'_>,
+    summary: &Summary,
+    operations: &[Operation],
+    effect: Option<&Effect>,
+) -> Result<Bound, Refusal> {
+    let (headers, body, api) = (
+        &state.head.headers,
+        state.body.buffered(),
+        &via.connection.api,
+    );
+    let is_mcp = via.connection.kind == ApiKind::Mcp;
+    let mut description = Description {
+        http: state.http(),
+        content: match is_mcp {
+            true => Content::Mcp(headers, body),
+            false => Content::Http(headers, body),
+        },
+        summary: match operations {
+            _ if is_mcp && summary.tool.is_empty() => summary.method.clone(),
+            _ if is_mcp => summary.tool.clone(),
+            [] => unclassified(state),
+            _ => Description::of_operations(api, operations, None),
+        },
+        effect: String::new(),
+        note: String::new(),
+    };
+    let mut pinned_body = None;
+    match effect {
+        Some(Effect::Push(updates)) => {
+            description.content = Content::Push;
+            description.effect = format!("moves {}", updates.join(", "));
+            description.note = updates.join("\n");
+        }
+        Some(Effect::Merge(merge)) => {
+            let pull = pull::look_up(
+                via.shared,
+                &state.stream.secret,
+                via.caller,
+                &state.route,
+                &merge.pull,
+            )
+            .await?;
+            pinned_body = Some(merge.pinned(&pull.head).map_err(not_approvable)?);
+            description.summary = Description::of_operations(
+                api,
+                operations,
+                Some(format!("number={}", pull.number)),
+            );
+            description.effect = format!("merges commit {} into {}", pull.head, pull.base);
+            if merge.is_deferred {
+                description
+                    .effect
+                    .push_str(" later, with any commits that are pushed until then");
+            }
+            description.note = format!("The pull request's title: {:?}", pull.title);
+        }
+        Some(Effect::PushHandshake) | None => {}
+    }
+    Ok(Bound {
+        request: description.message(via.caller.bearer, state.stream.scrubber()),
+        pinned_body,
+    })
+}
+
+/// The method and URL of a request that has no operation. Most AWS services have one URL for all actions.
+fn unclassified(state: &State<'_>) -> String {
+    let (http, headers) = (state.http(), &state.head.headers);
+    let mut text = format!("{} {}{}", http.method, http.upstream, http.target.path());
+    if state.aws.is_some() {
+        let targets = headers
+            .get_all("x-amz-target")
+            .into_iter()
+            .map(|it| String::from_utf8_lossy(it.as_bytes()));
+        let forms = [
+            http.target.query().unwrap_or_default().as_bytes(),
+            state.body.buffered(),
+        ];
+        let actions = forms
+            .into_iter()
+            .flat_map(form_urlencoded::parse)
+            .filter(|it| it.0 == "Action");
+        text.extend(
+            targets
+                .chain(actions.map(|it| it.1))
+                .map(|it| format!(" {it}")),
+        );
+    }
+    text
+}

@@ -1,0 +1,169 @@
+//! Gateways and leaders are killed while clients race to use approvals. `make drill-approvals` runs this
+//! with 1,000 approved calls.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering},
+    },
+    time::Duration,
+};
+
+use axum::{Router, extract::Path, routing};
+use chancery_tests::{
+    cluster::Cluster,
+    gateway::{Approver, Program, Upstream},
+    until::until,
+};
+use futures::future::join_all;
+use http_body_util::BodyExt;
+use parking_lot::Mutex;
+use tokio::time::sleep;
+
+use super::*;
+
+const WORKERS: usize = 8;
+/// How many calls finish between two kills.
+const CALLS_PER_KILL: usize = 20;
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// Keeps calls in flight, so that kills fall between a claim and its response.
+const UPSTREAM_LATENCY: Duration = Duration::from_millis(100);
+
+const fn is_declined(call: usize) -> bool {
+    call % 11 == 10
+}
+
+/// Repeats a call after every failure, until the answer is final. Returns that answer.
+async fn insist(program: &Program, call: usize) -> String {
+    loop {
+        let caller = program.connect("api.test").await;
+        let request = caller
+            .request("POST", &format!("/refunds/{call}"))
+            .body(text_body("5"));
+        if let Ok(response) = caller.send(request.unwrap()).await {
+            let reason = response
+                .headers()
+                .get("chancery-reason")
+                .map(|it| it.to_str().unwrap().to_owned());
+            let is_complete = response.into_body().collect().await.is_ok();
+            match reason.as_deref() {
+                None if is_complete => return "executed".to_owned(),
+                Some(reason @ ("CALL_ALREADY_SENT" | "CALL_DECLINED")) => return reason.to_owned(),
+                _ => {}
+            }
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn answer_everything(approver: Approver) {
+    let mut answered = BTreeMap::new();
+    loop {
+        let mut answers = Vec::new();
+        for held in approver.pending().await {
+            let call: usize = held.summary.rsplit('/').next().unwrap().parse().unwrap();
+            match answered.insert(call, held.number) {
+                Some(first) => assert_eq!(first, held.number, "call {call} was raised again"),
+                None => answers.push((call, held.number)),
+            }
+        }
+        let answer = async |(call, number)| match is_declined(call) {
+            true => approver.decline(number, "no").await,
+            false => approver.approve(number).await,
+        };
+        join_all(answers.into_iter().map(answer)).await;
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn approved_calls_arrive_at_most_once_while_gateways_and_leaders_are_killed() {
+    let approved: usize = std::env::var("APPROVED_CALLS").map_or(50, |it| it.parse().unwrap());
+    let total = approved + approved / 10;
+    let received = Arc::new(Mutex::new(Vec::new()));
+    let log = received.clone();
+    let refund = async move |Path(call): Path<usize>| {
+        log.lock().push(call);
+        sleep(UPSTREAM_LATENCY).await;
+    };
+    let upstream = Upstream::serving(Router::new().route("/refunds/{call}", routing::post(refund)));
+    let mut d = Deployment::with_upstream(Cluster::of(3).await, upstream, 2, &[]).await;
+    d.agent("clerk", &[REFUNDS]).await;
+    let program = Arc::new(Program::of_agent(&d, "clerk"));
+    let approving = tokio::spawn(answer_everything(Approver::of(&d)));
+
+    let (next, outcomes) = (
+        Arc::new(AtomicUsize::new(0)),
+        Arc::new(Mutex::new(BTreeMap::new())),
+    );
+    let workers = Vec::from_iter((0..WORKERS).map(|_| {
+        let (program, next, outcomes) = (program.clone(), next.clone(), outcomes.clone());
+        tokio::spawn(async move {
+            while let Some(call) =
+                Some(next.fetch_add(1, Ordering::Relaxed)).filter(|it| *it < total)
+            {
+                let both = join_all([insist(&program, call), insist(&program, call)]).await;
+                outcomes.lock().insert(call, both);
+            }
+        })
+    }));
+
+    let (flags, mut kills) = (d.flags(), 0);
+    loop {
+        let goal = total.min(outcomes.lock().len() + CALLS_PER_KILL);
+        until("more calls had finished", || async {
+            assert!(!approving.is_finished(), "the approver has failed");
+            (outcomes.lock().len() >= goal).then_some(())
+        })
+        .await;
+        if goal == total {
+            break;
+        }
+        // The leader and a gateway die together, and in turn each alone.
+        let leader = d.cluster.leader(&[0, 1, 2]).await;
+        let (kills_leader, kills_gateway) = (kills % 3 != 1, kills % 3 != 2);
+        if kills_gateway {
+            d.gateways[kills % 2].kill();
+        }
+        if kills_leader {
+            d.cluster.nodes[leader].kill();
+            d.cluster.start(leader);
+            d.cluster.serving(leader).await;
+        }
+        if kills_gateway {
+            d.gateways[kills % 2].start(&flags).await;
+        }
+        kills += 1;
+    }
+    for worker in workers {
+        worker.await.unwrap();
+    }
+    approving.abort();
+
+    let received = received.lock().clone();
+    let distinct = BTreeSet::from_iter(received.iter().copied());
+    assert_eq!(received.len(), distinct.len(), "a call arrived twice");
+    let mut unanswered = 0;
+    for (call, both) in outcomes.lock().iter() {
+        let has = |outcome: &str| both.iter().any(|it| it == outcome);
+        assert_eq!(has("CALL_DECLINED"), is_declined(*call), "{call}: {both:?}");
+        assert!(
+            !(is_declined(*call) && distinct.contains(call)),
+            "{call} was declined"
+        );
+        assert!(
+            !has("executed") || distinct.contains(call),
+            "{call} did not arrive"
+        );
+        unanswered += usize::from(distinct.contains(call) && !has("executed"));
+    }
+    println!(
+        "{kills} rounds of kills; of {approved} approved calls, {} arrived once ({unanswered} without a response) \
+         and {} never; {} were declined",
+        distinct.len(),
+        approved - distinct.len(),
+        total - approved
+    );
+    assert!(kills > 0 && distinct.len() > approved / 2);
+}
