@@ -139,7 +139,7 @@ sdk-examples:
 	@cargo build --workspace --examples
 
 released:
-	@tests/releases/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17 158392b8 7576f812
+	@tests/releases/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17 158392b8
 
 install-test-tools:
 	@tests/harness/scripts/need.sh curl:curl ip:iproute2 openssl:openssl sysctl:procps

@@ -37,7 +37,7 @@ class Provider:
         self._public = json.loads(jwt.algorithms.ECAlgorithm.to_jwk(public))
         self._public |= {"kid": self._key_id, "alg": "ES256", "use": "sig"}
         (home / "provider.json").write_text(json.dumps(self.keys()))
-        self._nonce = ""
+        self._client, self._nonce = CLIENT, ""
         provider = self
 
         class Endpoints(BaseHTTPRequestHandler):
@@ -128,12 +128,12 @@ class Provider:
 
     def device(self, form: dict[str, str]) -> dict[str, object]:
         """Starts a device sign-in, which is approved automatically."""
-        self._nonce = form["nonce"]
+        self._client, self._nonce = form["client_id"], form["nonce"]
         code = {"device_code": "code", "user_code": "code", "expires_in": 60, "interval": 1}
         return code | {"verification_uri": self.url}
 
     def tokens(self) -> dict[str, object]:
         person = {"sub": "11", "email": "eva@acme.example", "email_verified": True, "groups": ["on-call"]}
-        signed = self.token(CLIENT, nonce=self._nonce, **person)
+        signed = self.token(self._client, nonce=self._nonce, **person)
         account = {"access_token": "for-tests-only-access", "refresh_token": "for-tests-only-refresh"}
         return {**account, "token_type": "Bearer", "expires_in": 3600, "id_token": signed}

@@ -279,6 +279,29 @@ def calls(cluster: Cluster, port: int) -> None:
     until("the call was counted", lambda: any(agent["calls"] for agent in cluster.listed("activity")))
 
 
+def people(cluster: Cluster, provider: Provider, port: int) -> None:
+    """A person logs in, and their run makes a call within their budget and one that needs approval."""
+    grants = "--grant 'connection:api GET /v1' --grant 'connection:api DELETE /v1/ approval=required'"
+    trust = f"--issuer {provider.url} --audience {CLIENT}-people"
+    rule = "--people 'staff/{sub} groups=on-call grant-set=staff agent=coder'"
+    cluster.type(f"""
+agent register coder --owner research --people-only {grants}
+grant-set put staff {grants}
+platform people staff {trust} --roots provider.pem {rule}
+budget set --each-person api 100 calls/day
+""")
+    node = cluster.record("node", "list")["api_address"]
+    cluster.type(f"login staff --device --endpoint {node} --root cluster/profile/root.pem", by="person")
+    script = "curl --silent https://api.example/v1; curl --silent --request DELETE https://api.example/v1/7"
+    call = ["agent", "run", "coder", "--", "sh", "-c", script]
+    with cluster.start(f"gateway run east --listen 127.0.0.1:{port} --approval-wait 0s --log error") as gateway:
+        try:
+            until("a call was held", lambda: "chancery held" in cluster.run(*call, by="person", refused=True))
+        finally:
+            gateway.terminate()
+    cluster.type(f"platform people staff {trust} --key-set provider.json {rule}")
+
+
 def account(cluster: Cluster, provider: Provider) -> None:
     """Signs in to an OAuth account, and answers as the browser would."""
     endpoints = f"--set authorization-url={provider.url}/authorize --set token-url={provider.url}/token"
@@ -352,6 +375,7 @@ def play(home: Path, binary: Path, port: int) -> None:
             during_suspensions(cluster, provider)
             gateways(cluster, port + 4)
             calls(cluster, port + 4)
+            people(cluster, provider, port + 4)
             account(cluster, provider)
             prove(cluster)
             second_person(cluster)

@@ -113,7 +113,7 @@ class Approvals(unittest.TestCase):
             old = refs()["refs/heads/main"]
             shell.succeed(f"{git} commit --allow-empty -m one; {git} push origin HEAD:agent/{agent}")
             call = shell.hold(f"{git} push origin HEAD:main")
-            self.assertEqual(call["operation"], "contents.write(repo=acme/app, branch=main)")
+            self.assertEqual(call["operation"], "contents.write(branch=main, repo=acme/app)")
             first = run(f"{git} rev-parse HEAD").strip()
             self.assertEqual(call["effect"], f"moves refs/heads/main from {old} to {first}")
             shell.give_up()
@@ -191,6 +191,7 @@ class Approvals(unittest.TestCase):
         self.assertEqual(
             (call["effect"], refs()["refs/heads/main"]), (f"merges commit {head} into main", before)
         )
+        self.assertTrue(eventually(lambda: json.loads(as_owner(pull))["mergeable"]))
         approve(call)
         shell.succeed()
         run(f"git -C data/gitea-repositories/acme/app.git merge-base --is-ancestor {head} main")

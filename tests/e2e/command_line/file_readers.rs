@@ -42,7 +42,7 @@ const READERS: [&str; 33] = [
     "whoami --root --identity",
 ];
 /// Options that share their file-reading code with an entry of [`READERS`].
-const ALIKE: [&str; 38] = [
+const ALIKE: [&str; 40] = [
     "connection update --roots",
     "connection update --secret-file",
     "agent public-key FILE",
@@ -57,6 +57,8 @@ const ALIKE: [&str; 38] = [
     "dev --upstream-ca",
     "findings --webhook-roots",
     "gateway run --upstream-ca",
+    "held --webhook-key",
+    "held --webhook-roots",
     "join --token",
     "login --client-secret-file",
     "node readmit --request",

@@ -1,6 +1,7 @@
 //! `chancery console` in Debian's Chromium: `make console` installs it and runs these tests.
 
 mod connections;
+mod held_calls;
 mod pages;
 mod roles;
 pub mod served;

@@ -44,12 +44,6 @@ impl Release {
         cluster_version: 16,
     };
 
-    /// The last release that cannot hold a call for approval, 0.8.0.
-    pub const BEFORE_CALL_APPROVALS: Self = Self {
-        commit: "7576f812",
-        cluster_version: 19,
-    };
-
     /// The release's binary. If it is missing, reports a skipped test and returns `None`.
     #[must_use]
     pub fn build(self) -> Option<Build> {

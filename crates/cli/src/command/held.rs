@@ -30,18 +30,24 @@ const FOLLOW_EVERY: Duration = Duration::from_secs(1);
     after_help = "\
 A gateway holds a call whose grant has `approval=required` for about 25 seconds. If nobody has
 answered by then, it refuses the call, and the agent can retry it after the approval. A request
-expires after an hour.
+expires after an hour, or when its run ends.
 
 You may answer a call that is made for you, or by agents whose registrar or responder you are. You
 cannot approve a call of a run that you started without isolation, because that agent could use
 your key.
 
-A webhook receives `call.held` for each request, and with --follow also `call.answered`. These
-events never contain a preview."
+A webhook receives `call.held` for each request, and with --follow also `call.answered`, or
+`call.closed` if it ends without an answer. These events never contain a preview."
 )]
 pub struct HeldArgs {
     #[command(subcommand)]
     command: Option<HeldCommand>,
+    #[command(flatten)]
+    list: ListArgs,
+}
+
+#[derive(Debug, Args)]
+struct ListArgs {
     /// Include the calls that have been answered and have not yet expired
     #[arg(long)]
     all: bool,
@@ -57,6 +63,9 @@ pub struct HeldArgs {
 /// What can be done with a held call.
 #[derive(Debug, Subcommand)]
 enum HeldCommand {
+    /// The same as `chancery held`
+    #[command(hide = true)]
+    List(ListArgs),
     /// Show a held call in full, with a preview of its request
     Show(CallArgs),
     /// Let the agent send a call once, or repeat its operation for a time
@@ -136,23 +145,29 @@ impl Listed {
 
 pub async fn run(args: &HeldArgs, output: Output) -> Result<(), Failure> {
     let (call, write, approve, lasts) = match &args.command {
-        None => return list(args, output).await,
+        None => return list(&args.list, output).await,
+        Some(HeldCommand::List(args)) => return list(args, output).await,
         Some(HeldCommand::Show(call)) => return show(call, output).await,
         Some(HeldCommand::Approve { lasts, call, write }) => (call, write, true, *lasts),
         Some(HeldCommand::Decline { call, write }) => (call, write, false, None),
     };
     let (client, write) = (call.cluster.client()?, write.request()?);
-    let lasts = lasts.map(|it| it.0.try_into()).transpose();
+    let span = lasts.map(|it| it.0.try_into()).transpose();
     let request = api::AnswerHeldCallRequest {
         meta: write.meta(),
         number: call.number,
         approve,
-        lasts: lasts.map_err(|_| Failure::usage("--for must be between 1m and 4h"))?,
+        lasts: span.map_err(|_| Failure::usage("--for must be between 1m and 4h"))?,
     };
     let answered = write.send(client.send(request)).await?;
-    let done = if approve { "approved" } else { "declined" };
+    let done = match (approve, lasts) {
+        (false, _) => "declined",
+        (true, None) => "approved once; its run must send it within 30 minutes",
+        (true, Some(_)) => "approved; its run may repeat the operation for that time",
+    };
     let committed = write.committed(answered.committed).await?;
-    output.committed(&format!("{done} call {}", call.number), committed)
+    output.note(&format!("call {} is {done}\n", call.number));
+    output.committed(&format!("call {}", call.number), committed)
 }
 
 async fn show(args: &CallArgs, output: Output) -> Result<(), Failure> {
@@ -182,15 +197,16 @@ async fn show(args: &CallArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn list(args: &HeldArgs, output: Output) -> Result<(), Failure> {
+async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut webhook = args.webhook.open("call", args.follow, output)?;
-    let mut calls = held_call::list(&client, args.all || args.follow).await?;
+    let mut revision = String::new();
+    let mut calls = held_call::list_since(&client, args.all || args.follow, &mut revision).await?;
     if !args.follow {
         output.list(&calls.iter().map(Listed::of).collect::<Vec<_>>(), &COLUMNS)?;
-        output.note(match calls.is_empty() {
-            true => "no calls are waiting for approval",
-            false => "\nnext: to read a call before you answer it, run `chancery held show NUMBER`",
+        output.note(match calls.iter().any(is_pending) {
+            false => "no calls are waiting for approval",
+            true => "\nnext: to read a call before you answer it, run `chancery held show NUMBER`",
         });
     }
     let mut seen = Seen::default();
@@ -198,7 +214,7 @@ async fn list(args: &HeldArgs, output: Output) -> Result<(), Failure> {
         seen.update(calls.iter().filter(|it| !is_pending(it)));
     }
     loop {
-        for call in seen.update(calls.iter()) {
+        for call in &seen.update(calls.iter()) {
             if args.follow {
                 output.event(&Listed::of(call), &COLUMNS)?;
             }
@@ -214,14 +230,21 @@ async fn list(args: &HeldArgs, output: Output) -> Result<(), Failure> {
         if let Some(webhook) = &mut webhook {
             webhook.deliver().await;
         }
-        calls = poll(&client, output).await?.unwrap_or(calls);
+        calls = poll(&client, &mut revision, output).await?.unwrap_or(calls);
     }
 }
 
 /// Waits, and lists all calls. `None` while no node answers.
-async fn poll(client: &Client, output: Output) -> Result<Option<Vec<api::HeldCall>>, Failure> {
+async fn poll(
+    client: &Client,
+    revision: &mut String,
+    output: Output,
+) -> Result<Option<Vec<api::HeldCall>>, Failure> {
     tokio::time::sleep(FOLLOW_EVERY).await;
-    match held_call::list(client, true).await.map_err(Failure::from) {
+    match held_call::list_since(client, true, revision)
+        .await
+        .map_err(Failure::from)
+    {
         Err(failure) if failure.kind == Kind::Outage => {
             output.note_always("no node answers; trying again");
             Ok(None)
@@ -234,44 +257,44 @@ fn is_pending(call: &api::HeldCall) -> bool {
     call.state() == api::HeldCallState::Pending
 }
 
-/// How far a call has come. It only increases, whichever node is asked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+/// What is reported about a call. Claiming an approval, and returning the claim, are not.
+#[derive(Clone, Copy, PartialEq)]
 enum Stage {
     Held,
     Approved,
     Declined,
+    Closed,
 }
 
-/// The stage of each call that has been reported.
+impl Stage {
+    fn of(call: &api::HeldCall) -> Self {
+        match call.state() {
+            api::HeldCallState::Unspecified | api::HeldCallState::Superseded => Self::Closed,
+            api::HeldCallState::Pending => Self::Held,
+            api::HeldCallState::Declined => Self::Declined,
+            _ => Self::Approved,
+        }
+    }
+}
+
+/// The previous listing.
 #[derive(Default)]
-struct Seen(BTreeMap<u64, Stage>);
+struct Seen(BTreeMap<u64, api::HeldCall>);
 
 impl Seen {
-    /// The number of calls that are remembered, which is more than a cluster holds.
-    const KEPT: usize = 65_536;
-
-    /// Returns the calls that are new or newly answered.
-    fn update<'a>(
-        &mut self,
-        calls: impl Iterator<Item = &'a api::HeldCall>,
-    ) -> Vec<&'a api::HeldCall> {
-        let changed = calls.filter(|call| {
-            let stage = match call.state() {
-                api::HeldCallState::Unspecified | api::HeldCallState::Superseded => return false,
-                api::HeldCallState::Pending => Stage::Held,
-                api::HeldCallState::Declined => Stage::Declined,
-                _ => Stage::Approved,
-            };
-            let is_new = self.0.get(&call.number).is_none_or(|seen| *seen < stage);
-            if is_new {
-                self.0.insert(call.number, stage);
-            }
-            is_new
-        });
-        let changed = changed.collect();
-        while self.0.len() > Self::KEPT {
-            self.0.pop_first();
-        }
+    /// Returns the calls that are new or newly answered, and the requests that have gone.
+    fn update<'a>(&mut self, calls: impl Iterator<Item = &'a api::HeldCall>) -> Vec<api::HeldCall> {
+        let listed = calls.map(|it| (it.number, it.clone())).collect();
+        let mut before = std::mem::replace(&mut self.0, listed);
+        let is_changed = |it: &&api::HeldCall| {
+            before.remove(&it.number).as_ref().map(Stage::of) != Some(Stage::of(it))
+        };
+        let mut changed = Vec::from_iter(self.0.values().filter(is_changed).cloned());
+        let gone = before.into_values().filter(is_pending);
+        changed.extend(gone.map(|it| api::HeldCall {
+            state: api::HeldCallState::Unspecified.into(),
+            ..it
+        }));
         changed
     }
 }
@@ -279,30 +302,33 @@ impl Seen {
 /// The webhook's event. It does not depend on when it is made, so a receiver can drop a repetition.
 fn event(call: &api::HeldCall) -> Value {
     let view = HeldCallView::of(call);
-    let kind = if is_pending(call) { "held" } else { "answered" };
-    json!({ "type": format!("call.{kind}"), "timestamp": view.held, "data": view })
+    let kind = match Stage::of(call) {
+        Stage::Held => "call.held",
+        Stage::Approved | Stage::Declined => "call.answered",
+        Stage::Closed => "call.closed",
+    };
+    json!({ "type": kind, "timestamp": view.held, "data": view })
 }
 
 #[cfg(test)]
 mod tests {
-    use api::HeldCallState::{Approved, Claimed, Declined, Pending, Superseded};
+    use api::HeldCallState::{Approved, Claimed, Declined, Pending, Superseded, Unspecified};
 
     use super::*;
 
     #[test]
-    fn following_reports_each_request_and_answer_once() {
+    fn following_reports_each_request_and_its_end_once() {
         let mut seen = Seen::default();
-        for (number, state, is_reported) in [
-            (1, Pending, true),
-            (1, Pending, false),
-            (1, Approved, true),
-            // From a node that lags.
-            (1, Pending, false),
-            (1, Claimed, false),
-            (1, Approved, false),
-            (1, Declined, true),
-            (2, Claimed, true),
-            (3, Superseded, false),
+        for (number, state, expected) in [
+            (1, Pending, &[(1, Pending)][..]),
+            (1, Pending, &[]),
+            (1, Approved, &[(1, Approved)]),
+            (1, Claimed, &[]),
+            (1, Approved, &[]),
+            (1, Declined, &[(1, Declined)]),
+            (2, Pending, &[(2, Pending)]),
+            (3, Pending, &[(3, Pending), (2, Unspecified)]),
+            (3, Superseded, &[(3, Superseded)]),
         ] {
             let call = api::HeldCall {
                 number,
@@ -310,7 +336,8 @@ mod tests {
                 ..Default::default()
             };
             let reported = seen.update([&call].into_iter());
-            assert_eq!(!reported.is_empty(), is_reported, "{number} {state:?}");
+            let reported = Vec::from_iter(reported.iter().map(|it| (it.number, it.state())));
+            assert_eq!(reported, expected, "{number} {state:?}");
         }
     }
 }

@@ -39,7 +39,8 @@ pub struct HistoryArgs {
     /// Show only commands that affect this subject: agent:NAME, owner:NAME, grant-set:NAME,
     /// operator:NAME, service:NAME, gateway:NAME, connection:NAME, platform:NAME,
     /// trust-domain:NAME, audience:AUDIENCE, instance:NUMBER, token:ID, key:THUMBPRINT,
-    /// issuer:NUMBER, epoch:NUMBER, node:NUMBER, finding:NUMBER, pending:NUMBER or everything
+    /// issuer:NUMBER, epoch:NUMBER, node:NUMBER, finding:NUMBER, pending:NUMBER, call:NUMBER or
+    /// everything
     #[arg(long, value_name = "KIND:NAME")]
     about: Option<String>,
     /// Show only commands that were received by the node with this number

@@ -118,7 +118,9 @@ async fn end_own_runs(args: &StopArgs, output: Output) -> Result<(), Failure> {
         );
     };
     let committed = write.committed(committed).await?;
-    output.committed(&format!("instance {}", ended.join(", ")), committed)
+    let runs = format!("instance {}", ended.join(", "));
+    output.note(&format!("ended your runs: {runs}\n"));
+    output.committed(&runs, committed)
 }
 
 async fn stop(agent: &str, args: &StopArgs, output: Output) -> Result<(), Failure> {

@@ -130,8 +130,8 @@ const UNCHANGED: Tokens = ("unchanged", "stays dead");
 const REVOKED: Tokens = ("revoked", "dead");
 
 const PERSON: &str = "check the spelling and case of the name: Chancery keeps no list of people, \
-    so it accepts any name. To check that agents had tokens for this person, run `chancery \
-    records find --agent ID`";
+    so it accepts any name. `chancery agent instances --person NAME` lists their runs, and \
+    `chancery calls --person NAME` their calls";
 
 pub async fn suspend(args: &VerbArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.stop(&args.cluster, output)?;

@@ -47,6 +47,25 @@ pub fn delegated_advice(
     )
 }
 
+/// Like [`advice`], for a run that acts for a person. It sees only what both parties may do, so it cannot
+/// tell which of them lacks the grant.
+#[must_use]
+pub fn advice_for_person(
+    agent: &str,
+    grant_set: &str,
+    connection: &str,
+    rules: &[ToolCalls],
+    call: &Call<'_>,
+) -> String {
+    let Some(grant) = grant(connection, rules, call) else {
+        return no_suggestion(connection);
+    };
+    format!(
+        "This run acts for a person, so both the agent {agent} and the grant set `{grant_set}` must \
+         allow '{grant}'. Ask a registrar to add it where it is missing"
+    )
+}
+
 fn grant(connection: &str, rules: &[ToolCalls], call: &Call<'_>) -> Option<String> {
     let suggested = suggest(rules, call).filter(|it| (1..=MAX_TOOL_CALLS).contains(&it.len()));
     let mut text = suggested?.join(" ");

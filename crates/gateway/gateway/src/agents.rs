@@ -3,12 +3,13 @@
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use chancery_connection::{Refusal, mcp::Cancellations};
-use chancery_credential::SpiffeId;
+use chancery_credential::{Claims, InstanceNumber, SpiffeId};
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{
     Limits,
+    budgets::Budgets,
     refusals::{BUFFERS_FULL, TOO_MANY_STREAMS},
     upstream::Pool,
 };
@@ -19,9 +20,12 @@ const BUFFER_SHARES: usize = 16;
 /// How long a body waits for memory. A model request holds its own until the response begins.
 const MEMORY_WAIT: Duration = Duration::from_secs(5 * 60);
 
+/// An agent, and its instance if that runs for a person.
+type Key = (SpiffeId, Option<InstanceNumber>);
+
 /// The agents that have open streams or pooled sockets.
 pub(crate) struct Agents {
-    all: Mutex<HashMap<SpiffeId, Arc<Agent>>>,
+    all: Mutex<HashMap<Key, Arc<Agent>>>,
     streams_each: usize,
     buffer_bytes_each: usize,
     buffers: Arc<Semaphore>,
@@ -85,9 +89,16 @@ impl Agents {
         }
     }
 
-    pub(crate) fn get(&self, id: &SpiffeId) -> Arc<Agent> {
+    /// The caller's limits and sockets. Many people share one agent, so each of their runs has its own.
+    pub(crate) fn of(&self, token: &Claims, budgets: &Budgets) -> Arc<Agent> {
+        let run = (budgets.is_for_person(token))
+            .then(|| token.set.iter().find_map(InstanceNumber::from_set_name));
+        self.get((token.acting_agent().clone(), run.flatten()))
+    }
+
+    fn get(&self, key: Key) -> Arc<Agent> {
         let mut all = self.all.lock();
-        if let Some(agent) = all.get(id) {
+        if let Some(agent) = all.get(&key) {
             return agent.clone();
         }
         let agent = Arc::new(Agent {
@@ -100,7 +111,7 @@ impl Agents {
             pool: Arc::new(Pool::new(self.streams_each)),
             cancellations: Cancellations::default(),
         });
-        all.insert(id.clone(), agent.clone());
+        all.insert(key, agent.clone());
         agent
     }
 
@@ -211,7 +222,8 @@ mod tests {
             streams_per_agent: 1,
             ..Limits::default()
         });
-        let agent = |name: &str| agents.get(&format!("spiffe://test/{name}").parse().unwrap());
+        let agent =
+            |name: &str| agents.get((format!("spiffe://test/{name}").parse().unwrap(), None));
         let stream = agent("a").open_stream().unwrap();
         let buffered = [
             MIN_BUFFER_BYTES_PER_AGENT * 2,
@@ -237,7 +249,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_body_waits_for_memory_that_another_returns() {
-        let agent = Agents::new(&Limits::default()).get(&"spiffe://test/a".parse().unwrap());
+        let agent = Agents::new(&Limits::default()).get(("spiffe://test/a".parse().unwrap(), None));
         let half = MIN_BUFFER_BYTES_PER_AGENT / 2;
         let [mut first, mut second, mut third]: [Reservation; 3] = Default::default();
         for body in [&mut first, &mut second] {

@@ -156,6 +156,12 @@ fn refused(refusal: chancery_client::Refusal) -> Failure {
             let wait = humantime::format_duration(std::time::Duration::from_millis(millis));
             format!("{}; wait {wait} first", refusal.remedy)
         }
+        _ if refusal.reason == "NO_CERTIFICATE" => {
+            format!("if you use single sign-on, run `chancery login`; otherwise {}", refusal.remedy)
+        }
+        _ if refusal.reason == "METHOD_NOT_PERMITTED" && refusal.message.starts_with("person") => {
+            "this command needs an operator's role, and you are logged in as a person: ask an operator".to_owned()
+        }
         _ => refusal.remedy,
     };
     Failure {

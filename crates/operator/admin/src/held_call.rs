@@ -45,7 +45,7 @@ impl HeldCallView {
                 api::HeldCallState::ApprovedForATime => "approved-for-a-time",
                 api::HeldCallState::Declined => "declined",
                 api::HeldCallState::Superseded => "superseded",
-                api::HeldCallState::Unspecified => "unknown",
+                api::HeldCallState::Unspecified => "closed",
             },
             agent: call.agent.clone(),
             person: some(&call.person),
@@ -73,6 +73,18 @@ pub fn seconds_left(call: &api::HeldCall) -> u64 {
 /// # Errors
 /// The API call failed.
 pub async fn list(client: &Client, with_answered: bool) -> Result<Vec<api::HeldCall>, Error> {
+    list_since(client, with_answered, &mut String::new()).await
+}
+
+/// Like [`list`], from a state that is no older than `revision`, which it then advances.
+///
+/// # Errors
+/// The API call failed.
+pub async fn list_since(
+    client: &Client,
+    with_answered: bool,
+    revision: &mut String,
+) -> Result<Vec<api::HeldCall>, Error> {
     let mut request = api::ListHeldCallsRequest {
         with_answered,
         page_size: 1_000,
@@ -80,11 +92,13 @@ pub async fn list(client: &Client, with_answered: bool) -> Result<Vec<api::HeldC
     };
     let mut calls = Vec::new();
     loop {
+        request.min_revision.clone_from(revision);
         let page = match client.send(request.clone()).await {
             Err(error) if error.is_unknown_method() => return Ok(calls),
             page => page?,
         };
         calls.extend(page.calls);
+        *revision = page.consistency_token;
         if page.next_page_token.is_empty() {
             return Ok(calls);
         }

@@ -7,8 +7,8 @@ use std::{
 
 use chancery_client::{Client, TokenPolicy, TokenSource, api};
 use chancery_connection::{
-    ApiKind, Authority, Route, Target, api_kind, audience, mcp::is_endpoint, once_approved,
-    operations::Api, provider::Kind, rule_from_message,
+    ApiKind, Authority, Call, Route, Target, advice, advice_for_person, api_kind, audience,
+    mcp::is_endpoint, once_approved, operations::Api, provider::Kind, rule_from_message,
 };
 use chancery_credential::ToolCalls;
 use parking_lot::Mutex;
@@ -220,6 +220,16 @@ impl Table {
             caller,
             who,
             listed,
+        }
+    }
+
+    /// How to allow a call that `rules` refuse.
+    pub(crate) fn advice(&self, connection: &str, rules: &[ToolCalls], call: &Call<'_>) -> String {
+        match &self.who.person {
+            Some(person) => {
+                advice_for_person(&self.agent, &person.grant_set, connection, rules, call)
+            }
+            None => advice(&self.agent, connection, rules, call),
         }
     }
 

@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 
 use chancery_connection::{
-    ApiKind, Call, Decision, Denial, HttpCall, Refusal, advice, decide, mcp::Message,
+    ApiKind, Call, Decision, Denial, HttpCall, Refusal, decide, mcp::Message,
 };
 use chancery_credential::{ScopePattern, ToolCalls};
 use http::StatusCode;
@@ -234,7 +234,7 @@ impl ProgramCall<'_> {
 
     /// The proxy's own refusal of a call that no grant allows, for when no gateway's refusal can be
     /// shown.
-    pub(crate) fn not_granted(&self, agent: &str, connection: &Connection) -> Refusal {
+    pub(crate) fn not_granted(&self, table: &Table, connection: &Connection) -> Refusal {
         let name = &connection.spec.name;
         if connection.is_removed {
             let message = format!("the connection `{name}` was removed: ask an admin for another");
@@ -258,7 +258,7 @@ impl ProgramCall<'_> {
             .collect();
         let message = format!(
             "no grant allows this call. {}",
-            advice(agent, name, &rules, &call)
+            table.advice(name, &rules, &call)
         );
         Refusal {
             request_id: self.request_id(),

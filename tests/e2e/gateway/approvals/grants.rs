@@ -65,7 +65,7 @@ async fn commands_show_the_option_and_warn_if_it_has_no_effect() {
 
     let warning = "without approval, because grants only add access";
     for (grant, is_warned) in [
-        ("connection:shop tool=refund(amount<=5)", false),
+        ("connection:shop tool=refund(amount<=5)", true),
         ("connection:github GET /repos/", false),
         ("connection:github tool=pulls.*(repo=acme/app)", true),
         ("connection:api POST /", true),

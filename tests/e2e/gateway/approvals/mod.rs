@@ -1,5 +1,6 @@
 //! Calls that a gateway holds until a person approves them.
 
+mod command_line;
 mod grants;
 mod kills;
 mod lifecycle;

@@ -350,3 +350,23 @@ async fn a_saved_instance_serves_only_its_person_and_a_changed_rule_ends_its_run
     c.set_rule("agent=other");
     assert_ends(&mut run, "may no longer run this agent").await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_persons_open_streams_do_not_block_another_persons_run() {
+    let d = Deployment::start(&["--max-streams-per-agent=1", "--approval-wait=10m"]).await;
+    let c = Company::on(d, 600).await;
+    c.d.succeed(&[
+        "allow",
+        "coder",
+        "connection:api DELETE / approval=required",
+    ]);
+    let [ann, bob] = ["ann", "bob"].map(|it| c.log_in_and_run(it));
+    let caller = ann.connect(HOST).await;
+    let request = caller.request("DELETE", "/7").body(text_body("")).unwrap();
+    let _held = tokio::spawn(async move { caller.fetch(request).await });
+    let is_held = async || c.json("ann", "held").get(0).map(drop);
+    until("the call was held", is_held).await;
+
+    assert!(!works(&ann).await && works(&bob).await);
+    assert_eq!(c.json("bob", "held"), json!([]));
+}

@@ -58,7 +58,14 @@ async fn answer_calls(mut client: Client) {
         let outcome = client
             .write(Command::AnswerCall { number, answer }, 3)
             .await;
-        if answer == CallAnswer::No && outcome.is_some_and(|it| it.verdict.is_ok()) {
+        if answer == CallAnswer::Once || !outcome.is_some_and(|it| it.verdict.is_ok()) {
+            continue;
+        }
+        // A node reports success only if the call was not claimed first.
+        let state = read(&mut client, move |state| {
+            state.held_call(number).map(|it| it.state)
+        });
+        if state.await.flatten() == Some(CallState::Declined) {
             client.oracle.lock().declined(number);
         }
     }

@@ -116,9 +116,10 @@ impl Provider {
             Failure::refused(format_args!(
                 "cannot use the identity provider's discovery document `{url}`: {why}"
             ))
-            .next(
-                "try again; if the problem persists, contact the identity provider's administrator",
-            )
+            .next(match why.to_string().contains("UnknownIssuer") {
+                true => "ask a Chancery admin to give the provider's root certificate, with the option --roots of `chancery platform`",
+                false => "try again; if the problem persists, contact the identity provider's administrator",
+            })
         };
         let request = oauth2::http::Request::get(&url).body(Vec::new());
         let request = request.map_err(|error| wrong(&error))?;

@@ -60,10 +60,11 @@ pub enum PlatformCommand {
     Put(PutArgs),
     /// Trust an identity provider for people, so that agents can act on their behalf
     ///
-    /// An agent exchanges a person's ID token or access token (`chancery token exchange`) for a
-    /// Chancery token whose `sub` is that person. The new token is limited by both the agent's
-    /// grants and the person's grant set. `chancery suspend agent people/ann` revokes the tokens
-    /// that any agent holds for the person `ann`.
+    /// A person runs `chancery login`, and can then run the agents that their rule lists. Such an
+    /// agent can also exchange a person's ID token or access token (`chancery token exchange`).
+    /// Either way, its token's `sub` is that person, and the token is limited by both the agent's
+    /// grants and the person's grant set. `chancery suspend person ann` revokes the tokens that
+    /// any agent holds for the person `ann`.
     ///
     /// If an identity provider with this name exists, this command replaces it, unless you give
     /// --add.
@@ -263,7 +264,9 @@ async fn put(
     }
     if is_for_people {
         output.note(
-            "\nnext: to act for a person, an agent runs\n  chancery token exchange FILE \
+            "\nnext: to run an agent, a person runs `chancery login --endpoint HOST:PORT --root \
+             root.pem`, with a node's address and a copy of `root.pem` from your profile.\n\
+             To act for a person in a service, an agent runs\n  chancery token exchange FILE \
              --audience URL --scope SCOPE\nwhere FILE contains the token that the person got \
              from the identity provider",
         );

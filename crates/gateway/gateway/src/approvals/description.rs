@@ -35,6 +35,8 @@ pub(crate) struct Description<'a> {
     pub(crate) content: Content<'a>,
     /// The operation and its resources. An approval for a time covers every call with this text.
     pub(crate) summary: String,
+    /// Whether the request has no operation. Its resources may then be in its query.
+    pub(crate) is_unclassified: bool,
     /// The commits that the call is bound to, or empty.
     pub(crate) effect: String,
     /// Further text for the approver, to which nothing is bound.
@@ -88,12 +90,14 @@ impl Description<'_> {
             )
         };
         let (preview, omitted) = self.preview();
+        let query = self.http.target.query().filter(|_| self.is_unclassified);
         api::HoldCallRequest {
             token: token.to_owned(),
             digest: self.digest(),
             scope: hash([
                 self.http.upstream.to_string().as_bytes(),
                 self.summary.as_bytes(),
+                query.unwrap_or_default().as_bytes(),
             ]),
             summary: line(&self.summary),
             effect: line(&self.effect),
@@ -254,6 +258,7 @@ mod tests {
             http,
             content,
             summary: "refund".to_owned(),
+            is_unclassified: true,
             effect: String::new(),
             note: String::new(),
         };
@@ -286,6 +291,15 @@ mod tests {
                 "{target} {lines} {body}"
             );
         }
+    }
+
+    #[test]
+    fn an_approval_for_a_time_covers_another_body_but_not_another_query() {
+        let scope = |target, body: &str| {
+            message(target, Content::Http(&HeaderMap::new(), body.as_bytes())).scope
+        };
+        assert_eq!(scope("/a?id=5", "1"), scope("/a?id=5", "2"));
+        assert_ne!(scope("/a?id=5", "1"), scope("/a?all=true", "1"));
     }
 
     #[test]

@@ -154,7 +154,8 @@ pub(crate) fn refusal(call: &api::HeldCall) -> Refusal {
     match call.state() {
         HeldCallState::Pending => NEEDS_APPROVAL.because(format!(
             "this call needs approval, and was not sent. It is request {number}. Ask a person to run \
-             `chancery held show {number}` and approve it, and then send the same call again"
+             `chancery held show {number}` and approve it, and then send the same call again from \
+             this run. The request ends when the run does"
         )),
         HeldCallState::Declined => DECLINED.because(match call.reason.replace(char::is_control, " ").trim() {
             "" => format!("{approver} declined this call (request {number}), so do not repeat it"),
@@ -183,7 +184,7 @@ fn not_held(error: Error) -> Refusal {
     match refusal {
         Some(it) if it.reason == reasons::HELD_CALLS_FULL => HELD_CALLS_FULL.because(format!(
             "this call needs approval, and was not sent: {}. Ask a person to answer the calls in \
-             `chancery held` first",
+             `chancery held` first. A request that a newer commit has superseded counts for ten minutes",
             it.message
         )),
         _ => unavailable(&error),

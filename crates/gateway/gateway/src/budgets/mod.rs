@@ -15,7 +15,7 @@ use std::{collections::HashMap, sync::Arc};
 
 use chancery_budget::{ALL_CONNECTIONS, prices::Prices};
 use chancery_client::{api, api::budget_key::Subject};
-use chancery_credential::{Claims, ConsistencyToken, GrantSetName};
+use chancery_credential::{Claims, ConsistencyToken, GrantSetName, SpiffeId};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
@@ -48,6 +48,10 @@ struct Table {
 }
 
 impl Table {
+    fn is_person(&self, id: &SpiffeId) -> bool {
+        self.people.iter().any(|it| id.matches_pattern(it))
+    }
+
     /// Every budget, and every person's share that is in use.
     fn all(&self) -> impl Iterator<Item = Arc<Budget>> {
         let defaults = self.by_connection.values().flat_map(|it| &it.each_person);
@@ -203,6 +207,11 @@ impl Budgets {
             .map(|it| it.prices.clone())
     }
 
+    /// Whether an agent acts for a person with this token.
+    pub(crate) fn is_for_person(&self, token: &Claims) -> bool {
+        !token.act.is_empty() && self.table.read().is_person(&token.sub)
+    }
+
     /// The budgets of every person, agent, template and owner in the token, so that delegation evades
     /// no budget.
     pub(crate) fn covering(&self, connection: &str, token: &Claims) -> CoveringBudgets {
@@ -228,7 +237,7 @@ impl Budgets {
             }
             if !subjects.each_person.is_empty()
                 && !token.act.is_empty()
-                && table.people.iter().any(|it| token.sub.matches_pattern(it))
+                && table.is_person(&token.sub)
             {
                 let own = subjects
                     .agents

@@ -173,7 +173,7 @@ async fn fetch(
         is_websocket: false,
         accepts_trailers: false,
     };
-    let agent = shared.agents.get(caller.token.acting_agent());
+    let agent = shared.agents.of(caller.token, &shared.connections.budgets);
     let destination = Destination {
         dialer: &shared.dialer,
         verifier: &shared.verifier,

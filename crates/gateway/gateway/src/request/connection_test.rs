@@ -13,7 +13,10 @@ pub(super) async fn run(
 ) -> Result<ConnectionTest, Refusal> {
     let token = caller.token;
     authenticate::check_minted_for(token, connection)?;
-    let _permit = shared.agents.get(token.acting_agent()).open_stream()?;
+    let _permit = shared
+        .agents
+        .of(token, &shared.connections.budgets)
+        .open_stream()?;
     let Some(provider) = &connection.usable_secret()?.provider else {
         let issued = match has_credential(&connection.spec) {
             true => "the stored secret (not tried at the API)".to_owned(),

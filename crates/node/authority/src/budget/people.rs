@@ -56,6 +56,18 @@ impl State {
         default.filter(|_| matches!(&key.subject, BudgetSubject::Agent(id) if self.is_person(id)))
     }
 
+    /// The ledger of a new budget. A person's own starts with what they have spent of the default.
+    pub(super) fn new_ledger(&self, key: &BudgetKey, limit: u64, now_ms: u64) -> BudgetLedger {
+        let mut ledger = BudgetLedger::new(key.period, limit);
+        if let BudgetSubject::Agent(person) = &key.subject
+            && let Some(default) = self.default_for(key)
+        {
+            let usage = self.person_budget(default, person).ledger.usage(now_ms);
+            (ledger.settled, ledger.resets_ms) = (usage.spent, usage.resets_ms);
+        }
+        ledger
+    }
+
     /// The ledger that a gateway's report is about. `None` if there is none, or no room for it.
     #[must_use]
     pub fn reported_budget(&self, report: &SliceReport) -> Option<Arc<BudgetRecord>> {

@@ -73,7 +73,7 @@ impl Transition<'_> {
                         true => ReservationRule::Incremental,
                         false => ReservationRule::Requested,
                     },
-                    ..BudgetLedger::new(key.period, limit)
+                    ..self.state.new_ledger(key, limit, self.now.calendar_ms())
                 },
             },
         };

@@ -649,19 +649,19 @@ reasons! {
         "correct the request"
     HeldCallUnknown "HELD_CALL_UNKNOWN" NotFound
         "call {} is not held for you to answer, because it has expired, was voided or never existed"
-        "list the held calls with `chancery approve`; an agent that retries makes a new request"
+        "list the held calls with `chancery held`; an agent that retries makes a new request"
     HeldCallChanged "HELD_CALL_CHANGED" FailedPrecondition
         "call {}"
-        "list the held calls with `chancery approve`"
+        "list the held calls with `chancery held`"
     HeldCallsFull "HELD_CALLS_FULL" ResourceExhausted
         "too many calls need approval ({}, which is the limit)"
-        "wait until a person has answered the earlier calls"
+        "wait until a person has answered the earlier calls; one that a newer commit has superseded counts for ten minutes"
     RunNotIsolated "RUN_NOT_ISOLATED" PermissionDenied
         "call {} is from a run that you started without isolation, so its agent could have sent this approval with your key"
-        "ask another operator to approve it, or run the agent with `--isolate`; an admin can allow this with `chancery settings set --unisolated-self-approval true`"
+        "ask a registrar or responder of the agent to approve it, or run the agent with `--isolate` and without `--dir`; an admin can allow this with `chancery settings set --unisolated-self-approval true`"
     LoginExposed "LOGIN_EXPOSED" PermissionDenied
         "call {} cannot be approved with a login key that has started a run without isolation, because that agent could read the key"
-        "stop that run, and then run `chancery login` again"
+        "stop your runs that `chancery agent instances` shows as not isolated, and then run `chancery login` again"
 
     RevokedTokensFull "REVOKED_TOKENS_FULL" ResourceExhausted
         "signing key {} has reached the limit of individually revoked tokens"

@@ -7,8 +7,9 @@
 //!    └─────► Superseded                 also from Approved
 //! ```
 //!
-//! Every state expires by log time. Revoking the tokens of anything that a call's token names voids
-//! its request and its approval.
+//! Every state expires by log time. That stands still while the cluster is stopped, so a request or an
+//! approval also expires by the cluster wall clock. Revoking the tokens of anything that a call's token
+//! names voids its request and its approval.
 
 mod approvers;
 mod transitions;
@@ -20,6 +21,7 @@ use chancery_credential::{
     ConnectionName, GrantSetName, InstanceNumber, OwnerName, Revision, SpiffeId, Subject,
 };
 
+use crate::cluster::wall_clock::Now;
 use crate::command::details::Details;
 use crate::command::stamped::Actor;
 use crate::state::State;
@@ -104,6 +106,8 @@ pub struct HeldCallRecord {
     pub asked_ms: u64,
     /// The log time at which its state expires, in milliseconds.
     pub ends_ms: u64,
+    /// When its request or approval expires by the cluster wall clock. A claim keeps that of its approval.
+    pub deadline_ms: u64,
     /// Who answered last.
     pub answered_by: Option<Actor>,
     /// The reason for that answer.
@@ -166,6 +170,15 @@ impl HeldCallRecord {
         )
     }
 
+    /// The time until its state expires, in milliseconds.
+    fn left_ms(&self, now: Now) -> u64 {
+        let by_log = self.ends_ms.saturating_sub(now.log_ms);
+        match self.state {
+            CallState::Claimed | CallState::Declined => by_log,
+            _ => by_log.min(self.deadline_ms.saturating_sub(now.calendar_ms())),
+        }
+    }
+
     pub(crate) fn encode(&self, out: &mut Canonical) {
         let Self {
             number,
@@ -186,10 +199,18 @@ impl HeldCallRecord {
             holder,
             asked_ms,
             ends_ms,
+            deadline_ms,
             answered_by,
             reason,
         } = self;
-        for number in [number.0, *state as u64, *holder, *asked_ms, *ends_ms] {
+        for number in [
+            number.0,
+            *state as u64,
+            *holder,
+            *asked_ms,
+            *ends_ms,
+            *deadline_ms,
+        ] {
             out.u64(number);
         }
         for text in [
@@ -216,7 +237,13 @@ impl State {
     #[must_use]
     pub fn held_call(&self, number: Revision) -> Option<&Arc<HeldCallRecord>> {
         let call = self.tables.held_calls.get(&number);
-        call.filter(|call| self.log_time_ms() < call.ends_ms)
+        call.filter(|call| self.held_call_left_ms(call) > 0)
+    }
+
+    /// The time until a held call's state expires, in milliseconds.
+    #[must_use]
+    pub fn held_call_left_ms(&self, call: &HeldCallRecord) -> u64 {
+        call.left_ms(self.now())
     }
 
     /// The held calls after `number` that have not expired, oldest first.

@@ -89,6 +89,7 @@ impl Transition<'_> {
             holder: 0,
             asked_ms: self.now.calendar_ms(),
             ends_ms: 0,
+            deadline_ms: 0,
             answered_by: None,
             reason: String::new(),
         };
@@ -114,6 +115,11 @@ impl Transition<'_> {
                 CallAnswer::No,
                 CallState::Pending | CallState::Approved | CallState::ApprovedForATime,
             ) => (CallState::Declined, REMEMBERED_MS),
+            // Too late for this attempt, but no other may follow it.
+            (CallAnswer::No, CallState::Claimed) => {
+                self.keep_claimed(call);
+                return Ok(Answer::Nothing);
+            }
             _ => return Err(changed(&call)),
         };
         if state == CallState::ApprovedForATime {
@@ -149,10 +155,10 @@ impl Transition<'_> {
                 self.put_call(call, CallState::Claimed, REMEMBERED_MS);
             }
             (CallState::Claimed, true, false) => {}
-            // The approval does not last longer than the claim would have.
             (CallState::Claimed, true, true) => {
-                (call.holder, call.state) = (0, CallState::Approved);
-                self.put(Row::HeldCall(Arc::new(call)));
+                let left_ms = call.deadline_ms.saturating_sub(self.now.calendar_ms());
+                call.holder = 0;
+                self.put_call(call, CallState::Approved, left_ms.min(APPROVED_MS));
             }
             _ => return Err(changed(&call)),
         }
@@ -162,21 +168,27 @@ impl Transition<'_> {
     /// Drops the requests and approvals of calls whose token names `subject`. A claimed or declined
     /// call stays, so that its retries are still refused, but its claim can no longer be returned.
     pub(crate) fn void_calls(&mut self, subject: &Subject) {
+        // Including expired ones, which a correction of the wall clock could revive.
+        let tables = &self.state.tables;
         let calls: Vec<_> = match subject {
-            _ if self.state.tables.held_calls.is_empty() => return,
-            Subject::Everything => self.state.held_calls_after(Revision(0)).cloned().collect(),
-            _ => self.state.held_calls_of(subject).cloned().collect(),
+            Subject::Everything => tables.held_calls.values().cloned().collect(),
+            _ => (tables.call_subjects.get(subject).into_iter().flatten())
+                .filter_map(|number| tables.held_calls.get(number).cloned())
+                .collect(),
         };
         for call in calls {
             match call.state {
-                CallState::Claimed if call.holder != 0 => {
-                    let mut call = HeldCallRecord::clone(&call);
-                    call.holder = 0;
-                    self.put(Row::HeldCall(Arc::new(call)));
-                }
-                CallState::Claimed | CallState::Declined => {}
+                CallState::Claimed => self.keep_claimed(HeldCallRecord::clone(&call)),
+                CallState::Declined => {}
                 _ => self.erase(RowKey::HeldCall(call.number)),
             }
+        }
+    }
+
+    /// Makes a claim final, so that its holder cannot return it.
+    fn keep_claimed(&mut self, mut call: HeldCallRecord) {
+        if std::mem::take(&mut call.holder) != 0 {
+            self.put(Row::HeldCall(Arc::new(call)));
         }
     }
 
@@ -189,7 +201,7 @@ impl Transition<'_> {
 
     fn known_call(&self, number: Revision) -> Result<HeldCallRecord, Rejection> {
         let call = self.state.held_call(number);
-        let call = call.filter(|call| self.now.log_ms < call.ends_ms);
+        let call = call.filter(|call| call.left_ms(self.now) > 0);
         call.map(|call| HeldCallRecord::clone(call))
             .ok_or_else(|| Rejection::new(Reason::HeldCallUnknown, number))
     }
@@ -204,6 +216,10 @@ impl Transition<'_> {
         self.put(Row::HeldCall(Arc::new(HeldCallRecord {
             state,
             ends_ms: self.now.log_ms.saturating_add(lasts_ms),
+            deadline_ms: match state {
+                CallState::Claimed => call.deadline_ms,
+                _ => self.now.calendar_ms().saturating_add(lasts_ms),
+            },
             ..call
         })));
     }
@@ -213,7 +229,7 @@ fn changed(call: &HeldCallRecord) -> Rejection {
     let state = match call.state {
         CallState::Pending => "has not been approved",
         CallState::Approved | CallState::ApprovedForATime => "has already been approved",
-        CallState::Claimed => "has already been sent",
+        CallState::Claimed => "may already have been sent",
         CallState::Declined => "has been declined",
         CallState::Superseded => "has been superseded by a call with another effect",
     };

@@ -36,6 +36,8 @@ pub const MAX_PERSON_RUNS: usize = 256;
 pub const MAX_OPERATOR_RUNS: usize = 16_384;
 /// Maximum number of instances whose people one command confirms.
 pub const MAX_CONFIRMED_AT_ONCE: usize = 256;
+/// How long a run's own calls keep its instance from expiring, after its person was last confirmed.
+const MAX_UNCONFIRMED_S: u64 = 7 * 24 * 3_600;
 
 /// What an ID token proved about a person.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -212,6 +214,12 @@ impl InstanceRecord {
     #[must_use]
     pub fn person(&self) -> Option<&Person> {
         self.origin.as_ref()?.run.person.as_ref()
+    }
+
+    /// Whether its person has been unconfirmed for so long that it must expire, even if it still calls.
+    pub(crate) fn is_abandoned(&self, now_ms: u64) -> bool {
+        (self.person())
+            .is_some_and(|it| it.confirmed_at.saturating_add(MAX_UNCONFIRMED_S) < now_ms / 1_000)
     }
 }
 

@@ -52,7 +52,8 @@ fn a_call_that_is_approved_once_has_one_holder_at_a_time() {
     }
     world.must(GATEWAY, claim(number, 1, true));
     world.must(GATEWAY, claim(number, 2, false));
-    assert_eq!(world.refused("rob", reply(number, No)), changed);
+    world.must("rob", reply(number, No));
+    assert_eq!(world.refused(GATEWAY, claim(number, 2, true)), changed);
     assert_eq!(
         hold(&mut world, &spec),
         number,
@@ -61,6 +62,32 @@ fn a_call_that_is_approved_once_has_one_holder_at_a_time() {
     world.pass_ms(10 * MINUTE_MS + 1);
     world.must("node:1", Command::Tick);
     assert_ne!(hold(&mut world, &spec), number);
+}
+
+#[test]
+fn returning_a_claim_neither_extends_nor_shortens_the_approval() {
+    let (mut world, _, _, number) = pending();
+    world.must("person:ann", reply(number, Once));
+    for (holder, minutes) in [(1, 20), (2, 9), (3, 2)] {
+        world.must(GATEWAY, claim(number, holder, false));
+        world.must(GATEWAY, claim(number, holder, true));
+        world.pass_ms(minutes * MINUTE_MS);
+    }
+    assert_eq!(
+        world.refused(GATEWAY, claim(number, 4, false)),
+        Reason::HeldCallUnknown
+    );
+}
+
+#[test]
+fn an_approval_expires_while_the_cluster_is_stopped() {
+    for answer in [Once, For(30 * MINUTE_MS)] {
+        let (mut world, _, spec, number) = pending();
+        world.must("person:ann", reply(number, answer));
+        world.wall_clock_ms = Some(world.now_ms + 31 * MINUTE_MS);
+        world.must("node:1", Command::Tick);
+        assert_eq!(world.state.held_call_for(&spec), None);
+    }
 }
 
 #[test]

@@ -77,6 +77,19 @@ fn only_a_newer_id_token_of_the_same_account_extends_a_run() {
 }
 
 #[test]
+fn a_run_that_keeps_calling_expires_a_week_after_its_last_confirmation() {
+    let mut world = World::with_people();
+    let run = world.run("person:ann", "run", true);
+    let mut hours = 0;
+    while world.state.instance(run).is_some() && hours < 8 * 24 {
+        world.pass_ms(3_600_000);
+        world.must("node:1", Command::RenewInstances(vec![run]));
+        hours += 1;
+    }
+    assert!((7 * 24..8 * 24).contains(&hours), "{hours}");
+}
+
+#[test]
 fn a_name_that_is_in_use_is_not_given_to_another_account() {
     let world = World::with_people();
     assert_eq!(person(&world.state, "ann", "a new employee", 1), None);
@@ -199,6 +212,10 @@ fn each_person_spends_a_default_budget_separately() {
         ["ann", "bea", "cai"].map(of),
         [(7, 200), (0, 200), (0, 200)]
     );
+
+    world.must("rita", budget::put("users/ann", "pay", 5));
+    let own = world.state.budget(&budget::calls("users/ann", "pay"));
+    assert_eq!(own.unwrap().ledger.usage(world.now_ms).spent, 7);
 
     world.must("rita", Command::RemoveBudget(key.clone()));
     world.must("rita", each_person(100));

@@ -81,6 +81,7 @@ pub(super) fn row(call: &HeldCallRecord) -> pb::HeldCall {
         holder: call.holder,
         asked_ms: call.asked_ms,
         ends_ms: call.ends_ms,
+        deadline_ms: call.deadline_ms,
         answered_by: call.answered_by.as_ref().map(actor),
         reason: call.reason.clone(),
     }
@@ -95,6 +96,7 @@ pub(super) fn read_row(row: &pb::HeldCall) -> Result<HeldCallRecord, Undecodable
         holder: row.holder,
         asked_ms: row.asked_ms,
         ends_ms: row.ends_ms,
+        deadline_ms: row.deadline_ms,
         answered_by: row
             .answered_by
             .as_ref()
@@ -157,12 +159,19 @@ pub(crate) mod samples {
             revision(),
             call_spec(),
             select(&STATES[..]),
-            any::<[u64; 3]>(),
+            any::<[u64; 4]>(),
             option::of(actor()),
             text(),
         )
             .prop_map(
-                |(number, spec, state, [holder, asked_ms, ends_ms], answered_by, reason)| {
+                |(
+                    number,
+                    spec,
+                    state,
+                    [holder, asked_ms, ends_ms, deadline_ms],
+                    answered_by,
+                    reason,
+                )| {
                     HeldCallRecord {
                         number,
                         spec,
@@ -170,6 +179,7 @@ pub(crate) mod samples {
                         holder,
                         asked_ms,
                         ends_ms,
+                        deadline_ms,
                         answered_by,
                         reason,
                     }

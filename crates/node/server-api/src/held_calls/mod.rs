@@ -85,11 +85,21 @@ impl HeldCallService for HeldCalls {
                 return Err(parse::invalid("lasts", "only an approval has a duration"));
             }
         };
-        let command = Command::AnswerCall {
-            number: Revision(message.number),
-            answer,
-        };
+        let number = Revision(message.number);
+        let command = Command::AnswerCall { number, answer };
         let done = self.replica.command(&caller, message.meta, command).await?;
+        let is_claimed = |state: &State| {
+            state
+                .held_call(number)
+                .is_some_and(|it| it.state == CallState::Claimed)
+        };
+        // Success must mean that a declined call is never sent.
+        if answer == CallAnswer::No && self.replica.read_state(is_claimed).await?.0 {
+            let about = format!(
+                "{number} may already have been sent. Its approval is now withdrawn, so no later attempt will send it"
+            );
+            return Err(rejected(&Rejection::new(Reason::HeldCallChanged, about)));
+        }
         Ok(Response::new(api::AnswerHeldCallResponse {
             committed: Some(self.replica.committed(&done)),
         }))
@@ -274,7 +284,7 @@ fn call_message(state: &State, call: &HeldCallRecord) -> api::HeldCall {
     let delegators = spec.parties().skip(1).filter(|it| Some(*it) != person);
     let instance = spec.instances().next();
     let origin = instance.and_then(|it| state.instance(it)?.origin.as_ref());
-    let ends_in = Duration::from_millis(call.ends_ms.saturating_sub(state.log_time_ms()));
+    let ends_in = Duration::from_millis(state.held_call_left_ms(call));
     api::HeldCall {
         agent: spec.agent().to_string(),
         person: person.map(ToString::to_string).unwrap_or_default(),

@@ -87,7 +87,7 @@ pub async fn warn_of_old_gateways<'a>(
 }
 
 /// Warns about each grant with `approval=required` whose calls another of the same holder's grants
-/// allows without approval. A grant that allows only some of them, such as small refunds, is intended.
+/// allows without approval. That may be intended, as for small refunds.
 pub fn warn_of_bypassed_approvals(grants: &[api::Grant], notes: Notes) {
     let rules = |grant: &api::Grant| {
         let rules = grant.tool_calls.iter().filter_map(rule_from_message);
@@ -113,13 +113,18 @@ pub fn warn_of_bypassed_approvals(grants: &[api::Grant], notes: Notes) {
                 && wide.iter().any(|it| it.is_path_rule() && may_write(it))
             {
                 "may allow"
+            } else if wide
+                .iter()
+                .any(|it| RuleKind::Http.covers(&narrow, std::slice::from_ref(it)))
+            {
+                "allows some"
             } else {
                 continue;
             };
             let [plain, held] = [plain, held].map(|it| GrantView::from(it.clone()));
             notes.note_always(&format!(
                 "`{plain}` {verb} calls of `{held}` without approval, because grants only add access; \
-                 remove or narrow the first grant"
+                 if you did not intend that, remove or narrow the first grant"
             ));
         }
     }

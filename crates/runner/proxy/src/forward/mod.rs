@@ -339,7 +339,7 @@ impl Prepared {
             refusal.reason == "GATEWAY_UNREACHABLE" || GRANT_CHANGED.contains(&&*refusal.reason);
         let refusal = match choice.is_allowed || refusal.status == StatusCode::FORBIDDEN {
             true => refusal,
-            false => call.not_granted(&table.agent, choice.connection),
+            false => call.not_granted(table, choice.connection),
         };
         (is_fresh || !is_outdated).then(|| refuse(&refusal, Some(&choice.connection.spec)))
     }
@@ -403,7 +403,7 @@ impl Prepared {
                 .await;
         }
         let Some(grant) = choice.grant else {
-            return Err(call.not_granted(&table.agent, choice.connection));
+            return Err(call.not_granted(table, choice.connection));
         };
         let mut token = match grant.tokens.token().await.map_err(mint_refusal) {
             Ok(token) => token,

@@ -50,6 +50,9 @@ pub(in crate::operations) fn of(
 ) -> Result<Option<Effect>, Unclassified> {
     let is_graphql = request.path.ends_with("/graphql");
     match (operations, as_rest(request)) {
+        ([], _) if may_merge(request)? => Err(invalid(
+            "the request is not one of the documented forms of a merge, or has an unusual header",
+        )),
         ([], _) => Ok(None),
         (_, rest) if operations.iter().any(|it| it.name == "pulls.merge") => Ok(match rest {
             _ if is_graphql => graphql_merge(request)?,
@@ -60,6 +63,20 @@ pub(in crate::operations) fn of(
         (_, None) if !is_graphql => Ok(push(request, operations)),
         _ => Ok(None),
     }
+}
+
+/// Whether a server could take an unclassified request for a merge.
+fn may_merge(request: &Request<'_>) -> Result<bool, Unclassified> {
+    let path = percent_decode_str(request.path)
+        .decode_utf8_lossy()
+        .to_lowercase();
+    let segments = || path.split('/').filter(|it| !it.is_empty());
+    if segments().take(3).any(|it| it.starts_with("graphql")) && !segments().any(|it| it == "repos")
+    {
+        return Ok(!request.body.is_empty() && graphql_merge(request)?.is_some());
+    }
+    let mut rest = segments().skip_while(|it| *it != "pulls");
+    Ok(rest.any(|it| it.starts_with("merge")))
 }
 
 fn push(request: &Request<'_>, operations: &[Operation]) -> Option<Effect> {
@@ -250,6 +267,31 @@ mod tests {
                     assert_eq!(found, expected.map_err(str::to_owned), "{action} {body}")
                 }
             }
+        }
+    }
+
+    #[test]
+    fn an_unclassified_request_that_may_merge_cannot_be_approved() {
+        let headers =
+            HeaderMap::from_iter([(header::CONTENT_TYPE, "application/json".parse().unwrap())]);
+        let mutation = |name| {
+            format!(
+                r#"{{"query":"mutation {{ {name}(input: {{pullRequestId: \"1\"}}) {{ a }} }}"}}"#
+            )
+        };
+        for (path, body, is_refused) in [
+            ("/repos/a/b/pulls/7/merge", String::new(), true),
+            ("/repositories/1/pulls/7/M%65rge.json", String::new(), true),
+            ("/repos/graphql/b/pulls/7/merge", String::new(), true),
+            ("/repos/a/b/pulls/7/unknown", String::new(), false),
+            ("/graphql/", mutation(r"\u006dergePullRequest"), true),
+            ("/graphql", mutation("closePullRequest"), false),
+        ] {
+            let request = Request {
+                body: body.as_bytes(),
+                ..Request::without_body("POST", "api.github.com", path, &headers)
+            };
+            assert_eq!(of(&request, &[]).is_err(), is_refused, "{path} {body}");
         }
     }
 

@@ -44,7 +44,7 @@ impl<'a> Admitted<'a> {
         check_header_size(&head.headers, context.limits.header_bytes)?;
         hygiene::check_method(&head.method)?;
         let route = parse_route(uri)?;
-        let agent = context.agents.get(token.acting_agent());
+        let agent = context.agents.of(token, &context.connections.budgets);
         let secret = connection.usable_secret()?;
         let stream = Arc::new(Stream {
             _permit: agent.open_stream()?,

@@ -203,6 +203,7 @@ async fn bind(
             [] => unclassified(state),
             _ => Description::of_operations(api, operations, None),
         },
+        is_unclassified: operations.is_empty() && !is_mcp,
         effect: String::new(),
         note: String::new(),
     };

@@ -94,8 +94,8 @@ impl Calls {
             }
             Command::AnswerCall { number, answer } => {
                 let call = self.0.get_mut(number).unwrap();
-                require(call.holder.is_none(), || {
-                    format!("L9: call {number} is answered after it may have been sent")
+                require(call.holder.is_none() || *answer == CallAnswer::No, || {
+                    format!("L9: call {number} is approved after it may have been sent")
                 })?;
                 if *answer == CallAnswer::No {
                     call.close();

@@ -27,6 +27,8 @@ pub struct World {
     pub state: State,
     pub log: Vec<(Revision, Stamped)>,
     pub now_ms: u64,
+    /// What the nodes' clocks show, if the leader corrects the cluster wall clock.
+    pub wall_clock_ms: Option<u64>,
     /// The revocation view and the directory, which receive the events of each applied command.
     pub consumers: Consumers,
     requests: u64,
@@ -38,6 +40,7 @@ impl World {
             state: State::default(),
             log: Vec::new(),
             now_ms: START_MS,
+            wall_clock_ms: None,
             consumers: Consumers::new(),
             requests: 0,
         }
@@ -197,7 +200,7 @@ impl World {
             },
             stamp: Stamp {
                 time_ms: self.now_ms,
-                calendar_ms: None,
+                calendar_ms: self.wall_clock_ms,
                 entropy: [7; 32],
             },
         }
