@@ -398,7 +398,10 @@ func (x *Grant) GetLimitedAudience() string {
 type Limits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The maximum number of mints per second at each node. 0 means unlimited.
-	Rate          uint32 `protobuf:"varint,1,opt,name=rate,proto3" json:"rate,omitempty"`
+	Rate uint32 `protobuf:"varint,1,opt,name=rate,proto3" json:"rate,omitempty"`
+	// Whether the agent gets only tokens whose subject is a person. In an update, unset keeps the
+	// current value. Needs cluster version 20.
+	PeopleOnly    *bool `protobuf:"varint,2,opt,name=people_only,json=peopleOnly,proto3,oneof" json:"people_only,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -438,6 +441,13 @@ func (x *Limits) GetRate() uint32 {
 		return x.Rate
 	}
 	return 0
+}
+
+func (x *Limits) GetPeopleOnly() bool {
+	if x != nil && x.PeopleOnly != nil {
+		return *x.PeopleOnly
+	}
+	return false
 }
 
 // An agent's registration.
@@ -1896,9 +1906,12 @@ const file_chancery_v1_agent_proto_rawDesc = "" +
 	"\n" +
 	"tool_calls\x18\b \x03(\v2\x16.chancery.v1.ToolCallsR\ttoolCalls\x12)\n" +
 	"\x10limited_audience\x18\t \x01(\tR\x0flimitedAudienceB\b\n" +
-	"\x06_depth\"\x1c\n" +
+	"\x06_depth\"R\n" +
 	"\x06Limits\x12\x12\n" +
-	"\x04rate\x18\x01 \x01(\rR\x04rate\"\xb6\x02\n" +
+	"\x04rate\x18\x01 \x01(\rR\x04rate\x12$\n" +
+	"\vpeople_only\x18\x02 \x01(\bH\x00R\n" +
+	"peopleOnly\x88\x01\x01B\x0e\n" +
+	"\f_people_only\"\xb6\x02\n" +
 	"\tAgentSpec\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x16\n" +
 	"\x06owners\x18\x02 \x03(\tR\x06owners\x12\x1f\n" +
@@ -2135,6 +2148,7 @@ func file_chancery_v1_agent_proto_init() {
 	file_chancery_v1_consistency_proto_init()
 	file_chancery_v1_token_proto_init()
 	file_chancery_v1_agent_proto_msgTypes[5].OneofWrappers = []any{}
+	file_chancery_v1_agent_proto_msgTypes[6].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -358,6 +358,7 @@ type BudgetKey struct {
 	//
 	//	*BudgetKey_Agent
 	//	*BudgetKey_Owner
+	//	*BudgetKey_EachPerson
 	Subject isBudgetKey_Subject `protobuf_oneof:"subject"`
 	// What is counted: a `BudgetUnit`, or the number of an `ExtendedBudgetUnit`.
 	Unit BudgetUnit `protobuf:"varint,4,opt,name=unit,proto3,enum=chancery.v1.BudgetUnit" json:"unit,omitempty"`
@@ -429,6 +430,15 @@ func (x *BudgetKey) GetOwner() string {
 	return ""
 }
 
+func (x *BudgetKey) GetEachPerson() bool {
+	if x != nil {
+		if x, ok := x.Subject.(*BudgetKey_EachPerson); ok {
+			return x.EachPerson
+		}
+	}
+	return false
+}
+
 func (x *BudgetKey) GetUnit() BudgetUnit {
 	if x != nil {
 		return x.Unit
@@ -458,9 +468,17 @@ type BudgetKey_Owner struct {
 	Owner string `protobuf:"bytes,3,opt,name=owner,proto3,oneof"`
 }
 
+type BudgetKey_EachPerson struct {
+	// Each person has this budget separately, unless they have one of their own (`agent`) with the same
+	// connection, unit and period. Must be true. Needs cluster version 20.
+	EachPerson bool `protobuf:"varint,6,opt,name=each_person,json=eachPerson,proto3,oneof"`
+}
+
 func (*BudgetKey_Agent) isBudgetKey_Subject() {}
 
 func (*BudgetKey_Owner) isBudgetKey_Subject() {}
+
+func (*BudgetKey_EachPerson) isBudgetKey_Subject() {}
 
 // A budget.
 type Budget struct {
@@ -475,7 +493,9 @@ type Budget struct {
 	// The state of the current period. Unset in `WatchConnectionsResponse`.
 	Usage *BudgetUsage `protobuf:"bytes,4,opt,name=usage,proto3" json:"usage,omitempty"`
 	// What model calls reserve.
-	Reservation   *ReservationRule `protobuf:"varint,5,opt,name=reservation,proto3,enum=chancery.v1.ReservationRule,oneof" json:"reservation,omitempty"`
+	Reservation *ReservationRule `protobuf:"varint,5,opt,name=reservation,proto3,enum=chancery.v1.ReservationRule,oneof" json:"reservation,omitempty"`
+	// Whether this is one person's usage of the budget for each person. `key.agent` is that person.
+	IsDefault     *bool `protobuf:"varint,6,opt,name=is_default,json=isDefault,proto3,oneof" json:"is_default,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -543,6 +563,13 @@ func (x *Budget) GetReservation() ReservationRule {
 		return *x.Reservation
 	}
 	return ReservationRule_RESERVATION_RULE_UNSPECIFIED
+}
+
+func (x *Budget) GetIsDefault() bool {
+	if x != nil && x.IsDefault != nil {
+		return *x.IsDefault
+	}
+	return false
 }
 
 // What has become of a budget in the current period. Gateways report every few seconds.
@@ -854,7 +881,10 @@ type ListBudgetsRequest struct {
 	// If set, lists only the budgets whose subject is the agent with this SPIFFE ID.
 	Agent string `protobuf:"bytes,5,opt,name=agent,proto3" json:"agent,omitempty"`
 	// If set, lists only the budgets whose subject is this owner.
-	Owner         string `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
+	Owner string `protobuf:"bytes,6,opt,name=owner,proto3" json:"owner,omitempty"`
+	// Whether to list the budgets for each person too. If `agent` is a person, they are listed with that
+	// person's usage.
+	WithDefaults  *bool `protobuf:"varint,7,opt,name=with_defaults,json=withDefaults,proto3,oneof" json:"with_defaults,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -931,6 +961,13 @@ func (x *ListBudgetsRequest) GetOwner() string {
 	return ""
 }
 
+func (x *ListBudgetsRequest) GetWithDefaults() bool {
+	if x != nil && x.WithDefaults != nil {
+		return *x.WithDefaults
+	}
+	return false
+}
+
 // The response of `BudgetService.ListBudgets`.
 type ListBudgetsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -998,7 +1035,7 @@ func (x *ListBudgetsResponse) GetNextPageToken() string {
 // The request of `BudgetService.LeaseBudgets`.
 type LeaseBudgetsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// At most 4,096 reports, each about another budget.
+	// At most 4,096 reports, each about another budget or person.
 	Reports []*SliceReport `protobuf:"bytes,1,rep,name=reports,proto3" json:"reports,omitempty"`
 	// The consistency token of the `WatchConnectionsResponse` that the budgets' ids come from. The
 	// request is refused if it is from another cluster ID.
@@ -1074,7 +1111,9 @@ type SliceReport struct {
 	// Whether no response has confirmed this slice yet. Only such a report starts a slice.
 	IsNew bool `protobuf:"varint,7,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
 	// What the slice wants of the overdraft.
-	Overdraft     *OverdraftClaim `protobuf:"varint,8,opt,name=overdraft,proto3,enum=chancery.v1.OverdraftClaim,oneof" json:"overdraft,omitempty"`
+	Overdraft *OverdraftClaim `protobuf:"varint,8,opt,name=overdraft,proto3,enum=chancery.v1.OverdraftClaim,oneof" json:"overdraft,omitempty"`
+	// For a budget for each person: the person's SPIFFE ID. Those of one request may have 256 KiB.
+	Person        *string `protobuf:"bytes,9,opt,name=person,proto3,oneof" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1163,6 +1202,13 @@ func (x *SliceReport) GetOverdraft() OverdraftClaim {
 		return *x.Overdraft
 	}
 	return OverdraftClaim_OVERDRAFT_CLAIM_UNSPECIFIED
+}
+
+func (x *SliceReport) GetPerson() string {
+	if x != nil && x.Person != nil {
+		return *x.Person
+	}
+	return ""
 }
 
 // The response of `BudgetService.LeaseBudgets`.
@@ -1484,23 +1530,28 @@ var File_chancery_v1_budget_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_budget_proto_rawDesc = "" +
 	"\n" +
-	"\x18chancery/v1/budget.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1dchancery/v1/consistency.proto\"\xc6\x01\n" +
+	"\x18chancery/v1/budget.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1dchancery/v1/consistency.proto\"\xe9\x01\n" +
 	"\tBudgetKey\x12\x1e\n" +
 	"\n" +
 	"connection\x18\x01 \x01(\tR\n" +
 	"connection\x12\x16\n" +
 	"\x05agent\x18\x02 \x01(\tH\x00R\x05agent\x12\x16\n" +
-	"\x05owner\x18\x03 \x01(\tH\x00R\x05owner\x12+\n" +
+	"\x05owner\x18\x03 \x01(\tH\x00R\x05owner\x12!\n" +
+	"\veach_person\x18\x06 \x01(\bH\x00R\n" +
+	"eachPerson\x12+\n" +
 	"\x04unit\x18\x04 \x01(\x0e2\x17.chancery.v1.BudgetUnitR\x04unit\x121\n" +
 	"\x06period\x18\x05 \x01(\x0e2\x19.chancery.v1.BudgetPeriodR\x06periodB\t\n" +
-	"\asubject\"\xdd\x01\n" +
+	"\asubject\"\x90\x02\n" +
 	"\x06Budget\x12(\n" +
 	"\x03key\x18\x01 \x01(\v2\x16.chancery.v1.BudgetKeyR\x03key\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\x04R\x05limit\x12\x0e\n" +
 	"\x02id\x18\x03 \x01(\x04R\x02id\x12.\n" +
 	"\x05usage\x18\x04 \x01(\v2\x18.chancery.v1.BudgetUsageR\x05usage\x12C\n" +
-	"\vreservation\x18\x05 \x01(\x0e2\x1c.chancery.v1.ReservationRuleH\x00R\vreservation\x88\x01\x01B\x0e\n" +
-	"\f_reservation\"l\n" +
+	"\vreservation\x18\x05 \x01(\x0e2\x1c.chancery.v1.ReservationRuleH\x00R\vreservation\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"is_default\x18\x06 \x01(\bH\x01R\tisDefault\x88\x01\x01B\x0e\n" +
+	"\f_reservationB\r\n" +
+	"\v_is_default\"l\n" +
 	"\vBudgetUsage\x12\x14\n" +
 	"\x05spent\x18\x01 \x01(\x04R\x05spent\x12\x16\n" +
 	"\x06leased\x18\x02 \x01(\x04R\x06leased\x12\x12\n" +
@@ -1518,7 +1569,7 @@ const file_chancery_v1_budget_proto_rawDesc = "" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12(\n" +
 	"\x03key\x18\x02 \x01(\v2\x16.chancery.v1.BudgetKeyR\x03key\"L\n" +
 	"\x14RemoveBudgetResponse\x124\n" +
-	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\xbf\x01\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\xfb\x01\n" +
 	"\x12ListBudgetsRequest\x12\x1b\n" +
 	"\tpage_size\x18\x01 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
@@ -1528,14 +1579,16 @@ const file_chancery_v1_budget_proto_rawDesc = "" +
 	"connection\x18\x04 \x01(\tR\n" +
 	"connection\x12\x14\n" +
 	"\x05agent\x18\x05 \x01(\tR\x05agent\x12\x14\n" +
-	"\x05owner\x18\x06 \x01(\tR\x05owner\"\x99\x01\n" +
+	"\x05owner\x18\x06 \x01(\tR\x05owner\x12(\n" +
+	"\rwith_defaults\x18\a \x01(\bH\x00R\fwithDefaults\x88\x01\x01B\x10\n" +
+	"\x0e_with_defaults\"\x99\x01\n" +
 	"\x13ListBudgetsResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12-\n" +
 	"\abudgets\x18\x02 \x03(\v2\x13.chancery.v1.BudgetR\abudgets\x12&\n" +
 	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"v\n" +
 	"\x13LeaseBudgetsRequest\x122\n" +
 	"\areports\x18\x01 \x03(\v2\x18.chancery.v1.SliceReportR\areports\x12+\n" +
-	"\x11consistency_token\x18\x02 \x01(\tR\x10consistencyToken\"\x82\x02\n" +
+	"\x11consistency_token\x18\x02 \x01(\tR\x10consistencyToken\"\xaa\x02\n" +
 	"\vSliceReport\x12\x16\n" +
 	"\x06budget\x18\x01 \x01(\x04R\x06budget\x12\x14\n" +
 	"\x05slice\x18\x02 \x01(\x04R\x05slice\x12\x1a\n" +
@@ -1544,9 +1597,11 @@ const file_chancery_v1_budget_proto_rawDesc = "" +
 	"\x06wanted\x18\x05 \x01(\x04R\x06wanted\x12\x16\n" +
 	"\x06needed\x18\x06 \x01(\x04R\x06needed\x12\x15\n" +
 	"\x06is_new\x18\a \x01(\bR\x05isNew\x12>\n" +
-	"\toverdraft\x18\b \x01(\x0e2\x1b.chancery.v1.OverdraftClaimH\x00R\toverdraft\x88\x01\x01B\f\n" +
+	"\toverdraft\x18\b \x01(\x0e2\x1b.chancery.v1.OverdraftClaimH\x00R\toverdraft\x88\x01\x01\x12\x1b\n" +
+	"\x06person\x18\t \x01(\tH\x01R\x06person\x88\x01\x01B\f\n" +
 	"\n" +
-	"_overdraft\"G\n" +
+	"_overdraftB\t\n" +
+	"\a_person\"G\n" +
 	"\x14LeaseBudgetsResponse\x12/\n" +
 	"\x06leases\x18\x01 \x03(\v2\x17.chancery.v1.SliceLeaseR\x06leases\"\x9d\x02\n" +
 	"\n" +
@@ -1693,9 +1748,11 @@ func file_chancery_v1_budget_proto_init() {
 	file_chancery_v1_budget_proto_msgTypes[0].OneofWrappers = []any{
 		(*BudgetKey_Agent)(nil),
 		(*BudgetKey_Owner)(nil),
+		(*BudgetKey_EachPerson)(nil),
 	}
 	file_chancery_v1_budget_proto_msgTypes[1].OneofWrappers = []any{}
 	file_chancery_v1_budget_proto_msgTypes[3].OneofWrappers = []any{}
+	file_chancery_v1_budget_proto_msgTypes[7].OneofWrappers = []any{}
 	file_chancery_v1_budget_proto_msgTypes[10].OneofWrappers = []any{}
 	file_chancery_v1_budget_proto_msgTypes[12].OneofWrappers = []any{}
 	type x struct{}

@@ -1030,8 +1030,10 @@ type CallDetails struct {
 	Unclassified *bool `protobuf:"varint,14,opt,name=unclassified,proto3,oneof" json:"unclassified,omitempty"`
 	// What is known about an unclassified call. The name is `unknown` if only a resource is known.
 	ProbableOperations []*CallOperation `protobuf:"bytes,15,rep,name=probable_operations,json=probableOperations,proto3" json:"probable_operations,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// Set if the call needed approval.
+	Approval      *CallApproval `protobuf:"bytes,16,opt,name=approval,proto3,oneof" json:"approval,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *CallDetails) Reset() {
@@ -1169,6 +1171,68 @@ func (x *CallDetails) GetProbableOperations() []*CallOperation {
 	return nil
 }
 
+func (x *CallDetails) GetApproval() *CallApproval {
+	if x != nil {
+		return x.Approval
+	}
+	return nil
+}
+
+// The request for approval that decided a call.
+type CallApproval struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// `HeldCall.number`.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// Who approved or declined it, such as `operator:anna`. Empty if nobody has answered.
+	AnsweredBy    string `protobuf:"bytes,2,opt,name=answered_by,json=answeredBy,proto3" json:"answered_by,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CallApproval) Reset() {
+	*x = CallApproval{}
+	mi := &file_chancery_v1_call_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CallApproval) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CallApproval) ProtoMessage() {}
+
+func (x *CallApproval) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_call_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CallApproval.ProtoReflect.Descriptor instead.
+func (*CallApproval) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *CallApproval) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *CallApproval) GetAnsweredBy() string {
+	if x != nil {
+		return x.AnsweredBy
+	}
+	return ""
+}
+
 // One thing that a call does.
 type CallOperation struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1182,7 +1246,7 @@ type CallOperation struct {
 
 func (x *CallOperation) Reset() {
 	*x = CallOperation{}
-	mi := &file_chancery_v1_call_proto_msgTypes[13]
+	mi := &file_chancery_v1_call_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1194,7 +1258,7 @@ func (x *CallOperation) String() string {
 func (*CallOperation) ProtoMessage() {}
 
 func (x *CallOperation) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[13]
+	mi := &file_chancery_v1_call_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1207,7 +1271,7 @@ func (x *CallOperation) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallOperation.ProtoReflect.Descriptor instead.
 func (*CallOperation) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{13}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *CallOperation) GetName() string {
@@ -1240,7 +1304,7 @@ type CallResource struct {
 
 func (x *CallResource) Reset() {
 	*x = CallResource{}
-	mi := &file_chancery_v1_call_proto_msgTypes[14]
+	mi := &file_chancery_v1_call_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1252,7 +1316,7 @@ func (x *CallResource) String() string {
 func (*CallResource) ProtoMessage() {}
 
 func (x *CallResource) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[14]
+	mi := &file_chancery_v1_call_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1265,7 +1329,7 @@ func (x *CallResource) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallResource.ProtoReflect.Descriptor instead.
 func (*CallResource) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{14}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *CallResource) GetName() string {
@@ -1315,7 +1379,7 @@ type CallUsage struct {
 
 func (x *CallUsage) Reset() {
 	*x = CallUsage{}
-	mi := &file_chancery_v1_call_proto_msgTypes[15]
+	mi := &file_chancery_v1_call_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1327,7 +1391,7 @@ func (x *CallUsage) String() string {
 func (*CallUsage) ProtoMessage() {}
 
 func (x *CallUsage) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[15]
+	mi := &file_chancery_v1_call_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1340,7 +1404,7 @@ func (x *CallUsage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallUsage.ProtoReflect.Descriptor instead.
 func (*CallUsage) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{15}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *CallUsage) GetModel() string {
@@ -1424,7 +1488,7 @@ type DetailedCall struct {
 
 func (x *DetailedCall) Reset() {
 	*x = DetailedCall{}
-	mi := &file_chancery_v1_call_proto_msgTypes[16]
+	mi := &file_chancery_v1_call_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1436,7 +1500,7 @@ func (x *DetailedCall) String() string {
 func (*DetailedCall) ProtoMessage() {}
 
 func (x *DetailedCall) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[16]
+	mi := &file_chancery_v1_call_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1449,7 +1513,7 @@ func (x *DetailedCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetailedCall.ProtoReflect.Descriptor instead.
 func (*DetailedCall) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{16}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *DetailedCall) GetTimeMs() uint64 {
@@ -1521,7 +1585,7 @@ type DetailedCalls struct {
 
 func (x *DetailedCalls) Reset() {
 	*x = DetailedCalls{}
-	mi := &file_chancery_v1_call_proto_msgTypes[17]
+	mi := &file_chancery_v1_call_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1533,7 +1597,7 @@ func (x *DetailedCalls) String() string {
 func (*DetailedCalls) ProtoMessage() {}
 
 func (x *DetailedCalls) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[17]
+	mi := &file_chancery_v1_call_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1546,7 +1610,7 @@ func (x *DetailedCalls) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetailedCalls.ProtoReflect.Descriptor instead.
 func (*DetailedCalls) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{17}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *DetailedCalls) GetToken() *CallToken {
@@ -1582,7 +1646,7 @@ type DetailedRecord struct {
 
 func (x *DetailedRecord) Reset() {
 	*x = DetailedRecord{}
-	mi := &file_chancery_v1_call_proto_msgTypes[18]
+	mi := &file_chancery_v1_call_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1594,7 +1658,7 @@ func (x *DetailedRecord) String() string {
 func (*DetailedRecord) ProtoMessage() {}
 
 func (x *DetailedRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[18]
+	mi := &file_chancery_v1_call_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1607,7 +1671,7 @@ func (x *DetailedRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DetailedRecord.ProtoReflect.Descriptor instead.
 func (*DetailedRecord) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{18}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *DetailedRecord) GetId() string {
@@ -1672,7 +1736,7 @@ type RecordCallsRequest struct {
 
 func (x *RecordCallsRequest) Reset() {
 	*x = RecordCallsRequest{}
-	mi := &file_chancery_v1_call_proto_msgTypes[19]
+	mi := &file_chancery_v1_call_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1684,7 +1748,7 @@ func (x *RecordCallsRequest) String() string {
 func (*RecordCallsRequest) ProtoMessage() {}
 
 func (x *RecordCallsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[19]
+	mi := &file_chancery_v1_call_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1697,7 +1761,7 @@ func (x *RecordCallsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCallsRequest.ProtoReflect.Descriptor instead.
 func (*RecordCallsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{19}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RecordCallsRequest) GetProcess() uint64 {
@@ -1764,7 +1828,7 @@ type RecordCallsResponse struct {
 
 func (x *RecordCallsResponse) Reset() {
 	*x = RecordCallsResponse{}
-	mi := &file_chancery_v1_call_proto_msgTypes[20]
+	mi := &file_chancery_v1_call_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1776,7 +1840,7 @@ func (x *RecordCallsResponse) String() string {
 func (*RecordCallsResponse) ProtoMessage() {}
 
 func (x *RecordCallsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[20]
+	mi := &file_chancery_v1_call_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1789,7 +1853,7 @@ func (x *RecordCallsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordCallsResponse.ProtoReflect.Descriptor instead.
 func (*RecordCallsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{20}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RecordCallsResponse) GetCopies() uint32 {
@@ -1832,7 +1896,7 @@ type CallFilter struct {
 
 func (x *CallFilter) Reset() {
 	*x = CallFilter{}
-	mi := &file_chancery_v1_call_proto_msgTypes[21]
+	mi := &file_chancery_v1_call_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1844,7 +1908,7 @@ func (x *CallFilter) String() string {
 func (*CallFilter) ProtoMessage() {}
 
 func (x *CallFilter) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[21]
+	mi := &file_chancery_v1_call_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1857,7 +1921,7 @@ func (x *CallFilter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallFilter.ProtoReflect.Descriptor instead.
 func (*CallFilter) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{21}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *CallFilter) GetOnlyChanges() bool {
@@ -1901,7 +1965,7 @@ type SearchCallsRequest struct {
 
 func (x *SearchCallsRequest) Reset() {
 	*x = SearchCallsRequest{}
-	mi := &file_chancery_v1_call_proto_msgTypes[22]
+	mi := &file_chancery_v1_call_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1913,7 +1977,7 @@ func (x *SearchCallsRequest) String() string {
 func (*SearchCallsRequest) ProtoMessage() {}
 
 func (x *SearchCallsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[22]
+	mi := &file_chancery_v1_call_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1926,7 +1990,7 @@ func (x *SearchCallsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchCallsRequest.ProtoReflect.Descriptor instead.
 func (*SearchCallsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{22}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *SearchCallsRequest) GetQuery() *ListCallsRequest {
@@ -1962,7 +2026,7 @@ type SearchCallsResponse struct {
 
 func (x *SearchCallsResponse) Reset() {
 	*x = SearchCallsResponse{}
-	mi := &file_chancery_v1_call_proto_msgTypes[23]
+	mi := &file_chancery_v1_call_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1974,7 +2038,7 @@ func (x *SearchCallsResponse) String() string {
 func (*SearchCallsResponse) ProtoMessage() {}
 
 func (x *SearchCallsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[23]
+	mi := &file_chancery_v1_call_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1987,7 +2051,7 @@ func (x *SearchCallsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SearchCallsResponse.ProtoReflect.Descriptor instead.
 func (*SearchCallsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{23}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *SearchCallsResponse) GetRecords() []*DetailedRecord {
@@ -2045,7 +2109,7 @@ type CallLogPosition struct {
 
 func (x *CallLogPosition) Reset() {
 	*x = CallLogPosition{}
-	mi := &file_chancery_v1_call_proto_msgTypes[24]
+	mi := &file_chancery_v1_call_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2057,7 +2121,7 @@ func (x *CallLogPosition) String() string {
 func (*CallLogPosition) ProtoMessage() {}
 
 func (x *CallLogPosition) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[24]
+	mi := &file_chancery_v1_call_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2070,7 +2134,7 @@ func (x *CallLogPosition) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CallLogPosition.ProtoReflect.Descriptor instead.
 func (*CallLogPosition) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{24}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *CallLogPosition) GetNode() uint64 {
@@ -2132,7 +2196,7 @@ type StoredReport struct {
 
 func (x *StoredReport) Reset() {
 	*x = StoredReport{}
-	mi := &file_chancery_v1_call_proto_msgTypes[25]
+	mi := &file_chancery_v1_call_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2144,7 +2208,7 @@ func (x *StoredReport) String() string {
 func (*StoredReport) ProtoMessage() {}
 
 func (x *StoredReport) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[25]
+	mi := &file_chancery_v1_call_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2157,7 +2221,7 @@ func (x *StoredReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoredReport.ProtoReflect.Descriptor instead.
 func (*StoredReport) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{25}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StoredReport) GetReporter() string {
@@ -2226,7 +2290,7 @@ type ReadCallLogsRequest struct {
 
 func (x *ReadCallLogsRequest) Reset() {
 	*x = ReadCallLogsRequest{}
-	mi := &file_chancery_v1_call_proto_msgTypes[26]
+	mi := &file_chancery_v1_call_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2238,7 +2302,7 @@ func (x *ReadCallLogsRequest) String() string {
 func (*ReadCallLogsRequest) ProtoMessage() {}
 
 func (x *ReadCallLogsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[26]
+	mi := &file_chancery_v1_call_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2251,7 +2315,7 @@ func (x *ReadCallLogsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadCallLogsRequest.ProtoReflect.Descriptor instead.
 func (*ReadCallLogsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{26}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ReadCallLogsRequest) GetPositions() []*CallLogPosition {
@@ -2304,7 +2368,7 @@ type ReadCallLogsResponse struct {
 
 func (x *ReadCallLogsResponse) Reset() {
 	*x = ReadCallLogsResponse{}
-	mi := &file_chancery_v1_call_proto_msgTypes[27]
+	mi := &file_chancery_v1_call_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2316,7 +2380,7 @@ func (x *ReadCallLogsResponse) String() string {
 func (*ReadCallLogsResponse) ProtoMessage() {}
 
 func (x *ReadCallLogsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[27]
+	mi := &file_chancery_v1_call_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2329,7 +2393,7 @@ func (x *ReadCallLogsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReadCallLogsResponse.ProtoReflect.Descriptor instead.
 func (*ReadCallLogsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{27}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ReadCallLogsResponse) GetReports() []*StoredReport {
@@ -2405,13 +2469,15 @@ type Spending struct {
 	EstimatedCalls uint64 `protobuf:"varint,13,opt,name=estimated_calls,json=estimatedCalls,proto3" json:"estimated_calls,omitempty"`
 	// The number of calls for which only a part of the usage had a known price.
 	PartlyPricedCalls *uint64 `protobuf:"varint,14,opt,name=partly_priced_calls,json=partlyPricedCalls,proto3,oneof" json:"partly_priced_calls,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// The SPIFFE ID of the person for whom the calls were made, if `group_by` has `person`.
+	Person        *string `protobuf:"bytes,15,opt,name=person,proto3,oneof" json:"person,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Spending) Reset() {
 	*x = Spending{}
-	mi := &file_chancery_v1_call_proto_msgTypes[28]
+	mi := &file_chancery_v1_call_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2423,7 +2489,7 @@ func (x *Spending) String() string {
 func (*Spending) ProtoMessage() {}
 
 func (x *Spending) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[28]
+	mi := &file_chancery_v1_call_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2436,7 +2502,7 @@ func (x *Spending) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Spending.ProtoReflect.Descriptor instead.
 func (*Spending) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{28}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Spending) GetDayMs() uint64 {
@@ -2537,6 +2603,13 @@ func (x *Spending) GetPartlyPricedCalls() uint64 {
 	return 0
 }
 
+func (x *Spending) GetPerson() string {
+	if x != nil && x.Person != nil {
+		return *x.Person
+	}
+	return ""
+}
+
 // The request of `CallService.ListSpending`. It covers every day in UTC that overlaps the period.
 type ListSpendingRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2550,15 +2623,17 @@ type ListSpendingRequest struct {
 	Owner string `protobuf:"bytes,4,opt,name=owner,proto3" json:"owner,omitempty"`
 	// Counts only the calls to this connection.
 	Connection string `protobuf:"bytes,5,opt,name=connection,proto3" json:"connection,omitempty"`
-	// Any of `day`, `owner`, `agent`, `connection` and `model`.
-	GroupBy       []string `protobuf:"bytes,6,rep,name=group_by,json=groupBy,proto3" json:"group_by,omitempty"`
+	// Any of `day`, `owner`, `agent`, `person`, `connection` and `model`.
+	GroupBy []string `protobuf:"bytes,6,rep,name=group_by,json=groupBy,proto3" json:"group_by,omitempty"`
+	// Counts only the calls for the person with this SPIFFE ID. A person gets only their own.
+	Person        *string `protobuf:"bytes,7,opt,name=person,proto3,oneof" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListSpendingRequest) Reset() {
 	*x = ListSpendingRequest{}
-	mi := &file_chancery_v1_call_proto_msgTypes[29]
+	mi := &file_chancery_v1_call_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2570,7 +2645,7 @@ func (x *ListSpendingRequest) String() string {
 func (*ListSpendingRequest) ProtoMessage() {}
 
 func (x *ListSpendingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[29]
+	mi := &file_chancery_v1_call_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2583,7 +2658,7 @@ func (x *ListSpendingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSpendingRequest.ProtoReflect.Descriptor instead.
 func (*ListSpendingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{29}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ListSpendingRequest) GetSinceMs() uint64 {
@@ -2628,6 +2703,13 @@ func (x *ListSpendingRequest) GetGroupBy() []string {
 	return nil
 }
 
+func (x *ListSpendingRequest) GetPerson() string {
+	if x != nil && x.Person != nil {
+		return *x.Person
+	}
+	return ""
+}
+
 // The response of `CallService.ListSpending`.
 type ListSpendingResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -2652,7 +2734,7 @@ type ListSpendingResponse struct {
 
 func (x *ListSpendingResponse) Reset() {
 	*x = ListSpendingResponse{}
-	mi := &file_chancery_v1_call_proto_msgTypes[30]
+	mi := &file_chancery_v1_call_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2664,7 +2746,7 @@ func (x *ListSpendingResponse) String() string {
 func (*ListSpendingResponse) ProtoMessage() {}
 
 func (x *ListSpendingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_call_proto_msgTypes[30]
+	mi := &file_chancery_v1_call_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2677,7 +2759,7 @@ func (x *ListSpendingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListSpendingResponse.ProtoReflect.Descriptor instead.
 func (*ListSpendingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_call_proto_rawDescGZIP(), []int{30}
+	return file_chancery_v1_call_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ListSpendingResponse) GetGroups() []*Spending {
@@ -2800,7 +2882,7 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\fCallThrottle\x12\x14\n" +
 	"\x05agent\x18\x01 \x01(\tR\x05agent\x12\x14\n" +
 	"\x05calls\x18\x02 \x01(\x04R\x05calls\x12\x19\n" +
-	"\buntil_ms\x18\x03 \x01(\x04R\auntilMs\"\xb4\x04\n" +
+	"\buntil_ms\x18\x03 \x01(\x04R\auntilMs\"\xfd\x04\n" +
 	"\vCallDetails\x12:\n" +
 	"\n" +
 	"operations\x18\x01 \x03(\v2\x1a.chancery.v1.CallOperationR\n" +
@@ -2821,8 +2903,14 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"is_pending\x18\f \x01(\bR\tisPending\x12!\n" +
 	"\fis_anonymous\x18\r \x01(\bR\visAnonymous\x12'\n" +
 	"\funclassified\x18\x0e \x01(\bH\x00R\funclassified\x88\x01\x01\x12K\n" +
-	"\x13probable_operations\x18\x0f \x03(\v2\x1a.chancery.v1.CallOperationR\x12probableOperationsB\x0f\n" +
-	"\r_unclassified\"\\\n" +
+	"\x13probable_operations\x18\x0f \x03(\v2\x1a.chancery.v1.CallOperationR\x12probableOperations\x12:\n" +
+	"\bapproval\x18\x10 \x01(\v2\x19.chancery.v1.CallApprovalH\x01R\bapproval\x88\x01\x01B\x0f\n" +
+	"\r_unclassifiedB\v\n" +
+	"\t_approval\"G\n" +
+	"\fCallApproval\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x1f\n" +
+	"\vanswered_by\x18\x02 \x01(\tR\n" +
+	"answeredBy\"\\\n" +
 	"\rCallOperation\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\tR\x04name\x127\n" +
 	"\tresources\x18\x02 \x03(\v2\x19.chancery.v1.CallResourceR\tresources\"W\n" +
@@ -2919,7 +3007,7 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\x04gaps\x18\x03 \x03(\v2\x14.chancery.v1.CallGapR\x04gaps\x12\x19\n" +
 	"\bhas_more\x18\x04 \x01(\bR\ahasMore\x12\"\n" +
 	"\rread_until_ms\x18\x05 \x01(\x04R\vreadUntilMs\x12)\n" +
-	"\x10unanswered_nodes\x18\x06 \x03(\tR\x0funansweredNodes\"\xfc\x03\n" +
+	"\x10unanswered_nodes\x18\x06 \x03(\tR\x0funansweredNodes\"\xa4\x04\n" +
 	"\bSpending\x12\x15\n" +
 	"\x06day_ms\x18\x01 \x01(\x04R\x05dayMs\x12\x14\n" +
 	"\x05owner\x18\x02 \x01(\tR\x05owner\x12\x14\n" +
@@ -2937,8 +3025,10 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\x10cost_nanodollars\x18\v \x01(\x04R\x0fcostNanodollars\x12%\n" +
 	"\x0eunpriced_calls\x18\f \x01(\x04R\runpricedCalls\x12'\n" +
 	"\x0festimated_calls\x18\r \x01(\x04R\x0eestimatedCalls\x123\n" +
-	"\x13partly_priced_calls\x18\x0e \x01(\x04H\x00R\x11partlyPricedCalls\x88\x01\x01B\x16\n" +
-	"\x14_partly_priced_calls\"\xb2\x01\n" +
+	"\x13partly_priced_calls\x18\x0e \x01(\x04H\x00R\x11partlyPricedCalls\x88\x01\x01\x12\x1b\n" +
+	"\x06person\x18\x0f \x01(\tH\x01R\x06person\x88\x01\x01B\x16\n" +
+	"\x14_partly_priced_callsB\t\n" +
+	"\a_person\"\xda\x01\n" +
 	"\x13ListSpendingRequest\x12\x19\n" +
 	"\bsince_ms\x18\x01 \x01(\x04R\asinceMs\x12\x19\n" +
 	"\buntil_ms\x18\x02 \x01(\x04R\auntilMs\x12\x14\n" +
@@ -2947,7 +3037,9 @@ const file_chancery_v1_call_proto_rawDesc = "" +
 	"\n" +
 	"connection\x18\x05 \x01(\tR\n" +
 	"connection\x12\x19\n" +
-	"\bgroup_by\x18\x06 \x03(\tR\agroupBy\"\xb9\x02\n" +
+	"\bgroup_by\x18\x06 \x03(\tR\agroupBy\x12\x1b\n" +
+	"\x06person\x18\a \x01(\tH\x00R\x06person\x88\x01\x01B\t\n" +
+	"\a_person\"\xb9\x02\n" +
 	"\x14ListSpendingResponse\x12-\n" +
 	"\x06groups\x18\x01 \x03(\v2\x15.chancery.v1.SpendingR\x06groups\x12+\n" +
 	"\x05total\x18\x02 \x01(\v2\x15.chancery.v1.SpendingR\x05total\x12!\n" +
@@ -2984,7 +3076,7 @@ func file_chancery_v1_call_proto_rawDescGZIP() []byte {
 }
 
 var file_chancery_v1_call_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_chancery_v1_call_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_chancery_v1_call_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_chancery_v1_call_proto_goTypes = []any{
 	(CallOutcome)(0),                // 0: chancery.v1.CallOutcome
 	(*CallToken)(nil),               // 1: chancery.v1.CallToken
@@ -3000,24 +3092,25 @@ var file_chancery_v1_call_proto_goTypes = []any{
 	(*WatchCallPolicyResponse)(nil), // 11: chancery.v1.WatchCallPolicyResponse
 	(*CallThrottle)(nil),            // 12: chancery.v1.CallThrottle
 	(*CallDetails)(nil),             // 13: chancery.v1.CallDetails
-	(*CallOperation)(nil),           // 14: chancery.v1.CallOperation
-	(*CallResource)(nil),            // 15: chancery.v1.CallResource
-	(*CallUsage)(nil),               // 16: chancery.v1.CallUsage
-	(*DetailedCall)(nil),            // 17: chancery.v1.DetailedCall
-	(*DetailedCalls)(nil),           // 18: chancery.v1.DetailedCalls
-	(*DetailedRecord)(nil),          // 19: chancery.v1.DetailedRecord
-	(*RecordCallsRequest)(nil),      // 20: chancery.v1.RecordCallsRequest
-	(*RecordCallsResponse)(nil),     // 21: chancery.v1.RecordCallsResponse
-	(*CallFilter)(nil),              // 22: chancery.v1.CallFilter
-	(*SearchCallsRequest)(nil),      // 23: chancery.v1.SearchCallsRequest
-	(*SearchCallsResponse)(nil),     // 24: chancery.v1.SearchCallsResponse
-	(*CallLogPosition)(nil),         // 25: chancery.v1.CallLogPosition
-	(*StoredReport)(nil),            // 26: chancery.v1.StoredReport
-	(*ReadCallLogsRequest)(nil),     // 27: chancery.v1.ReadCallLogsRequest
-	(*ReadCallLogsResponse)(nil),    // 28: chancery.v1.ReadCallLogsResponse
-	(*Spending)(nil),                // 29: chancery.v1.Spending
-	(*ListSpendingRequest)(nil),     // 30: chancery.v1.ListSpendingRequest
-	(*ListSpendingResponse)(nil),    // 31: chancery.v1.ListSpendingResponse
+	(*CallApproval)(nil),            // 14: chancery.v1.CallApproval
+	(*CallOperation)(nil),           // 15: chancery.v1.CallOperation
+	(*CallResource)(nil),            // 16: chancery.v1.CallResource
+	(*CallUsage)(nil),               // 17: chancery.v1.CallUsage
+	(*DetailedCall)(nil),            // 18: chancery.v1.DetailedCall
+	(*DetailedCalls)(nil),           // 19: chancery.v1.DetailedCalls
+	(*DetailedRecord)(nil),          // 20: chancery.v1.DetailedRecord
+	(*RecordCallsRequest)(nil),      // 21: chancery.v1.RecordCallsRequest
+	(*RecordCallsResponse)(nil),     // 22: chancery.v1.RecordCallsResponse
+	(*CallFilter)(nil),              // 23: chancery.v1.CallFilter
+	(*SearchCallsRequest)(nil),      // 24: chancery.v1.SearchCallsRequest
+	(*SearchCallsResponse)(nil),     // 25: chancery.v1.SearchCallsResponse
+	(*CallLogPosition)(nil),         // 26: chancery.v1.CallLogPosition
+	(*StoredReport)(nil),            // 27: chancery.v1.StoredReport
+	(*ReadCallLogsRequest)(nil),     // 28: chancery.v1.ReadCallLogsRequest
+	(*ReadCallLogsResponse)(nil),    // 29: chancery.v1.ReadCallLogsResponse
+	(*Spending)(nil),                // 30: chancery.v1.Spending
+	(*ListSpendingRequest)(nil),     // 31: chancery.v1.ListSpendingRequest
+	(*ListSpendingResponse)(nil),    // 32: chancery.v1.ListSpendingResponse
 }
 var file_chancery_v1_call_proto_depIdxs = []int32{
 	0,  // 0: chancery.v1.CallCount.outcome:type_name -> chancery.v1.CallOutcome
@@ -3030,50 +3123,51 @@ var file_chancery_v1_call_proto_depIdxs = []int32{
 	1,  // 7: chancery.v1.CallRecord.token:type_name -> chancery.v1.CallToken
 	2,  // 8: chancery.v1.CallRecord.calls:type_name -> chancery.v1.CallCount
 	12, // 9: chancery.v1.WatchCallPolicyResponse.throttles:type_name -> chancery.v1.CallThrottle
-	14, // 10: chancery.v1.CallDetails.operations:type_name -> chancery.v1.CallOperation
-	16, // 11: chancery.v1.CallDetails.usage:type_name -> chancery.v1.CallUsage
-	14, // 12: chancery.v1.CallDetails.probable_operations:type_name -> chancery.v1.CallOperation
-	15, // 13: chancery.v1.CallOperation.resources:type_name -> chancery.v1.CallResource
-	0,  // 14: chancery.v1.DetailedCall.outcome:type_name -> chancery.v1.CallOutcome
-	13, // 15: chancery.v1.DetailedCall.details:type_name -> chancery.v1.CallDetails
-	1,  // 16: chancery.v1.DetailedCalls.token:type_name -> chancery.v1.CallToken
-	17, // 17: chancery.v1.DetailedCalls.calls:type_name -> chancery.v1.DetailedCall
-	1,  // 18: chancery.v1.DetailedRecord.token:type_name -> chancery.v1.CallToken
-	2,  // 19: chancery.v1.DetailedRecord.calls:type_name -> chancery.v1.CallCount
-	13, // 20: chancery.v1.DetailedRecord.details:type_name -> chancery.v1.CallDetails
-	18, // 21: chancery.v1.RecordCallsRequest.tokens:type_name -> chancery.v1.DetailedCalls
-	15, // 22: chancery.v1.CallFilter.resources:type_name -> chancery.v1.CallResource
-	6,  // 23: chancery.v1.SearchCallsRequest.query:type_name -> chancery.v1.ListCallsRequest
-	22, // 24: chancery.v1.SearchCallsRequest.filter:type_name -> chancery.v1.CallFilter
-	19, // 25: chancery.v1.SearchCallsResponse.records:type_name -> chancery.v1.DetailedRecord
-	9,  // 26: chancery.v1.SearchCallsResponse.gaps:type_name -> chancery.v1.CallGap
-	9,  // 27: chancery.v1.StoredReport.gap:type_name -> chancery.v1.CallGap
-	25, // 28: chancery.v1.ReadCallLogsRequest.positions:type_name -> chancery.v1.CallLogPosition
-	26, // 29: chancery.v1.ReadCallLogsResponse.reports:type_name -> chancery.v1.StoredReport
-	25, // 30: chancery.v1.ReadCallLogsResponse.positions:type_name -> chancery.v1.CallLogPosition
-	9,  // 31: chancery.v1.ReadCallLogsResponse.gaps:type_name -> chancery.v1.CallGap
-	29, // 32: chancery.v1.ListSpendingResponse.groups:type_name -> chancery.v1.Spending
-	29, // 33: chancery.v1.ListSpendingResponse.total:type_name -> chancery.v1.Spending
-	29, // 34: chancery.v1.ListSpendingResponse.delegated:type_name -> chancery.v1.Spending
-	4,  // 35: chancery.v1.CallService.ReportCalls:input_type -> chancery.v1.ReportCallsRequest
-	6,  // 36: chancery.v1.CallService.ListCalls:input_type -> chancery.v1.ListCallsRequest
-	10, // 37: chancery.v1.CallService.WatchCallPolicy:input_type -> chancery.v1.WatchCallPolicyRequest
-	20, // 38: chancery.v1.CallService.RecordCalls:input_type -> chancery.v1.RecordCallsRequest
-	23, // 39: chancery.v1.CallService.SearchCalls:input_type -> chancery.v1.SearchCallsRequest
-	27, // 40: chancery.v1.CallService.ReadCallLogs:input_type -> chancery.v1.ReadCallLogsRequest
-	30, // 41: chancery.v1.CallService.ListSpending:input_type -> chancery.v1.ListSpendingRequest
-	5,  // 42: chancery.v1.CallService.ReportCalls:output_type -> chancery.v1.ReportCallsResponse
-	7,  // 43: chancery.v1.CallService.ListCalls:output_type -> chancery.v1.ListCallsResponse
-	11, // 44: chancery.v1.CallService.WatchCallPolicy:output_type -> chancery.v1.WatchCallPolicyResponse
-	21, // 45: chancery.v1.CallService.RecordCalls:output_type -> chancery.v1.RecordCallsResponse
-	24, // 46: chancery.v1.CallService.SearchCalls:output_type -> chancery.v1.SearchCallsResponse
-	28, // 47: chancery.v1.CallService.ReadCallLogs:output_type -> chancery.v1.ReadCallLogsResponse
-	31, // 48: chancery.v1.CallService.ListSpending:output_type -> chancery.v1.ListSpendingResponse
-	42, // [42:49] is the sub-list for method output_type
-	35, // [35:42] is the sub-list for method input_type
-	35, // [35:35] is the sub-list for extension type_name
-	35, // [35:35] is the sub-list for extension extendee
-	0,  // [0:35] is the sub-list for field type_name
+	15, // 10: chancery.v1.CallDetails.operations:type_name -> chancery.v1.CallOperation
+	17, // 11: chancery.v1.CallDetails.usage:type_name -> chancery.v1.CallUsage
+	15, // 12: chancery.v1.CallDetails.probable_operations:type_name -> chancery.v1.CallOperation
+	14, // 13: chancery.v1.CallDetails.approval:type_name -> chancery.v1.CallApproval
+	16, // 14: chancery.v1.CallOperation.resources:type_name -> chancery.v1.CallResource
+	0,  // 15: chancery.v1.DetailedCall.outcome:type_name -> chancery.v1.CallOutcome
+	13, // 16: chancery.v1.DetailedCall.details:type_name -> chancery.v1.CallDetails
+	1,  // 17: chancery.v1.DetailedCalls.token:type_name -> chancery.v1.CallToken
+	18, // 18: chancery.v1.DetailedCalls.calls:type_name -> chancery.v1.DetailedCall
+	1,  // 19: chancery.v1.DetailedRecord.token:type_name -> chancery.v1.CallToken
+	2,  // 20: chancery.v1.DetailedRecord.calls:type_name -> chancery.v1.CallCount
+	13, // 21: chancery.v1.DetailedRecord.details:type_name -> chancery.v1.CallDetails
+	19, // 22: chancery.v1.RecordCallsRequest.tokens:type_name -> chancery.v1.DetailedCalls
+	16, // 23: chancery.v1.CallFilter.resources:type_name -> chancery.v1.CallResource
+	6,  // 24: chancery.v1.SearchCallsRequest.query:type_name -> chancery.v1.ListCallsRequest
+	23, // 25: chancery.v1.SearchCallsRequest.filter:type_name -> chancery.v1.CallFilter
+	20, // 26: chancery.v1.SearchCallsResponse.records:type_name -> chancery.v1.DetailedRecord
+	9,  // 27: chancery.v1.SearchCallsResponse.gaps:type_name -> chancery.v1.CallGap
+	9,  // 28: chancery.v1.StoredReport.gap:type_name -> chancery.v1.CallGap
+	26, // 29: chancery.v1.ReadCallLogsRequest.positions:type_name -> chancery.v1.CallLogPosition
+	27, // 30: chancery.v1.ReadCallLogsResponse.reports:type_name -> chancery.v1.StoredReport
+	26, // 31: chancery.v1.ReadCallLogsResponse.positions:type_name -> chancery.v1.CallLogPosition
+	9,  // 32: chancery.v1.ReadCallLogsResponse.gaps:type_name -> chancery.v1.CallGap
+	30, // 33: chancery.v1.ListSpendingResponse.groups:type_name -> chancery.v1.Spending
+	30, // 34: chancery.v1.ListSpendingResponse.total:type_name -> chancery.v1.Spending
+	30, // 35: chancery.v1.ListSpendingResponse.delegated:type_name -> chancery.v1.Spending
+	4,  // 36: chancery.v1.CallService.ReportCalls:input_type -> chancery.v1.ReportCallsRequest
+	6,  // 37: chancery.v1.CallService.ListCalls:input_type -> chancery.v1.ListCallsRequest
+	10, // 38: chancery.v1.CallService.WatchCallPolicy:input_type -> chancery.v1.WatchCallPolicyRequest
+	21, // 39: chancery.v1.CallService.RecordCalls:input_type -> chancery.v1.RecordCallsRequest
+	24, // 40: chancery.v1.CallService.SearchCalls:input_type -> chancery.v1.SearchCallsRequest
+	28, // 41: chancery.v1.CallService.ReadCallLogs:input_type -> chancery.v1.ReadCallLogsRequest
+	31, // 42: chancery.v1.CallService.ListSpending:input_type -> chancery.v1.ListSpendingRequest
+	5,  // 43: chancery.v1.CallService.ReportCalls:output_type -> chancery.v1.ReportCallsResponse
+	7,  // 44: chancery.v1.CallService.ListCalls:output_type -> chancery.v1.ListCallsResponse
+	11, // 45: chancery.v1.CallService.WatchCallPolicy:output_type -> chancery.v1.WatchCallPolicyResponse
+	22, // 46: chancery.v1.CallService.RecordCalls:output_type -> chancery.v1.RecordCallsResponse
+	25, // 47: chancery.v1.CallService.SearchCalls:output_type -> chancery.v1.SearchCallsResponse
+	29, // 48: chancery.v1.CallService.ReadCallLogs:output_type -> chancery.v1.ReadCallLogsResponse
+	32, // 49: chancery.v1.CallService.ListSpending:output_type -> chancery.v1.ListSpendingResponse
+	43, // [43:50] is the sub-list for method output_type
+	36, // [36:43] is the sub-list for method input_type
+	36, // [36:36] is the sub-list for extension type_name
+	36, // [36:36] is the sub-list for extension extendee
+	0,  // [0:36] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_call_proto_init() }
@@ -3082,16 +3176,17 @@ func file_chancery_v1_call_proto_init() {
 		return
 	}
 	file_chancery_v1_call_proto_msgTypes[12].OneofWrappers = []any{}
-	file_chancery_v1_call_proto_msgTypes[15].OneofWrappers = []any{}
-	file_chancery_v1_call_proto_msgTypes[21].OneofWrappers = []any{}
-	file_chancery_v1_call_proto_msgTypes[28].OneofWrappers = []any{}
+	file_chancery_v1_call_proto_msgTypes[16].OneofWrappers = []any{}
+	file_chancery_v1_call_proto_msgTypes[22].OneofWrappers = []any{}
+	file_chancery_v1_call_proto_msgTypes[29].OneofWrappers = []any{}
+	file_chancery_v1_call_proto_msgTypes[30].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_call_proto_rawDesc), len(file_chancery_v1_call_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -48,6 +48,7 @@ type CallServiceClient interface {
 	RecordCalls(ctx context.Context, in *RecordCallsRequest, opts ...grpc.CallOption) (*RecordCallsResponse, error)
 	// Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
 	// calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+	// A person gets the calls that were made for them.
 	SearchCalls(ctx context.Context, in *SearchCallsRequest, opts ...grpc.CallOption) (*SearchCallsResponse, error)
 	// Reads all nodes' call logs in the order in which they were written, from saved positions. Any
 	// operator may call it. Needs cluster version 16.
@@ -164,6 +165,7 @@ type CallServiceServer interface {
 	RecordCalls(context.Context, *RecordCallsRequest) (*RecordCallsResponse, error)
 	// Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
 	// calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+	// A person gets the calls that were made for them.
 	SearchCalls(context.Context, *SearchCallsRequest) (*SearchCallsResponse, error)
 	// Reads all nodes' call logs in the order in which they were written, from saved positions. Any
 	// operator may call it. Needs cluster version 16.

@@ -2206,7 +2206,9 @@ type WatchConfigurationResponse struct {
 	// The requirements of all connections, including the withheld ones.
 	Requirements []*ConnectionRequirements `protobuf:"bytes,3,rep,name=requirements,proto3" json:"requirements,omitempty"`
 	// The OAuth accounts with their sealed tokens, including those that await revocation.
-	Accounts      []*Account `protobuf:"bytes,4,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	Accounts []*Account `protobuf:"bytes,4,rep,name=accounts,proto3" json:"accounts,omitempty"`
+	// The patterns of people's SPIFFE IDs, in which `{}` stands for part of a path segment.
+	People        []string `protobuf:"bytes,5,rep,name=people,proto3" json:"people,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2265,6 +2267,13 @@ func (x *WatchConfigurationResponse) GetRequirements() []*ConnectionRequirements
 func (x *WatchConfigurationResponse) GetAccounts() []*Account {
 	if x != nil {
 		return x.Accounts
+	}
+	return nil
+}
+
+func (x *WatchConfigurationResponse) GetPeople() []string {
+	if x != nil {
+		return x.People
 	}
 	return nil
 }
@@ -3219,12 +3228,13 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12G\n" +
 	"\frequirements\x18\x02 \x03(\v2#.chancery.v1.ConnectionRequirementsR\frequirements\"?\n" +
 	"\x19WatchConfigurationRequest\x12\"\n" +
-	"\fcapabilities\x18\x01 \x03(\tR\fcapabilities\"\x8a\x02\n" +
+	"\fcapabilities\x18\x01 \x03(\tR\fcapabilities\"\xa2\x02\n" +
 	"\x1aWatchConfigurationResponse\x12A\n" +
 	"\bregistry\x18\x01 \x01(\v2%.chancery.v1.WatchConnectionsResponseR\bregistry\x12.\n" +
 	"\x06prices\x18\x02 \x03(\v2\x16.chancery.v1.PriceListR\x06prices\x12G\n" +
 	"\frequirements\x18\x03 \x03(\v2#.chancery.v1.ConnectionRequirementsR\frequirements\x120\n" +
-	"\baccounts\x18\x04 \x03(\v2\x14.chancery.v1.AccountR\baccounts\"x\n" +
+	"\baccounts\x18\x04 \x03(\v2\x14.chancery.v1.AccountR\baccounts\x12\x16\n" +
+	"\x06people\x18\x05 \x03(\tR\x06people\"x\n" +
 	"\x10PutRoutesRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x1e\n" +
 	"\n" +

@@ -37,6 +37,12 @@ type AddEnrolmentRequest struct {
 	// The idle timeout: an instance expires this long after it last called a node. The range is 5
 	// minutes to 90 days, and the default is 45 minutes.
 	InstanceLasts *durationpb.Duration `protobuf:"bytes,5,opt,name=instance_lasts,json=instanceLasts,proto3" json:"instance_lasts,omitempty"`
+	// Set if the caller runs the instance interactively. The instance then records the caller, and
+	// removing that operator removes it. Ignored before cluster version 20.
+	Run *InteractiveRun `protobuf:"bytes,6,opt,name=run,proto3,oneof" json:"run,omitempty"`
+	// Required from a person, and refused from an operator: a recent ID token of that person. Every token
+	// of the instance then names the person as its subject.
+	IdToken       *string `protobuf:"bytes,7,opt,name=id_token,json=idToken,proto3,oneof" json:"id_token,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -106,6 +112,66 @@ func (x *AddEnrolmentRequest) GetInstanceLasts() *durationpb.Duration {
 	return nil
 }
 
+func (x *AddEnrolmentRequest) GetRun() *InteractiveRun {
+	if x != nil {
+		return x.Run
+	}
+	return nil
+}
+
+func (x *AddEnrolmentRequest) GetIdToken() string {
+	if x != nil && x.IdToken != nil {
+		return *x.IdToken
+	}
+	return ""
+}
+
+// An instance that its caller starts and watches, unlike a service.
+type InteractiveRun struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Whether the program is isolated, so that it cannot read the caller's profile.
+	IsIsolated    bool `protobuf:"varint,1,opt,name=is_isolated,json=isIsolated,proto3" json:"is_isolated,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *InteractiveRun) Reset() {
+	*x = InteractiveRun{}
+	mi := &file_chancery_v1_instance_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *InteractiveRun) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*InteractiveRun) ProtoMessage() {}
+
+func (x *InteractiveRun) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_instance_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use InteractiveRun.ProtoReflect.Descriptor instead.
+func (*InteractiveRun) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *InteractiveRun) GetIsIsolated() bool {
+	if x != nil {
+		return x.IsIsolated
+	}
+	return false
+}
+
 // The response of `InstanceService.AddEnrolment`.
 type AddEnrolmentResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -117,7 +183,7 @@ type AddEnrolmentResponse struct {
 
 func (x *AddEnrolmentResponse) Reset() {
 	*x = AddEnrolmentResponse{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[1]
+	mi := &file_chancery_v1_instance_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -129,7 +195,7 @@ func (x *AddEnrolmentResponse) String() string {
 func (*AddEnrolmentResponse) ProtoMessage() {}
 
 func (x *AddEnrolmentResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[1]
+	mi := &file_chancery_v1_instance_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -142,7 +208,7 @@ func (x *AddEnrolmentResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AddEnrolmentResponse.ProtoReflect.Descriptor instead.
 func (*AddEnrolmentResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{1}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *AddEnrolmentResponse) GetCommitted() *Committed {
@@ -167,7 +233,7 @@ type EnrolRequest struct {
 
 func (x *EnrolRequest) Reset() {
 	*x = EnrolRequest{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[2]
+	mi := &file_chancery_v1_instance_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -179,7 +245,7 @@ func (x *EnrolRequest) String() string {
 func (*EnrolRequest) ProtoMessage() {}
 
 func (x *EnrolRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[2]
+	mi := &file_chancery_v1_instance_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -192,7 +258,7 @@ func (x *EnrolRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolRequest.ProtoReflect.Descriptor instead.
 func (*EnrolRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{2}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *EnrolRequest) GetMeta() *CommandMeta {
@@ -231,7 +297,7 @@ type EnrolByPlatformRequest struct {
 
 func (x *EnrolByPlatformRequest) Reset() {
 	*x = EnrolByPlatformRequest{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[3]
+	mi := &file_chancery_v1_instance_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -243,7 +309,7 @@ func (x *EnrolByPlatformRequest) String() string {
 func (*EnrolByPlatformRequest) ProtoMessage() {}
 
 func (x *EnrolByPlatformRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[3]
+	mi := &file_chancery_v1_instance_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -256,7 +322,7 @@ func (x *EnrolByPlatformRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolByPlatformRequest.ProtoReflect.Descriptor instead.
 func (*EnrolByPlatformRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{3}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *EnrolByPlatformRequest) GetMeta() *CommandMeta {
@@ -295,7 +361,7 @@ type EnrolResponse struct {
 
 func (x *EnrolResponse) Reset() {
 	*x = EnrolResponse{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[4]
+	mi := &file_chancery_v1_instance_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -307,7 +373,7 @@ func (x *EnrolResponse) String() string {
 func (*EnrolResponse) ProtoMessage() {}
 
 func (x *EnrolResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[4]
+	mi := &file_chancery_v1_instance_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -320,7 +386,7 @@ func (x *EnrolResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EnrolResponse.ProtoReflect.Descriptor instead.
 func (*EnrolResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{4}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *EnrolResponse) GetCommitted() *Committed {
@@ -359,14 +425,22 @@ type Instance struct {
 	// tokens. The instance's tokens have this name in their `set` claim.
 	GrantSet string `protobuf:"bytes,5,opt,name=grant_set,json=grantSet,proto3" json:"grant_set,omitempty"`
 	// Whether the instance itself is suspended.
-	Suspended     bool `protobuf:"varint,6,opt,name=suspended,proto3" json:"suspended,omitempty"`
+	Suspended bool `protobuf:"varint,6,opt,name=suspended,proto3" json:"suspended,omitempty"`
+	// The agent's SPIFFE ID.
+	Agent *string `protobuf:"bytes,7,opt,name=agent,proto3,oneof" json:"agent,omitempty"`
+	// Who started an interactive run: `operator:<name>` or `person:<SPIFFE ID>`.
+	StartedBy *string `protobuf:"bytes,8,opt,name=started_by,json=startedBy,proto3,oneof" json:"started_by,omitempty"`
+	// Whether that run is isolated.
+	IsIsolated *bool `protobuf:"varint,9,opt,name=is_isolated,json=isIsolated,proto3,oneof" json:"is_isolated,omitempty"`
+	// The person for whom the instance acts.
+	Person        *Person `protobuf:"bytes,10,opt,name=person,proto3,oneof" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Instance) Reset() {
 	*x = Instance{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[5]
+	mi := &file_chancery_v1_instance_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -378,7 +452,7 @@ func (x *Instance) String() string {
 func (*Instance) ProtoMessage() {}
 
 func (x *Instance) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[5]
+	mi := &file_chancery_v1_instance_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -391,7 +465,7 @@ func (x *Instance) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Instance.ProtoReflect.Descriptor instead.
 func (*Instance) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{5}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Instance) GetNumber() uint64 {
@@ -436,24 +510,54 @@ func (x *Instance) GetSuspended() bool {
 	return false
 }
 
+func (x *Instance) GetAgent() string {
+	if x != nil && x.Agent != nil {
+		return *x.Agent
+	}
+	return ""
+}
+
+func (x *Instance) GetStartedBy() string {
+	if x != nil && x.StartedBy != nil {
+		return *x.StartedBy
+	}
+	return ""
+}
+
+func (x *Instance) GetIsIsolated() bool {
+	if x != nil && x.IsIsolated != nil {
+		return *x.IsIsolated
+	}
+	return false
+}
+
+func (x *Instance) GetPerson() *Person {
+	if x != nil {
+		return x.Person
+	}
+	return nil
+}
+
 // The request of `InstanceService.List`.
 type ListInstancesRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The agent's SPIFFE ID.
+	// The agent's SPIFFE ID. Optional if `person` is set, or if the caller is a person.
 	Agent string `protobuf:"bytes,1,opt,name=agent,proto3" json:"agent,omitempty"`
 	// The maximum number of results, at most 1,000. 0 means 100.
 	PageSize uint32 `protobuf:"varint,2,opt,name=page_size,json=pageSize,proto3" json:"page_size,omitempty"`
 	// `next_page_token` of the previous response. Empty for the first page.
 	PageToken string `protobuf:"bytes,3,opt,name=page_token,json=pageToken,proto3" json:"page_token,omitempty"`
 	// Optional consistency token. The response reflects that revision or a later one.
-	MinRevision   string `protobuf:"bytes,4,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	MinRevision string `protobuf:"bytes,4,opt,name=min_revision,json=minRevision,proto3" json:"min_revision,omitempty"`
+	// Lists only the instances that act for the person with this SPIFFE ID.
+	Person        *string `protobuf:"bytes,5,opt,name=person,proto3,oneof" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListInstancesRequest) Reset() {
 	*x = ListInstancesRequest{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[6]
+	mi := &file_chancery_v1_instance_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -465,7 +569,7 @@ func (x *ListInstancesRequest) String() string {
 func (*ListInstancesRequest) ProtoMessage() {}
 
 func (x *ListInstancesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[6]
+	mi := &file_chancery_v1_instance_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -478,7 +582,7 @@ func (x *ListInstancesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInstancesRequest.ProtoReflect.Descriptor instead.
 func (*ListInstancesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{6}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ListInstancesRequest) GetAgent() string {
@@ -509,6 +613,13 @@ func (x *ListInstancesRequest) GetMinRevision() string {
 	return ""
 }
 
+func (x *ListInstancesRequest) GetPerson() string {
+	if x != nil && x.Person != nil {
+		return *x.Person
+	}
+	return ""
+}
+
 // The response of `InstanceService.List`.
 type ListInstancesResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -524,7 +635,7 @@ type ListInstancesResponse struct {
 
 func (x *ListInstancesResponse) Reset() {
 	*x = ListInstancesResponse{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[7]
+	mi := &file_chancery_v1_instance_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -536,7 +647,7 @@ func (x *ListInstancesResponse) String() string {
 func (*ListInstancesResponse) ProtoMessage() {}
 
 func (x *ListInstancesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[7]
+	mi := &file_chancery_v1_instance_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -549,7 +660,7 @@ func (x *ListInstancesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListInstancesResponse.ProtoReflect.Descriptor instead.
 func (*ListInstancesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{7}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ListInstancesResponse) GetConsistencyToken() string {
@@ -595,7 +706,7 @@ type BeginRunRequest struct {
 
 func (x *BeginRunRequest) Reset() {
 	*x = BeginRunRequest{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[8]
+	mi := &file_chancery_v1_instance_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -607,7 +718,7 @@ func (x *BeginRunRequest) String() string {
 func (*BeginRunRequest) ProtoMessage() {}
 
 func (x *BeginRunRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[8]
+	mi := &file_chancery_v1_instance_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -620,7 +731,7 @@ func (x *BeginRunRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginRunRequest.ProtoReflect.Descriptor instead.
 func (*BeginRunRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{8}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *BeginRunRequest) GetMeta() *CommandMeta {
@@ -662,7 +773,7 @@ type BeginRunResponse struct {
 
 func (x *BeginRunResponse) Reset() {
 	*x = BeginRunResponse{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[9]
+	mi := &file_chancery_v1_instance_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -674,7 +785,7 @@ func (x *BeginRunResponse) String() string {
 func (*BeginRunResponse) ProtoMessage() {}
 
 func (x *BeginRunResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[9]
+	mi := &file_chancery_v1_instance_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -687,7 +798,7 @@ func (x *BeginRunResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use BeginRunResponse.ProtoReflect.Descriptor instead.
 func (*BeginRunResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{9}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *BeginRunResponse) GetExclusive() bool {
@@ -710,7 +821,7 @@ type EndInstanceRequest struct {
 
 func (x *EndInstanceRequest) Reset() {
 	*x = EndInstanceRequest{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[10]
+	mi := &file_chancery_v1_instance_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -722,7 +833,7 @@ func (x *EndInstanceRequest) String() string {
 func (*EndInstanceRequest) ProtoMessage() {}
 
 func (x *EndInstanceRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[10]
+	mi := &file_chancery_v1_instance_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -735,7 +846,7 @@ func (x *EndInstanceRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndInstanceRequest.ProtoReflect.Descriptor instead.
 func (*EndInstanceRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{10}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *EndInstanceRequest) GetMeta() *CommandMeta {
@@ -763,7 +874,7 @@ type EndInstanceResponse struct {
 
 func (x *EndInstanceResponse) Reset() {
 	*x = EndInstanceResponse{}
-	mi := &file_chancery_v1_instance_proto_msgTypes[11]
+	mi := &file_chancery_v1_instance_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -775,7 +886,7 @@ func (x *EndInstanceResponse) String() string {
 func (*EndInstanceResponse) ProtoMessage() {}
 
 func (x *EndInstanceResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_instance_proto_msgTypes[11]
+	mi := &file_chancery_v1_instance_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -788,7 +899,7 @@ func (x *EndInstanceResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use EndInstanceResponse.ProtoReflect.Descriptor instead.
 func (*EndInstanceResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{11}
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *EndInstanceResponse) GetCommitted() *Committed {
@@ -798,17 +909,126 @@ func (x *EndInstanceResponse) GetCommitted() *Committed {
 	return nil
 }
 
+// The request of `InstanceService.ConfirmPerson`.
+type ConfirmPersonRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An ID token with the same issuer and subject as the one that the instance was started with. Its
+	// `iat` claim counts, so presenting it again extends nothing.
+	IdToken       string `protobuf:"bytes,1,opt,name=id_token,json=idToken,proto3" json:"id_token,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmPersonRequest) Reset() {
+	*x = ConfirmPersonRequest{}
+	mi := &file_chancery_v1_instance_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmPersonRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmPersonRequest) ProtoMessage() {}
+
+func (x *ConfirmPersonRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_instance_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmPersonRequest.ProtoReflect.Descriptor instead.
+func (*ConfirmPersonRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *ConfirmPersonRequest) GetIdToken() string {
+	if x != nil {
+		return x.IdToken
+	}
+	return ""
+}
+
+// The response of `InstanceService.ConfirmPerson`.
+type ConfirmPersonResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of a state that has the confirmation.
+	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
+	// The person, with the new `valid_until`.
+	Person        *Person `protobuf:"bytes,2,opt,name=person,proto3" json:"person,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmPersonResponse) Reset() {
+	*x = ConfirmPersonResponse{}
+	mi := &file_chancery_v1_instance_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmPersonResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmPersonResponse) ProtoMessage() {}
+
+func (x *ConfirmPersonResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_instance_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmPersonResponse.ProtoReflect.Descriptor instead.
+func (*ConfirmPersonResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{14}
+}
+
+func (x *ConfirmPersonResponse) GetConsistencyToken() string {
+	if x != nil {
+		return x.ConsistencyToken
+	}
+	return ""
+}
+
+func (x *ConfirmPersonResponse) GetPerson() *Person {
+	if x != nil {
+		return x.Person
+	}
+	return nil
+}
+
 var File_chancery_v1_instance_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_instance_proto_rawDesc = "" +
 	"\n" +
-	"\x1achancery/v1/instance.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1dchancery/v1/consistency.proto\"\xf8\x01\n" +
+	"\x1achancery/v1/instance.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1dchancery/v1/consistency.proto\x1a\x1bchancery/v1/principal.proto\"\xe1\x02\n" +
 	"\x13AddEnrolmentRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x14\n" +
 	"\x05agent\x18\x02 \x01(\tR\x05agent\x12#\n" +
 	"\rsecret_sha256\x18\x03 \x01(\fR\fsecretSha256\x126\n" +
 	"\tvalid_for\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\bvalidFor\x12@\n" +
-	"\x0einstance_lasts\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\rinstanceLasts\"L\n" +
+	"\x0einstance_lasts\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\rinstanceLasts\x122\n" +
+	"\x03run\x18\x06 \x01(\v2\x1b.chancery.v1.InteractiveRunH\x00R\x03run\x88\x01\x01\x12\x1e\n" +
+	"\bid_token\x18\a \x01(\tH\x01R\aidToken\x88\x01\x01B\x06\n" +
+	"\x04_runB\v\n" +
+	"\t_id_token\"1\n" +
+	"\x0eInteractiveRun\x12\x1f\n" +
+	"\vis_isolated\x18\x01 \x01(\bR\n" +
+	"isIsolated\"L\n" +
 	"\x14AddEnrolmentResponse\x124\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"v\n" +
 	"\fEnrolRequest\x12,\n" +
@@ -822,20 +1042,33 @@ const file_chancery_v1_instance_proto_rawDesc = "" +
 	"\rEnrolResponse\x124\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\x12\x14\n" +
 	"\x05agent\x18\x02 \x01(\tR\x05agent\x121\n" +
-	"\binstance\x18\x03 \x01(\v2\x15.chancery.v1.InstanceR\binstance\"\xda\x01\n" +
+	"\binstance\x18\x03 \x01(\v2\x15.chancery.v1.InstanceR\binstance\"\xa5\x03\n" +
 	"\bInstance\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12 \n" +
 	"\vdescription\x18\x02 \x01(\tR\vdescription\x12%\n" +
 	"\x0ekey_thumbprint\x18\x03 \x01(\tR\rkeyThumbprint\x122\n" +
 	"\aends_in\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x06endsIn\x12\x1b\n" +
 	"\tgrant_set\x18\x05 \x01(\tR\bgrantSet\x12\x1c\n" +
-	"\tsuspended\x18\x06 \x01(\bR\tsuspended\"\x8b\x01\n" +
+	"\tsuspended\x18\x06 \x01(\bR\tsuspended\x12\x19\n" +
+	"\x05agent\x18\a \x01(\tH\x00R\x05agent\x88\x01\x01\x12\"\n" +
+	"\n" +
+	"started_by\x18\b \x01(\tH\x01R\tstartedBy\x88\x01\x01\x12$\n" +
+	"\vis_isolated\x18\t \x01(\bH\x02R\n" +
+	"isIsolated\x88\x01\x01\x120\n" +
+	"\x06person\x18\n" +
+	" \x01(\v2\x13.chancery.v1.PersonH\x03R\x06person\x88\x01\x01B\b\n" +
+	"\x06_agentB\r\n" +
+	"\v_started_byB\x0e\n" +
+	"\f_is_isolatedB\t\n" +
+	"\a_person\"\xb3\x01\n" +
 	"\x14ListInstancesRequest\x12\x14\n" +
 	"\x05agent\x18\x01 \x01(\tR\x05agent\x12\x1b\n" +
 	"\tpage_size\x18\x02 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x03 \x01(\tR\tpageToken\x12!\n" +
-	"\fmin_revision\x18\x04 \x01(\tR\vminRevision\"\xa1\x01\n" +
+	"\fmin_revision\x18\x04 \x01(\tR\vminRevision\x12\x1b\n" +
+	"\x06person\x18\x05 \x01(\tH\x00R\x06person\x88\x01\x01B\t\n" +
+	"\a_person\"\xa1\x01\n" +
 	"\x15ListInstancesResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x123\n" +
 	"\tinstances\x18\x02 \x03(\v2\x15.chancery.v1.InstanceR\tinstances\x12&\n" +
@@ -851,14 +1084,20 @@ const file_chancery_v1_instance_proto_rawDesc = "" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"K\n" +
 	"\x13EndInstanceResponse\x124\n" +
-	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted2\xdc\x03\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"1\n" +
+	"\x14ConfirmPersonRequest\x12\x19\n" +
+	"\bid_token\x18\x01 \x01(\tR\aidToken\"q\n" +
+	"\x15ConfirmPersonResponse\x12+\n" +
+	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12+\n" +
+	"\x06person\x18\x02 \x01(\v2\x13.chancery.v1.PersonR\x06person2\xb4\x04\n" +
 	"\x0fInstanceService\x12S\n" +
 	"\fAddEnrolment\x12 .chancery.v1.AddEnrolmentRequest\x1a!.chancery.v1.AddEnrolmentResponse\x12>\n" +
 	"\x05Enrol\x12\x19.chancery.v1.EnrolRequest\x1a\x1a.chancery.v1.EnrolResponse\x12R\n" +
 	"\x0fEnrolByPlatform\x12#.chancery.v1.EnrolByPlatformRequest\x1a\x1a.chancery.v1.EnrolResponse\x12M\n" +
 	"\x04List\x12!.chancery.v1.ListInstancesRequest\x1a\".chancery.v1.ListInstancesResponse\x12H\n" +
 	"\x03End\x12\x1f.chancery.v1.EndInstanceRequest\x1a .chancery.v1.EndInstanceResponse\x12G\n" +
-	"\bBeginRun\x12\x1c.chancery.v1.BeginRunRequest\x1a\x1d.chancery.v1.BeginRunResponseB9\n" +
+	"\bBeginRun\x12\x1c.chancery.v1.BeginRunRequest\x1a\x1d.chancery.v1.BeginRunResponse\x12V\n" +
+	"\rConfirmPerson\x12!.chancery.v1.ConfirmPersonRequest\x1a\".chancery.v1.ConfirmPersonResponseB9\n" +
 	"\vchancery.v1B\x12InstanceOuterClassZ\x16chancery/v1;chanceryv1b\x06proto3"
 
 var (
@@ -873,55 +1112,64 @@ func file_chancery_v1_instance_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_instance_proto_rawDescData
 }
 
-var file_chancery_v1_instance_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_chancery_v1_instance_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_chancery_v1_instance_proto_goTypes = []any{
 	(*AddEnrolmentRequest)(nil),    // 0: chancery.v1.AddEnrolmentRequest
-	(*AddEnrolmentResponse)(nil),   // 1: chancery.v1.AddEnrolmentResponse
-	(*EnrolRequest)(nil),           // 2: chancery.v1.EnrolRequest
-	(*EnrolByPlatformRequest)(nil), // 3: chancery.v1.EnrolByPlatformRequest
-	(*EnrolResponse)(nil),          // 4: chancery.v1.EnrolResponse
-	(*Instance)(nil),               // 5: chancery.v1.Instance
-	(*ListInstancesRequest)(nil),   // 6: chancery.v1.ListInstancesRequest
-	(*ListInstancesResponse)(nil),  // 7: chancery.v1.ListInstancesResponse
-	(*BeginRunRequest)(nil),        // 8: chancery.v1.BeginRunRequest
-	(*BeginRunResponse)(nil),       // 9: chancery.v1.BeginRunResponse
-	(*EndInstanceRequest)(nil),     // 10: chancery.v1.EndInstanceRequest
-	(*EndInstanceResponse)(nil),    // 11: chancery.v1.EndInstanceResponse
-	(*CommandMeta)(nil),            // 12: chancery.v1.CommandMeta
-	(*durationpb.Duration)(nil),    // 13: google.protobuf.Duration
-	(*Committed)(nil),              // 14: chancery.v1.Committed
+	(*InteractiveRun)(nil),         // 1: chancery.v1.InteractiveRun
+	(*AddEnrolmentResponse)(nil),   // 2: chancery.v1.AddEnrolmentResponse
+	(*EnrolRequest)(nil),           // 3: chancery.v1.EnrolRequest
+	(*EnrolByPlatformRequest)(nil), // 4: chancery.v1.EnrolByPlatformRequest
+	(*EnrolResponse)(nil),          // 5: chancery.v1.EnrolResponse
+	(*Instance)(nil),               // 6: chancery.v1.Instance
+	(*ListInstancesRequest)(nil),   // 7: chancery.v1.ListInstancesRequest
+	(*ListInstancesResponse)(nil),  // 8: chancery.v1.ListInstancesResponse
+	(*BeginRunRequest)(nil),        // 9: chancery.v1.BeginRunRequest
+	(*BeginRunResponse)(nil),       // 10: chancery.v1.BeginRunResponse
+	(*EndInstanceRequest)(nil),     // 11: chancery.v1.EndInstanceRequest
+	(*EndInstanceResponse)(nil),    // 12: chancery.v1.EndInstanceResponse
+	(*ConfirmPersonRequest)(nil),   // 13: chancery.v1.ConfirmPersonRequest
+	(*ConfirmPersonResponse)(nil),  // 14: chancery.v1.ConfirmPersonResponse
+	(*CommandMeta)(nil),            // 15: chancery.v1.CommandMeta
+	(*durationpb.Duration)(nil),    // 16: google.protobuf.Duration
+	(*Committed)(nil),              // 17: chancery.v1.Committed
+	(*Person)(nil),                 // 18: chancery.v1.Person
 }
 var file_chancery_v1_instance_proto_depIdxs = []int32{
-	12, // 0: chancery.v1.AddEnrolmentRequest.meta:type_name -> chancery.v1.CommandMeta
-	13, // 1: chancery.v1.AddEnrolmentRequest.valid_for:type_name -> google.protobuf.Duration
-	13, // 2: chancery.v1.AddEnrolmentRequest.instance_lasts:type_name -> google.protobuf.Duration
-	14, // 3: chancery.v1.AddEnrolmentResponse.committed:type_name -> chancery.v1.Committed
-	12, // 4: chancery.v1.EnrolRequest.meta:type_name -> chancery.v1.CommandMeta
-	12, // 5: chancery.v1.EnrolByPlatformRequest.meta:type_name -> chancery.v1.CommandMeta
-	14, // 6: chancery.v1.EnrolResponse.committed:type_name -> chancery.v1.Committed
-	5,  // 7: chancery.v1.EnrolResponse.instance:type_name -> chancery.v1.Instance
-	13, // 8: chancery.v1.Instance.ends_in:type_name -> google.protobuf.Duration
-	5,  // 9: chancery.v1.ListInstancesResponse.instances:type_name -> chancery.v1.Instance
-	12, // 10: chancery.v1.BeginRunRequest.meta:type_name -> chancery.v1.CommandMeta
-	12, // 11: chancery.v1.EndInstanceRequest.meta:type_name -> chancery.v1.CommandMeta
-	14, // 12: chancery.v1.EndInstanceResponse.committed:type_name -> chancery.v1.Committed
-	0,  // 13: chancery.v1.InstanceService.AddEnrolment:input_type -> chancery.v1.AddEnrolmentRequest
-	2,  // 14: chancery.v1.InstanceService.Enrol:input_type -> chancery.v1.EnrolRequest
-	3,  // 15: chancery.v1.InstanceService.EnrolByPlatform:input_type -> chancery.v1.EnrolByPlatformRequest
-	6,  // 16: chancery.v1.InstanceService.List:input_type -> chancery.v1.ListInstancesRequest
-	10, // 17: chancery.v1.InstanceService.End:input_type -> chancery.v1.EndInstanceRequest
-	8,  // 18: chancery.v1.InstanceService.BeginRun:input_type -> chancery.v1.BeginRunRequest
-	1,  // 19: chancery.v1.InstanceService.AddEnrolment:output_type -> chancery.v1.AddEnrolmentResponse
-	4,  // 20: chancery.v1.InstanceService.Enrol:output_type -> chancery.v1.EnrolResponse
-	4,  // 21: chancery.v1.InstanceService.EnrolByPlatform:output_type -> chancery.v1.EnrolResponse
-	7,  // 22: chancery.v1.InstanceService.List:output_type -> chancery.v1.ListInstancesResponse
-	11, // 23: chancery.v1.InstanceService.End:output_type -> chancery.v1.EndInstanceResponse
-	9,  // 24: chancery.v1.InstanceService.BeginRun:output_type -> chancery.v1.BeginRunResponse
-	19, // [19:25] is the sub-list for method output_type
-	13, // [13:19] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	15, // 0: chancery.v1.AddEnrolmentRequest.meta:type_name -> chancery.v1.CommandMeta
+	16, // 1: chancery.v1.AddEnrolmentRequest.valid_for:type_name -> google.protobuf.Duration
+	16, // 2: chancery.v1.AddEnrolmentRequest.instance_lasts:type_name -> google.protobuf.Duration
+	1,  // 3: chancery.v1.AddEnrolmentRequest.run:type_name -> chancery.v1.InteractiveRun
+	17, // 4: chancery.v1.AddEnrolmentResponse.committed:type_name -> chancery.v1.Committed
+	15, // 5: chancery.v1.EnrolRequest.meta:type_name -> chancery.v1.CommandMeta
+	15, // 6: chancery.v1.EnrolByPlatformRequest.meta:type_name -> chancery.v1.CommandMeta
+	17, // 7: chancery.v1.EnrolResponse.committed:type_name -> chancery.v1.Committed
+	6,  // 8: chancery.v1.EnrolResponse.instance:type_name -> chancery.v1.Instance
+	16, // 9: chancery.v1.Instance.ends_in:type_name -> google.protobuf.Duration
+	18, // 10: chancery.v1.Instance.person:type_name -> chancery.v1.Person
+	6,  // 11: chancery.v1.ListInstancesResponse.instances:type_name -> chancery.v1.Instance
+	15, // 12: chancery.v1.BeginRunRequest.meta:type_name -> chancery.v1.CommandMeta
+	15, // 13: chancery.v1.EndInstanceRequest.meta:type_name -> chancery.v1.CommandMeta
+	17, // 14: chancery.v1.EndInstanceResponse.committed:type_name -> chancery.v1.Committed
+	18, // 15: chancery.v1.ConfirmPersonResponse.person:type_name -> chancery.v1.Person
+	0,  // 16: chancery.v1.InstanceService.AddEnrolment:input_type -> chancery.v1.AddEnrolmentRequest
+	3,  // 17: chancery.v1.InstanceService.Enrol:input_type -> chancery.v1.EnrolRequest
+	4,  // 18: chancery.v1.InstanceService.EnrolByPlatform:input_type -> chancery.v1.EnrolByPlatformRequest
+	7,  // 19: chancery.v1.InstanceService.List:input_type -> chancery.v1.ListInstancesRequest
+	11, // 20: chancery.v1.InstanceService.End:input_type -> chancery.v1.EndInstanceRequest
+	9,  // 21: chancery.v1.InstanceService.BeginRun:input_type -> chancery.v1.BeginRunRequest
+	13, // 22: chancery.v1.InstanceService.ConfirmPerson:input_type -> chancery.v1.ConfirmPersonRequest
+	2,  // 23: chancery.v1.InstanceService.AddEnrolment:output_type -> chancery.v1.AddEnrolmentResponse
+	5,  // 24: chancery.v1.InstanceService.Enrol:output_type -> chancery.v1.EnrolResponse
+	5,  // 25: chancery.v1.InstanceService.EnrolByPlatform:output_type -> chancery.v1.EnrolResponse
+	8,  // 26: chancery.v1.InstanceService.List:output_type -> chancery.v1.ListInstancesResponse
+	12, // 27: chancery.v1.InstanceService.End:output_type -> chancery.v1.EndInstanceResponse
+	10, // 28: chancery.v1.InstanceService.BeginRun:output_type -> chancery.v1.BeginRunResponse
+	14, // 29: chancery.v1.InstanceService.ConfirmPerson:output_type -> chancery.v1.ConfirmPersonResponse
+	23, // [23:30] is the sub-list for method output_type
+	16, // [16:23] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_instance_proto_init() }
@@ -930,13 +1178,17 @@ func file_chancery_v1_instance_proto_init() {
 		return
 	}
 	file_chancery_v1_consistency_proto_init()
+	file_chancery_v1_principal_proto_init()
+	file_chancery_v1_instance_proto_msgTypes[0].OneofWrappers = []any{}
+	file_chancery_v1_instance_proto_msgTypes[6].OneofWrappers = []any{}
+	file_chancery_v1_instance_proto_msgTypes[7].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_instance_proto_rawDesc), len(file_chancery_v1_instance_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

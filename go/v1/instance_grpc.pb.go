@@ -25,6 +25,7 @@ const (
 	InstanceService_List_FullMethodName            = "/chancery.v1.InstanceService/List"
 	InstanceService_End_FullMethodName             = "/chancery.v1.InstanceService/End"
 	InstanceService_BeginRun_FullMethodName        = "/chancery.v1.InstanceService/BeginRun"
+	InstanceService_ConfirmPerson_FullMethodName   = "/chancery.v1.InstanceService/ConfirmPerson"
 )
 
 // InstanceServiceClient is the client API for InstanceService service.
@@ -35,7 +36,8 @@ const (
 // that agent. A suspension or revocation of the agent applies to all of its instances, including
 // those that enrol later. Needs cluster version 3.
 type InstanceServiceClient interface {
-	// Registers a single-use secret with which one process can enrol. Needs the registrar role.
+	// Registers a single-use secret with which one process can enrol. Needs the registrar role, or
+	// a person's login key with `id_token`.
 	AddEnrolment(ctx context.Context, in *AddEnrolmentRequest, opts ...grpc.CallOption) (*AddEnrolmentResponse, error)
 	// Enrols the caller as an instance of the agent that the secret was created for. The caller
 	// presents its new key in the TLS handshake, and needs no role. Repeating the call with the same
@@ -45,16 +47,20 @@ type InstanceServiceClient interface {
 	// (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another
 	// key with the same token replaces the first instance. Needs cluster version 4.
 	EnrolByPlatform(ctx context.Context, in *EnrolByPlatformRequest, opts ...grpc.CallOption) (*EnrolResponse, error)
-	// Lists an agent's instances. Any operator may call it.
+	// Lists an agent's or a person's instances. Any operator may call it. A person gets their own.
 	List(ctx context.Context, in *ListInstancesRequest, opts ...grpc.CallOption) (*ListInstancesResponse, error)
-	// Removes an instance and revokes its tokens. Registrars and responders may call it, and an
-	// instance may remove itself.
+	// Removes an instance and revokes its tokens. Registrars and responders may call it. An
+	// instance may remove itself, and a person their own.
 	End(ctx context.Context, in *EndInstanceRequest, opts ...grpc.CallOption) (*EndInstanceResponse, error)
 	// Announces that a restarted program continues as the calling instance, with the key that an
 	// earlier run stored. This detects copied keys. If `former` is not the number of the instance's
 	// last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
 	// version 4.
 	BeginRun(ctx context.Context, in *BeginRunRequest, opts ...grpc.CallOption) (*BeginRunResponse, error)
+	// Presents a new ID token for the calling instance's person. Without one, the instance stops minting
+	// when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
+	// version 20.
+	ConfirmPerson(ctx context.Context, in *ConfirmPersonRequest, opts ...grpc.CallOption) (*ConfirmPersonResponse, error)
 }
 
 type instanceServiceClient struct {
@@ -125,6 +131,16 @@ func (c *instanceServiceClient) BeginRun(ctx context.Context, in *BeginRunReques
 	return out, nil
 }
 
+func (c *instanceServiceClient) ConfirmPerson(ctx context.Context, in *ConfirmPersonRequest, opts ...grpc.CallOption) (*ConfirmPersonResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ConfirmPersonResponse)
+	err := c.cc.Invoke(ctx, InstanceService_ConfirmPerson_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // InstanceServiceServer is the server API for InstanceService service.
 // All implementations must embed UnimplementedInstanceServiceServer
 // for forward compatibility.
@@ -133,7 +149,8 @@ func (c *instanceServiceClient) BeginRun(ctx context.Context, in *BeginRunReques
 // that agent. A suspension or revocation of the agent applies to all of its instances, including
 // those that enrol later. Needs cluster version 3.
 type InstanceServiceServer interface {
-	// Registers a single-use secret with which one process can enrol. Needs the registrar role.
+	// Registers a single-use secret with which one process can enrol. Needs the registrar role, or
+	// a person's login key with `id_token`.
 	AddEnrolment(context.Context, *AddEnrolmentRequest) (*AddEnrolmentResponse, error)
 	// Enrols the caller as an instance of the agent that the secret was created for. The caller
 	// presents its new key in the TLS handshake, and needs no role. Repeating the call with the same
@@ -143,16 +160,20 @@ type InstanceServiceServer interface {
 	// (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another
 	// key with the same token replaces the first instance. Needs cluster version 4.
 	EnrolByPlatform(context.Context, *EnrolByPlatformRequest) (*EnrolResponse, error)
-	// Lists an agent's instances. Any operator may call it.
+	// Lists an agent's or a person's instances. Any operator may call it. A person gets their own.
 	List(context.Context, *ListInstancesRequest) (*ListInstancesResponse, error)
-	// Removes an instance and revokes its tokens. Registrars and responders may call it, and an
-	// instance may remove itself.
+	// Removes an instance and revokes its tokens. Registrars and responders may call it. An
+	// instance may remove itself, and a person their own.
 	End(context.Context, *EndInstanceRequest) (*EndInstanceResponse, error)
 	// Announces that a restarted program continues as the calling instance, with the key that an
 	// earlier run stored. This detects copied keys. If `former` is not the number of the instance's
 	// last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
 	// version 4.
 	BeginRun(context.Context, *BeginRunRequest) (*BeginRunResponse, error)
+	// Presents a new ID token for the calling instance's person. Without one, the instance stops minting
+	// when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
+	// version 20.
+	ConfirmPerson(context.Context, *ConfirmPersonRequest) (*ConfirmPersonResponse, error)
 	mustEmbedUnimplementedInstanceServiceServer()
 }
 
@@ -180,6 +201,9 @@ func (UnimplementedInstanceServiceServer) End(context.Context, *EndInstanceReque
 }
 func (UnimplementedInstanceServiceServer) BeginRun(context.Context, *BeginRunRequest) (*BeginRunResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method BeginRun not implemented")
+}
+func (UnimplementedInstanceServiceServer) ConfirmPerson(context.Context, *ConfirmPersonRequest) (*ConfirmPersonResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ConfirmPerson not implemented")
 }
 func (UnimplementedInstanceServiceServer) mustEmbedUnimplementedInstanceServiceServer() {}
 func (UnimplementedInstanceServiceServer) testEmbeddedByValue()                         {}
@@ -310,6 +334,24 @@ func _InstanceService_BeginRun_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _InstanceService_ConfirmPerson_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ConfirmPersonRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InstanceServiceServer).ConfirmPerson(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InstanceService_ConfirmPerson_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InstanceServiceServer).ConfirmPerson(ctx, req.(*ConfirmPersonRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // InstanceService_ServiceDesc is the grpc.ServiceDesc for InstanceService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -340,6 +382,10 @@ var InstanceService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "BeginRun",
 			Handler:    _InstanceService_BeginRun_Handler,
+		},
+		{
+			MethodName: "ConfirmPerson",
+			Handler:    _InstanceService_ConfirmPerson_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

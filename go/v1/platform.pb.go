@@ -186,9 +186,9 @@ type PlatformRule struct {
 	// minutes to 90 days, and the default is 45 minutes.
 	InstanceLasts *durationpb.Duration `protobuf:"bytes,4,opt,name=instance_lasts,json=instanceLasts,proto3" json:"instance_lasts,omitempty"`
 	// Set if the tokens identify people on whose behalf agents act. `agent` is then the pattern for
-	// the people's names. Agents can exchange these tokens (`TokenService.Exchange`), but cannot
-	// enrol with them. In a name, a character that is not allowed in a SPIFFE ID is escaped as `_`
-	// and two digits. Needs cluster version 5.
+	// the people's names. Agents can exchange these tokens (`TokenService.Exchange`). From cluster
+	// version 20, the people can also log in and run the listed agents. In a name, a character that is
+	// not allowed in a SPIFFE ID is escaped as `_` and two digits. Needs cluster version 5.
 	People *People `protobuf:"bytes,5,opt,name=people,proto3" json:"people,omitempty"`
 	// Set if the tokens identify people who sign in as operators through SSO
 	// (`PrincipalService.SignIn`). It must then be set in all of the provider's rules. Needs cluster

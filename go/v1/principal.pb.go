@@ -1591,7 +1591,7 @@ func (*WhoAmIRequest) Descriptor() ([]byte, []int) {
 // The response of `PrincipalService.WhoAmI`.
 type WhoAmIResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The caller: `agent:<SPIFFE ID>`, `operator:<name>` or `service:<name>`.
+	// The caller: `agent:<SPIFFE ID>`, `operator:<name>`, `service:<name>` or `person:<SPIFFE ID>`.
 	Principal string `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
 	// The caller's roles, if it is an operator.
 	Roles []Role `protobuf:"varint,2,rep,packed,name=roles,proto3,enum=chancery.v1.Role" json:"roles,omitempty"`
@@ -1602,7 +1602,7 @@ type WhoAmIResponse struct {
 	// The cluster's trust domain, which is part of every agent's SPIFFE ID.
 	TrustDomain string `protobuf:"bytes,4,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
 	// For an agent: the grants that it can use now. These are its own grants and those of its grant
-	// sets that are not suspended.
+	// sets that are not suspended. For an instance that acts for a person: what both may do.
 	Grants []*Grant `protobuf:"bytes,5,rep,name=grants,proto3" json:"grants,omitempty"`
 	// The number of the calling instance. 0 if the caller authenticated with a key of the agent
 	// itself.
@@ -1615,7 +1615,9 @@ type WhoAmIResponse struct {
 	// none. If this is not the caller's own run number, the key may have been copied.
 	Run uint64 `protobuf:"fixed64,8,opt,name=run,proto3" json:"run,omitempty"`
 	// The caller's details, if it is an operator.
-	Operator      *Operator `protobuf:"bytes,9,opt,name=operator,proto3" json:"operator,omitempty"`
+	Operator *Operator `protobuf:"bytes,9,opt,name=operator,proto3" json:"operator,omitempty"`
+	// The caller's details if it is a person, or the person for whom the calling instance acts.
+	Person        *Person `protobuf:"bytes,10,opt,name=person,proto3,oneof" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1713,6 +1715,13 @@ func (x *WhoAmIResponse) GetOperator() *Operator {
 	return nil
 }
 
+func (x *WhoAmIResponse) GetPerson() *Person {
+	if x != nil {
+		return x.Person
+	}
+	return nil
+}
+
 // The request of `PrincipalService.ListSignIns`.
 type ListSignInsRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -1754,7 +1763,9 @@ func (*ListSignInsRequest) Descriptor() ([]byte, []int) {
 type ListSignInsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The identity providers at which operators can sign in.
-	Places        []*SignInPlace `protobuf:"bytes,1,rep,name=places,proto3" json:"places,omitempty"`
+	Places []*SignInPlace `protobuf:"bytes,1,rep,name=places,proto3" json:"places,omitempty"`
+	// The identity providers at which people can log in (`LogIn`). Empty before cluster version 20.
+	People        []*SignInPlace `protobuf:"bytes,2,rep,name=people,proto3" json:"people,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1792,6 +1803,13 @@ func (*ListSignInsResponse) Descriptor() ([]byte, []int) {
 func (x *ListSignInsResponse) GetPlaces() []*SignInPlace {
 	if x != nil {
 		return x.Places
+	}
+	return nil
+}
+
+func (x *ListSignInsResponse) GetPeople() []*SignInPlace {
+	if x != nil {
+		return x.People
 	}
 	return nil
 }
@@ -2084,6 +2102,218 @@ func (x *SignOutResponse) GetCommitted() *Committed {
 	return nil
 }
 
+// A person for whom agents act, as of the ID token that they last presented.
+type Person struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The person's SPIFFE ID.
+	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
+	// The identity provider's name.
+	Platform string `protobuf:"bytes,2,opt,name=platform,proto3" json:"platform,omitempty"`
+	// The grant set that limits what agents may do for the person.
+	GrantSet string `protobuf:"bytes,3,opt,name=grant_set,json=grantSet,proto3" json:"grant_set,omitempty"`
+	// The SPIFFE IDs of the agents that the person may run. Empty if the provider's rule has changed since.
+	Agents []string `protobuf:"bytes,4,rep,name=agents,proto3" json:"agents,omitempty"`
+	// When a login key expires, or when an instance stops minting without a newer ID token, in seconds
+	// since the Unix epoch. 0 for an instance that the provider's rules no longer allow.
+	ValidUntil uint64 `protobuf:"varint,5,opt,name=valid_until,json=validUntil,proto3" json:"valid_until,omitempty"`
+	// How long an ID token keeps an instance minting: the setting `person_grace_s`.
+	GraceS        uint64 `protobuf:"varint,6,opt,name=grace_s,json=graceS,proto3" json:"grace_s,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Person) Reset() {
+	*x = Person{}
+	mi := &file_chancery_v1_principal_proto_msgTypes[31]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Person) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Person) ProtoMessage() {}
+
+func (x *Person) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_principal_proto_msgTypes[31]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Person.ProtoReflect.Descriptor instead.
+func (*Person) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_principal_proto_rawDescGZIP(), []int{31}
+}
+
+func (x *Person) GetId() string {
+	if x != nil {
+		return x.Id
+	}
+	return ""
+}
+
+func (x *Person) GetPlatform() string {
+	if x != nil {
+		return x.Platform
+	}
+	return ""
+}
+
+func (x *Person) GetGrantSet() string {
+	if x != nil {
+		return x.GrantSet
+	}
+	return ""
+}
+
+func (x *Person) GetAgents() []string {
+	if x != nil {
+		return x.Agents
+	}
+	return nil
+}
+
+func (x *Person) GetValidUntil() uint64 {
+	if x != nil {
+		return x.ValidUntil
+	}
+	return 0
+}
+
+func (x *Person) GetGraceS() uint64 {
+	if x != nil {
+		return x.GraceS
+	}
+	return 0
+}
+
+// The request of `PrincipalService.LogIn`.
+type LogInRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The request id, the reason and how long to wait.
+	Meta *CommandMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	// The ID token, with the same `nonce`, `aud` and `azp` claims as for `SignIn`. It must match one of
+	// the provider's rules for people.
+	Token string `protobuf:"bytes,2,opt,name=token,proto3" json:"token,omitempty"`
+	// How long the key lasts, from 1 minute to 12 hours. The default is 12 hours.
+	Lasts         *durationpb.Duration `protobuf:"bytes,3,opt,name=lasts,proto3" json:"lasts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogInRequest) Reset() {
+	*x = LogInRequest{}
+	mi := &file_chancery_v1_principal_proto_msgTypes[32]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogInRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogInRequest) ProtoMessage() {}
+
+func (x *LogInRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_principal_proto_msgTypes[32]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogInRequest.ProtoReflect.Descriptor instead.
+func (*LogInRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_principal_proto_rawDescGZIP(), []int{32}
+}
+
+func (x *LogInRequest) GetMeta() *CommandMeta {
+	if x != nil {
+		return x.Meta
+	}
+	return nil
+}
+
+func (x *LogInRequest) GetToken() string {
+	if x != nil {
+		return x.Token
+	}
+	return ""
+}
+
+func (x *LogInRequest) GetLasts() *durationpb.Duration {
+	if x != nil {
+		return x.Lasts
+	}
+	return nil
+}
+
+// The response of `PrincipalService.LogIn`.
+type LogInResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the change, and how far it is enforced.
+	Committed *Committed `protobuf:"bytes,1,opt,name=committed,proto3" json:"committed,omitempty"`
+	// The person as whom the caller is logged in.
+	Person        *Person `protobuf:"bytes,2,opt,name=person,proto3" json:"person,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LogInResponse) Reset() {
+	*x = LogInResponse{}
+	mi := &file_chancery_v1_principal_proto_msgTypes[33]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LogInResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LogInResponse) ProtoMessage() {}
+
+func (x *LogInResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_principal_proto_msgTypes[33]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LogInResponse.ProtoReflect.Descriptor instead.
+func (*LogInResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_principal_proto_rawDescGZIP(), []int{33}
+}
+
+func (x *LogInResponse) GetCommitted() *Committed {
+	if x != nil {
+		return x.Committed
+	}
+	return nil
+}
+
+func (x *LogInResponse) GetPerson() *Person {
+	if x != nil {
+		return x.Person
+	}
+	return nil
+}
+
 var File_chancery_v1_principal_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_principal_proto_rawDesc = "" +
@@ -2190,7 +2420,7 @@ const file_chancery_v1_principal_proto_rawDesc = "" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12*\n" +
 	"\x06owners\x18\x02 \x03(\v2\x12.chancery.v1.OwnerR\x06owners\x12&\n" +
 	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\"\x0f\n" +
-	"\rWhoAmIRequest\"\xd5\x02\n" +
+	"\rWhoAmIRequest\"\x92\x03\n" +
 	"\x0eWhoAmIResponse\x12\x1c\n" +
 	"\tprincipal\x18\x01 \x01(\tR\tprincipal\x12'\n" +
 	"\x05roles\x18\x02 \x03(\x0e2\x11.chancery.v1.RoleR\x05roles\x12%\n" +
@@ -2200,10 +2430,14 @@ const file_chancery_v1_principal_proto_rawDesc = "" +
 	"\binstance\x18\x06 \x01(\x04R\binstance\x12%\n" +
 	"\x0erevoked_before\x18\a \x01(\x04R\rrevokedBefore\x12\x10\n" +
 	"\x03run\x18\b \x01(\x06R\x03run\x121\n" +
-	"\boperator\x18\t \x01(\v2\x15.chancery.v1.OperatorR\boperator\"\x14\n" +
-	"\x12ListSignInsRequest\"G\n" +
+	"\boperator\x18\t \x01(\v2\x15.chancery.v1.OperatorR\boperator\x120\n" +
+	"\x06person\x18\n" +
+	" \x01(\v2\x13.chancery.v1.PersonH\x00R\x06person\x88\x01\x01B\t\n" +
+	"\a_person\"\x14\n" +
+	"\x12ListSignInsRequest\"y\n" +
 	"\x13ListSignInsResponse\x120\n" +
-	"\x06places\x18\x01 \x03(\v2\x18.chancery.v1.SignInPlaceR\x06places\"t\n" +
+	"\x06places\x18\x01 \x03(\v2\x18.chancery.v1.SignInPlaceR\x06places\x120\n" +
+	"\x06people\x18\x02 \x03(\v2\x18.chancery.v1.SignInPlaceR\x06people\"t\n" +
 	"\vSignInPlace\x12\x1a\n" +
 	"\bplatform\x18\x01 \x01(\tR\bplatform\x12\x16\n" +
 	"\x06issuer\x18\x02 \x01(\tR\x06issuer\x12\x1b\n" +
@@ -2219,13 +2453,28 @@ const file_chancery_v1_principal_proto_rawDesc = "" +
 	"\x0eSignOutRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\"G\n" +
 	"\x0fSignOutResponse\x124\n" +
-	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted*g\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\xa3\x01\n" +
+	"\x06Person\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
+	"\bplatform\x18\x02 \x01(\tR\bplatform\x12\x1b\n" +
+	"\tgrant_set\x18\x03 \x01(\tR\bgrantSet\x12\x16\n" +
+	"\x06agents\x18\x04 \x03(\tR\x06agents\x12\x1f\n" +
+	"\vvalid_until\x18\x05 \x01(\x04R\n" +
+	"validUntil\x12\x17\n" +
+	"\agrace_s\x18\x06 \x01(\x04R\x06graceS\"\x83\x01\n" +
+	"\fLogInRequest\x12,\n" +
+	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x14\n" +
+	"\x05token\x18\x02 \x01(\tR\x05token\x12/\n" +
+	"\x05lasts\x18\x03 \x01(\v2\x19.google.protobuf.DurationR\x05lasts\"r\n" +
+	"\rLogInResponse\x124\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\x12+\n" +
+	"\x06person\x18\x02 \x01(\v2\x13.chancery.v1.PersonR\x06person*g\n" +
 	"\x04Role\x12\x14\n" +
 	"\x10ROLE_UNSPECIFIED\x10\x00\x12\x12\n" +
 	"\x0eROLE_REGISTRAR\x10\x01\x12\x12\n" +
 	"\x0eROLE_RESPONDER\x10\x02\x12\x0f\n" +
 	"\vROLE_KEEPER\x10\x03\x12\x10\n" +
-	"\fROLE_AUDITOR\x10\x042\xc2\a\n" +
+	"\fROLE_AUDITOR\x10\x042\x82\b\n" +
 	"\x10PrincipalService\x12P\n" +
 	"\vAddOperator\x12\x1f.chancery.v1.AddOperatorRequest\x1a .chancery.v1.AddOperatorResponse\x12M\n" +
 	"\n" +
@@ -2240,7 +2489,8 @@ const file_chancery_v1_principal_proto_rawDesc = "" +
 	"\x06WhoAmI\x12\x1a.chancery.v1.WhoAmIRequest\x1a\x1b.chancery.v1.WhoAmIResponse\x12P\n" +
 	"\vListSignIns\x12\x1f.chancery.v1.ListSignInsRequest\x1a .chancery.v1.ListSignInsResponse\x12A\n" +
 	"\x06SignIn\x12\x1a.chancery.v1.SignInRequest\x1a\x1b.chancery.v1.SignInResponse\x12D\n" +
-	"\aSignOut\x12\x1b.chancery.v1.SignOutRequest\x1a\x1c.chancery.v1.SignOutResponseB:\n" +
+	"\aSignOut\x12\x1b.chancery.v1.SignOutRequest\x1a\x1c.chancery.v1.SignOutResponse\x12>\n" +
+	"\x05LogIn\x12\x19.chancery.v1.LogInRequest\x1a\x1a.chancery.v1.LogInResponseB:\n" +
 	"\vchancery.v1B\x13PrincipalOuterClassZ\x16chancery/v1;chanceryv1b\x06proto3"
 
 var (
@@ -2256,7 +2506,7 @@ func file_chancery_v1_principal_proto_rawDescGZIP() []byte {
 }
 
 var file_chancery_v1_principal_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_chancery_v1_principal_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_chancery_v1_principal_proto_msgTypes = make([]protoimpl.MessageInfo, 34)
 var file_chancery_v1_principal_proto_goTypes = []any{
 	(Role)(0),                       // 0: chancery.v1.Role
 	(*Principal)(nil),               // 1: chancery.v1.Principal
@@ -2290,10 +2540,13 @@ var file_chancery_v1_principal_proto_goTypes = []any{
 	(*SignInResponse)(nil),          // 29: chancery.v1.SignInResponse
 	(*SignOutRequest)(nil),          // 30: chancery.v1.SignOutRequest
 	(*SignOutResponse)(nil),         // 31: chancery.v1.SignOutResponse
-	(*CommandMeta)(nil),             // 32: chancery.v1.CommandMeta
-	(*Committed)(nil),               // 33: chancery.v1.Committed
-	(*Grant)(nil),                   // 34: chancery.v1.Grant
-	(*durationpb.Duration)(nil),     // 35: google.protobuf.Duration
+	(*Person)(nil),                  // 32: chancery.v1.Person
+	(*LogInRequest)(nil),            // 33: chancery.v1.LogInRequest
+	(*LogInResponse)(nil),           // 34: chancery.v1.LogInResponse
+	(*CommandMeta)(nil),             // 35: chancery.v1.CommandMeta
+	(*Committed)(nil),               // 36: chancery.v1.Committed
+	(*Grant)(nil),                   // 37: chancery.v1.Grant
+	(*durationpb.Duration)(nil),     // 38: google.protobuf.Duration
 }
 var file_chancery_v1_principal_proto_depIdxs = []int32{
 	2,  // 0: chancery.v1.Principal.operator:type_name -> chancery.v1.Operator
@@ -2301,62 +2554,70 @@ var file_chancery_v1_principal_proto_depIdxs = []int32{
 	0,  // 2: chancery.v1.Operator.roles:type_name -> chancery.v1.Role
 	3,  // 3: chancery.v1.Operator.role_limits:type_name -> chancery.v1.RoleLimit
 	0,  // 4: chancery.v1.RoleLimit.role:type_name -> chancery.v1.Role
-	32, // 5: chancery.v1.AddOperatorRequest.meta:type_name -> chancery.v1.CommandMeta
+	35, // 5: chancery.v1.AddOperatorRequest.meta:type_name -> chancery.v1.CommandMeta
 	0,  // 6: chancery.v1.AddOperatorRequest.roles:type_name -> chancery.v1.Role
-	33, // 7: chancery.v1.AddOperatorResponse.committed:type_name -> chancery.v1.Committed
-	32, // 8: chancery.v1.AddServiceRequest.meta:type_name -> chancery.v1.CommandMeta
-	33, // 9: chancery.v1.AddServiceResponse.committed:type_name -> chancery.v1.Committed
-	32, // 10: chancery.v1.UpdateOperatorRequest.meta:type_name -> chancery.v1.CommandMeta
+	36, // 7: chancery.v1.AddOperatorResponse.committed:type_name -> chancery.v1.Committed
+	35, // 8: chancery.v1.AddServiceRequest.meta:type_name -> chancery.v1.CommandMeta
+	36, // 9: chancery.v1.AddServiceResponse.committed:type_name -> chancery.v1.Committed
+	35, // 10: chancery.v1.UpdateOperatorRequest.meta:type_name -> chancery.v1.CommandMeta
 	0,  // 11: chancery.v1.UpdateOperatorRequest.roles:type_name -> chancery.v1.Role
 	11, // 12: chancery.v1.UpdateOperatorRequest.owners:type_name -> chancery.v1.OwnerLimit
-	33, // 13: chancery.v1.UpdateOperatorResponse.committed:type_name -> chancery.v1.Committed
-	32, // 14: chancery.v1.UpdateServiceRequest.meta:type_name -> chancery.v1.CommandMeta
-	33, // 15: chancery.v1.UpdateServiceResponse.committed:type_name -> chancery.v1.Committed
+	36, // 13: chancery.v1.UpdateOperatorResponse.committed:type_name -> chancery.v1.Committed
+	35, // 14: chancery.v1.UpdateServiceRequest.meta:type_name -> chancery.v1.CommandMeta
+	36, // 15: chancery.v1.UpdateServiceResponse.committed:type_name -> chancery.v1.Committed
 	1,  // 16: chancery.v1.ListPrincipalsResponse.principals:type_name -> chancery.v1.Principal
-	32, // 17: chancery.v1.RemovePrincipalRequest.meta:type_name -> chancery.v1.CommandMeta
-	33, // 18: chancery.v1.RemovePrincipalResponse.committed:type_name -> chancery.v1.Committed
-	32, // 19: chancery.v1.AddOwnerRequest.meta:type_name -> chancery.v1.CommandMeta
-	33, // 20: chancery.v1.AddOwnerResponse.committed:type_name -> chancery.v1.Committed
+	35, // 17: chancery.v1.RemovePrincipalRequest.meta:type_name -> chancery.v1.CommandMeta
+	36, // 18: chancery.v1.RemovePrincipalResponse.committed:type_name -> chancery.v1.Committed
+	35, // 19: chancery.v1.AddOwnerRequest.meta:type_name -> chancery.v1.CommandMeta
+	36, // 20: chancery.v1.AddOwnerResponse.committed:type_name -> chancery.v1.Committed
 	5,  // 21: chancery.v1.ListOwnersResponse.owners:type_name -> chancery.v1.Owner
 	0,  // 22: chancery.v1.WhoAmIResponse.roles:type_name -> chancery.v1.Role
-	34, // 23: chancery.v1.WhoAmIResponse.grants:type_name -> chancery.v1.Grant
+	37, // 23: chancery.v1.WhoAmIResponse.grants:type_name -> chancery.v1.Grant
 	2,  // 24: chancery.v1.WhoAmIResponse.operator:type_name -> chancery.v1.Operator
-	27, // 25: chancery.v1.ListSignInsResponse.places:type_name -> chancery.v1.SignInPlace
-	32, // 26: chancery.v1.SignInRequest.meta:type_name -> chancery.v1.CommandMeta
-	35, // 27: chancery.v1.SignInRequest.lasts:type_name -> google.protobuf.Duration
-	33, // 28: chancery.v1.SignInResponse.committed:type_name -> chancery.v1.Committed
-	2,  // 29: chancery.v1.SignInResponse.operator:type_name -> chancery.v1.Operator
-	32, // 30: chancery.v1.SignOutRequest.meta:type_name -> chancery.v1.CommandMeta
-	33, // 31: chancery.v1.SignOutResponse.committed:type_name -> chancery.v1.Committed
-	6,  // 32: chancery.v1.PrincipalService.AddOperator:input_type -> chancery.v1.AddOperatorRequest
-	8,  // 33: chancery.v1.PrincipalService.AddService:input_type -> chancery.v1.AddServiceRequest
-	15, // 34: chancery.v1.PrincipalService.List:input_type -> chancery.v1.ListPrincipalsRequest
-	10, // 35: chancery.v1.PrincipalService.UpdateOperator:input_type -> chancery.v1.UpdateOperatorRequest
-	13, // 36: chancery.v1.PrincipalService.UpdateService:input_type -> chancery.v1.UpdateServiceRequest
-	17, // 37: chancery.v1.PrincipalService.Remove:input_type -> chancery.v1.RemovePrincipalRequest
-	19, // 38: chancery.v1.PrincipalService.AddOwner:input_type -> chancery.v1.AddOwnerRequest
-	21, // 39: chancery.v1.PrincipalService.ListOwners:input_type -> chancery.v1.ListOwnersRequest
-	23, // 40: chancery.v1.PrincipalService.WhoAmI:input_type -> chancery.v1.WhoAmIRequest
-	25, // 41: chancery.v1.PrincipalService.ListSignIns:input_type -> chancery.v1.ListSignInsRequest
-	28, // 42: chancery.v1.PrincipalService.SignIn:input_type -> chancery.v1.SignInRequest
-	30, // 43: chancery.v1.PrincipalService.SignOut:input_type -> chancery.v1.SignOutRequest
-	7,  // 44: chancery.v1.PrincipalService.AddOperator:output_type -> chancery.v1.AddOperatorResponse
-	9,  // 45: chancery.v1.PrincipalService.AddService:output_type -> chancery.v1.AddServiceResponse
-	16, // 46: chancery.v1.PrincipalService.List:output_type -> chancery.v1.ListPrincipalsResponse
-	12, // 47: chancery.v1.PrincipalService.UpdateOperator:output_type -> chancery.v1.UpdateOperatorResponse
-	14, // 48: chancery.v1.PrincipalService.UpdateService:output_type -> chancery.v1.UpdateServiceResponse
-	18, // 49: chancery.v1.PrincipalService.Remove:output_type -> chancery.v1.RemovePrincipalResponse
-	20, // 50: chancery.v1.PrincipalService.AddOwner:output_type -> chancery.v1.AddOwnerResponse
-	22, // 51: chancery.v1.PrincipalService.ListOwners:output_type -> chancery.v1.ListOwnersResponse
-	24, // 52: chancery.v1.PrincipalService.WhoAmI:output_type -> chancery.v1.WhoAmIResponse
-	26, // 53: chancery.v1.PrincipalService.ListSignIns:output_type -> chancery.v1.ListSignInsResponse
-	29, // 54: chancery.v1.PrincipalService.SignIn:output_type -> chancery.v1.SignInResponse
-	31, // 55: chancery.v1.PrincipalService.SignOut:output_type -> chancery.v1.SignOutResponse
-	44, // [44:56] is the sub-list for method output_type
-	32, // [32:44] is the sub-list for method input_type
-	32, // [32:32] is the sub-list for extension type_name
-	32, // [32:32] is the sub-list for extension extendee
-	0,  // [0:32] is the sub-list for field type_name
+	32, // 25: chancery.v1.WhoAmIResponse.person:type_name -> chancery.v1.Person
+	27, // 26: chancery.v1.ListSignInsResponse.places:type_name -> chancery.v1.SignInPlace
+	27, // 27: chancery.v1.ListSignInsResponse.people:type_name -> chancery.v1.SignInPlace
+	35, // 28: chancery.v1.SignInRequest.meta:type_name -> chancery.v1.CommandMeta
+	38, // 29: chancery.v1.SignInRequest.lasts:type_name -> google.protobuf.Duration
+	36, // 30: chancery.v1.SignInResponse.committed:type_name -> chancery.v1.Committed
+	2,  // 31: chancery.v1.SignInResponse.operator:type_name -> chancery.v1.Operator
+	35, // 32: chancery.v1.SignOutRequest.meta:type_name -> chancery.v1.CommandMeta
+	36, // 33: chancery.v1.SignOutResponse.committed:type_name -> chancery.v1.Committed
+	35, // 34: chancery.v1.LogInRequest.meta:type_name -> chancery.v1.CommandMeta
+	38, // 35: chancery.v1.LogInRequest.lasts:type_name -> google.protobuf.Duration
+	36, // 36: chancery.v1.LogInResponse.committed:type_name -> chancery.v1.Committed
+	32, // 37: chancery.v1.LogInResponse.person:type_name -> chancery.v1.Person
+	6,  // 38: chancery.v1.PrincipalService.AddOperator:input_type -> chancery.v1.AddOperatorRequest
+	8,  // 39: chancery.v1.PrincipalService.AddService:input_type -> chancery.v1.AddServiceRequest
+	15, // 40: chancery.v1.PrincipalService.List:input_type -> chancery.v1.ListPrincipalsRequest
+	10, // 41: chancery.v1.PrincipalService.UpdateOperator:input_type -> chancery.v1.UpdateOperatorRequest
+	13, // 42: chancery.v1.PrincipalService.UpdateService:input_type -> chancery.v1.UpdateServiceRequest
+	17, // 43: chancery.v1.PrincipalService.Remove:input_type -> chancery.v1.RemovePrincipalRequest
+	19, // 44: chancery.v1.PrincipalService.AddOwner:input_type -> chancery.v1.AddOwnerRequest
+	21, // 45: chancery.v1.PrincipalService.ListOwners:input_type -> chancery.v1.ListOwnersRequest
+	23, // 46: chancery.v1.PrincipalService.WhoAmI:input_type -> chancery.v1.WhoAmIRequest
+	25, // 47: chancery.v1.PrincipalService.ListSignIns:input_type -> chancery.v1.ListSignInsRequest
+	28, // 48: chancery.v1.PrincipalService.SignIn:input_type -> chancery.v1.SignInRequest
+	30, // 49: chancery.v1.PrincipalService.SignOut:input_type -> chancery.v1.SignOutRequest
+	33, // 50: chancery.v1.PrincipalService.LogIn:input_type -> chancery.v1.LogInRequest
+	7,  // 51: chancery.v1.PrincipalService.AddOperator:output_type -> chancery.v1.AddOperatorResponse
+	9,  // 52: chancery.v1.PrincipalService.AddService:output_type -> chancery.v1.AddServiceResponse
+	16, // 53: chancery.v1.PrincipalService.List:output_type -> chancery.v1.ListPrincipalsResponse
+	12, // 54: chancery.v1.PrincipalService.UpdateOperator:output_type -> chancery.v1.UpdateOperatorResponse
+	14, // 55: chancery.v1.PrincipalService.UpdateService:output_type -> chancery.v1.UpdateServiceResponse
+	18, // 56: chancery.v1.PrincipalService.Remove:output_type -> chancery.v1.RemovePrincipalResponse
+	20, // 57: chancery.v1.PrincipalService.AddOwner:output_type -> chancery.v1.AddOwnerResponse
+	22, // 58: chancery.v1.PrincipalService.ListOwners:output_type -> chancery.v1.ListOwnersResponse
+	24, // 59: chancery.v1.PrincipalService.WhoAmI:output_type -> chancery.v1.WhoAmIResponse
+	26, // 60: chancery.v1.PrincipalService.ListSignIns:output_type -> chancery.v1.ListSignInsResponse
+	29, // 61: chancery.v1.PrincipalService.SignIn:output_type -> chancery.v1.SignInResponse
+	31, // 62: chancery.v1.PrincipalService.SignOut:output_type -> chancery.v1.SignOutResponse
+	34, // 63: chancery.v1.PrincipalService.LogIn:output_type -> chancery.v1.LogInResponse
+	51, // [51:64] is the sub-list for method output_type
+	38, // [38:51] is the sub-list for method input_type
+	38, // [38:38] is the sub-list for extension type_name
+	38, // [38:38] is the sub-list for extension extendee
+	0,  // [0:38] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_principal_proto_init() }
@@ -2375,13 +2636,14 @@ func file_chancery_v1_principal_proto_init() {
 		(*RemovePrincipalRequest_Operator)(nil),
 		(*RemovePrincipalRequest_Service)(nil),
 	}
+	file_chancery_v1_principal_proto_msgTypes[23].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_principal_proto_rawDesc), len(file_chancery_v1_principal_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   31,
+			NumMessages:   34,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -31,6 +31,7 @@ const (
 	PrincipalService_ListSignIns_FullMethodName    = "/chancery.v1.PrincipalService/ListSignIns"
 	PrincipalService_SignIn_FullMethodName         = "/chancery.v1.PrincipalService/SignIn"
 	PrincipalService_SignOut_FullMethodName        = "/chancery.v1.PrincipalService/SignOut"
+	PrincipalService_LogIn_FullMethodName          = "/chancery.v1.PrincipalService/LogIn"
 )
 
 // PrincipalServiceClient is the client API for PrincipalService service.
@@ -75,6 +76,10 @@ type PrincipalServiceClient interface {
 	SignIn(ctx context.Context, in *SignInRequest, opts ...grpc.CallOption) (*SignInResponse, error)
 	// Ends the calling operator's SSO session.
 	SignOut(ctx context.Context, in *SignOutRequest, opts ...grpc.CallOption) (*SignOutResponse, error)
+	// Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
+	// list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
+	// up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+	LogIn(ctx context.Context, in *LogInRequest, opts ...grpc.CallOption) (*LogInResponse, error)
 }
 
 type principalServiceClient struct {
@@ -205,6 +210,16 @@ func (c *principalServiceClient) SignOut(ctx context.Context, in *SignOutRequest
 	return out, nil
 }
 
+func (c *principalServiceClient) LogIn(ctx context.Context, in *LogInRequest, opts ...grpc.CallOption) (*LogInResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(LogInResponse)
+	err := c.cc.Invoke(ctx, PrincipalService_LogIn_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PrincipalServiceServer is the server API for PrincipalService service.
 // All implementations must embed UnimplementedPrincipalServiceServer
 // for forward compatibility.
@@ -247,6 +262,10 @@ type PrincipalServiceServer interface {
 	SignIn(context.Context, *SignInRequest) (*SignInResponse, error)
 	// Ends the calling operator's SSO session.
 	SignOut(context.Context, *SignOutRequest) (*SignOutResponse, error)
+	// Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
+	// list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
+	// up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+	LogIn(context.Context, *LogInRequest) (*LogInResponse, error)
 	mustEmbedUnimplementedPrincipalServiceServer()
 }
 
@@ -292,6 +311,9 @@ func (UnimplementedPrincipalServiceServer) SignIn(context.Context, *SignInReques
 }
 func (UnimplementedPrincipalServiceServer) SignOut(context.Context, *SignOutRequest) (*SignOutResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method SignOut not implemented")
+}
+func (UnimplementedPrincipalServiceServer) LogIn(context.Context, *LogInRequest) (*LogInResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method LogIn not implemented")
 }
 func (UnimplementedPrincipalServiceServer) mustEmbedUnimplementedPrincipalServiceServer() {}
 func (UnimplementedPrincipalServiceServer) testEmbeddedByValue()                          {}
@@ -530,6 +552,24 @@ func _PrincipalService_SignOut_Handler(srv interface{}, ctx context.Context, dec
 	return interceptor(ctx, in, info, handler)
 }
 
+func _PrincipalService_LogIn_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(LogInRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PrincipalServiceServer).LogIn(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PrincipalService_LogIn_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PrincipalServiceServer).LogIn(ctx, req.(*LogInRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // PrincipalService_ServiceDesc is the grpc.ServiceDesc for PrincipalService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -584,6 +624,10 @@ var PrincipalService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "SignOut",
 			Handler:    _PrincipalService_SignOut_Handler,
+		},
+		{
+			MethodName: "LogIn",
+			Handler:    _PrincipalService_LogIn_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -127,9 +127,13 @@ type Settings struct {
 	Sensitive []string `protobuf:"bytes,19,rep,name=sensitive,proto3" json:"sensitive,omitempty"`
 	// Nodes suspend an agent that has minted no token for this many days, until an operator resumes
 	// it. 0 disables this.
-	HoldIdleDays  uint64 `protobuf:"varint,20,opt,name=hold_idle_days,json=holdIdleDays,proto3" json:"hold_idle_days,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HoldIdleDays uint64 `protobuf:"varint,20,opt,name=hold_idle_days,json=holdIdleDays,proto3" json:"hold_idle_days,omitempty"`
+	// How long after a person's last ID token was issued their runs stop, in seconds.
+	PersonGraceS *uint64 `protobuf:"varint,21,opt,name=person_grace_s,json=personGraceS,proto3,oneof" json:"person_grace_s,omitempty"`
+	// Whether people and operators may approve the calls of their own runs that are not isolated.
+	UnisolatedSelfApproval *bool `protobuf:"varint,22,opt,name=unisolated_self_approval,json=unisolatedSelfApproval,proto3,oneof" json:"unisolated_self_approval,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -302,6 +306,20 @@ func (x *Settings) GetHoldIdleDays() uint64 {
 	return 0
 }
 
+func (x *Settings) GetPersonGraceS() uint64 {
+	if x != nil && x.PersonGraceS != nil {
+		return *x.PersonGraceS
+	}
+	return 0
+}
+
+func (x *Settings) GetUnisolatedSelfApproval() bool {
+	if x != nil && x.UnisolatedSelfApproval != nil {
+		return *x.UnisolatedSelfApproval
+	}
+	return false
+}
+
 // A list of audience patterns.
 type AudiencePatterns struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -395,9 +413,15 @@ type SettingsChange struct {
 	Sensitive *AudiencePatterns `protobuf:"bytes,19,opt,name=sensitive,proto3" json:"sensitive,omitempty"`
 	// Nodes suspend an agent that has minted no token for this many days. 0 disables this. Needs
 	// cluster version 10.
-	HoldIdleDays  *uint64 `protobuf:"varint,20,opt,name=hold_idle_days,json=holdIdleDays,proto3,oneof" json:"hold_idle_days,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	HoldIdleDays *uint64 `protobuf:"varint,20,opt,name=hold_idle_days,json=holdIdleDays,proto3,oneof" json:"hold_idle_days,omitempty"`
+	// How long after a person's last ID token was issued their runs stop: 10 to 86,400 seconds. Needs
+	// cluster version 20.
+	PersonGraceS *uint64 `protobuf:"varint,21,opt,name=person_grace_s,json=personGraceS,proto3,oneof" json:"person_grace_s,omitempty"`
+	// Whether people and operators may approve the calls of their own runs that are not isolated. Needs
+	// cluster version 20.
+	UnisolatedSelfApproval *bool `protobuf:"varint,22,opt,name=unisolated_self_approval,json=unisolatedSelfApproval,proto3,oneof" json:"unisolated_self_approval,omitempty"`
+	unknownFields          protoimpl.UnknownFields
+	sizeCache              protoimpl.SizeCache
 }
 
 func (x *SettingsChange) Reset() {
@@ -554,6 +578,20 @@ func (x *SettingsChange) GetHoldIdleDays() uint64 {
 		return *x.HoldIdleDays
 	}
 	return 0
+}
+
+func (x *SettingsChange) GetPersonGraceS() uint64 {
+	if x != nil && x.PersonGraceS != nil {
+		return *x.PersonGraceS
+	}
+	return 0
+}
+
+func (x *SettingsChange) GetUnisolatedSelfApproval() bool {
+	if x != nil && x.UnisolatedSelfApproval != nil {
+		return *x.UnisolatedSelfApproval
+	}
+	return false
 }
 
 // A constraint that the settings must satisfy.
@@ -1047,7 +1085,7 @@ var File_chancery_v1_settings_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\n" +
-	"\x1achancery/v1/settings.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\"\xce\x05\n" +
+	"\x1achancery/v1/settings.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\"\xe8\x06\n" +
 	"\bSettings\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x1d\n" +
 	"\n" +
@@ -1072,9 +1110,13 @@ const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\rslow_on_alert\x18\x11 \x01(\bR\vslowOnAlert\x12#\n" +
 	"\rsecond_person\x18\x12 \x01(\bR\fsecondPerson\x12\x1c\n" +
 	"\tsensitive\x18\x13 \x03(\tR\tsensitive\x12$\n" +
-	"\x0ehold_idle_days\x18\x14 \x01(\x04R\fholdIdleDays\".\n" +
+	"\x0ehold_idle_days\x18\x14 \x01(\x04R\fholdIdleDays\x12)\n" +
+	"\x0eperson_grace_s\x18\x15 \x01(\x04H\x00R\fpersonGraceS\x88\x01\x01\x12=\n" +
+	"\x18unisolated_self_approval\x18\x16 \x01(\bH\x01R\x16unisolatedSelfApproval\x88\x01\x01B\x11\n" +
+	"\x0f_person_grace_sB\x1b\n" +
+	"\x19_unisolated_self_approval\".\n" +
 	"\x10AudiencePatterns\x12\x1a\n" +
-	"\bpatterns\x18\x01 \x03(\tR\bpatterns\"\xa2\b\n" +
+	"\bpatterns\x18\x01 \x03(\tR\bpatterns\"\xbc\t\n" +
 	"\x0eSettingsChange\x12\"\n" +
 	"\n" +
 	"issuer_url\x18\x02 \x01(\tH\x00R\tissuerUrl\x88\x01\x01\x12&\n" +
@@ -1097,7 +1139,9 @@ const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\rslow_on_alert\x18\x11 \x01(\bH\x0eR\vslowOnAlert\x88\x01\x01\x12(\n" +
 	"\rsecond_person\x18\x12 \x01(\bH\x0fR\fsecondPerson\x88\x01\x01\x12;\n" +
 	"\tsensitive\x18\x13 \x01(\v2\x1d.chancery.v1.AudiencePatternsR\tsensitive\x12)\n" +
-	"\x0ehold_idle_days\x18\x14 \x01(\x04H\x10R\fholdIdleDays\x88\x01\x01B\r\n" +
+	"\x0ehold_idle_days\x18\x14 \x01(\x04H\x10R\fholdIdleDays\x88\x01\x01\x12)\n" +
+	"\x0eperson_grace_s\x18\x15 \x01(\x04H\x11R\fpersonGraceS\x88\x01\x01\x12=\n" +
+	"\x18unisolated_self_approval\x18\x16 \x01(\bH\x12R\x16unisolatedSelfApproval\x88\x01\x01B\r\n" +
 	"\v_issuer_urlB\x0f\n" +
 	"\r_freshness_msB\n" +
 	"\n" +
@@ -1117,7 +1161,9 @@ const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\x14_records_when_behindB\x10\n" +
 	"\x0e_slow_on_alertB\x10\n" +
 	"\x0e_second_personB\x11\n" +
-	"\x0f_hold_idle_days\"V\n" +
+	"\x0f_hold_idle_daysB\x11\n" +
+	"\x0f_person_grace_sB\x1b\n" +
+	"\x19_unisolated_self_approval\"V\n" +
 	"\x04Rule\x12\x18\n" +
 	"\asetting\x18\x01 \x01(\tR\asetting\x12\x1e\n" +
 	"\n" +
@@ -1223,6 +1269,7 @@ func file_chancery_v1_settings_proto_init() {
 		return
 	}
 	file_chancery_v1_consistency_proto_init()
+	file_chancery_v1_settings_proto_msgTypes[0].OneofWrappers = []any{}
 	file_chancery_v1_settings_proto_msgTypes[2].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{

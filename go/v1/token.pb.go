@@ -153,7 +153,9 @@ func (x *ToolCalls) GetArguments() []*ArgumentLimit {
 // The allowed values of one argument of a tool call.
 type ArgumentLimit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The argument's name.
+	// The argument's name. From cluster version 20, the name U+001D followed by `approval`, with
+	// `minimum` 1 and `maximum` 0, means that a person must approve each call. Every rule of the grant
+	// must then have it, and the audience must be a connection.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	// The allowed values. A number or boolean is compared by its JSON representation.
 	// From cluster version 15, an entry that begins with U+001F is a pattern such as `agent/*`, and the

@@ -294,7 +294,8 @@ budget set --each-person api 100 calls/day
     cluster.type(f"login staff --device --endpoint {node} --root cluster/profile/root.pem", by="person")
     script = "curl --silent https://api.example/v1; curl --silent --request DELETE https://api.example/v1/7"
     call = ["agent", "run", "coder", "--", "sh", "-c", script]
-    with cluster.start(f"gateway run east --listen 127.0.0.1:{port} --approval-wait 0s --log error") as gateway:
+    flags = f"--listen 127.0.0.1:{port} --approval-wait 0s --log error"
+    with cluster.start(f"gateway run east {flags}") as gateway:
         try:
             until("a call was held", lambda: "chancery held" in cluster.run(*call, by="person", refused=True))
         finally:

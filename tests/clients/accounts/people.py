@@ -52,7 +52,7 @@ def serve_api() -> None:
     threading.Thread(target=server.serve_forever, daemon=True).start()
 
 
-def admin(path: str, options: str = "") -> Any:
+def admin(path: str, options: str = "") -> Any:  # noqa: ANN401
     form = "grant_type=password&client_id=admin-cli&username=admin&password=x"
     tokens = json.loads(run(f"curl -fsS -d '{form}' {URL}/realms/master/protocol/openid-connect/token"))
     header = f"-H 'Authorization: Bearer {tokens['access_token']}'"
@@ -81,7 +81,7 @@ def start_run(user: str, name: str) -> subprocess.Popen[bytes]:
     return process
 
 
-def read(command: str) -> Any:
+def read(command: str) -> Any:  # noqa: ANN401
     return json.loads(chancery(f"{command} --output json"))
 
 

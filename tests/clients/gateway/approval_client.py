@@ -1,4 +1,7 @@
-"""Makes one call with boto3 or the MCP SDK, and prints its result or its refusal: approval_client.py s3|mcp NUMBER"""
+"""Makes one call with boto3 or the MCP SDK, and prints its result or its refusal.
+
+usage: approval_client.py s3|mcp NUMBER
+"""
 
 import asyncio
 import sys

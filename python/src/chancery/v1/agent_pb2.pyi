@@ -222,18 +222,26 @@ class Limits(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     RATE_FIELD_NUMBER: _builtins.int
+    PEOPLE_ONLY_FIELD_NUMBER: _builtins.int
     rate: _builtins.int
     """The maximum number of mints per second at each node. 0 means unlimited."""
+    people_only: _builtins.bool
+    """Whether the agent gets only tokens whose subject is a person. In an update, unset keeps the
+    current value. Needs cluster version 20.
+    """
     def __init__(
         self,
         *,
         rate: _builtins.int = ...,
+        people_only: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_people_only", b"_people_only", "people_only", b"people_only"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["rate", b"rate"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_people_only", b"_people_only", "people_only", b"people_only", "rate", b"rate"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__people_only: _TypeAlias = _typing.Literal["people_only"]  # noqa: Y015
+    _WhichOneofArgType__people_only: _TypeAlias = _typing.Literal["_people_only", b"_people_only"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__people_only) -> _WhichOneofReturnType__people_only | None: ...
 
 Global___Limits: _TypeAlias = Limits  # noqa: Y015
 

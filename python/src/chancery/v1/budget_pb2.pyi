@@ -188,6 +188,7 @@ class BudgetKey(_message.Message):
     CONNECTION_FIELD_NUMBER: _builtins.int
     AGENT_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
+    EACH_PERSON_FIELD_NUMBER: _builtins.int
     UNIT_FIELD_NUMBER: _builtins.int
     PERIOD_FIELD_NUMBER: _builtins.int
     connection: _builtins.str
@@ -198,6 +199,10 @@ class BudgetKey(_message.Message):
     """
     owner: _builtins.str
     """An owner's name. The budget covers every token that names the owner."""
+    each_person: _builtins.bool
+    """Each person has this budget separately, unless they have one of their own (`agent`) with the same
+    connection, unit and period. Must be true. Needs cluster version 20.
+    """
     unit: Global___BudgetUnit.ValueType
     """What is counted: a `BudgetUnit`, or the number of an `ExtendedBudgetUnit`."""
     period: Global___BudgetPeriod.ValueType
@@ -208,14 +213,15 @@ class BudgetKey(_message.Message):
         connection: _builtins.str = ...,
         agent: _builtins.str = ...,
         owner: _builtins.str = ...,
+        each_person: _builtins.bool = ...,
         unit: Global___BudgetUnit.ValueType = ...,
         period: Global___BudgetPeriod.ValueType = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "owner", b"owner", "subject", b"subject"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "each_person", b"each_person", "owner", b"owner", "subject", b"subject"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "connection", b"connection", "owner", b"owner", "period", b"period", "subject", b"subject", "unit", b"unit"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "connection", b"connection", "each_person", b"each_person", "owner", b"owner", "period", b"period", "subject", b"subject", "unit", b"unit"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_subject: _TypeAlias = _typing.Literal["agent", "owner"]  # noqa: Y015
+    _WhichOneofReturnType_subject: _TypeAlias = _typing.Literal["agent", "owner", "each_person"]  # noqa: Y015
     _WhichOneofArgType_subject: _TypeAlias = _typing.Literal["subject", b"subject"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_subject) -> _WhichOneofReturnType_subject | None: ...
 
@@ -232,6 +238,7 @@ class Budget(_message.Message):
     ID_FIELD_NUMBER: _builtins.int
     USAGE_FIELD_NUMBER: _builtins.int
     RESERVATION_FIELD_NUMBER: _builtins.int
+    IS_DEFAULT_FIELD_NUMBER: _builtins.int
     limit: _builtins.int
     """How much may be spent in one period."""
     id: _builtins.int
@@ -240,6 +247,8 @@ class Budget(_message.Message):
     """
     reservation: Global___ReservationRule.ValueType
     """What model calls reserve."""
+    is_default: _builtins.bool
+    """Whether this is one person's usage of the budget for each person. `key.agent` is that person."""
     @_builtins.property
     def key(self) -> Global___BudgetKey:
         """Whose calls it limits, where, and in what way."""
@@ -256,13 +265,19 @@ class Budget(_message.Message):
         id: _builtins.int = ...,
         usage: Global___BudgetUsage | None = ...,
         reservation: Global___ReservationRule.ValueType | None = ...,
+        is_default: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_reservation", b"_reservation", "key", b"key", "reservation", b"reservation", "usage", b"usage"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_is_default", b"_is_default", "_reservation", b"_reservation", "is_default", b"is_default", "key", b"key", "reservation", b"reservation", "usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_reservation", b"_reservation", "id", b"id", "key", b"key", "limit", b"limit", "reservation", b"reservation", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_is_default", b"_is_default", "_reservation", b"_reservation", "id", b"id", "is_default", b"is_default", "key", b"key", "limit", b"limit", "reservation", b"reservation", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__is_default: _TypeAlias = _typing.Literal["is_default"]  # noqa: Y015
+    _WhichOneofArgType__is_default: _TypeAlias = _typing.Literal["_is_default", b"_is_default"]  # noqa: Y015
     _WhichOneofReturnType__reservation: _TypeAlias = _typing.Literal["reservation"]  # noqa: Y015
     _WhichOneofArgType__reservation: _TypeAlias = _typing.Literal["_reservation", b"_reservation"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__is_default) -> _WhichOneofReturnType__is_default | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__reservation) -> _WhichOneofReturnType__reservation | None: ...
 
 Global___Budget: _TypeAlias = Budget  # noqa: Y015
@@ -435,6 +450,7 @@ class ListBudgetsRequest(_message.Message):
     CONNECTION_FIELD_NUMBER: _builtins.int
     AGENT_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
+    WITH_DEFAULTS_FIELD_NUMBER: _builtins.int
     page_size: _builtins.int
     """The maximum number of results, at most 1,000. 0 means 100."""
     page_token: _builtins.str
@@ -447,6 +463,10 @@ class ListBudgetsRequest(_message.Message):
     """If set, lists only the budgets whose subject is the agent with this SPIFFE ID."""
     owner: _builtins.str
     """If set, lists only the budgets whose subject is this owner."""
+    with_defaults: _builtins.bool
+    """Whether to list the budgets for each person too. If `agent` is a person, they are listed with that
+    person's usage.
+    """
     def __init__(
         self,
         *,
@@ -456,12 +476,15 @@ class ListBudgetsRequest(_message.Message):
         connection: _builtins.str = ...,
         agent: _builtins.str = ...,
         owner: _builtins.str = ...,
+        with_defaults: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_with_defaults", b"_with_defaults", "with_defaults", b"with_defaults"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "connection", b"connection", "min_revision", b"min_revision", "owner", b"owner", "page_size", b"page_size", "page_token", b"page_token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_with_defaults", b"_with_defaults", "agent", b"agent", "connection", b"connection", "min_revision", b"min_revision", "owner", b"owner", "page_size", b"page_size", "page_token", b"page_token", "with_defaults", b"with_defaults"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__with_defaults: _TypeAlias = _typing.Literal["with_defaults"]  # noqa: Y015
+    _WhichOneofArgType__with_defaults: _TypeAlias = _typing.Literal["_with_defaults", b"_with_defaults"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__with_defaults) -> _WhichOneofReturnType__with_defaults | None: ...
 
 Global___ListBudgetsRequest: _TypeAlias = ListBudgetsRequest  # noqa: Y015
 
@@ -511,7 +534,7 @@ class LeaseBudgetsRequest(_message.Message):
     """
     @_builtins.property
     def reports(self) -> _containers.RepeatedCompositeFieldContainer[Global___SliceReport]:
-        """At most 4,096 reports, each about another budget."""
+        """At most 4,096 reports, each about another budget or person."""
 
     def __init__(
         self,
@@ -543,6 +566,7 @@ class SliceReport(_message.Message):
     NEEDED_FIELD_NUMBER: _builtins.int
     IS_NEW_FIELD_NUMBER: _builtins.int
     OVERDRAFT_FIELD_NUMBER: _builtins.int
+    PERSON_FIELD_NUMBER: _builtins.int
     budget: _builtins.int
     """The budget's `id`."""
     slice: _builtins.int
@@ -566,6 +590,8 @@ class SliceReport(_message.Message):
     """Whether no response has confirmed this slice yet. Only such a report starts a slice."""
     overdraft: Global___OverdraftClaim.ValueType
     """What the slice wants of the overdraft."""
+    person: _builtins.str
+    """For a budget for each person: the person's SPIFFE ID. Those of one request may have 256 KiB."""
     def __init__(
         self,
         *,
@@ -577,14 +603,20 @@ class SliceReport(_message.Message):
         needed: _builtins.int = ...,
         is_new: _builtins.bool = ...,
         overdraft: Global___OverdraftClaim.ValueType | None = ...,
+        person: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft", "overdraft", b"overdraft"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft", "_person", b"_person", "overdraft", b"overdraft", "person", b"person"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft", "budget", b"budget", "is_new", b"is_new", "needed", b"needed", "overdraft", b"overdraft", "sequence", b"sequence", "slice", b"slice", "spent", b"spent", "wanted", b"wanted"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft", "_person", b"_person", "budget", b"budget", "is_new", b"is_new", "needed", b"needed", "overdraft", b"overdraft", "person", b"person", "sequence", b"sequence", "slice", b"slice", "spent", b"spent", "wanted", b"wanted"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__overdraft: _TypeAlias = _typing.Literal["overdraft"]  # noqa: Y015
     _WhichOneofArgType__overdraft: _TypeAlias = _typing.Literal["_overdraft", b"_overdraft"]  # noqa: Y015
+    _WhichOneofReturnType__person: _TypeAlias = _typing.Literal["person"]  # noqa: Y015
+    _WhichOneofArgType__person: _TypeAlias = _typing.Literal["_person", b"_person"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__overdraft) -> _WhichOneofReturnType__overdraft | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__person) -> _WhichOneofReturnType__person | None: ...
 
 Global___SliceReport: _TypeAlias = SliceReport  # noqa: Y015
 

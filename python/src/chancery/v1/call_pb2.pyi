@@ -531,6 +531,7 @@ class CallDetails(_message.Message):
     IS_ANONYMOUS_FIELD_NUMBER: _builtins.int
     UNCLASSIFIED_FIELD_NUMBER: _builtins.int
     PROBABLE_OPERATIONS_FIELD_NUMBER: _builtins.int
+    APPROVAL_FIELD_NUMBER: _builtins.int
     has_more_operations: _builtins.bool
     """Whether further operations did not fit into the record."""
     is_change: _builtins.bool
@@ -583,6 +584,10 @@ class CallDetails(_message.Message):
     def probable_operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallOperation]:
         """What is known about an unclassified call. The name is `unknown` if only a resource is known."""
 
+    @_builtins.property
+    def approval(self) -> Global___CallApproval:
+        """Set if the call needed approval."""
+
     def __init__(
         self,
         *,
@@ -601,16 +606,48 @@ class CallDetails(_message.Message):
         is_anonymous: _builtins.bool = ...,
         unclassified: _builtins.bool | None = ...,
         probable_operations: _abc.Iterable[Global___CallOperation] | None = ...,
+        approval: Global___CallApproval | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_unclassified", b"_unclassified", "unclassified", b"unclassified", "usage", b"usage"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_approval", b"_approval", "_unclassified", b"_unclassified", "approval", b"approval", "unclassified", b"unclassified", "usage", b"usage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_unclassified", b"_unclassified", "duration_ms", b"duration_ms", "error", b"error", "has_more_operations", b"has_more_operations", "host", b"host", "is_anonymous", b"is_anonymous", "is_change", b"is_change", "is_pending", b"is_pending", "number", b"number", "operations", b"operations", "owners", b"owners", "path", b"path", "probable_operations", b"probable_operations", "status", b"status", "unclassified", b"unclassified", "usage", b"usage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_approval", b"_approval", "_unclassified", b"_unclassified", "approval", b"approval", "duration_ms", b"duration_ms", "error", b"error", "has_more_operations", b"has_more_operations", "host", b"host", "is_anonymous", b"is_anonymous", "is_change", b"is_change", "is_pending", b"is_pending", "number", b"number", "operations", b"operations", "owners", b"owners", "path", b"path", "probable_operations", b"probable_operations", "status", b"status", "unclassified", b"unclassified", "usage", b"usage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__approval: _TypeAlias = _typing.Literal["approval"]  # noqa: Y015
+    _WhichOneofArgType__approval: _TypeAlias = _typing.Literal["_approval", b"_approval"]  # noqa: Y015
     _WhichOneofReturnType__unclassified: _TypeAlias = _typing.Literal["unclassified"]  # noqa: Y015
     _WhichOneofArgType__unclassified: _TypeAlias = _typing.Literal["_unclassified", b"_unclassified"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__approval) -> _WhichOneofReturnType__approval | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__unclassified) -> _WhichOneofReturnType__unclassified | None: ...
 
 Global___CallDetails: _TypeAlias = CallDetails  # noqa: Y015
+
+@_typing.final
+class CallApproval(_message.Message):
+    """The request for approval that decided a call."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NUMBER_FIELD_NUMBER: _builtins.int
+    ANSWERED_BY_FIELD_NUMBER: _builtins.int
+    number: _builtins.int
+    """`HeldCall.number`."""
+    answered_by: _builtins.str
+    """Who approved or declined it, such as `operator:anna`. Empty if nobody has answered."""
+    def __init__(
+        self,
+        *,
+        number: _builtins.int = ...,
+        answered_by: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["answered_by", b"answered_by", "number", b"number"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___CallApproval: _TypeAlias = CallApproval  # noqa: Y015
 
 @_typing.final
 class CallOperation(_message.Message):
@@ -1261,6 +1298,7 @@ class Spending(_message.Message):
     UNPRICED_CALLS_FIELD_NUMBER: _builtins.int
     ESTIMATED_CALLS_FIELD_NUMBER: _builtins.int
     PARTLY_PRICED_CALLS_FIELD_NUMBER: _builtins.int
+    PERSON_FIELD_NUMBER: _builtins.int
     day_ms: _builtins.int
     """The start of the day in UTC, in milliseconds since the Unix epoch."""
     owner: _builtins.str
@@ -1289,6 +1327,8 @@ class Spending(_message.Message):
     """The number of calls that ended without their final usage."""
     partly_priced_calls: _builtins.int
     """The number of calls for which only a part of the usage had a known price."""
+    person: _builtins.str
+    """The SPIFFE ID of the person for whom the calls were made, if `group_by` has `person`."""
     def __init__(
         self,
         *,
@@ -1306,14 +1346,20 @@ class Spending(_message.Message):
         unpriced_calls: _builtins.int = ...,
         estimated_calls: _builtins.int = ...,
         partly_priced_calls: _builtins.int | None = ...,
+        person: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_partly_priced_calls", b"_partly_priced_calls", "partly_priced_calls", b"partly_priced_calls"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_partly_priced_calls", b"_partly_priced_calls", "_person", b"_person", "partly_priced_calls", b"partly_priced_calls", "person", b"person"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_partly_priced_calls", b"_partly_priced_calls", "agent", b"agent", "cache_write_tokens", b"cache_write_tokens", "cached_tokens", b"cached_tokens", "calls", b"calls", "connection", b"connection", "cost_nanodollars", b"cost_nanodollars", "day_ms", b"day_ms", "estimated_calls", b"estimated_calls", "input_tokens", b"input_tokens", "model", b"model", "output_tokens", b"output_tokens", "owner", b"owner", "partly_priced_calls", b"partly_priced_calls", "unpriced_calls", b"unpriced_calls"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_partly_priced_calls", b"_partly_priced_calls", "_person", b"_person", "agent", b"agent", "cache_write_tokens", b"cache_write_tokens", "cached_tokens", b"cached_tokens", "calls", b"calls", "connection", b"connection", "cost_nanodollars", b"cost_nanodollars", "day_ms", b"day_ms", "estimated_calls", b"estimated_calls", "input_tokens", b"input_tokens", "model", b"model", "output_tokens", b"output_tokens", "owner", b"owner", "partly_priced_calls", b"partly_priced_calls", "person", b"person", "unpriced_calls", b"unpriced_calls"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__partly_priced_calls: _TypeAlias = _typing.Literal["partly_priced_calls"]  # noqa: Y015
     _WhichOneofArgType__partly_priced_calls: _TypeAlias = _typing.Literal["_partly_priced_calls", b"_partly_priced_calls"]  # noqa: Y015
+    _WhichOneofReturnType__person: _TypeAlias = _typing.Literal["person"]  # noqa: Y015
+    _WhichOneofArgType__person: _TypeAlias = _typing.Literal["_person", b"_person"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__partly_priced_calls) -> _WhichOneofReturnType__partly_priced_calls | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__person) -> _WhichOneofReturnType__person | None: ...
 
 Global___Spending: _TypeAlias = Spending  # noqa: Y015
 
@@ -1329,6 +1375,7 @@ class ListSpendingRequest(_message.Message):
     OWNER_FIELD_NUMBER: _builtins.int
     CONNECTION_FIELD_NUMBER: _builtins.int
     GROUP_BY_FIELD_NUMBER: _builtins.int
+    PERSON_FIELD_NUMBER: _builtins.int
     since_ms: _builtins.int
     """The start of the period, in milliseconds since the Unix epoch."""
     until_ms: _builtins.int
@@ -1339,9 +1386,11 @@ class ListSpendingRequest(_message.Message):
     """Counts only the calls with this owner."""
     connection: _builtins.str
     """Counts only the calls to this connection."""
+    person: _builtins.str
+    """Counts only the calls for the person with this SPIFFE ID. A person gets only their own."""
     @_builtins.property
     def group_by(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Any of `day`, `owner`, `agent`, `connection` and `model`."""
+        """Any of `day`, `owner`, `agent`, `person`, `connection` and `model`."""
 
     def __init__(
         self,
@@ -1352,12 +1401,15 @@ class ListSpendingRequest(_message.Message):
         owner: _builtins.str = ...,
         connection: _builtins.str = ...,
         group_by: _abc.Iterable[_builtins.str] | None = ...,
+        person: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_person", b"_person", "person", b"person"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "connection", b"connection", "group_by", b"group_by", "owner", b"owner", "since_ms", b"since_ms", "until_ms", b"until_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_person", b"_person", "agent", b"agent", "connection", b"connection", "group_by", b"group_by", "owner", b"owner", "person", b"person", "since_ms", b"since_ms", "until_ms", b"until_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__person: _TypeAlias = _typing.Literal["person"]  # noqa: Y015
+    _WhichOneofArgType__person: _TypeAlias = _typing.Literal["_person", b"_person"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__person) -> _WhichOneofReturnType__person | None: ...
 
 Global___ListSpendingRequest: _TypeAlias = ListSpendingRequest  # noqa: Y015
 

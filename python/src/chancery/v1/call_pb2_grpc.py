@@ -112,6 +112,7 @@ class CallServiceServicer(object):
     def SearchCalls(self, request, context):
         """Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
         calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+        A person gets the calls that were made for them.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

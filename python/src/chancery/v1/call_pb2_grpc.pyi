@@ -51,6 +51,7 @@ class CallServiceStub:
     SearchCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.SearchCallsRequest, _call_pb2.SearchCallsResponse]
     """Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
     calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+    A person gets the calls that were made for them.
     """
     ReadCallLogs: _grpc.UnaryUnaryMultiCallable[_call_pb2.ReadCallLogsRequest, _call_pb2.ReadCallLogsResponse]
     """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
@@ -84,6 +85,7 @@ class CallServiceAsyncStub(CallServiceStub):
     SearchCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.SearchCallsRequest, _call_pb2.SearchCallsResponse]  # type: ignore[assignment]
     """Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
     calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+    A person gets the calls that were made for them.
     """
     ReadCallLogs: _aio.UnaryUnaryMultiCallable[_call_pb2.ReadCallLogsRequest, _call_pb2.ReadCallLogsResponse]  # type: ignore[assignment]
     """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
@@ -144,6 +146,7 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
     ) -> _typing.Union[_call_pb2.SearchCallsResponse, _abc.Awaitable[_call_pb2.SearchCallsResponse]]:
         """Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
         calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
+        A person gets the calls that were made for them.
         """
 
     @_abc_1.abstractmethod

@@ -1171,6 +1171,7 @@ class WatchConfigurationResponse(_message.Message):
     PRICES_FIELD_NUMBER: _builtins.int
     REQUIREMENTS_FIELD_NUMBER: _builtins.int
     ACCOUNTS_FIELD_NUMBER: _builtins.int
+    PEOPLE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def registry(self) -> Global___WatchConnectionsResponse:
         """The connections and budgets for which the gateway has the capabilities."""
@@ -1187,6 +1188,10 @@ class WatchConfigurationResponse(_message.Message):
     def accounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___Account]:
         """The OAuth accounts with their sealed tokens, including those that await revocation."""
 
+    @_builtins.property
+    def people(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The patterns of people's SPIFFE IDs, in which `{}` stands for part of a path segment."""
+
     def __init__(
         self,
         *,
@@ -1194,10 +1199,11 @@ class WatchConfigurationResponse(_message.Message):
         prices: _abc.Iterable[_price_pb2.PriceList] | None = ...,
         requirements: _abc.Iterable[Global___ConnectionRequirements] | None = ...,
         accounts: _abc.Iterable[Global___Account] | None = ...,
+        people: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["registry", b"registry"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "prices", b"prices", "registry", b"registry", "requirements", b"requirements"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["accounts", b"accounts", "people", b"people", "prices", b"prices", "registry", b"registry", "requirements", b"requirements"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -24,9 +24,10 @@ _sym_db = _symbol_database.Default()
 
 from google.protobuf import duration_pb2 as google_dot_protobuf_dot_duration__pb2
 from chancery.v1 import consistency_pb2 as chancery_dot_v1_dot_consistency__pb2
+from chancery.v1 import principal_pb2 as chancery_dot_v1_dot_principal__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1a\x63hancery/v1/instance.proto\x12\x0b\x63hancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1d\x63hancery/v1/consistency.proto\"\xc4\x01\n\x13\x41\x64\x64\x45nrolmentRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\r\n\x05\x61gent\x18\x02 \x01(\t\x12\x15\n\rsecret_sha256\x18\x03 \x01(\x0c\x12,\n\tvalid_for\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x31\n\x0einstance_lasts\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\"A\n\x14\x41\x64\x64\x45nrolmentResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"[\n\x0c\x45nrolRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0e\n\x06secret\x18\x02 \x01(\t\x12\x13\n\x0b\x64\x65scription\x18\x03 \x01(\t\"d\n\x16\x45nrolByPlatformRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\r\n\x05token\x18\x02 \x01(\t\x12\x13\n\x0b\x64\x65scription\x18\x03 \x01(\t\"r\n\rEnrolResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\x12\r\n\x05\x61gent\x18\x02 \x01(\t\x12\'\n\x08instance\x18\x03 \x01(\x0b\x32\x15.chancery.v1.Instance\"\x99\x01\n\x08Instance\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x13\n\x0b\x64\x65scription\x18\x02 \x01(\t\x12\x16\n\x0ekey_thumbprint\x18\x03 \x01(\t\x12*\n\x07\x65nds_in\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x11\n\tgrant_set\x18\x05 \x01(\t\x12\x11\n\tsuspended\x18\x06 \x01(\x08\"b\n\x14ListInstancesRequest\x12\r\n\x05\x61gent\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\x14\n\x0cmin_revision\x18\x04 \x01(\t\"u\n\x15ListInstancesResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12(\n\tinstances\x18\x02 \x03(\x0b\x32\x15.chancery.v1.Instance\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"s\n\x0f\x42\x65ginRunRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0e\n\x06\x66ormer\x18\x02 \x01(\x06\x12\x0e\n\x06number\x18\x03 \x01(\x06\x12\x18\n\x10\x65xclusive_sha256\x18\x04 \x01(\x0c\"%\n\x10\x42\x65ginRunResponse\x12\x11\n\texclusive\x18\x01 \x01(\x08\"L\n\x12\x45ndInstanceRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0e\n\x06number\x18\x02 \x01(\x04\"@\n\x13\x45ndInstanceResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed2\xdc\x03\n\x0fInstanceService\x12S\n\x0c\x41\x64\x64\x45nrolment\x12 .chancery.v1.AddEnrolmentRequest\x1a!.chancery.v1.AddEnrolmentResponse\x12>\n\x05\x45nrol\x12\x19.chancery.v1.EnrolRequest\x1a\x1a.chancery.v1.EnrolResponse\x12R\n\x0f\x45nrolByPlatform\x12#.chancery.v1.EnrolByPlatformRequest\x1a\x1a.chancery.v1.EnrolResponse\x12M\n\x04List\x12!.chancery.v1.ListInstancesRequest\x1a\".chancery.v1.ListInstancesResponse\x12H\n\x03\x45nd\x12\x1f.chancery.v1.EndInstanceRequest\x1a .chancery.v1.EndInstanceResponse\x12G\n\x08\x42\x65ginRun\x12\x1c.chancery.v1.BeginRunRequest\x1a\x1d.chancery.v1.BeginRunResponseB9\n\x0b\x63hancery.v1B\x12InstanceOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1a\x63hancery/v1/instance.proto\x12\x0b\x63hancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1d\x63hancery/v1/consistency.proto\x1a\x1b\x63hancery/v1/principal.proto\"\x9f\x02\n\x13\x41\x64\x64\x45nrolmentRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\r\n\x05\x61gent\x18\x02 \x01(\t\x12\x15\n\rsecret_sha256\x18\x03 \x01(\x0c\x12,\n\tvalid_for\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x31\n\x0einstance_lasts\x18\x05 \x01(\x0b\x32\x19.google.protobuf.Duration\x12-\n\x03run\x18\x06 \x01(\x0b\x32\x1b.chancery.v1.InteractiveRunH\x00\x88\x01\x01\x12\x15\n\x08id_token\x18\x07 \x01(\tH\x01\x88\x01\x01\x42\x06\n\x04_runB\x0b\n\t_id_token\"%\n\x0eInteractiveRun\x12\x13\n\x0bis_isolated\x18\x01 \x01(\x08\"A\n\x14\x41\x64\x64\x45nrolmentResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"[\n\x0c\x45nrolRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0e\n\x06secret\x18\x02 \x01(\t\x12\x13\n\x0b\x64\x65scription\x18\x03 \x01(\t\"d\n\x16\x45nrolByPlatformRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\r\n\x05token\x18\x02 \x01(\t\x12\x13\n\x0b\x64\x65scription\x18\x03 \x01(\t\"r\n\rEnrolResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\x12\r\n\x05\x61gent\x18\x02 \x01(\t\x12\'\n\x08instance\x18\x03 \x01(\x0b\x32\x15.chancery.v1.Instance\"\xbe\x02\n\x08Instance\x12\x0e\n\x06number\x18\x01 \x01(\x04\x12\x13\n\x0b\x64\x65scription\x18\x02 \x01(\t\x12\x16\n\x0ekey_thumbprint\x18\x03 \x01(\t\x12*\n\x07\x65nds_in\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12\x11\n\tgrant_set\x18\x05 \x01(\t\x12\x11\n\tsuspended\x18\x06 \x01(\x08\x12\x12\n\x05\x61gent\x18\x07 \x01(\tH\x00\x88\x01\x01\x12\x17\n\nstarted_by\x18\x08 \x01(\tH\x01\x88\x01\x01\x12\x18\n\x0bis_isolated\x18\t \x01(\x08H\x02\x88\x01\x01\x12(\n\x06person\x18\n \x01(\x0b\x32\x13.chancery.v1.PersonH\x03\x88\x01\x01\x42\x08\n\x06_agentB\r\n\x0b_started_byB\x0e\n\x0c_is_isolatedB\t\n\x07_person\"\x82\x01\n\x14ListInstancesRequest\x12\r\n\x05\x61gent\x18\x01 \x01(\t\x12\x11\n\tpage_size\x18\x02 \x01(\r\x12\x12\n\npage_token\x18\x03 \x01(\t\x12\x14\n\x0cmin_revision\x18\x04 \x01(\t\x12\x13\n\x06person\x18\x05 \x01(\tH\x00\x88\x01\x01\x42\t\n\x07_person\"u\n\x15ListInstancesResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12(\n\tinstances\x18\x02 \x03(\x0b\x32\x15.chancery.v1.Instance\x12\x17\n\x0fnext_page_token\x18\x03 \x01(\t\"s\n\x0f\x42\x65ginRunRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0e\n\x06\x66ormer\x18\x02 \x01(\x06\x12\x0e\n\x06number\x18\x03 \x01(\x06\x12\x18\n\x10\x65xclusive_sha256\x18\x04 \x01(\x0c\"%\n\x10\x42\x65ginRunResponse\x12\x11\n\texclusive\x18\x01 \x01(\x08\"L\n\x12\x45ndInstanceRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0e\n\x06number\x18\x02 \x01(\x04\"@\n\x13\x45ndInstanceResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"(\n\x14\x43onfirmPersonRequest\x12\x10\n\x08id_token\x18\x01 \x01(\t\"W\n\x15\x43onfirmPersonResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12#\n\x06person\x18\x02 \x01(\x0b\x32\x13.chancery.v1.Person2\xb4\x04\n\x0fInstanceService\x12S\n\x0c\x41\x64\x64\x45nrolment\x12 .chancery.v1.AddEnrolmentRequest\x1a!.chancery.v1.AddEnrolmentResponse\x12>\n\x05\x45nrol\x12\x19.chancery.v1.EnrolRequest\x1a\x1a.chancery.v1.EnrolResponse\x12R\n\x0f\x45nrolByPlatform\x12#.chancery.v1.EnrolByPlatformRequest\x1a\x1a.chancery.v1.EnrolResponse\x12M\n\x04List\x12!.chancery.v1.ListInstancesRequest\x1a\".chancery.v1.ListInstancesResponse\x12H\n\x03\x45nd\x12\x1f.chancery.v1.EndInstanceRequest\x1a .chancery.v1.EndInstanceResponse\x12G\n\x08\x42\x65ginRun\x12\x1c.chancery.v1.BeginRunRequest\x1a\x1d.chancery.v1.BeginRunResponse\x12V\n\rConfirmPerson\x12!.chancery.v1.ConfirmPersonRequest\x1a\".chancery.v1.ConfirmPersonResponseB9\n\x0b\x63hancery.v1B\x12InstanceOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -34,30 +35,36 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'chancery.v1.instance_pb2', 
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013chancery.v1B\022InstanceOuterClassZ\026chancery/v1;chanceryv1'
-  _globals['_ADDENROLMENTREQUEST']._serialized_start=107
-  _globals['_ADDENROLMENTREQUEST']._serialized_end=303
-  _globals['_ADDENROLMENTRESPONSE']._serialized_start=305
-  _globals['_ADDENROLMENTRESPONSE']._serialized_end=370
-  _globals['_ENROLREQUEST']._serialized_start=372
-  _globals['_ENROLREQUEST']._serialized_end=463
-  _globals['_ENROLBYPLATFORMREQUEST']._serialized_start=465
-  _globals['_ENROLBYPLATFORMREQUEST']._serialized_end=565
-  _globals['_ENROLRESPONSE']._serialized_start=567
-  _globals['_ENROLRESPONSE']._serialized_end=681
-  _globals['_INSTANCE']._serialized_start=684
-  _globals['_INSTANCE']._serialized_end=837
-  _globals['_LISTINSTANCESREQUEST']._serialized_start=839
-  _globals['_LISTINSTANCESREQUEST']._serialized_end=937
-  _globals['_LISTINSTANCESRESPONSE']._serialized_start=939
-  _globals['_LISTINSTANCESRESPONSE']._serialized_end=1056
-  _globals['_BEGINRUNREQUEST']._serialized_start=1058
-  _globals['_BEGINRUNREQUEST']._serialized_end=1173
-  _globals['_BEGINRUNRESPONSE']._serialized_start=1175
-  _globals['_BEGINRUNRESPONSE']._serialized_end=1212
-  _globals['_ENDINSTANCEREQUEST']._serialized_start=1214
-  _globals['_ENDINSTANCEREQUEST']._serialized_end=1290
-  _globals['_ENDINSTANCERESPONSE']._serialized_start=1292
-  _globals['_ENDINSTANCERESPONSE']._serialized_end=1356
-  _globals['_INSTANCESERVICE']._serialized_start=1359
-  _globals['_INSTANCESERVICE']._serialized_end=1835
+  _globals['_ADDENROLMENTREQUEST']._serialized_start=136
+  _globals['_ADDENROLMENTREQUEST']._serialized_end=423
+  _globals['_INTERACTIVERUN']._serialized_start=425
+  _globals['_INTERACTIVERUN']._serialized_end=462
+  _globals['_ADDENROLMENTRESPONSE']._serialized_start=464
+  _globals['_ADDENROLMENTRESPONSE']._serialized_end=529
+  _globals['_ENROLREQUEST']._serialized_start=531
+  _globals['_ENROLREQUEST']._serialized_end=622
+  _globals['_ENROLBYPLATFORMREQUEST']._serialized_start=624
+  _globals['_ENROLBYPLATFORMREQUEST']._serialized_end=724
+  _globals['_ENROLRESPONSE']._serialized_start=726
+  _globals['_ENROLRESPONSE']._serialized_end=840
+  _globals['_INSTANCE']._serialized_start=843
+  _globals['_INSTANCE']._serialized_end=1161
+  _globals['_LISTINSTANCESREQUEST']._serialized_start=1164
+  _globals['_LISTINSTANCESREQUEST']._serialized_end=1294
+  _globals['_LISTINSTANCESRESPONSE']._serialized_start=1296
+  _globals['_LISTINSTANCESRESPONSE']._serialized_end=1413
+  _globals['_BEGINRUNREQUEST']._serialized_start=1415
+  _globals['_BEGINRUNREQUEST']._serialized_end=1530
+  _globals['_BEGINRUNRESPONSE']._serialized_start=1532
+  _globals['_BEGINRUNRESPONSE']._serialized_end=1569
+  _globals['_ENDINSTANCEREQUEST']._serialized_start=1571
+  _globals['_ENDINSTANCEREQUEST']._serialized_end=1647
+  _globals['_ENDINSTANCERESPONSE']._serialized_start=1649
+  _globals['_ENDINSTANCERESPONSE']._serialized_end=1713
+  _globals['_CONFIRMPERSONREQUEST']._serialized_start=1715
+  _globals['_CONFIRMPERSONREQUEST']._serialized_end=1755
+  _globals['_CONFIRMPERSONRESPONSE']._serialized_start=1757
+  _globals['_CONFIRMPERSONRESPONSE']._serialized_end=1844
+  _globals['_INSTANCESERVICE']._serialized_start=1847
+  _globals['_INSTANCESERVICE']._serialized_end=2411
 # @@protoc_insertion_point(module_scope)

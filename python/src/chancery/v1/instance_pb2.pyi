@@ -4,6 +4,7 @@ isort:skip_file
 """
 
 from chancery.v1 import consistency_pb2 as _consistency_pb2
+from chancery.v1 import principal_pb2 as _principal_pb2
 from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import duration_pb2 as _duration_pb2
@@ -31,11 +32,17 @@ class AddEnrolmentRequest(_message.Message):
     SECRET_SHA256_FIELD_NUMBER: _builtins.int
     VALID_FOR_FIELD_NUMBER: _builtins.int
     INSTANCE_LASTS_FIELD_NUMBER: _builtins.int
+    RUN_FIELD_NUMBER: _builtins.int
+    ID_TOKEN_FIELD_NUMBER: _builtins.int
     agent: _builtins.str
     """The SPIFFE ID of a registered agent."""
     secret_sha256: _builtins.bytes
     """The 32-byte SHA-256 of the secret. The caller generates the secret, which is at least 16 random
     bytes encoded as text. The cluster does not learn the secret until it is used.
+    """
+    id_token: _builtins.str
+    """Required from a person, and refused from an operator: a recent ID token of that person. Every token
+    of the instance then names the person as its subject.
     """
     @_builtins.property
     def meta(self) -> _consistency_pb2.CommandMeta:
@@ -51,6 +58,12 @@ class AddEnrolmentRequest(_message.Message):
         minutes to 90 days, and the default is 45 minutes.
         """
 
+    @_builtins.property
+    def run(self) -> Global___InteractiveRun:
+        """Set if the caller runs the instance interactively. The instance then records the caller, and
+        removing that operator removes it. Ignored before cluster version 20.
+        """
+
     def __init__(
         self,
         *,
@@ -59,14 +72,45 @@ class AddEnrolmentRequest(_message.Message):
         secret_sha256: _builtins.bytes = ...,
         valid_for: _duration_pb2.Duration | None = ...,
         instance_lasts: _duration_pb2.Duration | None = ...,
+        run: Global___InteractiveRun | None = ...,
+        id_token: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["instance_lasts", b"instance_lasts", "meta", b"meta", "valid_for", b"valid_for"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_id_token", b"_id_token", "_run", b"_run", "id_token", b"id_token", "instance_lasts", b"instance_lasts", "meta", b"meta", "run", b"run", "valid_for", b"valid_for"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "instance_lasts", b"instance_lasts", "meta", b"meta", "secret_sha256", b"secret_sha256", "valid_for", b"valid_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_id_token", b"_id_token", "_run", b"_run", "agent", b"agent", "id_token", b"id_token", "instance_lasts", b"instance_lasts", "meta", b"meta", "run", b"run", "secret_sha256", b"secret_sha256", "valid_for", b"valid_for"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__id_token: _TypeAlias = _typing.Literal["id_token"]  # noqa: Y015
+    _WhichOneofArgType__id_token: _TypeAlias = _typing.Literal["_id_token", b"_id_token"]  # noqa: Y015
+    _WhichOneofReturnType__run: _TypeAlias = _typing.Literal["run"]  # noqa: Y015
+    _WhichOneofArgType__run: _TypeAlias = _typing.Literal["_run", b"_run"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__id_token) -> _WhichOneofReturnType__id_token | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__run) -> _WhichOneofReturnType__run | None: ...
+
+Global___AddEnrolmentRequest: _TypeAlias = AddEnrolmentRequest  # noqa: Y015
+
+@_typing.final
+class InteractiveRun(_message.Message):
+    """An instance that its caller starts and watches, unlike a service."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    IS_ISOLATED_FIELD_NUMBER: _builtins.int
+    is_isolated: _builtins.bool
+    """Whether the program is isolated, so that it cannot read the caller's profile."""
+    def __init__(
+        self,
+        *,
+        is_isolated: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["is_isolated", b"is_isolated"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
-Global___AddEnrolmentRequest: _TypeAlias = AddEnrolmentRequest  # noqa: Y015
+Global___InteractiveRun: _TypeAlias = InteractiveRun  # noqa: Y015
 
 @_typing.final
 class AddEnrolmentResponse(_message.Message):
@@ -202,6 +246,10 @@ class Instance(_message.Message):
     ENDS_IN_FIELD_NUMBER: _builtins.int
     GRANT_SET_FIELD_NUMBER: _builtins.int
     SUSPENDED_FIELD_NUMBER: _builtins.int
+    AGENT_FIELD_NUMBER: _builtins.int
+    STARTED_BY_FIELD_NUMBER: _builtins.int
+    IS_ISOLATED_FIELD_NUMBER: _builtins.int
+    PERSON_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """The instance's number, which is never reused."""
     description: _builtins.str
@@ -214,9 +262,19 @@ class Instance(_message.Message):
     """
     suspended: _builtins.bool
     """Whether the instance itself is suspended."""
+    agent: _builtins.str
+    """The agent's SPIFFE ID."""
+    started_by: _builtins.str
+    """Who started an interactive run: `operator:<name>` or `person:<SPIFFE ID>`."""
+    is_isolated: _builtins.bool
+    """Whether that run is isolated."""
     @_builtins.property
     def ends_in(self) -> _duration_pb2.Duration:
         """The time until the instance expires, unless it calls a node before then."""
+
+    @_builtins.property
+    def person(self) -> _principal_pb2.Person:
+        """The person for whom the instance acts."""
 
     def __init__(
         self,
@@ -227,12 +285,31 @@ class Instance(_message.Message):
         ends_in: _duration_pb2.Duration | None = ...,
         grant_set: _builtins.str = ...,
         suspended: _builtins.bool = ...,
+        agent: _builtins.str | None = ...,
+        started_by: _builtins.str | None = ...,
+        is_isolated: _builtins.bool | None = ...,
+        person: _principal_pb2.Person | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["ends_in", b"ends_in"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_agent", b"_agent", "_is_isolated", b"_is_isolated", "_person", b"_person", "_started_by", b"_started_by", "agent", b"agent", "ends_in", b"ends_in", "is_isolated", b"is_isolated", "person", b"person", "started_by", b"started_by"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["description", b"description", "ends_in", b"ends_in", "grant_set", b"grant_set", "key_thumbprint", b"key_thumbprint", "number", b"number", "suspended", b"suspended"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_agent", b"_agent", "_is_isolated", b"_is_isolated", "_person", b"_person", "_started_by", b"_started_by", "agent", b"agent", "description", b"description", "ends_in", b"ends_in", "grant_set", b"grant_set", "is_isolated", b"is_isolated", "key_thumbprint", b"key_thumbprint", "number", b"number", "person", b"person", "started_by", b"started_by", "suspended", b"suspended"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__agent: _TypeAlias = _typing.Literal["agent"]  # noqa: Y015
+    _WhichOneofArgType__agent: _TypeAlias = _typing.Literal["_agent", b"_agent"]  # noqa: Y015
+    _WhichOneofReturnType__is_isolated: _TypeAlias = _typing.Literal["is_isolated"]  # noqa: Y015
+    _WhichOneofArgType__is_isolated: _TypeAlias = _typing.Literal["_is_isolated", b"_is_isolated"]  # noqa: Y015
+    _WhichOneofReturnType__person: _TypeAlias = _typing.Literal["person"]  # noqa: Y015
+    _WhichOneofArgType__person: _TypeAlias = _typing.Literal["_person", b"_person"]  # noqa: Y015
+    _WhichOneofReturnType__started_by: _TypeAlias = _typing.Literal["started_by"]  # noqa: Y015
+    _WhichOneofArgType__started_by: _TypeAlias = _typing.Literal["_started_by", b"_started_by"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__agent) -> _WhichOneofReturnType__agent | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__is_isolated) -> _WhichOneofReturnType__is_isolated | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__person) -> _WhichOneofReturnType__person | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__started_by) -> _WhichOneofReturnType__started_by | None: ...
 
 Global___Instance: _TypeAlias = Instance  # noqa: Y015
 
@@ -246,14 +323,17 @@ class ListInstancesRequest(_message.Message):
     PAGE_SIZE_FIELD_NUMBER: _builtins.int
     PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     MIN_REVISION_FIELD_NUMBER: _builtins.int
+    PERSON_FIELD_NUMBER: _builtins.int
     agent: _builtins.str
-    """The agent's SPIFFE ID."""
+    """The agent's SPIFFE ID. Optional if `person` is set, or if the caller is a person."""
     page_size: _builtins.int
     """The maximum number of results, at most 1,000. 0 means 100."""
     page_token: _builtins.str
     """`next_page_token` of the previous response. Empty for the first page."""
     min_revision: _builtins.str
     """Optional consistency token. The response reflects that revision or a later one."""
+    person: _builtins.str
+    """Lists only the instances that act for the person with this SPIFFE ID."""
     def __init__(
         self,
         *,
@@ -261,12 +341,15 @@ class ListInstancesRequest(_message.Message):
         page_size: _builtins.int = ...,
         page_token: _builtins.str = ...,
         min_revision: _builtins.str = ...,
+        person: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_person", b"_person", "person", b"person"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "min_revision", b"min_revision", "page_size", b"page_size", "page_token", b"page_token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_person", b"_person", "agent", b"agent", "min_revision", b"min_revision", "page_size", b"page_size", "page_token", b"page_token", "person", b"person"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__person: _TypeAlias = _typing.Literal["person"]  # noqa: Y015
+    _WhichOneofArgType__person: _TypeAlias = _typing.Literal["_person", b"_person"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__person) -> _WhichOneofReturnType__person | None: ...
 
 Global___ListInstancesRequest: _TypeAlias = ListInstancesRequest  # noqa: Y015
 
@@ -418,3 +501,55 @@ class EndInstanceResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___EndInstanceResponse: _TypeAlias = EndInstanceResponse  # noqa: Y015
+
+@_typing.final
+class ConfirmPersonRequest(_message.Message):
+    """The request of `InstanceService.ConfirmPerson`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_TOKEN_FIELD_NUMBER: _builtins.int
+    id_token: _builtins.str
+    """An ID token with the same issuer and subject as the one that the instance was started with. Its
+    `iat` claim counts, so presenting it again extends nothing.
+    """
+    def __init__(
+        self,
+        *,
+        id_token: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["id_token", b"id_token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConfirmPersonRequest: _TypeAlias = ConfirmPersonRequest  # noqa: Y015
+
+@_typing.final
+class ConfirmPersonResponse(_message.Message):
+    """The response of `InstanceService.ConfirmPerson`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    CONSISTENCY_TOKEN_FIELD_NUMBER: _builtins.int
+    PERSON_FIELD_NUMBER: _builtins.int
+    consistency_token: _builtins.str
+    """The consistency token of a state that has the confirmation."""
+    @_builtins.property
+    def person(self) -> _principal_pb2.Person:
+        """The person, with the new `valid_until`."""
+
+    def __init__(
+        self,
+        *,
+        consistency_token: _builtins.str = ...,
+        person: _principal_pb2.Person | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["person", b"person"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consistency_token", b"consistency_token", "person", b"person"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ConfirmPersonResponse: _TypeAlias = ConfirmPersonResponse  # noqa: Y015

@@ -67,6 +67,11 @@ class InstanceServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_instance__pb2.BeginRunRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_instance__pb2.BeginRunResponse.FromString,
                 _registered_method=True)
+        self.ConfirmPerson = channel.unary_unary(
+                '/chancery.v1.InstanceService/ConfirmPerson',
+                request_serializer=chancery_dot_v1_dot_instance__pb2.ConfirmPersonRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_instance__pb2.ConfirmPersonResponse.FromString,
+                _registered_method=True)
 
 
 class InstanceServiceServicer(object):
@@ -76,7 +81,8 @@ class InstanceServiceServicer(object):
     """
 
     def AddEnrolment(self, request, context):
-        """Registers a single-use secret with which one process can enrol. Needs the registrar role.
+        """Registers a single-use secret with which one process can enrol. Needs the registrar role, or
+        a person's login key with `id_token`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -101,15 +107,15 @@ class InstanceServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def List(self, request, context):
-        """Lists an agent's instances. Any operator may call it.
+        """Lists an agent's or a person's instances. Any operator may call it. A person gets their own.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def End(self, request, context):
-        """Removes an instance and revokes its tokens. Registrars and responders may call it, and an
-        instance may remove itself.
+        """Removes an instance and revokes its tokens. Registrars and responders may call it. An
+        instance may remove itself, and a person their own.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -120,6 +126,15 @@ class InstanceServiceServicer(object):
         earlier run stored. This detects copied keys. If `former` is not the number of the instance's
         last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
         version 4.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ConfirmPerson(self, request, context):
+        """Presents a new ID token for the calling instance's person. Without one, the instance stops minting
+        when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
+        version 20.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -157,6 +172,11 @@ def add_InstanceServiceServicer_to_server(servicer, server):
                     servicer.BeginRun,
                     request_deserializer=chancery_dot_v1_dot_instance__pb2.BeginRunRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_instance__pb2.BeginRunResponse.SerializeToString,
+            ),
+            'ConfirmPerson': grpc.unary_unary_rpc_method_handler(
+                    servicer.ConfirmPerson,
+                    request_deserializer=chancery_dot_v1_dot_instance__pb2.ConfirmPersonRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_instance__pb2.ConfirmPersonResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -324,6 +344,33 @@ class InstanceService(object):
             '/chancery.v1.InstanceService/BeginRun',
             chancery_dot_v1_dot_instance__pb2.BeginRunRequest.SerializeToString,
             chancery_dot_v1_dot_instance__pb2.BeginRunResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ConfirmPerson(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.InstanceService/ConfirmPerson',
+            chancery_dot_v1_dot_instance__pb2.ConfirmPersonRequest.SerializeToString,
+            chancery_dot_v1_dot_instance__pb2.ConfirmPersonResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -37,7 +37,9 @@ class InstanceServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> InstanceServiceAsyncStub: ...
     AddEnrolment: _grpc.UnaryUnaryMultiCallable[_instance_pb2.AddEnrolmentRequest, _instance_pb2.AddEnrolmentResponse]
-    """Registers a single-use secret with which one process can enrol. Needs the registrar role."""
+    """Registers a single-use secret with which one process can enrol. Needs the registrar role, or
+    a person's login key with `id_token`.
+    """
     Enrol: _grpc.UnaryUnaryMultiCallable[_instance_pb2.EnrolRequest, _instance_pb2.EnrolResponse]
     """Enrols the caller as an instance of the agent that the secret was created for. The caller
     presents its new key in the TLS handshake, and needs no role. Repeating the call with the same
@@ -49,16 +51,21 @@ class InstanceServiceStub:
     key with the same token replaces the first instance. Needs cluster version 4.
     """
     List: _grpc.UnaryUnaryMultiCallable[_instance_pb2.ListInstancesRequest, _instance_pb2.ListInstancesResponse]
-    """Lists an agent's instances. Any operator may call it."""
+    """Lists an agent's or a person's instances. Any operator may call it. A person gets their own."""
     End: _grpc.UnaryUnaryMultiCallable[_instance_pb2.EndInstanceRequest, _instance_pb2.EndInstanceResponse]
-    """Removes an instance and revokes its tokens. Registrars and responders may call it, and an
-    instance may remove itself.
+    """Removes an instance and revokes its tokens. Registrars and responders may call it. An
+    instance may remove itself, and a person their own.
     """
     BeginRun: _grpc.UnaryUnaryMultiCallable[_instance_pb2.BeginRunRequest, _instance_pb2.BeginRunResponse]
     """Announces that a restarted program continues as the calling instance, with the key that an
     earlier run stored. This detects copied keys. If `former` is not the number of the instance's
     last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
     version 4.
+    """
+    ConfirmPerson: _grpc.UnaryUnaryMultiCallable[_instance_pb2.ConfirmPersonRequest, _instance_pb2.ConfirmPersonResponse]
+    """Presents a new ID token for the calling instance's person. Without one, the instance stops minting
+    when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
+    version 20.
     """
 
 @_typing.type_check_only
@@ -70,7 +77,9 @@ class InstanceServiceAsyncStub(InstanceServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     AddEnrolment: _aio.UnaryUnaryMultiCallable[_instance_pb2.AddEnrolmentRequest, _instance_pb2.AddEnrolmentResponse]  # type: ignore[assignment]
-    """Registers a single-use secret with which one process can enrol. Needs the registrar role."""
+    """Registers a single-use secret with which one process can enrol. Needs the registrar role, or
+    a person's login key with `id_token`.
+    """
     Enrol: _aio.UnaryUnaryMultiCallable[_instance_pb2.EnrolRequest, _instance_pb2.EnrolResponse]  # type: ignore[assignment]
     """Enrols the caller as an instance of the agent that the secret was created for. The caller
     presents its new key in the TLS handshake, and needs no role. Repeating the call with the same
@@ -82,16 +91,21 @@ class InstanceServiceAsyncStub(InstanceServiceStub):
     key with the same token replaces the first instance. Needs cluster version 4.
     """
     List: _aio.UnaryUnaryMultiCallable[_instance_pb2.ListInstancesRequest, _instance_pb2.ListInstancesResponse]  # type: ignore[assignment]
-    """Lists an agent's instances. Any operator may call it."""
+    """Lists an agent's or a person's instances. Any operator may call it. A person gets their own."""
     End: _aio.UnaryUnaryMultiCallable[_instance_pb2.EndInstanceRequest, _instance_pb2.EndInstanceResponse]  # type: ignore[assignment]
-    """Removes an instance and revokes its tokens. Registrars and responders may call it, and an
-    instance may remove itself.
+    """Removes an instance and revokes its tokens. Registrars and responders may call it. An
+    instance may remove itself, and a person their own.
     """
     BeginRun: _aio.UnaryUnaryMultiCallable[_instance_pb2.BeginRunRequest, _instance_pb2.BeginRunResponse]  # type: ignore[assignment]
     """Announces that a restarted program continues as the calling instance, with the key that an
     earlier run stored. This detects copied keys. If `former` is not the number of the instance's
     last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
     version 4.
+    """
+    ConfirmPerson: _aio.UnaryUnaryMultiCallable[_instance_pb2.ConfirmPersonRequest, _instance_pb2.ConfirmPersonResponse]  # type: ignore[assignment]
+    """Presents a new ID token for the calling instance's person. Without one, the instance stops minting
+    when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
+    version 20.
     """
 
 class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -106,7 +120,9 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _instance_pb2.AddEnrolmentRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.AddEnrolmentResponse, _abc.Awaitable[_instance_pb2.AddEnrolmentResponse]]:
-        """Registers a single-use secret with which one process can enrol. Needs the registrar role."""
+        """Registers a single-use secret with which one process can enrol. Needs the registrar role, or
+        a person's login key with `id_token`.
+        """
 
     @_abc_1.abstractmethod
     def Enrol(
@@ -136,7 +152,7 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _instance_pb2.ListInstancesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.ListInstancesResponse, _abc.Awaitable[_instance_pb2.ListInstancesResponse]]:
-        """Lists an agent's instances. Any operator may call it."""
+        """Lists an agent's or a person's instances. Any operator may call it. A person gets their own."""
 
     @_abc_1.abstractmethod
     def End(
@@ -144,8 +160,8 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _instance_pb2.EndInstanceRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.EndInstanceResponse, _abc.Awaitable[_instance_pb2.EndInstanceResponse]]:
-        """Removes an instance and revokes its tokens. Registrars and responders may call it, and an
-        instance may remove itself.
+        """Removes an instance and revokes its tokens. Registrars and responders may call it. An
+        instance may remove itself, and a person their own.
         """
 
     @_abc_1.abstractmethod
@@ -158,6 +174,17 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         earlier run stored. This detects copied keys. If `former` is not the number of the instance's
         last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
         version 4.
+        """
+
+    @_abc_1.abstractmethod
+    def ConfirmPerson(
+        self,
+        request: _instance_pb2.ConfirmPersonRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_instance_pb2.ConfirmPersonResponse, _abc.Awaitable[_instance_pb2.ConfirmPersonResponse]]:
+        """Presents a new ID token for the calling instance's person. Without one, the instance stops minting
+        when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
+        version 20.
         """
 
 def add_InstanceServiceServicer_to_server(servicer: InstanceServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

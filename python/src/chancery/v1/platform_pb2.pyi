@@ -139,9 +139,9 @@ class PlatformRule(_message.Message):
     @_builtins.property
     def people(self) -> Global___People:
         """Set if the tokens identify people on whose behalf agents act. `agent` is then the pattern for
-        the people's names. Agents can exchange these tokens (`TokenService.Exchange`), but cannot
-        enrol with them. In a name, a character that is not allowed in a SPIFFE ID is escaped as `_`
-        and two digits. Needs cluster version 5.
+        the people's names. Agents can exchange these tokens (`TokenService.Exchange`). From cluster
+        version 20, the people can also log in and run the listed agents. In a name, a character that is
+        not allowed in a SPIFFE ID is escaped as `_` and two digits. Needs cluster version 5.
         """
 
     @_builtins.property

@@ -836,8 +836,9 @@ class WhoAmIResponse(_message.Message):
     REVOKED_BEFORE_FIELD_NUMBER: _builtins.int
     RUN_FIELD_NUMBER: _builtins.int
     OPERATOR_FIELD_NUMBER: _builtins.int
+    PERSON_FIELD_NUMBER: _builtins.int
     principal: _builtins.str
-    """The caller: `agent:<SPIFFE ID>`, `operator:<name>` or `service:<name>`."""
+    """The caller: `agent:<SPIFFE ID>`, `operator:<name>`, `service:<name>` or `person:<SPIFFE ID>`."""
     key_thumbprint: _builtins.str
     """The key that the caller presented in the TLS handshake: the hex SHA-256 of the
     SubjectPublicKeyInfo. If the caller presented a certificate issued by a node, this is the
@@ -865,12 +866,16 @@ class WhoAmIResponse(_message.Message):
     @_builtins.property
     def grants(self) -> _containers.RepeatedCompositeFieldContainer[_agent_pb2.Grant]:
         """For an agent: the grants that it can use now. These are its own grants and those of its grant
-        sets that are not suspended.
+        sets that are not suspended. For an instance that acts for a person: what both may do.
         """
 
     @_builtins.property
     def operator(self) -> Global___Operator:
         """The caller's details, if it is an operator."""
+
+    @_builtins.property
+    def person(self) -> Global___Person:
+        """The caller's details if it is a person, or the person for whom the calling instance acts."""
 
     def __init__(
         self,
@@ -884,12 +889,15 @@ class WhoAmIResponse(_message.Message):
         revoked_before: _builtins.int = ...,
         run: _builtins.int = ...,
         operator: Global___Operator | None = ...,
+        person: Global___Person | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["operator", b"operator"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_person", b"_person", "operator", b"operator", "person", b"person"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["grants", b"grants", "instance", b"instance", "key_thumbprint", b"key_thumbprint", "operator", b"operator", "principal", b"principal", "revoked_before", b"revoked_before", "roles", b"roles", "run", b"run", "trust_domain", b"trust_domain"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_person", b"_person", "grants", b"grants", "instance", b"instance", "key_thumbprint", b"key_thumbprint", "operator", b"operator", "person", b"person", "principal", b"principal", "revoked_before", b"revoked_before", "roles", b"roles", "run", b"run", "trust_domain", b"trust_domain"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__person: _TypeAlias = _typing.Literal["person"]  # noqa: Y015
+    _WhichOneofArgType__person: _TypeAlias = _typing.Literal["_person", b"_person"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__person) -> _WhichOneofReturnType__person | None: ...
 
 Global___WhoAmIResponse: _TypeAlias = WhoAmIResponse  # noqa: Y015
 
@@ -917,18 +925,24 @@ class ListSignInsResponse(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     PLACES_FIELD_NUMBER: _builtins.int
+    PEOPLE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def places(self) -> _containers.RepeatedCompositeFieldContainer[Global___SignInPlace]:
         """The identity providers at which operators can sign in."""
+
+    @_builtins.property
+    def people(self) -> _containers.RepeatedCompositeFieldContainer[Global___SignInPlace]:
+        """The identity providers at which people can log in (`LogIn`). Empty before cluster version 20."""
 
     def __init__(
         self,
         *,
         places: _abc.Iterable[Global___SignInPlace] | None = ...,
+        people: _abc.Iterable[Global___SignInPlace] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["places", b"places"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["people", b"people", "places", b"places"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1086,3 +1100,115 @@ class SignOutResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___SignOutResponse: _TypeAlias = SignOutResponse  # noqa: Y015
+
+@_typing.final
+class Person(_message.Message):
+    """A person for whom agents act, as of the ID token that they last presented."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    ID_FIELD_NUMBER: _builtins.int
+    PLATFORM_FIELD_NUMBER: _builtins.int
+    GRANT_SET_FIELD_NUMBER: _builtins.int
+    AGENTS_FIELD_NUMBER: _builtins.int
+    VALID_UNTIL_FIELD_NUMBER: _builtins.int
+    GRACE_S_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    """The person's SPIFFE ID."""
+    platform: _builtins.str
+    """The identity provider's name."""
+    grant_set: _builtins.str
+    """The grant set that limits what agents may do for the person."""
+    valid_until: _builtins.int
+    """When a login key expires, or when an instance stops minting without a newer ID token, in seconds
+    since the Unix epoch. 0 for an instance that the provider's rules no longer allow.
+    """
+    grace_s: _builtins.int
+    """How long an ID token keeps an instance minting: the setting `person_grace_s`."""
+    @_builtins.property
+    def agents(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The SPIFFE IDs of the agents that the person may run. Empty if the provider's rule has changed since."""
+
+    def __init__(
+        self,
+        *,
+        id: _builtins.str = ...,
+        platform: _builtins.str = ...,
+        grant_set: _builtins.str = ...,
+        agents: _abc.Iterable[_builtins.str] | None = ...,
+        valid_until: _builtins.int = ...,
+        grace_s: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "grace_s", b"grace_s", "grant_set", b"grant_set", "id", b"id", "platform", b"platform", "valid_until", b"valid_until"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Person: _TypeAlias = Person  # noqa: Y015
+
+@_typing.final
+class LogInRequest(_message.Message):
+    """The request of `PrincipalService.LogIn`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    META_FIELD_NUMBER: _builtins.int
+    TOKEN_FIELD_NUMBER: _builtins.int
+    LASTS_FIELD_NUMBER: _builtins.int
+    token: _builtins.str
+    """The ID token, with the same `nonce`, `aud` and `azp` claims as for `SignIn`. It must match one of
+    the provider's rules for people.
+    """
+    @_builtins.property
+    def meta(self) -> _consistency_pb2.CommandMeta:
+        """The request id, the reason and how long to wait."""
+
+    @_builtins.property
+    def lasts(self) -> _duration_pb2.Duration:
+        """How long the key lasts, from 1 minute to 12 hours. The default is 12 hours."""
+
+    def __init__(
+        self,
+        *,
+        meta: _consistency_pb2.CommandMeta | None = ...,
+        token: _builtins.str = ...,
+        lasts: _duration_pb2.Duration | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["lasts", b"lasts", "meta", b"meta"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["lasts", b"lasts", "meta", b"meta", "token", b"token"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LogInRequest: _TypeAlias = LogInRequest  # noqa: Y015
+
+@_typing.final
+class LogInResponse(_message.Message):
+    """The response of `PrincipalService.LogIn`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COMMITTED_FIELD_NUMBER: _builtins.int
+    PERSON_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def committed(self) -> _consistency_pb2.Committed:
+        """The consistency token of the change, and how far it is enforced."""
+
+    @_builtins.property
+    def person(self) -> Global___Person:
+        """The person as whom the caller is logged in."""
+
+    def __init__(
+        self,
+        *,
+        committed: _consistency_pb2.Committed | None = ...,
+        person: Global___Person | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed", "person", b"person"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed", "person", b"person"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___LogInResponse: _TypeAlias = LogInResponse  # noqa: Y015

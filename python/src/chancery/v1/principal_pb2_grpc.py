@@ -96,6 +96,11 @@ class PrincipalServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_principal__pb2.SignOutRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_principal__pb2.SignOutResponse.FromString,
                 _registered_method=True)
+        self.LogIn = channel.unary_unary(
+                '/chancery.v1.PrincipalService/LogIn',
+                request_serializer=chancery_dot_v1_dot_principal__pb2.LogInRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_principal__pb2.LogInResponse.FromString,
+                _registered_method=True)
 
 
 class PrincipalServiceServicer(object):
@@ -198,6 +203,15 @@ class PrincipalServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def LogIn(self, request, context):
+        """Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
+        list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
+        up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_PrincipalServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -260,6 +274,11 @@ def add_PrincipalServiceServicer_to_server(servicer, server):
                     servicer.SignOut,
                     request_deserializer=chancery_dot_v1_dot_principal__pb2.SignOutRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_principal__pb2.SignOutResponse.SerializeToString,
+            ),
+            'LogIn': grpc.unary_unary_rpc_method_handler(
+                    servicer.LogIn,
+                    request_deserializer=chancery_dot_v1_dot_principal__pb2.LogInRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_principal__pb2.LogInResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -588,6 +607,33 @@ class PrincipalService(object):
             '/chancery.v1.PrincipalService/SignOut',
             chancery_dot_v1_dot_principal__pb2.SignOutRequest.SerializeToString,
             chancery_dot_v1_dot_principal__pb2.SignOutResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def LogIn(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.PrincipalService/LogIn',
+            chancery_dot_v1_dot_principal__pb2.LogInRequest.SerializeToString,
+            chancery_dot_v1_dot_principal__pb2.LogInResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -75,6 +75,11 @@ class PrincipalServiceStub:
     """
     SignOut: _grpc.UnaryUnaryMultiCallable[_principal_pb2.SignOutRequest, _principal_pb2.SignOutResponse]
     """Ends the calling operator's SSO session."""
+    LogIn: _grpc.UnaryUnaryMultiCallable[_principal_pb2.LogInRequest, _principal_pb2.LogInResponse]
+    """Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
+    list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
+    up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+    """
 
 @_typing.type_check_only
 class PrincipalServiceAsyncStub(PrincipalServiceStub):
@@ -123,6 +128,11 @@ class PrincipalServiceAsyncStub(PrincipalServiceStub):
     """
     SignOut: _aio.UnaryUnaryMultiCallable[_principal_pb2.SignOutRequest, _principal_pb2.SignOutResponse]  # type: ignore[assignment]
     """Ends the calling operator's SSO session."""
+    LogIn: _aio.UnaryUnaryMultiCallable[_principal_pb2.LogInRequest, _principal_pb2.LogInResponse]  # type: ignore[assignment]
+    """Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
+    list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
+    up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+    """
 
 class PrincipalServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages operators, services and owners. Operators administer the cluster, services verify tokens,
@@ -240,5 +250,16 @@ class PrincipalServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_principal_pb2.SignOutResponse, _abc.Awaitable[_principal_pb2.SignOutResponse]]:
         """Ends the calling operator's SSO session."""
+
+    @_abc_1.abstractmethod
+    def LogIn(
+        self,
+        request: _principal_pb2.LogInRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_principal_pb2.LogInResponse, _abc.Awaitable[_principal_pb2.LogInResponse]]:
+        """Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
+        list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
+        up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+        """
 
 def add_PrincipalServiceServicer_to_server(servicer: PrincipalServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

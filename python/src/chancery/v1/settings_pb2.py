@@ -25,7 +25,7 @@ _sym_db = _symbol_database.Default()
 from chancery.v1 import consistency_pb2 as chancery_dot_v1_dot_consistency__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1a\x63hancery/v1/settings.proto\x12\x0b\x63hancery.v1\x1a\x1d\x63hancery/v1/consistency.proto\"\xdb\x03\n\x08Settings\x12\x14\n\x0ctrust_domain\x18\x01 \x01(\t\x12\x12\n\nissuer_url\x18\x02 \x01(\t\x12\x14\n\x0c\x66reshness_ms\x18\x03 \x01(\x04\x12\x0f\n\x07tick_ms\x18\x04 \x01(\x04\x12\x14\n\x0cheartbeat_ms\x18\x05 \x01(\x04\x12\x17\n\x0f\x65lection_min_ms\x18\x06 \x01(\x04\x12\x17\n\x0f\x65lection_max_ms\x18\x07 \x01(\x04\x12\x14\n\x0cv_default_ms\x18\x08 \x01(\x04\x12\x10\n\x08v_max_ms\x18\t \x01(\x04\x12\x10\n\x08leeway_s\x18\n \x01(\x04\x12\x15\n\rttl_default_s\x18\x0b \x01(\x04\x12\x11\n\tttl_cap_s\x18\x0c \x01(\x04\x12\x16\n\x0ejwks_max_age_s\x18\r \x01(\x04\x12\x0f\n\x07\x65poch_s\x18\x0e \x01(\x04\x12\x13\n\x0brho_percent\x18\x0f \x01(\x04\x12;\n\x13records_when_behind\x18\x10 \x01(\x0e\x32\x1e.chancery.v1.RecordsWhenBehind\x12\x15\n\rslow_on_alert\x18\x11 \x01(\x08\x12\x15\n\rsecond_person\x18\x12 \x01(\x08\x12\x11\n\tsensitive\x18\x13 \x03(\t\x12\x16\n\x0ehold_idle_days\x18\x14 \x01(\x04\"$\n\x10\x41udiencePatterns\x12\x10\n\x08patterns\x18\x01 \x03(\t\"\xc8\x06\n\x0eSettingsChange\x12\x17\n\nissuer_url\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x19\n\x0c\x66reshness_ms\x18\x03 \x01(\x04H\x01\x88\x01\x01\x12\x14\n\x07tick_ms\x18\x04 \x01(\x04H\x02\x88\x01\x01\x12\x19\n\x0cheartbeat_ms\x18\x05 \x01(\x04H\x03\x88\x01\x01\x12\x1c\n\x0f\x65lection_min_ms\x18\x06 \x01(\x04H\x04\x88\x01\x01\x12\x1c\n\x0f\x65lection_max_ms\x18\x07 \x01(\x04H\x05\x88\x01\x01\x12\x19\n\x0cv_default_ms\x18\x08 \x01(\x04H\x06\x88\x01\x01\x12\x15\n\x08v_max_ms\x18\t \x01(\x04H\x07\x88\x01\x01\x12\x15\n\x08leeway_s\x18\n \x01(\x04H\x08\x88\x01\x01\x12\x1a\n\rttl_default_s\x18\x0b \x01(\x04H\t\x88\x01\x01\x12\x16\n\tttl_cap_s\x18\x0c \x01(\x04H\n\x88\x01\x01\x12\x1b\n\x0ejwks_max_age_s\x18\r \x01(\x04H\x0b\x88\x01\x01\x12\x14\n\x07\x65poch_s\x18\x0e \x01(\x04H\x0c\x88\x01\x01\x12@\n\x13records_when_behind\x18\x10 \x01(\x0e\x32\x1e.chancery.v1.RecordsWhenBehindH\r\x88\x01\x01\x12\x1a\n\rslow_on_alert\x18\x11 \x01(\x08H\x0e\x88\x01\x01\x12\x1a\n\rsecond_person\x18\x12 \x01(\x08H\x0f\x88\x01\x01\x12\x30\n\tsensitive\x18\x13 \x01(\x0b\x32\x1d.chancery.v1.AudiencePatterns\x12\x1b\n\x0ehold_idle_days\x18\x14 \x01(\x04H\x10\x88\x01\x01\x42\r\n\x0b_issuer_urlB\x0f\n\r_freshness_msB\n\n\x08_tick_msB\x0f\n\r_heartbeat_msB\x12\n\x10_election_min_msB\x12\n\x10_election_max_msB\x0f\n\r_v_default_msB\x0b\n\t_v_max_msB\x0b\n\t_leeway_sB\x10\n\x0e_ttl_default_sB\x0c\n\n_ttl_cap_sB\x11\n\x0f_jwks_max_age_sB\n\n\x08_epoch_sB\x16\n\x14_records_when_behindB\x10\n\x0e_slow_on_alertB\x10\n\x0e_second_personB\x11\n\x0f_hold_idle_days\":\n\x04Rule\x12\x0f\n\x07setting\x18\x01 \x01(\t\x12\x12\n\narithmetic\x18\x02 \x01(\t\x12\r\n\x05holds\x18\x03 \x01(\x08\"I\n\x05Spans\x12\x0c\n\x04w_ms\x18\x01 \x01(\x04\x12\x18\n\x10rotation_lead_ms\x18\x02 \x01(\x04\x12\x18\n\x10issuer_expiry_ms\x18\x03 \x01(\x04\"*\n\x12GetSettingsRequest\x12\x14\n\x0cmin_revision\x18\x01 \x01(\t\"|\n\x13GetSettingsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12\'\n\x08settings\x18\x02 \x01(\x0b\x32\x15.chancery.v1.Settings\x12!\n\x05spans\x18\x03 \x01(\x0b\x32\x12.chancery.v1.Spans\"[\n\x16\x45xplainSettingsRequest\x12\x14\n\x0cmin_revision\x18\x01 \x01(\t\x12+\n\x06\x63hange\x18\x02 \x01(\x0b\x32\x1b.chancery.v1.SettingsChange\"\xa2\x01\n\x17\x45xplainSettingsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12\'\n\x08settings\x18\x02 \x01(\x0b\x32\x15.chancery.v1.Settings\x12!\n\x05spans\x18\x03 \x01(\x0b\x32\x12.chancery.v1.Spans\x12 \n\x05rules\x18\x04 \x03(\x0b\x32\x11.chancery.v1.Rule\"i\n\x12SetSettingsRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12+\n\x06\x63hange\x18\x02 \x01(\x0b\x32\x1b.chancery.v1.SettingsChange\"\x8c\x01\n\x13SetSettingsResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\x12\'\n\x08settings\x18\x02 \x01(\x0b\x32\x15.chancery.v1.Settings\x12!\n\x05spans\x18\x03 \x01(\x0b\x32\x12.chancery.v1.Spans*v\n\x11RecordsWhenBehind\x12#\n\x1fRECORDS_WHEN_BEHIND_UNSPECIFIED\x10\x00\x12\x1e\n\x1aRECORDS_WHEN_BEHIND_REFUSE\x10\x01\x12\x1c\n\x18RECORDS_WHEN_BEHIND_DROP\x10\x02\x32\xfb\x01\n\x0fSettingsService\x12H\n\x03Get\x12\x1f.chancery.v1.GetSettingsRequest\x1a .chancery.v1.GetSettingsResponse\x12T\n\x07\x45xplain\x12#.chancery.v1.ExplainSettingsRequest\x1a$.chancery.v1.ExplainSettingsResponse\x12H\n\x03Set\x12\x1f.chancery.v1.SetSettingsRequest\x1a .chancery.v1.SetSettingsResponseB9\n\x0b\x63hancery.v1B\x12SettingsOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1a\x63hancery/v1/settings.proto\x12\x0b\x63hancery.v1\x1a\x1d\x63hancery/v1/consistency.proto\"\xcf\x04\n\x08Settings\x12\x14\n\x0ctrust_domain\x18\x01 \x01(\t\x12\x12\n\nissuer_url\x18\x02 \x01(\t\x12\x14\n\x0c\x66reshness_ms\x18\x03 \x01(\x04\x12\x0f\n\x07tick_ms\x18\x04 \x01(\x04\x12\x14\n\x0cheartbeat_ms\x18\x05 \x01(\x04\x12\x17\n\x0f\x65lection_min_ms\x18\x06 \x01(\x04\x12\x17\n\x0f\x65lection_max_ms\x18\x07 \x01(\x04\x12\x14\n\x0cv_default_ms\x18\x08 \x01(\x04\x12\x10\n\x08v_max_ms\x18\t \x01(\x04\x12\x10\n\x08leeway_s\x18\n \x01(\x04\x12\x15\n\rttl_default_s\x18\x0b \x01(\x04\x12\x11\n\tttl_cap_s\x18\x0c \x01(\x04\x12\x16\n\x0ejwks_max_age_s\x18\r \x01(\x04\x12\x0f\n\x07\x65poch_s\x18\x0e \x01(\x04\x12\x13\n\x0brho_percent\x18\x0f \x01(\x04\x12;\n\x13records_when_behind\x18\x10 \x01(\x0e\x32\x1e.chancery.v1.RecordsWhenBehind\x12\x15\n\rslow_on_alert\x18\x11 \x01(\x08\x12\x15\n\rsecond_person\x18\x12 \x01(\x08\x12\x11\n\tsensitive\x18\x13 \x03(\t\x12\x16\n\x0ehold_idle_days\x18\x14 \x01(\x04\x12\x1b\n\x0eperson_grace_s\x18\x15 \x01(\x04H\x00\x88\x01\x01\x12%\n\x18unisolated_self_approval\x18\x16 \x01(\x08H\x01\x88\x01\x01\x42\x11\n\x0f_person_grace_sB\x1b\n\x19_unisolated_self_approval\"$\n\x10\x41udiencePatterns\x12\x10\n\x08patterns\x18\x01 \x03(\t\"\xbc\x07\n\x0eSettingsChange\x12\x17\n\nissuer_url\x18\x02 \x01(\tH\x00\x88\x01\x01\x12\x19\n\x0c\x66reshness_ms\x18\x03 \x01(\x04H\x01\x88\x01\x01\x12\x14\n\x07tick_ms\x18\x04 \x01(\x04H\x02\x88\x01\x01\x12\x19\n\x0cheartbeat_ms\x18\x05 \x01(\x04H\x03\x88\x01\x01\x12\x1c\n\x0f\x65lection_min_ms\x18\x06 \x01(\x04H\x04\x88\x01\x01\x12\x1c\n\x0f\x65lection_max_ms\x18\x07 \x01(\x04H\x05\x88\x01\x01\x12\x19\n\x0cv_default_ms\x18\x08 \x01(\x04H\x06\x88\x01\x01\x12\x15\n\x08v_max_ms\x18\t \x01(\x04H\x07\x88\x01\x01\x12\x15\n\x08leeway_s\x18\n \x01(\x04H\x08\x88\x01\x01\x12\x1a\n\rttl_default_s\x18\x0b \x01(\x04H\t\x88\x01\x01\x12\x16\n\tttl_cap_s\x18\x0c \x01(\x04H\n\x88\x01\x01\x12\x1b\n\x0ejwks_max_age_s\x18\r \x01(\x04H\x0b\x88\x01\x01\x12\x14\n\x07\x65poch_s\x18\x0e \x01(\x04H\x0c\x88\x01\x01\x12@\n\x13records_when_behind\x18\x10 \x01(\x0e\x32\x1e.chancery.v1.RecordsWhenBehindH\r\x88\x01\x01\x12\x1a\n\rslow_on_alert\x18\x11 \x01(\x08H\x0e\x88\x01\x01\x12\x1a\n\rsecond_person\x18\x12 \x01(\x08H\x0f\x88\x01\x01\x12\x30\n\tsensitive\x18\x13 \x01(\x0b\x32\x1d.chancery.v1.AudiencePatterns\x12\x1b\n\x0ehold_idle_days\x18\x14 \x01(\x04H\x10\x88\x01\x01\x12\x1b\n\x0eperson_grace_s\x18\x15 \x01(\x04H\x11\x88\x01\x01\x12%\n\x18unisolated_self_approval\x18\x16 \x01(\x08H\x12\x88\x01\x01\x42\r\n\x0b_issuer_urlB\x0f\n\r_freshness_msB\n\n\x08_tick_msB\x0f\n\r_heartbeat_msB\x12\n\x10_election_min_msB\x12\n\x10_election_max_msB\x0f\n\r_v_default_msB\x0b\n\t_v_max_msB\x0b\n\t_leeway_sB\x10\n\x0e_ttl_default_sB\x0c\n\n_ttl_cap_sB\x11\n\x0f_jwks_max_age_sB\n\n\x08_epoch_sB\x16\n\x14_records_when_behindB\x10\n\x0e_slow_on_alertB\x10\n\x0e_second_personB\x11\n\x0f_hold_idle_daysB\x11\n\x0f_person_grace_sB\x1b\n\x19_unisolated_self_approval\":\n\x04Rule\x12\x0f\n\x07setting\x18\x01 \x01(\t\x12\x12\n\narithmetic\x18\x02 \x01(\t\x12\r\n\x05holds\x18\x03 \x01(\x08\"I\n\x05Spans\x12\x0c\n\x04w_ms\x18\x01 \x01(\x04\x12\x18\n\x10rotation_lead_ms\x18\x02 \x01(\x04\x12\x18\n\x10issuer_expiry_ms\x18\x03 \x01(\x04\"*\n\x12GetSettingsRequest\x12\x14\n\x0cmin_revision\x18\x01 \x01(\t\"|\n\x13GetSettingsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12\'\n\x08settings\x18\x02 \x01(\x0b\x32\x15.chancery.v1.Settings\x12!\n\x05spans\x18\x03 \x01(\x0b\x32\x12.chancery.v1.Spans\"[\n\x16\x45xplainSettingsRequest\x12\x14\n\x0cmin_revision\x18\x01 \x01(\t\x12+\n\x06\x63hange\x18\x02 \x01(\x0b\x32\x1b.chancery.v1.SettingsChange\"\xa2\x01\n\x17\x45xplainSettingsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12\'\n\x08settings\x18\x02 \x01(\x0b\x32\x15.chancery.v1.Settings\x12!\n\x05spans\x18\x03 \x01(\x0b\x32\x12.chancery.v1.Spans\x12 \n\x05rules\x18\x04 \x03(\x0b\x32\x11.chancery.v1.Rule\"i\n\x12SetSettingsRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12+\n\x06\x63hange\x18\x02 \x01(\x0b\x32\x1b.chancery.v1.SettingsChange\"\x8c\x01\n\x13SetSettingsResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\x12\'\n\x08settings\x18\x02 \x01(\x0b\x32\x15.chancery.v1.Settings\x12!\n\x05spans\x18\x03 \x01(\x0b\x32\x12.chancery.v1.Spans*v\n\x11RecordsWhenBehind\x12#\n\x1fRECORDS_WHEN_BEHIND_UNSPECIFIED\x10\x00\x12\x1e\n\x1aRECORDS_WHEN_BEHIND_REFUSE\x10\x01\x12\x1c\n\x18RECORDS_WHEN_BEHIND_DROP\x10\x02\x32\xfb\x01\n\x0fSettingsService\x12H\n\x03Get\x12\x1f.chancery.v1.GetSettingsRequest\x1a .chancery.v1.GetSettingsResponse\x12T\n\x07\x45xplain\x12#.chancery.v1.ExplainSettingsRequest\x1a$.chancery.v1.ExplainSettingsResponse\x12H\n\x03Set\x12\x1f.chancery.v1.SetSettingsRequest\x1a .chancery.v1.SetSettingsResponseB9\n\x0b\x63hancery.v1B\x12SettingsOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -33,30 +33,30 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'chancery.v1.settings_pb2', 
 if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._loaded_options = None
   _globals['DESCRIPTOR']._serialized_options = b'\n\013chancery.v1B\022SettingsOuterClassZ\026chancery/v1;chanceryv1'
-  _globals['_RECORDSWHENBEHIND']._serialized_start=2246
-  _globals['_RECORDSWHENBEHIND']._serialized_end=2364
+  _globals['_RECORDSWHENBEHIND']._serialized_start=2478
+  _globals['_RECORDSWHENBEHIND']._serialized_end=2596
   _globals['_SETTINGS']._serialized_start=75
-  _globals['_SETTINGS']._serialized_end=550
-  _globals['_AUDIENCEPATTERNS']._serialized_start=552
-  _globals['_AUDIENCEPATTERNS']._serialized_end=588
-  _globals['_SETTINGSCHANGE']._serialized_start=591
-  _globals['_SETTINGSCHANGE']._serialized_end=1431
-  _globals['_RULE']._serialized_start=1433
-  _globals['_RULE']._serialized_end=1491
-  _globals['_SPANS']._serialized_start=1493
-  _globals['_SPANS']._serialized_end=1566
-  _globals['_GETSETTINGSREQUEST']._serialized_start=1568
-  _globals['_GETSETTINGSREQUEST']._serialized_end=1610
-  _globals['_GETSETTINGSRESPONSE']._serialized_start=1612
-  _globals['_GETSETTINGSRESPONSE']._serialized_end=1736
-  _globals['_EXPLAINSETTINGSREQUEST']._serialized_start=1738
-  _globals['_EXPLAINSETTINGSREQUEST']._serialized_end=1829
-  _globals['_EXPLAINSETTINGSRESPONSE']._serialized_start=1832
-  _globals['_EXPLAINSETTINGSRESPONSE']._serialized_end=1994
-  _globals['_SETSETTINGSREQUEST']._serialized_start=1996
-  _globals['_SETSETTINGSREQUEST']._serialized_end=2101
-  _globals['_SETSETTINGSRESPONSE']._serialized_start=2104
-  _globals['_SETSETTINGSRESPONSE']._serialized_end=2244
-  _globals['_SETTINGSSERVICE']._serialized_start=2367
-  _globals['_SETTINGSSERVICE']._serialized_end=2618
+  _globals['_SETTINGS']._serialized_end=666
+  _globals['_AUDIENCEPATTERNS']._serialized_start=668
+  _globals['_AUDIENCEPATTERNS']._serialized_end=704
+  _globals['_SETTINGSCHANGE']._serialized_start=707
+  _globals['_SETTINGSCHANGE']._serialized_end=1663
+  _globals['_RULE']._serialized_start=1665
+  _globals['_RULE']._serialized_end=1723
+  _globals['_SPANS']._serialized_start=1725
+  _globals['_SPANS']._serialized_end=1798
+  _globals['_GETSETTINGSREQUEST']._serialized_start=1800
+  _globals['_GETSETTINGSREQUEST']._serialized_end=1842
+  _globals['_GETSETTINGSRESPONSE']._serialized_start=1844
+  _globals['_GETSETTINGSRESPONSE']._serialized_end=1968
+  _globals['_EXPLAINSETTINGSREQUEST']._serialized_start=1970
+  _globals['_EXPLAINSETTINGSREQUEST']._serialized_end=2061
+  _globals['_EXPLAINSETTINGSRESPONSE']._serialized_start=2064
+  _globals['_EXPLAINSETTINGSRESPONSE']._serialized_end=2226
+  _globals['_SETSETTINGSREQUEST']._serialized_start=2228
+  _globals['_SETSETTINGSREQUEST']._serialized_end=2333
+  _globals['_SETSETTINGSRESPONSE']._serialized_start=2336
+  _globals['_SETSETTINGSRESPONSE']._serialized_end=2476
+  _globals['_SETTINGSSERVICE']._serialized_start=2599
+  _globals['_SETTINGSSERVICE']._serialized_end=2850
 # @@protoc_insertion_point(module_scope)

@@ -75,7 +75,10 @@ class ArgumentLimit(_message.Message):
     MINIMUM_FIELD_NUMBER: _builtins.int
     MAXIMUM_FIELD_NUMBER: _builtins.int
     name: _builtins.str
-    """The argument's name."""
+    """The argument's name. From cluster version 20, the name U+001D followed by `approval`, with
+    `minimum` 1 and `maximum` 0, means that a person must approve each call. Every rule of the grant
+    must then have it, and the audience must be a connection.
+    """
     minimum: _builtins.int
     """The lowest allowed number. Applies only if `one_of` is empty."""
     maximum: _builtins.int

@@ -32,7 +32,7 @@ pub(crate) struct HeldCalls {
 
 #[tonic::async_trait]
 impl HeldCallService for HeldCalls {
-    async fn list(
+    async fn list_held_calls(
         &self,
         request: Request<api::ListHeldCallsRequest>,
     ) -> Result<Response<api::ListHeldCallsResponse>, Status> {
@@ -72,7 +72,7 @@ impl HeldCallService for HeldCalls {
         }))
     }
 
-    async fn answer(
+    async fn answer_held_call(
         &self,
         request: Request<api::AnswerHeldCallRequest>,
     ) -> Result<Response<api::AnswerHeldCallResponse>, Status> {
@@ -105,7 +105,7 @@ impl HeldCallService for HeldCalls {
         }))
     }
 
-    async fn hold(
+    async fn hold_call(
         &self,
         request: Request<api::HoldCallRequest>,
     ) -> Result<Response<api::HoldCallResponse>, Status> {
@@ -142,7 +142,7 @@ impl HeldCallService for HeldCalls {
         }))
     }
 
-    async fn poll(
+    async fn poll_held_calls(
         &self,
         request: Request<api::PollHeldCallsRequest>,
     ) -> Result<Response<api::PollHeldCallsResponse>, Status> {
@@ -171,7 +171,7 @@ impl HeldCallService for HeldCalls {
         Ok(Response::new(api::PollHeldCallsResponse { calls }))
     }
 
-    async fn claim(
+    async fn claim_held_call(
         &self,
         request: Request<api::ClaimHeldCallRequest>,
     ) -> Result<Response<api::ClaimHeldCallResponse>, Status> {

@@ -458,15 +458,27 @@ pub const ROUTES: &[Route] = &[
         &[RegisterAgents],
         Unary,
     ),
-    route("/chancery.v1.HeldCallService/Answer", &[AnswerCalls], Unary),
-    route("/chancery.v1.HeldCallService/Claim", &[HoldCalls], Unary),
-    route("/chancery.v1.HeldCallService/Hold", &[HoldCalls], Unary),
     route(
-        "/chancery.v1.HeldCallService/List",
+        "/chancery.v1.HeldCallService/AnswerHeldCall",
+        &[AnswerCalls],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.HeldCallService/ClaimHeldCall",
+        &[HoldCalls],
+        Unary,
+    ),
+    route("/chancery.v1.HeldCallService/HoldCall", &[HoldCalls], Unary),
+    route(
+        "/chancery.v1.HeldCallService/ListHeldCalls",
         &[ReadRegistry, ReadOwnRuns],
         Pages,
     ),
-    route("/chancery.v1.HeldCallService/Poll", &[HoldCalls], Unary),
+    route(
+        "/chancery.v1.HeldCallService/PollHeldCalls",
+        &[HoldCalls],
+        Unary,
+    ),
     route("/chancery.v1.HistoryService/List", &[ReadHistory], Pages),
     route(
         "/chancery.v1.InstanceService/AddEnrolment",
