@@ -47,7 +47,11 @@ async fn every_protected_grpc_method_refuses_unauthorized_callers() {
     // Enrolment and sign-in accept unregistered keys, because a secret or an identity provider's
     // token authenticates them.
     let begins = |method: &Method| {
-        let with_token = ["InstanceService/Enrol", "PrincipalService/SignIn"];
+        let with_token = [
+            "InstanceService/Enrol",
+            "PrincipalService/SignIn",
+            "PrincipalService/LogIn",
+        ];
         with_token.iter().any(|path| method.path.contains(path))
     };
     let either = |method: &Method| begins(method) || method.is_open();
@@ -102,7 +106,7 @@ async fn every_protected_grpc_method_refuses_unauthorized_callers() {
         // Enrolment methods check the secret or token first, so their reason codes differ.
         let expected = match method.path.rsplit_once('/') {
             Some((_, "Enrol")) => "ENROLMENT_UNKNOWN",
-            Some((_, "EnrolByPlatform" | "SignIn")) => "PLATFORM_TOKEN_INVALID",
+            Some((_, "EnrolByPlatform" | "SignIn" | "LogIn")) => "PLATFORM_TOKEN_INVALID",
             _ => "AGENT_SUSPENDED",
         };
         assert_eq!(reason(&status), expected, "{method:?}: {status}");

@@ -266,6 +266,10 @@ gateway add east --public-key east/identity.pub --address 127.0.0.1:{port}
     secret.unlink()
 
 
+def mints_of(cluster: Cluster, name: str) -> int:
+    return sum(agent["day"] for agent in cluster.listed("activity") if agent["agent"].endswith(f"/{name}"))
+
+
 def calls(cluster: Cluster, port: int) -> None:
     """Runs the gateway for one refused call, whose record names its operation."""
     refund = "agent run support -- curl --silent https://api.example/v1/refunds -d amount=500&charge=ch_1"
@@ -275,7 +279,7 @@ def calls(cluster: Cluster, port: int) -> None:
         finally:
             gateway.terminate()
     until("the call was recorded", lambda: "refunds.create" in cluster.run("calls", "--each"))
-    until("its mint was counted", lambda: all(agent["last"] for agent in cluster.listed("activity")))
+    until("its certificate and token were counted", lambda: mints_of(cluster, "support") >= 2)
     until("the call was counted", lambda: any(agent["calls"] for agent in cluster.listed("activity")))
 
 
@@ -300,6 +304,8 @@ budget set --each-person api 100 calls/day
             until("a call was held", lambda: "chancery held" in cluster.run(*call, by="person", refused=True))
         finally:
             gateway.terminate()
+    until("its token was counted", lambda: mints_of(cluster, "coder") >= 1)
+    until("its calls were recorded", lambda: "CALL_NEEDS_APPROVAL" in cluster.run("calls", "--each"))
     cluster.type(f"platform people staff {trust} --key-set provider.json {rule}")
 
 

@@ -197,7 +197,10 @@ mod tests {
     fn show_and_get_are_accepted_wherever_something_is_listed() {
         let chancery = with_read_aliases(Chancery::command());
         let groups = chancery.get_subcommands();
-        for group in groups.filter(|it| it.find_subcommand("list").is_some()) {
+        for group in groups.filter(|it| {
+            it.find_subcommand("list")
+                .is_some_and(|it| !it.is_hide_set())
+        }) {
             // An owner has nothing to update, and a node is replaced.
             let is_fixed = ["owner", "node"].contains(&group.get_name());
             let verbs = ["add", "show", "get", "remove"].into_iter();

@@ -90,8 +90,7 @@ impl Endpoint {
         if accounts.is_down {
             return (StatusCode::SERVICE_UNAVAILABLE, Json(Value::Null));
         }
-        let mut claims =
-            json!({ "iss": self.issuer, "aud": CLIENT_ID, "iat": now_s(), "exp": now_s() + 300 });
+        let mut claims = json!({ "iss": self.issuer, "aud": field(form, "client_id"), "iat": now_s(), "exp": now_s() + 300 });
         let number = if let Some((number, generation)) = presented {
             let session = &mut accounts.sessions[number];
             session.has_ended |= generation != session.refreshes;

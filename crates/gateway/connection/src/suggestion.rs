@@ -42,7 +42,7 @@ pub fn delegated_advice(
     };
     format!(
         "The token is delegated, so each of {} needs the grant '{grant}'. Add it where it is \
-         missing, and delegate again",
+         missing, for a person to their grant set, and get a new token",
         chain.join(", ")
     )
 }

@@ -53,6 +53,10 @@ impl Call {
         }
     }
 
+    const fn approval(&self) -> Option<&api::CallApproval> {
+        self.details.approval.as_ref()
+    }
+
     fn usage(&self) -> Option<&api::CallUsage> {
         self.details.usage.as_ref()
     }
@@ -171,6 +175,14 @@ impl Row for Call {
         ),
         ("is_pending", Flag(|it| Some(it.details.is_pending))),
         ("is_anonymous", Flag(|it| Some(it.details.is_anonymous))),
+        (
+            "approval_number",
+            Integer(|it| it.approval().map(|it| it.number)),
+        ),
+        (
+            "answered_by",
+            Text(|it| text(it.approval().map_or("", |it| &it.answered_by))),
+        ),
         ("host", Text(|it| text(&it.details.host))),
         ("path", Text(|it| text(&it.details.path))),
         ("status", Integer(|it| nonzero(it.details.status.into()))),

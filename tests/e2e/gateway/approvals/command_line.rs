@@ -58,7 +58,9 @@ async fn an_approver_reads_and_answers_calls_but_the_operator_who_started_the_ru
     assert_eq!(executed(&d), ["6", "7"]);
 
     let history = d.succeed(&["history"]);
-    let answers = history.lines().filter(|it| it.contains("operator:anna"));
+    let answers = history
+        .lines()
+        .filter(|it| it.contains("operator:anna") && it.contains("_CALL"));
     assert_eq!(answers.count(), 2, "{history}");
 }
 

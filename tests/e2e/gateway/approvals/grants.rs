@@ -36,9 +36,8 @@ async fn commands_show_the_option_and_warn_if_it_has_no_effect() {
     let tool = "connection:shop tool=refund(amount<=100) approval=required";
     let bundle = "connection:github tool=@triage(repo=acme/docs) approval=required";
     d.agent("coder", &[MERGE, REFUNDS, tool, bundle]).await;
-    for grant in [MERGE, REFUNDS, tool] {
-        assert_prints(&d, &["agent", "show", "coder"], grant);
-    }
+    let shown = printed(&d, &["agent", "show", "coder"]);
+    assert_eq!(shown.matches("approval=required").count(), 4, "{shown}");
     assert_prints(&d, &["history"], "approval=required");
 
     for question in [
@@ -93,7 +92,7 @@ async fn apply_keeps_the_option_and_diff_shows_its_removal() {
     };
     write(REFUNDS);
     d.succeed(&["apply", "-f", "policy.toml"]);
-    assert_prints(&d, &["grant-set", "show", "refunds"], REFUNDS);
+    assert_prints(&d, &["grant-set", "show", "refunds"], "approval=required");
     assert!(!printed(&d, &["diff", "-f", "policy.toml"]).contains("/refunds/"));
     write("connection:api POST /refunds/");
     assert_prints(&d, &["diff", "-f", "policy.toml"], REFUNDS);

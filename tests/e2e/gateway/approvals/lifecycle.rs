@@ -58,6 +58,13 @@ async fn a_held_call_is_sent_when_it_is_approved_and_its_record_names_the_approv
     assert_eq!(approval["answered_by"], "operator:anna");
     assert!(d.succeed(&["calls", "--each"]).contains("operator:anna"));
 
+    let is_exported = async || {
+        let rows = d.succeed(&["export", "-"]);
+        rows.contains(r#""answered_by":"operator:anna""#)
+            .then_some(())
+    };
+    until("the export named the approver", is_exported).await;
+
     // The plain grant is preferred, although it was added later.
     post(&program.connect("api.test").await, "/refunds/small", "1")
         .await

@@ -212,7 +212,7 @@ async fn login_prefers_an_operators_role_and_otherwise_logs_a_person_in() {
     let c = Company::start().await;
     let issuer = &c.provider.server.url;
     let line = format!(
-        "platform operators sso --issuer {issuer} --client-id {CLIENT_ID} --roots provider.pem --people"
+        "platform operators sso --issuer {issuer} --client-id operators --roots provider.pem --people"
     );
     c.d.succeed(&Vec::from_iter(
         line.split(' ').chain(["{sub} groups=sre role=responder"]),
@@ -369,4 +369,26 @@ async fn one_persons_open_streams_do_not_block_another_persons_run() {
 
     assert!(!works(&ann).await && works(&bob).await);
     assert_eq!(c.json("bob", "held"), json!([]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_persons_console_opens_on_approvals_and_offers_only_their_pages() {
+    let c = Company::start().await;
+    c.log_in("ann");
+    let home = c.d.cluster.path();
+    let console = crate::console::served::Console::start(&home, "ann");
+    let get = |url: &str| {
+        let mut curl = Command::new("curl");
+        curl.args("--silent --location --noproxy * --cookie jar --cookie-jar jar".split(' '));
+        text(&curl.arg(url).current_dir(&home).output().unwrap())
+    };
+    get(&console.link);
+    let page = until("the console knew the person", async || {
+        Some(get(&console.page("/"))).filter(|it| it.contains("people/ann"))
+    })
+    .await;
+    assert!(page.contains("No calls are waiting for approval"), "{page}");
+    for absent in ["/agents", "may not call", "chancery doctor"] {
+        assert!(!page.contains(absent), "{absent}: {page}");
+    }
 }

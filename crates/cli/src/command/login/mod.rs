@@ -178,9 +178,9 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
         }
     };
     let place = choose(&listed.places, named.as_deref(), "operators").map_err(hint)?;
-    // The options, such as the client secret, are meant for this client.
+    // People have another OAuth client, for which a given secret is not meant.
     let is_same =
-        |it: &&api::SignInPlace| (&it.issuer, &it.client_id) == (&place.issuer, &place.client_id);
+        |it: &&api::SignInPlace| it.issuer == place.issuer && args.client_secret_file.is_none();
     match (
         attempt.sign_in(place).await,
         listed.people.iter().find(is_same),

@@ -81,7 +81,7 @@ fn a_run_that_keeps_calling_expires_a_week_after_its_last_confirmation() {
     let mut world = World::with_people();
     let run = world.run("person:ann", "run", true);
     let mut hours = 0;
-    while world.state.instance(run).is_some() && hours < 8 * 24 {
+    while world.state.instance(run).unwrap().ends_ms > world.state.log_time_ms() && hours < 8 * 24 {
         world.pass_ms(3_600_000);
         world.must("node:1", Command::RenewInstances(vec![run]));
         hours += 1;

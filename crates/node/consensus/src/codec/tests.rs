@@ -28,7 +28,12 @@ fn there_is_a_sample_of_every_command_and_every_row() {
         let command = strategy.new_tree(&mut runner).unwrap().current();
         assert_eq!(samples::command_kind(&command), kind, "{command:?}");
     }
-    assert_eq!(samples::commands().len(), Command::NAMES.len());
+    // These are second names of commands.
+    let variants = ["DECLINE_CALL", "RELEASE_CALL"];
+    assert_eq!(
+        samples::commands().len() + variants.len(),
+        Command::NAMES.len()
+    );
 
     let tables: Vec<Table> = samples::rows()
         .into_iter()

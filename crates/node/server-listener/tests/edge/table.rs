@@ -80,6 +80,7 @@ fn only_the_expected_routes_are_open_without_a_registered_key() {
             "/chancery.v1.InstanceService/EnrolByPlatform",
             "/chancery.v1.MembershipService/ListMembers",
             "/chancery.v1.PrincipalService/ListSignIns",
+            "/chancery.v1.PrincipalService/LogIn",
             "/chancery.v1.PrincipalService/SignIn",
             "/grpc.health.v1.Health/Check",
             "/grpc.health.v1.Health/Watch",
@@ -143,6 +144,7 @@ fn auditors_are_read_only_and_agents_have_only_self_service_routes() {
             "GatewayService/ListRequirements",
             "GrantSetService/Get",
             "GrantSetService/List",
+            "HeldCallService/ListHeldCalls",
             "HistoryService/List",
             "InstanceService/List",
             "KeyService/List",
@@ -183,6 +185,7 @@ fn auditors_are_read_only_and_agents_have_only_self_service_routes() {
             "GatewayService/ListConnections",
             "GatewayService/ListRequirements",
             "InstanceService/BeginRun",
+            "InstanceService/ConfirmPerson",
             "InstanceService/End",
             "KeyService/List",
             "PrincipalService/WhoAmI",
@@ -209,6 +212,9 @@ fn auditors_are_read_only_and_agents_have_only_self_service_routes() {
             "GatewayService/UpdateAccount",
             "GatewayService/WatchConfiguration",
             "GatewayService/WatchConnections",
+            "HeldCallService/ClaimHeldCall",
+            "HeldCallService/HoldCall",
+            "HeldCallService/PollHeldCalls",
             "KeyService/List",
             "PrincipalService/WhoAmI",
             "RevocationService/AwaitEnforced",
@@ -221,6 +227,30 @@ fn auditors_are_read_only_and_agents_have_only_self_service_routes() {
             "TokenService/Verify",
             "TrustDomainService/Bundles",
         ],
+    );
+    let person = Identity::Person {
+        id: "spiffe://example.org/people/ann".parse().unwrap(),
+    };
+    assert_eq!(
+        may(&person),
+        [
+            "BudgetService/ListBudgetStatuses",
+            "CallService/ListSpending",
+            "CallService/SearchCalls",
+            "CertificateService/Authorities",
+            "GatewayService/AwaitGateways",
+            "HeldCallService/AnswerHeldCall",
+            "HeldCallService/ListHeldCalls",
+            "InstanceService/AddEnrolment",
+            "InstanceService/End",
+            "InstanceService/List",
+            "KeyService/List",
+            "PrincipalService/SignOut",
+            "PrincipalService/WhoAmI",
+            "RevocationService/AwaitEnforced",
+            "TokenService/Nonce",
+            "TrustDomainService/Bundles"
+        ]
     );
     let nobody = Identity::Operator {
         name: "a".parse().unwrap(),
@@ -300,7 +330,10 @@ fn a_set_of_callers_has_a_readable_name() {
         names("/chancery.v1.RevocationService/Revoke"),
         "agents, registrars, responders"
     );
-    assert_eq!(Who::PRINCIPAL.to_string(), "agents, services, operators");
+    assert_eq!(
+        Who::PRINCIPAL.to_string(),
+        "agents, services, people, operators"
+    );
 }
 
 /// One caller for each kind of identity and each role, with that role only.

@@ -33,6 +33,9 @@ const PAGES: [(&str, &str); 11] = [
     ("/audit", "Audit log"),
 ];
 
+/// The pages that a person may read.
+const PAGES_OF_PERSON: [&str; 3] = ["/budgets", "/calls", "/approvals"];
+
 /// The parts that all pages have.
 pub(super) struct Frame {
     pub(super) title: String,
@@ -122,8 +125,10 @@ impl Frame {
     }
 
     /// The path and title of each page in the navigation bar, and whether it is this page.
-    pub(super) fn navigation(&self) -> [(&'static str, &'static str, bool); PAGES.len()] {
-        PAGES.map(|(path, title)| (path, title, title == self.title))
+    pub(super) fn navigation(&self) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
+        (PAGES.into_iter())
+            .filter(|(path, _)| !self.who.is_person() || PAGES_OF_PERSON.contains(path))
+            .map(|(path, title)| (path, title, title == self.title))
     }
 
     /// The message that tells the operator that they need `role` to do `what`.

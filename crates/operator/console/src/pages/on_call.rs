@@ -3,7 +3,10 @@
 use std::{cmp::Reverse, sync::Arc};
 
 use askama::Template;
-use axum::{extract::State, response::Response};
+use axum::{
+    extract::State,
+    response::{IntoResponse, Redirect, Response},
+};
 use chancery_client::api;
 use futures::future::join_all;
 use http::StatusCode;
@@ -87,6 +90,9 @@ impl Finding {
 
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
     let frame = context.frame("Overview").await;
+    if frame.who.is_person() {
+        return Redirect::to("/approvals").into_response();
+    }
     let now = frame.now;
     let history = api::ListHistoryRequest {
         since_ms: now.saturating_sub(REACH_S) * 1_000,

@@ -82,6 +82,11 @@ impl Who {
         self.roles.contains(&role)
     }
 
+    /// Whether this is a person's login, which has no role.
+    pub(crate) fn is_person(&self) -> bool {
+        self.name.starts_with("person:")
+    }
+
     pub(crate) fn roles(&self) -> String {
         let names: Vec<_> = self.roles.iter().copied().map(role_name).collect();
         names.join(", ")
