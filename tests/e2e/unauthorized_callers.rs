@@ -75,6 +75,7 @@ async fn every_protected_grpc_method_refuses_unauthorized_callers() {
         "GatewayService/ListAccounts",
         "GatewayService/ListConnections",
         "GatewayService/ListRequirements",
+        "InstanceService/ConfirmPerson",
         "TokenService/Exchange",
         "TokenService/Nonce",
         "TokenService/Mint",

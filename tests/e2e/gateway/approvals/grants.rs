@@ -38,7 +38,7 @@ async fn commands_show_the_option_and_warn_if_it_has_no_effect() {
     d.agent("coder", &[MERGE, REFUNDS, tool, bundle]).await;
     let shown = printed(&d, &["agent", "show", "coder"]);
     assert_eq!(shown.matches("approval=required").count(), 4, "{shown}");
-    assert_prints(&d, &["history"], "approval=required");
+    assert_prints(&d, &["history", "--output=json"], "approval=required");
 
     for question in [
         ["connection:github", "tool=pulls.merge(repo=acme/app)"],

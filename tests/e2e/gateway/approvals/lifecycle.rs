@@ -59,7 +59,7 @@ async fn a_held_call_is_sent_when_it_is_approved_and_its_record_names_the_approv
     assert!(d.succeed(&["calls", "--each"]).contains("operator:anna"));
 
     let is_exported = async || {
-        let rows = d.succeed(&["export", "-"]);
+        let rows = d.succeed(&["export", "-", "--once"]);
         rows.contains(r#""answered_by":"operator:anna""#)
             .then_some(())
     };

@@ -99,7 +99,7 @@ pub async fn lease(
         actor: Actor::Service(gateway_name(gateway)),
         evidence: Evidence::RegisteredKey(gateway_key(gateway)),
         awaited: false,
-        ..client.proposal(Command::LeaseBudgets(vec![report]))
+        ..client.proposal(Command::LeaseBudgets(vec![report.clone()]))
     };
     let (node, oracle) = (client.some_node()?, client.oracle.clone());
     let asked = client.board.ask(node, move |consensus| async move {

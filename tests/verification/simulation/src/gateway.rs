@@ -140,7 +140,12 @@ impl Process {
         let (sender, responses) = mpsc::unbounded_channel();
         for _ in 0..copies {
             let client = self.client.another();
-            tokio::spawn(deliver(client, self.gateway, report, sender.clone()));
+            tokio::spawn(deliver(
+                client,
+                self.gateway,
+                report.clone(),
+                sender.clone(),
+            ));
         }
         self.awaited = Some((report.slice, responses));
         self.next_report_at = now + Duration::from_secs(self.client.pace);
