@@ -28,17 +28,25 @@ pub fn bench(criterion: &mut Criterion) {
     matching(criterion);
 }
 
-/// Measures mints for each of 10,000 people in turn, and the agent's own in the same cluster.
+/// Measures mints for 10,000 people in turn, and two kinds of plain mints in the same cluster.
 fn for_people(criterion: &mut Criterion) {
     let mut minter = MinterFixture::default();
-    let runs = minter.run_for_people(10_000);
-    let mut runs = runs.iter().cycle();
-    criterion.bench_function("mint among 10,000 people, plain", |bencher| {
+    let (runs, instances) = (
+        minter.run_for_people(10_000),
+        minter.enrol_instances(10_000),
+    );
+    criterion.bench_function("mint among 10,000 people, always with one key", |bencher| {
         bencher.iter(|| minter.token());
     });
-    criterion.bench_function("mint among 10,000 people, for a person", |bencher| {
-        bencher.iter(|| minter.token_with(*runs.next().unwrap()));
-    });
+    for (name, keys) in [
+        ("by 10,000 plain instances", instances),
+        ("for each person", runs),
+    ] {
+        let mut keys = keys.iter().cycle();
+        criterion.bench_function(&format!("mint among 10,000 people, {name}"), |bencher| {
+            bencher.iter(|| minter.token_with(*keys.next().unwrap()));
+        });
+    }
 }
 
 /// Measures matching a request against 64 grants, the most that an agent can have. Only the last

@@ -286,6 +286,16 @@ impl MinterFixture {
         (0..count).map(run).collect()
     }
 
+    /// Enrols `count` instances of the agent without a person, and returns their keys.
+    pub fn enrol_instances(&mut self, count: u32) -> Vec<KeyThumbprint> {
+        let enrol = |number: u32| {
+            let name = format!("instance-{number:05}");
+            self.fixture.enrol(&self.agent, &name);
+            key(&name)
+        };
+        (0..count).map(enrol).collect()
+    }
+
     /// Like [`Self::token`], with the key of one of the agent's instances.
     ///
     /// # Panics
