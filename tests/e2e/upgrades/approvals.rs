@@ -56,7 +56,10 @@ async fn released_programs_never_forward_a_call_that_needs_approval() {
     }
     program.finish();
     d.cluster.build = Build::this();
-    assert!(d.succeed(&["agent", "show", "clerk"]).contains(GRANT));
+    assert!(
+        d.succeed(&["agent", "show", "clerk"])
+            .contains("approval=required")
+    );
 
     for (gateway, status, reason) in [(0, 401, "MALFORMED"), (1, 403, "CALL_NEEDS_APPROVAL")] {
         let caller = d.caller(gateway, &agent, "api").await;

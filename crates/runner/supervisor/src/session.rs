@@ -34,6 +34,8 @@ pub struct InstanceSession {
     pub(crate) is_removed: bool,
     /// Whether the last [`Self::refresh`] found that the run cannot continue.
     pub(crate) is_over: bool,
+    /// Whether a command removed the interactive run's last lost instance.
+    is_ended: bool,
     /// When a node last recognized the instance.
     recognized_at: BootTime,
     /// The cluster in which an interactive run has enrolled.
@@ -71,6 +73,7 @@ impl InstanceSession {
             client,
             is_removed: false,
             is_over: false,
+            is_ended: false,
         };
         Agent::publish(agent, &session.client, Ok(&who.to_released()));
         Ok((session, who))
@@ -91,7 +94,7 @@ impl InstanceSession {
     }
 
     /// Polls the agent's grants and revocations, which also keeps the instance from expiring.
-    /// Enrols again if the instance is gone, unless somebody has ended an interactive run.
+    /// Enrols again if the instance is gone, unless somebody has ended a person's run.
     pub async fn refresh(&mut self) -> Result<api::WhoAmIResponse, Failure> {
         let who = self.poll().await;
         self.is_over |= (who.as_ref()).is_err_and(|it| it.reason == reasons::PERSON_SUSPENDED);
@@ -133,20 +136,30 @@ impl InstanceSession {
         (self.is_removed, self.is_over) = (false, false);
         match outcome {
             Err(Error::Refused(refusal)) if refusal.reason == UNKNOWN_KEY => {
-                if !was_lost && self.was_ended().await? {
+                if !was_lost {
+                    self.is_ended = self.was_ended().await?;
+                }
+                if self.is_ended && self.options.login().is_some() {
                     self.is_over = true;
+                    let stopped = Failure::refused("the run was stopped, or its agent was removed");
                     return Err(Failure {
                         reason: refusal.reason,
-                        ..Failure::refused(
-                            "the run was stopped, or its agent or the operator who started it was removed",
-                        )
-                        .next("an operator can see who did that with `chancery history`")
+                        ..stopped
                     });
                 }
                 let (options, instance) = (&self.options, &self.instance);
                 self.run = LastRun::of(options, instance);
                 let enrolled = identity(options, instance, &mut self.run, self.notes).await;
                 self.is_removed = enrolled.is_err();
+                if self.is_ended && enrolled.as_ref().is_err_and(|it| it.reason == UNKNOWN_KEY) {
+                    self.is_over = true;
+                    let why = "the run was ended, because the operator who started it was removed";
+                    return Err(Failure {
+                        reason: refusal.reason,
+                        ..Failure::refused(why)
+                            .next("an auditor can see who did that with `chancery history`")
+                    });
+                }
                 self.is_over = enrolled
                     .as_ref()
                     .is_err_and(|it| options.needs_new_secret(it));

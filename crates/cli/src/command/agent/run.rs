@@ -87,9 +87,9 @@ pub struct RunArgs {
     terminate_on_suspension: bool,
     /// Time between SIGTERM and SIGKILL when the program is terminated
     ///
-    /// That happens with --terminate-on-suspension, when somebody ends a run that you started with your
-    /// profile, when its person loses access, and when the instance cannot enrol again without a new
-    /// secret.
+    /// That happens with --terminate-on-suspension, when a person's run is stopped or loses its
+    /// person, when the operator who started the run is removed, and when the instance cannot enrol
+    /// again without a new secret.
     #[arg(long, value_name = "DURATION", default_value = "10s")]
     grace_period: DurationArg,
     /// When to end with a summary of changes, refusals and cost on standard error. It can delay the
