@@ -97,7 +97,11 @@ async fn mint_many(client: &Client, count: usize) -> Vec<String> {
 /// Exports until `out` has these mints. A node writes them shortly after it has responded.
 async fn export_mints(cluster: &Cluster, ids: &[String]) {
     until("the mints were exported", || async {
-        let is_done = run(cluster, ONCE).status.success();
+        let output = run(cluster, ONCE);
+        let is_done = output.status.success();
+        if !is_done {
+            eprint!("{}", String::from_utf8_lossy(&output.stderr));
+        }
         let exported = column(&cluster.path().join("out/mints"), "id");
         (is_done && ids.iter().all(|id| exported.binary_search(id).is_ok())).then_some(())
     })

@@ -5,7 +5,7 @@ mod by_token;
 
 use std::{
     path::{Path, PathBuf},
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use chancery_admin::{
@@ -302,11 +302,14 @@ fn must_be_free(path: &Path) -> Result<(), Failure> {
 
 /// Generates the cluster ID for a restore. Its generation is a timestamp, so the later of two
 /// restores from one cluster is newer; verifiers never switch to an older ID.
+///
+/// The timestamp has whole seconds, so this waits for the next second to begin. Consecutive restores
+/// then differ, and every earlier record is older than the timestamp, which the exporter relies on.
 pub fn next_cluster_id(former: u64) -> Result<Lineage, Failure> {
-    let now = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    random_cluster_id(now.as_secs().max(former.saturating_add(1)))
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    let next_second = now.as_secs().saturating_add(1);
+    std::thread::sleep(Duration::from_secs(next_second).saturating_sub(now));
+    random_cluster_id(next_second.max(former.saturating_add(1)))
 }
 
 /// Generates a random cluster ID with this generation.
@@ -326,6 +329,18 @@ fn random_cluster_id(generation: u64) -> Result<Lineage, Failure> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn each_restore_gets_a_newer_generation_that_separates_earlier_from_later_records() {
+        let generations = [(); 2].map(|()| {
+            let before = SystemTime::now();
+            let generation = next_cluster_id(1).unwrap().generation;
+            let restored_at = UNIX_EPOCH + Duration::from_secs(generation);
+            assert!(before < restored_at && restored_at <= SystemTime::now());
+            generation
+        });
+        assert!(generations[0] < generations[1]);
+    }
 
     #[test]
     fn a_too_short_read_lease_is_a_usage_error() {
