@@ -35,7 +35,8 @@ type AddEnrolmentRequest struct {
 	// How long the secret can be used. The default is an hour, and the maximum is a week.
 	ValidFor *durationpb.Duration `protobuf:"bytes,4,opt,name=valid_for,json=validFor,proto3" json:"valid_for,omitempty"`
 	// The idle timeout: an instance expires this long after it last called a node. The range is 5
-	// minutes to 90 days, and the default is 45 minutes.
+	// minutes to 90 days, and the default is 45 minutes. For a person's instance, only `ConfirmPerson`
+	// counts as a call, and the default is a week.
 	InstanceLasts *durationpb.Duration `protobuf:"bytes,5,opt,name=instance_lasts,json=instanceLasts,proto3" json:"instance_lasts,omitempty"`
 	// Set if the caller runs the instance interactively. The instance then records the caller, and
 	// removing that operator removes it. Ignored before cluster version 20.

@@ -7,6 +7,7 @@ mod files;
 mod gateways;
 mod handover;
 mod money;
+mod people;
 mod records;
 mod rollback;
 mod rules;

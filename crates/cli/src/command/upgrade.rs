@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_admin::{Failure, time::DurationArg, write::CommittedView};
+use chancery_admin::{Failure, people, time::DurationArg, write::CommittedView};
 use chancery_client::{Client, api};
 use clap::{Args, Subcommand};
 use futures::future::join_all;
@@ -77,7 +77,14 @@ async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
         version: args.version.or(newest).unwrap_or(0),
         ..Default::default()
     };
-    let upgraded = write.send(args.cluster.client()?.send(request)).await?;
+    let client = args.cluster.client()?;
+    if request.version >= people::RUNS_FOR_PEOPLE_SINCE
+        && (statuses.iter()).all(|it| it.cluster_version < people::RUNS_FOR_PEOPLE_SINCE)
+        && let Some(warning) = people::upgrade_warning(&client).await
+    {
+        output.note_always(&warning);
+    }
+    let upgraded = write.send(client.send(request)).await?;
     let mut committed = CommittedView::of(upgraded.committed)?;
     let changed = (statuses.iter()).all(|it| it.cluster_version < upgraded.version);
     if !changed {

@@ -18,3 +18,32 @@ pub async fn require_support(client: &Client, what: &str) -> Result<(), Failure>
         ),
     }
 }
+
+/// The first cluster version with runs for people.
+pub const RUNS_FOR_PEOPLE_SINCE: u32 = 20;
+
+/// Names the identity providers whose people gain the right to start agents at
+/// [`RUNS_FOR_PEOPLE_SINCE`]. `None` if there are none, or the cluster cannot list them.
+pub async fn upgrade_warning(client: &Client) -> Option<String> {
+    let listed = client
+        .send(api::ListPlatformsRequest::default())
+        .await
+        .ok()?;
+    let names_agents =
+        |rule: &api::PlatformRule| (rule.people.as_ref()).is_some_and(|it| !it.agents.is_empty());
+    let providers = listed.platforms.into_iter().filter_map(|it| it.platform);
+    let affected = providers.filter(|it| it.rules.iter().any(names_agents));
+    let names = Vec::from_iter(affected.map(|it| it.name)).join(", ");
+    (!names.is_empty()).then(|| {
+        format!(
+            "from cluster version {RUNS_FOR_PEOPLE_SINCE}, whoever matches a rule for people can log \
+             in and start the agents that it names. Review the rules of these identity providers with \
+             `chancery platform list`: {names}"
+        )
+    })
+}
+
+/// Whether a person's run has no access for lack of a new ID token, as on a machine that sleeps.
+pub fn has_lapsed(run: &api::Instance) -> bool {
+    (run.person.as_ref()).is_some_and(|it| it.valid_until <= crate::price::now())
+}

@@ -94,16 +94,28 @@ impl Cluster {
         Ok(self.reads.send(request).await?.instances)
     }
 
+    /// Some of an agent's instances from the number `first` on. Those that have lapsed come last.
     pub(crate) async fn instances(
         &self,
         agent: &str,
+        first: u64,
+        count: u32,
     ) -> Result<api::ListInstancesResponse, Problem> {
         let request = api::ListInstancesRequest {
             agent: agent.to_owned(),
-            page_size: 20,
+            page_size: count,
+            page_token: if first > 1 {
+                (first - 1).to_string()
+            } else {
+                String::new()
+            },
             ..api::ListInstancesRequest::default()
         };
-        Ok(self.reads.send(request).await?)
+        let mut listed = self.reads.send(request).await?;
+        listed
+            .instances
+            .sort_by_cached_key(chancery_admin::people::has_lapsed);
+        Ok(listed)
     }
 
     pub(crate) async fn owners(&self, after: &str) -> Result<api::ListOwnersResponse, Problem> {

@@ -16,8 +16,8 @@ use crate::{
     person::Confirmer,
 };
 
-/// An interactive run's instance cannot have expired sooner after its last call. It lasts 45 minutes
-/// from its last renewal, which is due after an eighth of that.
+/// The instance of an operator's run cannot have expired sooner after its last call. It lasts 45
+/// minutes from its last renewal, which is due after an eighth of that.
 const SHORTEST_EXPIRY: Duration = Duration::from_secs(38 * 60);
 
 /// An enrolled instance, which enrols again if it expires or is removed.
@@ -38,7 +38,7 @@ pub struct InstanceSession {
     is_ended: bool,
     /// When a node last recognized the instance.
     recognized_at: BootTime,
-    /// The cluster in which an interactive run has enrolled.
+    /// The cluster in which an operator's run has enrolled.
     cluster: Option<ClusterId>,
     confirmer: Option<Confirmer>,
 }
@@ -94,7 +94,7 @@ impl InstanceSession {
     }
 
     /// Polls the agent's grants and revocations, which also keeps the instance from expiring.
-    /// Enrols again if the instance is gone, unless somebody has ended a person's run.
+    /// Enrols again if the instance is gone, unless it acted for a person.
     pub async fn refresh(&mut self) -> Result<api::WhoAmIResponse, Failure> {
         let who = self.poll().await;
         self.is_over |= (who.as_ref()).is_err_and(|it| it.reason == reasons::PERSON_SUSPENDED);
@@ -106,7 +106,7 @@ impl InstanceSession {
         Ok(who)
     }
 
-    /// Whether an unknown instance of an interactive run has neither expired nor been lost in a restore.
+    /// Whether an unknown instance of an operator's run has neither expired nor been lost in a restore.
     async fn was_ended(&self) -> Result<bool, Failure> {
         let idle = SystemClock::boot().since(self.recognized_at);
         if self.options.starter().is_none() || idle.is_some_and(|it| it >= SHORTEST_EXPIRY) {
@@ -136,16 +136,18 @@ impl InstanceSession {
         (self.is_removed, self.is_over) = (false, false);
         match outcome {
             Err(Error::Refused(refusal)) if refusal.reason == UNKNOWN_KEY => {
-                if !was_lost {
-                    self.is_ended = self.was_ended().await?;
-                }
-                if self.is_ended && self.options.login().is_some() {
+                // The causes cannot be told apart, and enrolling again would undo a stop.
+                if self.options.login().is_some() {
                     self.is_over = true;
-                    let stopped = Failure::refused("the run was stopped, or its agent was removed");
+                    let why = "the run was stopped, had no access for a week, or was lost in a \
+                               restore; or its agent was removed";
                     return Err(Failure {
                         reason: refusal.reason,
-                        ..stopped
+                        ..Failure::refused(why)
                     });
+                }
+                if !was_lost {
+                    self.is_ended = self.was_ended().await?;
                 }
                 let (options, instance) = (&self.options, &self.instance);
                 self.run = LastRun::of(options, instance);
@@ -190,9 +192,9 @@ impl InstanceSession {
     }
 }
 
-/// The ID of the cluster, if the run is interactive.
+/// The ID of the cluster, if an operator has started the run.
 async fn cluster_of(options: &EnrolmentOptions, client: &Client) -> Option<ClusterId> {
-    options.starter()?;
+    options.starter().filter(|_| options.login().is_none())?;
     let keys = client.send(api::ListKeysRequest::default()).await.ok()?;
     ClusterId::of_consistency_token(&keys.consistency_token)
 }

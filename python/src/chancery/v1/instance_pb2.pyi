@@ -55,7 +55,8 @@ class AddEnrolmentRequest(_message.Message):
     @_builtins.property
     def instance_lasts(self) -> _duration_pb2.Duration:
         """The idle timeout: an instance expires this long after it last called a node. The range is 5
-        minutes to 90 days, and the default is 45 minutes.
+        minutes to 90 days, and the default is 45 minutes. For a person's instance, only `ConfirmPerson`
+        counts as a call, and the default is a week.
         """
 
     @_builtins.property

@@ -304,12 +304,12 @@ async fn removing_an_operator_ends_their_runs_but_not_the_services_that_they_enr
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn after_a_restore_older_runs_continue_and_newer_ones_enrol_again_after_a_login() {
+async fn after_a_restore_a_persons_newer_runs_end_and_older_ones_continue_until_they_are_stopped() {
     let mut c = Company::start().await;
-    let older = c.log_in_and_run("ann");
+    let mut older = c.log_in_and_run("ann");
     c.admin("backup key");
     c.admin("backup create all.age --for backup.pub");
-    let (newer, operators) = (c.log_in_and_run("bob"), c.run("profile"));
+    let (mut newer, operators) = (c.log_in_and_run("bob"), c.run("profile"));
     assert_eq!(c.d.gateways[0].stop().await, Some(0));
     let cluster = &mut c.d.cluster;
     cluster.nodes[0].kill();
@@ -321,13 +321,10 @@ async fn after_a_restore_older_runs_continue_and_newer_ones_enrol_again_after_a_
     until_it_works(&older, true).await;
     until_it_works(&operators, true).await;
     c.assert_fails("ann", "agent run coder -- true", "chancery login");
-    until_it_says(&newer, "your login is not valid").await;
-    c.log_in("bob");
-    until_it_works(&newer, true).await;
-    assert_eq!(
-        c.json("bob", "agent instances")[0]["person"],
-        id("people/bob")
-    );
+    c.log_in("ann");
+    c.json("ann", "stop");
+    assert_ends(&mut older, "the run was stopped").await;
+    assert_ends(&mut newer, "lost in a restore").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -167,6 +167,22 @@ async fn after_sleep_a_run_continues_or_waits_for_a_login() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sleeping_run_stays_listed_for_a_week_and_can_be_stopped() {
+    let c = Company::start().await;
+    let mut run = c.log_in_and_run("ann");
+    signal(&run, Signal::STOP);
+    let listed = c.json("ann", "agent instances");
+    let ends_in = listed[0]["ends_in"].as_str().unwrap();
+    assert!(
+        ends_in.starts_with("6d") || ends_in.starts_with("7d"),
+        "{ends_in}"
+    );
+    c.json("ann", "stop");
+    signal(&run, Signal::CONT);
+    assert_ends(&mut run, "the run was stopped").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logout_deletes_and_revokes_the_refresh_token() {
     let c = Company::with_grace(GRACE_S).await;
     let printed = c.log_in("ann");

@@ -246,6 +246,9 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
     if views.iter().any(|it| it.started_by.is_some()) {
         columns.extend([("started by", "/started_by"), ("isolated", "/isolated")]);
     }
+    if views.iter().any(|it| it.person.is_some()) {
+        columns.push(("access until", "/confirmed_until"));
+    }
     output.list(&views, &columns)?;
     if views.is_empty() && !agent.is_empty() && !is_registered(&client, &agent).await {
         output.note(&format!(

@@ -19,7 +19,7 @@ mod upgrades;
 
 use std::time::Duration;
 
-use chancery_admin::{Failure, Kind, time::DurationArg};
+use chancery_admin::{Failure, Kind, people, time::DurationArg};
 use chancery_client::OTHER_CLUSTER;
 use chancery_supervisor::check_isolation;
 use clap::Args;
@@ -120,6 +120,15 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
         findings.extend(exporters::check(reachable.into_iter()).await);
         findings.extend(gateways::check(client, args.published.as_ref()).await);
         findings.extend(clients::check(client, &nodes, output).await);
+        let mut versions = nodes
+            .iter()
+            .flat_map(|it| &it.status)
+            .map(|it| it.cluster_version);
+        if versions.all(|it| it < people::RUNS_FOR_PEOPLE_SINCE)
+            && let Some(warning) = people::upgrade_warning(client).await
+        {
+            output.note_always(&warning);
+        }
         if let Some(note) = provider_operations::note(client).await {
             output.note(&note);
         }

@@ -625,7 +625,7 @@ reasons! {
 
     PersonNameTaken "PERSON_NAME_TAKEN" AlreadyExists
         "the name {} belongs to an agent, or to another account at the identity provider"
-        "ask a registrar to name people by `sub`, or wait until the other account's runs and login keys have expired"
+        "ask a registrar to name people by `sub`, or to end the other account's runs (`chancery agent instances --person NAME`); its login keys expire within 12 hours"
     AgentNotForPerson "AGENT_NOT_FOR_PERSON" PermissionDenied
         "the identity provider's rule for this person does not list agent {}"
         "run an agent that `chancery whoami` lists, or ask a registrar to add `agent=NAME` to the rule"

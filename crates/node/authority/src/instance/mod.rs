@@ -70,10 +70,10 @@ pub struct Run {
 impl InstanceRecord {
     /// Whether an active instance should be renewed at log time `log_ms`. Renewal is due after an
     /// eighth of its lifetime, so its expiry is within that much of what renewing on every call
-    /// would give.
+    /// would give. Only a confirmation renews a person's instance.
     #[must_use]
-    pub const fn is_renewal_due(&self, log_ms: u64) -> bool {
-        self.ends_ms.saturating_sub(log_ms) < self.lifetime_ms / 8 * 7
+    pub fn is_renewal_due(&self, log_ms: u64) -> bool {
+        self.person().is_none() && self.ends_ms.saturating_sub(log_ms) < self.lifetime_ms / 8 * 7
     }
 
     pub(crate) fn encode(&self, out: &mut Canonical) {

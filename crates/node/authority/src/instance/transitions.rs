@@ -96,7 +96,7 @@ impl Transition<'_> {
                 continue;
             };
             let ends_ms = self.now.log_ms.saturating_add(instance.lifetime_ms);
-            if ends_ms > instance.ends_ms && !instance.is_abandoned(self.now.calendar_ms()) {
+            if ends_ms > instance.ends_ms && instance.person().is_none() {
                 self.keys_changed(&[instance.key]);
                 self.put(Row::Instance(Arc::new(InstanceRecord {
                     ends_ms,

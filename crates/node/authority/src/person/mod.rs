@@ -36,8 +36,6 @@ pub const MAX_PERSON_RUNS: usize = 256;
 pub const MAX_OPERATOR_RUNS: usize = 16_384;
 /// Maximum number of instances whose people one command confirms.
 pub const MAX_CONFIRMED_AT_ONCE: usize = 256;
-/// How long a run's own calls keep its instance from expiring, after its person was last confirmed.
-const MAX_UNCONFIRMED_S: u64 = 7 * 24 * 3_600;
 
 /// What an ID token proved about a person.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -215,12 +213,6 @@ impl InstanceRecord {
     pub fn person(&self) -> Option<&Person> {
         self.origin.as_ref()?.run.person.as_ref()
     }
-
-    /// Whether its person has been unconfirmed for so long that it must expire, even if it still calls.
-    pub(crate) fn is_abandoned(&self, now_ms: u64) -> bool {
-        (self.person())
-            .is_some_and(|it| it.confirmed_at.saturating_add(MAX_UNCONFIRMED_S) < now_ms / 1_000)
-    }
 }
 
 impl State {
@@ -268,10 +260,10 @@ impl State {
         if self.is_suspended(&Subject::Agent(person.id.clone())) {
             return Err(Rejection::new(Reason::ActorSuspended, actor));
         }
-        // Every row of a name is of one account, so the first one tells.
+        // Every current row of a name is of one account, so the first one tells.
         let known = self.tables.rows_of(&actor).find_map(|key| match key {
             RowKey::Login(key) => self.login(key).map(|login| &login.person),
-            RowKey::Instance(number) => self.instance(*number)?.person(),
+            RowKey::Instance(number) => self.current_instance(*number)?.person(),
             RowKey::Enrolment(secret) => {
                 self.enrolment(secret)?.origin.as_ref()?.run.person.as_ref()
             }

@@ -100,7 +100,15 @@ impl Transition<'_> {
             (Some(person), _) => return refuse(Reason::OtherPerson, &person.id),
         };
         let rows = self.state.tables.rows_of(&actor);
-        if rows.filter(|it| !matches!(it, RowKey::Login(_))).count() >= most {
+        let is_counted = |key: &&RowKey| match key {
+            RowKey::Login(_) => false,
+            // A person cannot end the instances of a removed agent, which take a week to expire.
+            RowKey::Instance(number) if run.person.is_some() => {
+                self.state.current_instance(*number).is_some()
+            }
+            _ => true,
+        };
+        if rows.filter(is_counted).count() >= most {
             return refuse(Reason::RunsFull, most);
         }
         if let Some(login) = login.filter(|it| !it.is_exposed && !run.is_isolated) {

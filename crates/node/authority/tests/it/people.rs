@@ -77,16 +77,18 @@ fn only_a_newer_id_token_of_the_same_account_extends_a_run() {
 }
 
 #[test]
-fn a_run_that_keeps_calling_expires_a_week_after_its_last_confirmation() {
+fn a_confirmation_extends_a_persons_instance_but_its_own_calls_do_not() {
     let mut world = World::with_people();
     let run = world.run("person:ann", "run", true);
-    let mut hours = 0;
-    while world.state.instance(run).unwrap().ends_ms > world.state.log_time_ms() && hours < 8 * 24 {
-        world.pass_ms(3_600_000);
-        world.must("node:1", Command::RenewInstances(vec![run]));
-        hours += 1;
-    }
-    assert!((7 * 24..8 * 24).contains(&hours), "{hours}");
+    let first = world.state.instance(run).unwrap().clone();
+    world.pass_ms(first.lifetime_ms / 2);
+    world.must("node:1", Command::RenewInstances(vec![run]));
+    assert!(!first.is_renewal_due(world.state.log_time_ms()));
+    assert_eq!(world.state.instance(run).unwrap().ends_ms, first.ends_ms);
+
+    let ann = world.person("ann");
+    world.must("node:1", Command::ConfirmPeople(vec![(run, ann)]));
+    assert!(world.state.instance(run).unwrap().ends_ms > first.ends_ms);
 }
 
 #[test]
@@ -94,6 +96,18 @@ fn a_name_that_is_in_use_is_not_given_to_another_account() {
     let world = World::with_people();
     assert_eq!(person(&world.state, "ann", "a new employee", 1), None);
     assert!(person(&world.state, "cai", "a new employee", 1).is_some());
+}
+
+#[test]
+fn the_runs_of_a_removed_agent_do_not_count_towards_a_persons_limit() {
+    let mut world = World::with_people();
+    let runs = (0..chancery_authority::MAX_PERSON_RUNS)
+        .map(|it| world.run("person:ann", &format!("run {it}"), true));
+    let last = runs.max().unwrap();
+    let agent = world.state.instance(last).unwrap().agent.clone();
+    world.must("rita", Command::RemoveAgent(agent));
+    world.must("rita", Command::RegisterAgent(agent_spec("a")));
+    assert!(world.run("person:ann", "one more", true) > last);
 }
 
 #[test]

@@ -30,6 +30,9 @@ const DEFAULT_VALID: Duration = Duration::from_secs(3_600);
 /// The default lifetime of an instance after its last contact with a node. With it, an instance is
 /// removed within an hour after its process exits.
 pub(crate) const DEFAULT_LASTS: Duration = Duration::from_secs(45 * 60);
+/// The default lifetime of a person's instance after its last confirmation. It has no access beyond the
+/// grace period, but stays listed, so that a run on a sleeping machine can be stopped.
+const DEFAULT_PERSON_LASTS: Duration = Duration::from_secs(7 * 24 * 3_600);
 
 /// The `InstanceService` of a node.
 pub(crate) struct Instances {
@@ -47,13 +50,17 @@ impl InstanceService for Instances {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let secret = message.secret_sha256.as_slice().try_into();
+        let lasts = match caller.identity.person() {
+            Some(_) => DEFAULT_PERSON_LASTS,
+            None => DEFAULT_LASTS,
+        };
         let spec = EnrolmentSpec {
             secret: secret
                 .map(SecretHash::from_bytes)
                 .map_err(|_| parse::invalid("secret_sha256", "expected 32 bytes"))?,
             agent: parse::field("agent", &message.agent)?,
             valid_ms: milliseconds("valid_for", message.valid_for, DEFAULT_VALID)?,
-            lifetime_ms: milliseconds("instance_lasts", message.instance_lasts, DEFAULT_LASTS)?,
+            lifetime_ms: milliseconds("instance_lasts", message.instance_lasts, lasts)?,
             run: self.run_start(&caller, &message).await?,
         };
         let command = Command::AddEnrolment(spec);

@@ -82,6 +82,7 @@ struct Instance {
     description: String,
     is_suspended: bool,
     ends_in: String,
+    has_lapsed: bool,
     /// For whom an interactive run acts, or who has started it.
     origin: String,
 }
@@ -127,7 +128,7 @@ async fn read(
     let (spending, findings, instances, calls, budgets, changes) = tokio::join!(
         context.spending_of(id, now),
         cluster.findings(true),
-        cluster.instances(id),
+        cluster.instances(id, 0, 1_000),
         context.calls_of(id, now),
         context.budgets_of(id, &spec.owners, &frame),
         context.changes_of(&frame, id),
@@ -190,6 +191,7 @@ async fn read(
             .unwrap_or_default()
             .instances
             .into_iter()
+            .take(20)
             .map(Instance::of)
             .collect(),
         slowed_until: slowed_until.map(|until| When::at(until, now)),
@@ -266,6 +268,7 @@ impl Instance {
         };
         Self {
             number: instance.number,
+            has_lapsed: chancery_admin::people::has_lapsed(&instance),
             origin,
             description: instance.description,
             is_suspended: instance.suspended,

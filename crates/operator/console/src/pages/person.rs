@@ -77,9 +77,14 @@ async fn runs(context: &Context, person: &str) -> Table {
             Cell::principal(run.agent()),
             Cell::text(&run.description),
             Cell::text(if run.is_isolated() { "yes" } else { "no" }),
+            Cell::text(if chancery_admin::people::has_lapsed(&run) {
+                "lapsed"
+            } else {
+                "confirmed"
+            }),
         ]
     };
-    let headings = ["Instance", "Agent", "Where", "Isolated"];
+    let headings = ["Instance", "Agent", "Where", "Isolated", "Login"];
     match context.cluster.runs_for(person).await {
         Ok(runs) => Table::new("Runs", &headings, runs.into_iter().map(row))
             .if_empty("No agent is running for this person."),

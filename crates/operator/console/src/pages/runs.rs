@@ -61,7 +61,7 @@ pub(super) async fn show(
     frame.title = format!("Run {number} of {}", short(&spec.id));
     let (local, instances, budgets) = tokio::join!(
         context.local_runs(),
-        context.cluster.instances(&spec.id),
+        context.cluster.instances(&spec.id, number, 1),
         context.budgets_of(&spec.id, &spec.owners, &frame),
     );
     let local = (local.into_iter()).find(|it| it.agent == spec.id && it.instance == number);
