@@ -44,7 +44,7 @@ pub(crate) struct Connection {
     pub(crate) kind: ApiKind,
     pub(crate) api: Arc<Api>,
     /// The text of the user's routes. It is fetched at the first refresh, which any call that no
-    /// grant seems to allow causes.
+    /// grant seems to allow without approval causes.
     routes: String,
     /// The suffix that identifies this connection in a placeholder key.
     pub(crate) tag: String,

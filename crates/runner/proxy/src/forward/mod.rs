@@ -324,7 +324,9 @@ impl Prepared {
         {
             (choice.grant, choice.further, choice.is_allowed) = (Some(first), vec![second], true);
         }
-        if !choice.is_allowed && !is_fresh {
+        // A newer grant, or routes that are not fetched yet, may allow the call without approval.
+        let needs_approval = choice.grant.is_some_and(|it| it.needs_approval());
+        if (!choice.is_allowed || needs_approval) && !is_fresh {
             return None;
         }
         let examined = match self.examine(table, call, &mut choice, is_fresh).await? {
