@@ -121,7 +121,7 @@ pub use tool_call::{
     Alternative, Alternatives, ArgumentLimit, ArgumentValues, MAX_TOOL_CALLS, RESERVED_OPERATIONS,
     RuleKind, ToolCall, ToolCallRefusal, ToolCalls, are_extended_rules, check_tool_call,
     common_tool_calls, covers_tool_calls, excess_tool_calls, is_provider_operation,
-    is_reserved_operation,
+    is_reserved_operation, may_bypass_approval,
 };
 pub use transaction::Transaction;
 pub use verified::Verified;

@@ -11,6 +11,7 @@ use std::mem::discriminant;
 use serde_json::{Map, Number, Value};
 
 pub use self::alternative::{Alternative, Alternatives};
+pub use self::approval::may_bypass_approval;
 pub use self::rule_kind::{
     RESERVED_OPERATIONS, RuleKind, is_provider_operation, is_reserved_operation,
 };

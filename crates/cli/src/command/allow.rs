@@ -4,7 +4,10 @@ use chancery_admin::{
     Failure,
     agent::get_agent,
     caller::{agent_id, who_am_i},
-    connection::grants::{self, connection_of},
+    connection::{
+        bypassed_approvals,
+        grants::{self, connection_of},
+    },
     grant::{Grant, GrantView, audience, needs_approval},
     write::WriteRequest,
 };
@@ -65,7 +68,10 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
     let mut grants: Vec<api::Grant> = args.grants.iter().map(granted).collect();
     grants::resolve(&client, &mut grants, output.notes()).await?;
     let (agent, new) = match get_agent(&client, &id, String::new()).await {
-        Ok(former) => (extend(args, &client, former, &grants).await?, false),
+        Ok(former) => {
+            warn_of_bypassed_approvals(&client, &former, &grants, output).await;
+            (extend(args, &client, former, &grants).await?, false)
+        }
         Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => (
             register(args, &client, &id, grants.clone(), output).await?,
             true,
@@ -73,7 +79,6 @@ pub async fn run(args: &AllowArgs, output: Output) -> Result<(), Failure> {
         Err(failure) => return Err(failure),
     };
     let held = agent.spec.as_ref().map_or(&[][..], |spec| &spec.grants);
-    warn_of_bypassed_approvals(&client, &agent, &grants, output).await;
     let broader = held
         .iter()
         .flat_map(|held| {
@@ -132,26 +137,17 @@ async fn warn_of_bypassed_approvals(
     };
     let mut others = spec.grants.clone();
     others.retain(|it| added.iter().all(|new| new.tool_calls != it.tool_calls));
-    for name in spec.grant_sets.iter().cloned() {
-        let found = client
-            .send(api::GetGrantSetRequest {
-                name,
-                ..Default::default()
-            })
-            .await;
-        others.extend(
-            found
-                .into_iter()
-                .flat_map(|it| it.grant_set)
-                .flat_map(|it| it.grants),
-        );
-    }
     for (old, new) in others
         .iter()
         .flat_map(|old| added.iter().map(move |new| (old, new)))
     {
-        grants::warn_of_bypassed_approvals(&[old.clone(), new.clone()], output.notes());
+        bypassed_approvals::warn_within(&[old.clone(), new.clone()], output.notes());
     }
+    let with_added = api::AgentSpec {
+        grants: added.to_vec(),
+        ..spec.clone()
+    };
+    bypassed_approvals::warn_across_sets(client, &[&with_added], &[], output.notes()).await;
 }
 
 /// Adds `bearer` to a grant for an `http://` audience, because a service without TLS cannot check

@@ -58,6 +58,7 @@ Terms in `gains`:
   budget LIMIT            A budget rises to this limit, or is removed (`unlimited`)
   price MODEL             A model's price is lowered, added or removed (USD per million)
   without-person          The agent may run without a person
+  without-approval        Calls of the listed grants may no longer need approval
   (drops AUDIENCE)        This audience is no longer sensitive";
 
 /// Arguments of `approve`.

@@ -86,6 +86,7 @@ impl Plan {
         let mut planned = plan::plan(&desired, &found);
         removed_keys::mark(client, &mut planned).await?;
         operations.extend(&desired, &mut planned, notes).await?;
+        operations::warn_of_bypassed_approvals(client, &planned, notes).await;
         connections::extend(client, &desired, &mut planned).await?;
         let mut limits = desired.agents.values().flat_map(|it| it.spec.limits);
         if desired.person_budgets.is_some() || limits.any(|it| it.people_only()) {

@@ -3,7 +3,7 @@
 use chancery_admin::{
     Failure, Notes,
     connection::{
-        Registry, grants,
+        Registry, bypassed_approvals, grants,
         operations::{Catalog, api_of, warn},
     },
 };
@@ -65,9 +65,6 @@ impl Operations {
     ) -> Result<(), Failure> {
         let written = || planned.iter().flat_map(Planned::grants);
         grants::check_against(&self.catalog, written(), notes)?;
-        for step in planned.iter() {
-            grants::warn_of_bypassed_approvals(step.grants(), notes);
-        }
         grants::warn_of_old_gateways(&self.registry, written(), notes).await;
         for name in desired.routes.keys() {
             if let Some(api) = self.catalog.api(name)? {
@@ -116,4 +113,18 @@ fn difference(before: &str, after: &str) -> String {
             _ => return format!("{} → {}", before.join("; "), after.join("; ")),
         };
     }
+}
+
+/// Warns about planned grants that would let an agent skip the approval of a call.
+pub async fn warn_of_bypassed_approvals(client: &Client, planned: &[Planned], notes: Notes) {
+    let (mut agents, mut sets) = (Vec::new(), Vec::new());
+    for step in planned {
+        bypassed_approvals::warn_within(step.grants(), notes);
+        match &step.change {
+            Change::Register(spec) | Change::Update { spec, .. } => agents.push(spec),
+            Change::PutGrantSet { name, grants } => sets.push((name.as_str(), grants.as_slice())),
+            _ => {}
+        }
+    }
+    bypassed_approvals::warn_across_sets(client, &agents, &sets, notes).await;
 }

@@ -65,7 +65,9 @@ async fn commands_show_the_option_and_warn_if_it_has_no_effect() {
     let warning = "without approval, because grants only add access";
     for (grant, is_warned) in [
         ("connection:shop tool=refund(amount<=5)", true),
-        ("connection:github GET /repos/", false),
+        ("connection:api GET /refunds/", false),
+        // The bundle includes `issues.read`.
+        ("connection:github GET /repos/", true),
         ("connection:github tool=pulls.*(repo=acme/app)", true),
         ("connection:api POST /", true),
     ] {
@@ -119,4 +121,113 @@ async fn review_proposes_a_narrower_grant_that_still_needs_approval() {
         &["review", "--agent=clerk", "--propose"],
         "connection:api POST https://api.test/refunds/ approval=required",
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn commands_warn_of_a_bypass_across_an_agents_grant_sets() {
+    let d = Deployment::start(&[]).await;
+    let warning = |line: &str, last: &str| {
+        let text = printed(&d, &Vec::from_iter(line.split(' ').chain([last])));
+        assert!(
+            !text.contains("error") && !text.contains("not every"),
+            "{text}"
+        );
+        let warnings = Vec::from_iter(text.lines().filter(|it| it.contains("without approval")));
+        assert!(warnings.len() <= 1, "{text}");
+        warnings.concat().trim_end_matches(')').to_owned()
+    };
+    // Neither of this and `REFUNDS` covers the other.
+    let plain = "connection:api POST,PUT /refunds/7";
+    let in_open = "which is in grant set open";
+    d.succeed(&["owner", "add", "shop"]);
+    assert_eq!(warning("grant-set put held --grant", REFUNDS), "");
+    assert_eq!(warning("grant-set put open --grant", plain), "");
+    let register = "agent register clerk --owner shop --grant-set open --grant";
+    assert!(warning(register, REFUNDS).ends_with(in_open));
+    assert_eq!(
+        warning("agent register temp --owner shop --grant-set", "held"),
+        ""
+    );
+    assert!(warning("allow temp", plain).ends_with("the first grant"));
+    let update = "agent update temp --no-grants --grant-set held --grant-set";
+    assert!(warning(update, "open").ends_with(in_open));
+    assert_eq!(
+        warning("grant-set put open --grant", "connection:api GET /"),
+        ""
+    );
+    assert!(warning("grant-set put open --grant", plain).contains("/clerk and 1 more: "));
+
+    let apply = |open: &str, agents: &str| {
+        let text = format!("[grant-set.open]\ngrants = ['{open}']\n{agents}");
+        std::fs::write(d.cluster.path().join("policy.toml"), text).unwrap();
+        warning("apply -f", "policy.toml")
+    };
+    assert!(apply("connection:api POST /", "").ends_with(in_open));
+    let leaving = "[agent.clerk]\nowners = ['shop']\n[agent.temp]\nowners = ['shop']\n";
+    assert_eq!(apply(plain, leaving), "");
+    let joining = format!("{leaving}grant-sets = ['held', 'open']");
+    assert!(apply(plain, &joining).contains("/temp: "));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn two_person_approval_says_when_calls_would_no_longer_need_approval() {
+    let d = Deployment::start(&[]).await;
+    let run = |line: &str| d.succeed(&Vec::from_iter(line.split(' ')));
+    let plain = "connection:api POST /refunds/";
+    d.agent("clerk", &[REFUNDS]).await;
+    d.succeed(&["grant-set", "put", "held", "--grant", REFUNDS]);
+    d.succeed(&["grant-set", "put", "open", "--grant", plain]);
+    for name in ["ann", "bob"] {
+        run(&format!("operator key {name}"));
+        run(&format!(
+            "operator add {name} --role admin --public-key {name}/identity.pub"
+        ));
+    }
+    run("settings set --second-person true --sensitive connection:api");
+    for (line, last, is_bypass) in [
+        ("agent update clerk --grant", plain, true),
+        ("agent update clerk --grant-set", "open", true),
+        ("grant-set put held --grant", plain, true),
+        ("allow clerk", "connection:api GET /", false),
+        (
+            "allow clerk",
+            "connection:api POST / approval=required",
+            false,
+        ),
+    ] {
+        printed(&d, &Vec::from_iter(line.split(' ').chain([last])));
+        let pending = &d.json(&["approve"])[0];
+        assert_eq!(pending["gains_omitted"], 0);
+        assert_eq!(
+            run("approve").contains("without-approval"),
+            is_bypass,
+            "{pending}"
+        );
+        run(&format!(
+            "approve {} --decline --profile ann",
+            pending["number"]
+        ));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_run_calls_an_operation_freely_although_every_path_needs_approval() {
+    let d = Deployment::start(NO_WAIT).await;
+    let routes =
+        "[operations.refund]\nroutes = ['POST /refunds/7']\narguments.amount = { type = 'number' }";
+    std::fs::write(d.cluster.path().join("api.toml"), routes).unwrap();
+    d.succeed(&["connection", "routes", "api", "--file=api.toml"]);
+    d.succeed(&[
+        "allow",
+        "clerk",
+        "connection:api tool=refund",
+        "connection:api ANY / approval=required",
+    ]);
+    let program = chancery_tests::gateway::Program::of_agent(&d, "clerk");
+    let caller = program.connect("api.test").await;
+    post(&caller, "/refunds/7", r#"{"amount": 5}"#)
+        .await
+        .assert_ok();
+    request_approval(&caller, "/orders/7", "{}").await;
+    program.finish();
 }

@@ -3,7 +3,9 @@
 //! Covering and intersecting therefore keep it like any other limit, and code that does not know it
 //! allows nothing. Older clients copy it unchanged, and older nodes refuse its name and its empty range.
 
-use super::{ArgumentLimit, ArgumentValues, ToolCalls};
+use std::slice::from_ref;
+
+use super::{ArgumentLimit, ArgumentValues, RuleKind, ToolCalls};
 
 /// The control character sorts it before every valid name.
 const NAME: &str = "\u{1d}approval";
@@ -53,12 +55,34 @@ impl ToolCalls {
     }
 }
 
+/// Whether the rules `plain` may allow a call that the rules `held` allow after approval. This is for
+/// warnings only: without the API's table, it guesses from methods and names whether a path and an
+/// operation can be the same call.
+#[must_use]
+pub fn may_bypass_approval(plain: &[ToolCalls], held: &[ToolCalls]) -> bool {
+    let may_meet = |operation: &ToolCalls, path: &ToolCalls| {
+        let name = operation.tool.to_string();
+        let reads = matches!(name.rsplit('.').next(), Some("read" | "list" | "get"));
+        let is_alike = |method: &str| matches!(method, "GET" | "HEAD" | "OPTIONS") == reads;
+        path.actions.is_empty() || path.actions.iter().any(|it| is_alike(it.as_str()))
+    };
+    let may_overlap = |a: &ToolCalls, b: &ToolCalls| match (a, b) {
+        (operation, path) | (path, operation)
+            if operation.is_operation_rule() && !path.is_operation_rule() =>
+        {
+            may_meet(operation, path)
+        }
+        _ => RuleKind::Http.intersect(from_ref(a), from_ref(b)).is_some(),
+    };
+    (plain.iter()).any(|a| held.iter().any(|b| may_overlap(a, b)))
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{RuleKind, ToolCall, check_tool_call};
+    use crate::{ToolCall, check_tool_call};
 
     fn rule(tool: &str, needs_approval: bool) -> ToolCalls {
         let rule = ToolCalls {
@@ -99,6 +123,33 @@ mod tests {
             assert!(rule(wide, true).is_sound());
             assert!(kind.covers(&[rule(wide, true)], &[rule(narrow, true)]));
             assert!(!kind.covers(&[rule(wide, true)], &[rule(narrow, false)]));
+        }
+    }
+
+    #[test]
+    fn a_path_and_an_operation_may_bypass_each_other_if_both_read_or_both_write() {
+        assert!(may_bypass_approval(
+            &[rule("*", false)],
+            &[rule("admin.wipe", true)]
+        ));
+        for (method, operation, expected) in [
+            ("PUT", "pulls.merge", true),
+            ("GET", "s3.read", true),
+            ("GET", "pulls.merge", false),
+            ("PUT", "pulls.read", false),
+        ] {
+            let path = |is_held| ToolCalls {
+                actions: vec![method.parse().unwrap()],
+                ..rule("/*", is_held)
+            };
+            assert_eq!(
+                may_bypass_approval(&[path(false)], &[rule(operation, true)]),
+                expected
+            );
+            assert_eq!(
+                may_bypass_approval(&[rule(operation, false)], &[path(true)]),
+                expected
+            );
         }
     }
 

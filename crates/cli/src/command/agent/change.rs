@@ -6,6 +6,7 @@ use chancery_admin::{
     Failure,
     agent::get_agent,
     caller::agent_id,
+    connection::bypassed_approvals,
     write::{CommittedView, WriteRequest},
 };
 use chancery_client::{Client, api, reasons};
@@ -99,9 +100,11 @@ pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure
     let client = args.cluster.client()?;
     let id = agent_id(&client, &args.id).await?;
     let registration = args.registration.resolved(&client, output).await?;
+    let spec = registration.spec(&id, keys, SystemTime::now())?;
+    bypassed_approvals::warn_across_sets(&client, &[&spec], &[], output.notes()).await;
     let request = api::RegisterRequest {
         meta: write.meta(),
-        agent: Some(registration.spec(&id, keys, SystemTime::now())?),
+        agent: Some(spec),
         ..Default::default()
     };
     let registered = write.send(client.send(request)).await?;
@@ -135,6 +138,9 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
             "give an option that changes the agent's settings; `chancery agent update --help` \
              lists the options",
         ));
+    }
+    if (&next.grants, &next.grant_sets) != (&spec.grants, &spec.grant_sets) {
+        bypassed_approvals::warn_across_sets(&client, &[&next], &[], output.notes()).await;
     }
     let request = api::UpdateRequest {
         meta: write.meta(),

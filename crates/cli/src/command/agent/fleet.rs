@@ -8,7 +8,7 @@ use std::{
 use chancery_admin::{
     Failure, Kind,
     agent::{MAX_AGENTS, MAX_BYTES, get_agent, normalized},
-    connection::grants,
+    connection::{bypassed_approvals, grants},
     key_file::public_key,
     write::CommittedView,
 };
@@ -87,6 +87,8 @@ pub async fn register(args: &FleetArgs, output: Output) -> Result<(), Failure> {
     for agent in &mut agents {
         agent.spec.grants.clone_from(&shared);
     }
+    let first = agents.first().map(|it| &it.spec);
+    bypassed_approvals::warn_across_sets(&client, first.as_slice(), &[], output.notes()).await;
     let count = agents.len();
     let capacity =
         MAX_BYTES.saturating_sub(request(args.write.request()?.meta(), &[]).encoded_len());

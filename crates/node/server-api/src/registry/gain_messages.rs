@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 
 use chancery_authority::{Effect, Gain, Grantee, Roles, Sensitivity, State};
+use chancery_credential::{Grant, may_bypass_approval};
 use chancery_wire::api;
 use prost::Message;
 
@@ -25,13 +26,17 @@ pub(super) fn gain_messages(
     });
     let mut all: Vec<_> = all.collect();
     all.sort_by_key(|(sensitive, ..)| !sensitive);
-    let (mut messages, mut bytes) = (Vec::new(), 0);
+    let (mut messages, mut bytes, mut omitted) = (Vec::new(), 0, all.len());
     for &(sensitive, grantee, gain) in &all {
         if bytes > MAX_BYTES {
             break;
         }
         let (kind, value) = kind_and_value(gain);
         let reach = sensitivity.reach(grantee, gain);
+        let bypassed = match gain {
+            Gain::Grant(_) | Gain::GrantSet(_) => bypassed_approvals(state, grantee, &reach),
+            _ => Vec::new(),
+        };
         let mut seen = HashSet::new();
         let grants = reach.into_iter().map(grant_message);
         let grants = grants.filter(|grant| seen.insert(grant.encode_to_vec()));
@@ -51,11 +56,45 @@ pub(super) fn gain_messages(
                 _ => 0,
             },
         };
-        bytes += message.encoded_len();
-        messages.push(message);
+        let without_approval = (!bypassed.is_empty()).then(|| api::Gain {
+            kind: "without-approval".to_owned(),
+            value: String::new(),
+            grants: bypassed,
+            ..message.clone()
+        });
+        for message in [message].into_iter().chain(without_approval) {
+            bytes += message.encoded_len();
+            messages.push(message);
+        }
+        omitted -= 1;
     }
-    let omitted = u32::try_from(all.len() - messages.len()).unwrap_or(u32::MAX);
-    (messages, omitted)
+    (messages, u32::try_from(omitted).unwrap_or(u32::MAX))
+}
+
+/// The grantee's present grants with `approval=required` whose calls `gained` may allow without it.
+fn bypassed_approvals(state: &State, grantee: &Grantee, gained: &[&Grant]) -> Vec<api::Grant> {
+    let (own, sets) = match grantee {
+        Grantee::Agent {
+            before: Some(terms),
+            ..
+        } => (&*terms.grants, &*terms.grant_sets),
+        Grantee::GrantSet(name) => (&[][..], std::slice::from_ref(name)),
+        _ => return Vec::new(),
+    };
+    let sets = sets.iter().filter_map(|name| state.grant_set(name));
+    let present = own.iter().chain(sets.flat_map(|set| &set.grants));
+    let is_bypassed = |held: &&Grant| {
+        gained.iter().any(|plain| {
+            plain.audience == held.audience
+                && !plain.needs_approval()
+                && may_bypass_approval(
+                    &plain.conditions().tool_calls,
+                    &held.conditions().tool_calls,
+                )
+        })
+    };
+    let held = present.filter(|it| it.needs_approval());
+    held.filter(is_bypassed).map(grant_message).collect()
 }
 
 /// Whether added access is flagged as sensitive for the approver. Changes to whom the cluster

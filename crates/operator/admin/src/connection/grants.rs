@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 
 use chancery_client::{Client, api};
 use chancery_connection::{AUDIENCE_PREFIX, ApiKind, Authority, api_kind, rule_from_message};
-use chancery_credential::{Alternatives, RuleKind, ToolCalls, are_extended_rules};
+use chancery_credential::{Alternatives, ToolCalls, are_extended_rules};
 
-use super::{Registry, definition::hosts_of, delivery, operations::Catalog};
+use super::{Registry, bypassed_approvals, definition::hosts_of, delivery, operations::Catalog};
 use crate::{
     Failure, Notes,
-    grant::{GrantView, audience, is_like_limit, needs_approval, sort_arguments},
+    grant::{audience, is_like_limit, needs_approval, sort_arguments},
     http_rule::{is_methods, is_path},
 };
 
@@ -43,7 +43,7 @@ pub async fn resolve(
         catalog.expand(grant)?;
         sort_arguments(grant);
     }
-    warn_of_bypassed_approvals(grants, notes);
+    bypassed_approvals::warn_within(grants, notes);
     warn_of_old_gateways(&registry, grants.iter(), notes).await;
     Ok(())
 }
@@ -81,50 +81,6 @@ pub async fn warn_of_old_gateways<'a>(
                 "gateway {} at {} is too old for these rules, and refuses their calls until you \
                  upgrade it",
                 probe.gateway.name, probe.address
-            ));
-        }
-    }
-}
-
-/// Warns about each grant with `approval=required` whose calls another of the same holder's grants
-/// allows without approval. That may be intended, as for small refunds.
-pub fn warn_of_bypassed_approvals(grants: &[api::Grant], notes: Notes) {
-    let rules = |grant: &api::Grant| {
-        let rules = grant.tool_calls.iter().filter_map(rule_from_message);
-        Vec::from_iter(rules.map(|it| it.with_approval(false)))
-    };
-    let may_write = |rule: &ToolCalls| {
-        let is_read = |method: &str| matches!(method, "GET" | "HEAD" | "OPTIONS");
-        rule.actions.is_empty() || !rule.actions.iter().all(|it| is_read(it.as_str()))
-    };
-    for held in grants.iter().filter(|it| needs_approval(it)) {
-        let narrow = rules(held);
-        for plain in grants
-            .iter()
-            .filter(|it| audience(it) == audience(held) && !needs_approval(it))
-        {
-            let wide = rules(plain);
-            let verb = if narrow
-                .iter()
-                .any(|it| RuleKind::Http.covers(&wide, std::slice::from_ref(it)))
-            {
-                "allows"
-            } else if narrow.iter().any(ToolCalls::is_operation_rule)
-                && wide.iter().any(|it| it.is_path_rule() && may_write(it))
-            {
-                "may allow"
-            } else if wide
-                .iter()
-                .any(|it| RuleKind::Http.covers(&narrow, std::slice::from_ref(it)))
-            {
-                "allows some"
-            } else {
-                continue;
-            };
-            let [plain, held] = [plain, held].map(|it| GrantView::from(it.clone()));
-            notes.note_always(&format!(
-                "`{plain}` {verb} calls of `{held}` without approval, because grants only add access; \
-                 if you did not intend that, remove or narrow the first grant"
             ));
         }
     }

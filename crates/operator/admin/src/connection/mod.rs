@@ -1,6 +1,7 @@
 //! A cluster's connections and gateways.
 
 pub mod accounts;
+pub mod bypassed_approvals;
 pub mod definition;
 pub mod delivery;
 pub mod grants;
