@@ -203,3 +203,34 @@ with threading._active_limbo_lock:
     command: list[Any] = [sys.executable, "-c", program, endpoint.path]
     assert subprocess.run(command, check=False, timeout=60).returncode == -signal.SIGTERM
     assert [call["method"] for call in endpoint.calls()] == ["WORKER", "PARENT"]
+
+
+def test_a_fork_handles_sigterm_only_once_it_has_calls_to_report(endpoint: Endpoint) -> None:
+    """An inherited handler can miss the signal, and `Pool.terminate` then waits forever."""
+    program = f"""
+import os, signal
+masks = []
+os.register_at_fork(after_in_child=lambda: masks.append(blocked()))
+def blocked():
+    return signal.pthread_sigmask(signal.SIG_BLOCK, [])
+{PROGRAM}
+def work():
+    assert signal.SIGTERM in masks[0], "a signal during the fork would be discarded"
+    assert signal.SIGTERM not in blocked()
+    assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+    call = Call("https://a.example", "a", "TERMINATED")
+    call.due = math.inf
+    inherited.add(call)
+    signal.raise_signal(signal.SIGTERM)
+    signal.pause()
+
+inherited = reporter_for(Endpoint.at(sys.argv[1]))
+worker = multiprocessing.get_context("fork").Process(target=work)
+worker.start()
+worker.join()
+assert worker.exitcode == -signal.SIGTERM
+assert signal.SIGTERM not in blocked()
+"""
+    command: list[Any] = [sys.executable, "-c", program, endpoint.path]
+    subprocess.run(command, check=True, timeout=120)
+    assert [call["method"] for call in endpoint.calls()] == ["WORKER", "TERMINATED", "PARENT"]

@@ -70,6 +70,8 @@ class Reporter:
         self._dropped = 0
         self._is_running = False
         self._is_failing = False
+        self.needs_handler = False
+        """Set in a fork, until its first call installs the SIGTERM handler again."""
 
     def add(self, call: Call) -> None:
         with self.lock:
@@ -79,6 +81,9 @@ class Reporter:
                 return
             self._waiting.append(call)
             if not self._is_running:
+                if self.needs_handler:
+                    self.needs_handler = False
+                    _handle_sigterm()
                 # If no thread can be started, the next call tries again.
                 with suppress(RuntimeError):
                     threading.Thread(target=self._run, name="chancery-calls", daemon=False).start()
@@ -183,11 +188,15 @@ _reporters: dict[Endpoint, Reporter] = {}
 
 
 def reporter_for(endpoint: Endpoint) -> Reporter:
+    _handle_sigterm()
+    return _reporters.setdefault(endpoint, Reporter(endpoint))
+
+
+def _handle_sigterm() -> None:
     # Only the main thread may set a handler. A program's own handler stays in place.
     with suppress(ValueError):
         if signal.getsignal(signal.SIGTERM) == signal.SIG_DFL:
             signal.signal(signal.SIGTERM, _terminate)
-    return _reporters.setdefault(endpoint, Reporter(endpoint))
 
 
 def _terminate(number: int, _frame: object) -> None:
@@ -218,12 +227,38 @@ def _terminate(number: int, _frame: object) -> None:
     time.sleep(TERMINATE_SECONDS / 2)
 
 
-def _reset_all() -> None:
+_forking = threading.local()
+
+
+def _block_sigterm() -> None:
+    """Python discards a signal for a handler of its own that reaches a child during the fork."""
+    _forking.mask = signal.pthread_sigmask(signal.SIG_BLOCK, [signal.SIGTERM])
+
+
+def _unblock_sigterm() -> None:
+    if signal.SIGTERM not in getattr(_forking, "mask", [signal.SIGTERM]):
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, [signal.SIGTERM])
+
+
+def _start_fork() -> None:
+    """Let SIGTERM kill a fork that has no calls to report.
+
+    A Python handler does not run if the signal arrives just before a blocking call. An idle worker
+    of a `multiprocessing.Pool` would then survive, and its parent would wait forever.
+    """
+    has_handler = signal.getsignal(signal.SIGTERM) is _terminate
+    if has_handler:
+        signal.signal(signal.SIGTERM, signal.SIG_DFL)
     for reporter in _reporters.values():
+        needs_handler = has_handler or reporter.needs_handler
         reporter.reset()
+        reporter.needs_handler = needs_handler
+    _unblock_sigterm()
 
 
-os.register_at_fork(after_in_child=_reset_all)
+os.register_at_fork(
+    before=_block_sigterm, after_in_parent=_unblock_sigterm, after_in_child=_start_fork
+)
 
 
 class Report:
