@@ -195,11 +195,14 @@ func TestVerifierFailsClosedAndRecovers(t *testing.T) {
 func TestRestore(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
-	verifier, client := newVerifier(t, c.Service()), newClient(t, c.Agent("billing"))
+	// Copy the profile first: a running client creates and renames temporary files in it.
+	profile, pinnedProfile := c.Agent("billing"), t.TempDir()
+	if err := os.CopyFS(pinnedProfile, os.DirFS(profile)); err != nil {
+		t.Fatal(err)
+	}
+	verifier, client := newVerifier(t, c.Service()), newClient(t, profile)
 	before := mint(t, client, readRequest())
 	expect(t, verifier, before.Value(), valid)
-	pinnedProfile := t.TempDir()
-	os.CopyFS(pinnedProfile, os.DirFS(c.Path("billing")))
 	eventually(t, "the members", func() bool { return client.members.profile.loadMembers().Revision > 0 })
 	id := must(client.members.profile.loadMembers().Cluster.MarshalText())
 	os.WriteFile(pinnedProfile+"/pin.toml", []byte(`cluster_id = "`+string(id)+`"`), 0o600)

@@ -6,7 +6,6 @@ use std::{
     fs,
     io::Write,
     path::{Path, PathBuf},
-    process::Command,
     time::Duration,
 };
 
@@ -15,6 +14,7 @@ use chancery_tests::{
     agent::{Agent, OWNER, mint, register},
     chancery::run,
     cluster::Cluster,
+    directory::copy,
     history::Moment,
     trace::files,
 };
@@ -193,15 +193,6 @@ fn records(manifest: &Path) -> Vec<usize> {
     let length = |at: usize| usize::from(u16::from_le_bytes([bytes[at + 4], bytes[at + 5]]));
     let next = |at: &usize| Some(at + 7 + length(*at)).filter(|next| *next < bytes.len());
     std::iter::successors(Some(0), next).collect()
-}
-
-fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp")
-        .args(["-a", "--"])
-        .arg(from)
-        .arg(to)
-        .status();
-    assert!(copied.unwrap().success());
 }
 
 /// The number of bits to flip in each kind of file: `CHANCERY_FLIPS`, or one.

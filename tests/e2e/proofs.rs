@@ -8,6 +8,7 @@ use chancery_tests::{
     agent::{Agent, mint},
     chancery::{json, run},
     cluster::Cluster,
+    directory::copy,
 };
 use serde_json::Value;
 use signed_note::{Note, StandardVerifier, Verifier, VerifierList};
@@ -149,20 +150,6 @@ async fn a_mint_proof_verifies_offline_with_only_the_log_keys() {
         fs::write(home.join("changed"), &changed).unwrap();
         assert_eq!(check("changed").status.code(), Some(3), "{changed}");
         assert!(judge(&changed, &keys).is_err(), "{changed}");
-    }
-}
-
-/// Copies a directory with all that is in it.
-fn copy(from: &Path, to: &Path) {
-    fs::create_dir_all(to).unwrap();
-    for entry in fs::read_dir(from).unwrap() {
-        let (entry, to) = (entry.unwrap().path(), to);
-        let to = to.join(entry.file_name().unwrap());
-        if entry.is_dir() {
-            copy(&entry, &to);
-        } else {
-            fs::copy(&entry, &to).unwrap();
-        }
     }
 }
 

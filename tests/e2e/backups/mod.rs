@@ -6,7 +6,6 @@ use std::{
     collections::BTreeSet,
     fs,
     path::Path,
-    process::Command,
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -17,6 +16,7 @@ use chancery_tests::{
     agent::{Agent, add_owner, mint},
     chancery::{json, run, succeed},
     cluster::Cluster,
+    directory,
     node::Node,
     until::until,
 };
@@ -244,7 +244,7 @@ async fn a_cluster_is_recovered_from_one_surviving_node_of_three() {
     assert_eq!(told.status.code(), Some(2), "it has to be confirmed");
     // A profile of an earlier release has no pin, and knows only the survivor.
     let survivor = cluster.nodes[2].api();
-    copy_profile(&home, "unpinned");
+    directory::copy(&home.join("profile"), &home.join("unpinned"));
     fs::remove_file(home.join("unpinned/pin.toml")).unwrap();
     succeed(&home, &[&recover[..], &["--yes"], &PROFILE].concat());
 
@@ -277,14 +277,6 @@ async fn a_cluster_is_recovered_from_one_surviving_node_of_three() {
             .await;
         }
     }
-}
-
-fn copy_profile(home: &Path, to: &str) {
-    let copied = Command::new("cp")
-        .args(["-r", "profile", to])
-        .current_dir(home)
-        .status();
-    assert!(copied.unwrap().success());
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -336,7 +328,7 @@ async fn commands_for_the_original_cluster_never_reach_a_restored_copy() {
     let refused = mint(&agent.at(&cluster, &[0])).await.unwrap_err();
     assert_eq!(refused.reason(), Some("AGENT_SUSPENDED"));
 
-    copy_profile(&home, "trial");
+    directory::copy(&home.join("profile"), &home.join("trial"));
     succeed(
         &home,
         &["profile", "pin", "--profile", "trial", "--endpoint", &copy],

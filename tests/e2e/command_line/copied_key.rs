@@ -1,9 +1,9 @@
 //! Detects the use of a copy of an agent's key directory.
 
-use std::{fs, path::Path, process::Command};
+use std::{fs, path::Path};
 
 use chancery_testing::{Dev, Process};
-use chancery_tests::until::until;
+use chancery_tests::{directory, until::until};
 
 use super::{
     quickstart::{AUDIENCE, begin, chancery, file, is_accepted, run, succeed},
@@ -27,9 +27,7 @@ fn enrol(home: &Path, directory: &str) {
 
 /// Copies the key directory `own` to `copy`, as a thief would.
 fn copy(home: &Path) {
-    let mut copy = Command::new("cp");
-    let copied = copy.args(["-r", "own", "copy"]).current_dir(home).status();
-    assert!(copied.unwrap().success());
+    directory::copy(&home.join("own"), &home.join("copy"));
 }
 
 /// Mints a bearer token with the key in `directory`, and writes it to the file `token`.

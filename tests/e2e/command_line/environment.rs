@@ -6,6 +6,7 @@ use chancery_testing::{Dev, Process};
 use chancery_tests::{
     chancery::{binary, json, run, succeed},
     cluster::Cluster,
+    directory::copy,
     until::until,
 };
 
@@ -142,14 +143,6 @@ fn owners(home: &Path, directory: &str) -> Option<String> {
     output.status.success().then_some(text)
 }
 
-fn copy(home: &Path, from: &str, to: &str) {
-    let copied = std::process::Command::new("cp")
-        .args(["-a", from, to])
-        .current_dir(home)
-        .status();
-    assert!(copied.unwrap().success());
-}
-
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_copied_or_moved_cluster_directory_uses_its_own_data() {
     let home = tempfile::tempdir().unwrap();
@@ -167,7 +160,7 @@ async fn a_copied_or_moved_cluster_directory_uses_its_own_data() {
     let mut original = start("first").await;
     add("first", "in-both");
     assert_eq!(original.stop(), Some(0));
-    copy(home, "first", "copy");
+    copy(&home.join("first"), &home.join("copy"));
 
     let mut copied = start("copy").await;
     add("copy", "only-in-the-copy");

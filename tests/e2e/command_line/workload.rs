@@ -4,11 +4,10 @@ use std::{
     io::{Read, Write},
     os::unix::net::UnixStream,
     path::Path,
-    process::Command,
 };
 
 use chancery_testing::{Dev, Process};
-use chancery_tests::until::until;
+use chancery_tests::{directory, until::until};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::Value;
 
@@ -94,11 +93,7 @@ async fn a_copied_workload_agent_is_detected_on_its_first_call() {
     );
     assert!(!second.status.success(), "two endpoints with one key");
 
-    let copied = Command::new("cp")
-        .args(["-r", "own", "copy"])
-        .current_dir(home)
-        .status();
-    assert!(copied.unwrap().success());
+    directory::copy(&home.join("own"), &home.join("copy"));
     // Other commands cannot use its directory as a profile by accident.
     assert!(!run(home, &["whoami", "--profile", "own"]).status.success());
     assert_eq!(instances(home)[0]["suspended"], false);

@@ -9,6 +9,7 @@ use chancery_tests::{
     agent::{Agent, mint},
     chancery::run,
     cluster::{Cluster, long_retries, short_retries},
+    directory,
     service::Service,
     until::until,
 };
@@ -34,11 +35,7 @@ fn succeed(cluster: &Cluster, line: &str) -> String {
 /// A copy of the operator's profile, which no command edits.
 fn copy_profile(cluster: &Cluster, name: &str) -> PathBuf {
     let copy = cluster.path().join(name);
-    fs::create_dir(&copy).unwrap();
-    for entry in fs::read_dir(cluster.path().join("profile")).unwrap() {
-        let entry = entry.unwrap();
-        fs::copy(entry.path(), copy.join(entry.file_name())).unwrap();
-    }
+    directory::copy(&cluster.path().join("profile"), &copy);
     copy
 }
 

@@ -9,13 +9,9 @@ use chancery_tests::{
     agent::{Agent, mint},
     chancery::Build,
     cluster::Cluster,
+    directory::copy,
 };
 use rustix::process::{Pid, Signal};
-
-fn copy(from: &Path, to: &Path) {
-    let copied = Command::new("cp").arg("-r").args([from, to]).status();
-    assert!(copied.unwrap().success());
-}
 
 /// Changes the ports in a copied node's configuration, so that they differ from the original's.
 fn change_ports(to: &Path) {

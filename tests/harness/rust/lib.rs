@@ -14,6 +14,7 @@ pub mod chancery;
 pub mod cluster;
 pub mod collector;
 pub mod delegation;
+pub mod directory;
 pub mod enrolment;
 pub mod exporter;
 pub mod flood;
