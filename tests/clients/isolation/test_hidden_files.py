@@ -1,6 +1,7 @@
 """What is hidden, and what the run says about the rest."""
 
 from harness import SECRET
+from harness.processes import TIMEOUT
 from machine import MachineTest, cluster
 
 # Each kind of file in which Chancery leaves a key outside its own directories.
@@ -58,6 +59,16 @@ class HiddenFiles(MachineTest):
         self.machine.run("true", "--hide private --save-isolation")
         self.machine.run("true", "--allow-read ../data --save-isolation=add")
         self.assertEqual(self.machine.run("cat private ../data/input"), "one\n")
+
+    def test_concurrent_runs_keep_each_others_additions(self) -> None:
+        names = [f"private-{it}" for it in range(8)]
+        for name in names:
+            self.machine.write(f"project/{name}", SECRET)
+        commands = [self.machine.command("true", f"--hide {it} --save-isolation=add") for it in names]
+        for process in [self.machine.start(it) for it in commands]:
+            _, errors = process.communicate(timeout=TIMEOUT)
+            self.assertEqual(process.returncode, 0, errors)
+        self.assertEqual(self.machine.run("cat private-*"), "")
 
     def test_settings_in_the_home_of_an_earlier_release_are_kept_without_its_identity(self) -> None:
         self.machine.run("true")

@@ -276,6 +276,16 @@ class Consent(UserTest):
 
 
 class SecondDay(UserTest):
+    def test_concurrent_runs_set_the_agents_file_aside_once(self) -> None:
+        user = self.user
+        # A large file takes long enough to parse that the runs overlap.
+        damage = "(echo [; seq -s , 100000) >~/.tool/settings.json"
+        user.shell(f"chancery run --yes tool '{damage}'")
+        user.write(".tool/settings.json", '{"other": 1}')
+        notes = user.notes("seq 6 | xargs -P 6 -n 1 chancery run tool true")
+        self.assertEqual((notes.count(".previous"), notes.count("runs without")), (1, 1), notes)
+        user.shell("chancery run tool 'grep -q 100000 ~/.tool/settings.json.previous'")
+
     def test_commands_work_after_a_crash_an_upgrade_and_a_stop(self) -> None:
         user = self.user
         user.shell("chancery run --yes tool true & chancery run --yes tool true; wait $!")

@@ -8,6 +8,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use rustix::{
+    fs::{FlockOperation, flock},
+    io::retry_on_intr,
+};
+
 use crate::{
     FileError,
     durable::{self, PRIVATE},
@@ -43,12 +48,13 @@ pub fn write_new_public(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     write_new(path, bytes, PUBLIC)
 }
 
-/// Replaces a public file atomically: a reader sees the old file or the new one.
+/// Replaces a public file atomically: a reader sees the old file or the new one. Of concurrent
+/// writers, the last to finish wins.
 ///
 /// # Errors
 /// [`FileError::Write`].
 pub fn replace_public(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    let staged = staged_beside(path, ".new");
+    let staged = staged_beside(path)?;
     let written = durable::replace(path, &staged, PUBLIC, |file| file.write_all(bytes)).map(drop);
     written.map_err(|error| FileError::of_write(path, &error))
 }
@@ -58,10 +64,7 @@ pub fn replace_public(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
 /// # Errors
 /// [`FileError::Write`].
 pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
-    // A process ID would not be unique among containers that share a volume.
-    let unique = getrandom::u64()
-        .map_err(|error| FileError::of_write(path, &io::Error::other(error.to_string())))?;
-    let staged = staged_beside(path, &format!(".{unique:016x}.new"));
+    let staged = staged_beside(path)?;
     let written = durable::replace(path, &staged, PRIVATE, |file| {
         let (old, new) = (fs::metadata(path)?, file.metadata()?);
         file.write_all(bytes)?;
@@ -73,6 +76,18 @@ pub fn replace_private(path: &Path, bytes: &[u8]) -> Result<(), FileError> {
     written
         .map(drop)
         .map_err(|error| FileError::of_write(path, &error))
+}
+
+/// Creates the lock file `path`, and waits for an exclusive lock. Closing the file releases it.
+///
+/// # Errors
+/// [`FileError::Write`].
+pub fn lock(path: &Path) -> Result<fs::File, FileError> {
+    let locked = fs::File::create(path).and_then(|file| {
+        retry_on_intr(|| flock(&file, FlockOperation::LockExclusive))?;
+        Ok(file)
+    });
+    locked.map_err(|error| FileError::of_write(path, &error))
 }
 
 /// Reads a public file.
@@ -97,10 +112,14 @@ fn write_new(path: &Path, bytes: &[u8], mode: u32) -> Result<(), FileError> {
     written.map_err(|error| FileError::of_write(path, &error))
 }
 
-fn staged_beside(path: &Path, suffix: &str) -> PathBuf {
+/// A temporary name that no other writer of `path` uses.
+fn staged_beside(path: &Path) -> Result<PathBuf, FileError> {
+    // A process ID would not be unique among containers that share a volume.
+    let unique = getrandom::u64()
+        .map_err(|error| FileError::of_write(path, &io::Error::other(error.to_string())))?;
     let mut name = path.file_name().unwrap_or_default().to_owned();
-    name.push(suffix);
-    path.with_file_name(name)
+    name.push(format!(".{unique:016x}.new"));
+    Ok(path.with_file_name(name))
 }
 
 #[cfg(test)]
@@ -144,5 +163,22 @@ mod tests {
         replace_public(&path, b"new").unwrap();
         assert_eq!(read(&path).unwrap(), "new");
         assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1);
+    }
+
+    #[test]
+    fn concurrent_replacements_all_succeed_and_publish_only_whole_files() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = &directory.path().join("pin.toml");
+        let texts = ["first", "second", "third", "fourth"];
+        std::thread::scope(|scope| {
+            for text in texts {
+                scope.spawn(move || {
+                    for _ in 0..25 {
+                        replace_public(path, text.as_bytes()).unwrap();
+                        assert!(texts.contains(&read(path).unwrap().as_str()));
+                    }
+                });
+            }
+        });
     }
 }

@@ -254,8 +254,10 @@ impl Parent<'_> {
             if self.is_private() {
                 let entry = path_of(&current).join(name);
                 let needs_directory = is_directory || names.peek().is_some();
-                // An earlier run may have left anything here.
-                if entry.is_symlink() || entry.is_dir() != needs_directory {
+                // An earlier run may have left anything here. A missing entry is not removed, because
+                // a concurrent run may be creating it.
+                let found = entry.symlink_metadata();
+                if found.is_ok_and(|it| it.is_symlink() || it.is_dir() != needs_directory) {
                     let _ = fs::remove_file(&entry).or_else(|_| fs::remove_dir(&entry));
                 }
                 unless_present(match needs_directory {
@@ -275,7 +277,7 @@ impl Parent<'_> {
         };
         let parent = self.mount_point(parent, true)?;
         let entry = path_of(&parent).join(name);
-        if !entry.read_link().is_ok_and(|it| it == target) {
+        if entry.symlink_metadata().is_ok() && !entry.read_link().is_ok_and(|it| it == target) {
             let _ = fs::remove_file(&entry).or_else(|_| fs::remove_dir(&entry));
         }
         unless_present(symlink(target, entry))

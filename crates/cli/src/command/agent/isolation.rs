@@ -8,7 +8,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, Notes, directories};
-use chancery_files::durable;
+use chancery_files::{durable, managed};
 use chancery_supervisor::{HostPattern, IsolationOptions, PublishedPort};
 use clap::{Args, ValueEnum};
 use serde::{Deserialize, Serialize};
@@ -98,6 +98,9 @@ impl IsolationArgs {
             }
             return Ok(options);
         };
+        // Without the lock, concurrent runs would drop each other's additions.
+        let lock = |_| managed::lock(&file.with_file_name(".lock"));
+        let _lock = self.save_isolation.map(lock).transpose()?;
         let mut saved = Access::default();
         if self.save_isolation != Some(Saving::Replace) {
             let loaded = Access::load(&file).and_then(|it| it.add_to(&mut options).map(|()| it));

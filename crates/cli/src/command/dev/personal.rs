@@ -2,14 +2,13 @@
 
 use std::{
     env,
-    fs::File,
     net::TcpListener,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use chancery_admin::{Failure, directories};
-use chancery_files::managed::create_private_directory;
+use chancery_files::managed::{create_private_directory, lock};
 use chancery_supervisor::{is_key, isolated_runs};
 use rustix::process::getuid;
 
@@ -57,8 +56,7 @@ pub async fn start(is_broken: impl FnOnce() -> bool) -> Result<(), Failure> {
     let directory = directory()?;
     create_private_directory(directory.parent().unwrap_or(&directory))?;
     // Whoever comes second waits until the cluster is ready.
-    let lock = File::create(directory.with_extension("lock")).map_err(Failure::local)?;
-    lock.lock().map_err(Failure::local)?;
+    let _lock = lock(&directory.with_extension("lock"))?;
     if is_running(&directory) {
         let is_outdated = Remembered::load(&directory).is_older() && isolated_runs().is_empty();
         if !is_outdated && !is_broken() {

@@ -8,7 +8,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, Notes};
-use chancery_files::managed::{read, replace_public};
+use chancery_files::managed::{lock, read, replace_public};
 use chancery_sandbox::{
     Plan,
     outside::{HomeFile, follow},
@@ -34,6 +34,7 @@ impl Recipe {
         let Some((home, private)) = plan.home.clone() else {
             return Ok(());
         };
+        let _lock = lock_home(&private)?;
         // What the user was told stays outside. It is kept beside the home, out of the agent's sight.
         let record = PathBuf::from(format!("{}@{}.json", private.display(), self.name));
         let told = fs::read(&record).ok();
@@ -149,6 +150,7 @@ impl Recipe {
             return;
         };
         for (path, settings) in self.settings.iter().filter(|it| it.1.always) {
+            let _lock = lock_home(private);
             let _ = edit(private, path, Mode::Defaults, |it| {
                 settings.add_defaults(it, &plan.directory)
             });
@@ -167,6 +169,14 @@ impl Recipe {
             ));
         }
     }
+}
+
+/// Lets one run at a time prepare a home. Otherwise a second run could set aside the file that the
+/// first has just written, and overwrite the agent's own. The agent cannot reach the lock file.
+fn lock_home(private: &Path) -> Result<fs::File, Failure> {
+    let mut path = private.as_os_str().to_owned();
+    path.push("@lock");
+    Ok(lock(Path::new(&path))?)
 }
 
 #[derive(Clone, Copy)]
