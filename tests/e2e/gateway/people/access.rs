@@ -1,5 +1,10 @@
 //! What people and their runs may do and see.
 
+use std::{
+    io::{BufRead, BufReader},
+    process::Stdio,
+};
+
 use axum::{Router, routing::post};
 use chancery_tests::{
     cluster::Cluster,
@@ -288,6 +293,36 @@ async fn chancery_run_uses_an_agent_of_the_rule_and_hides_the_login() {
             "{options}: {printed}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_run_that_waited_for_another_uses_the_plan_that_it_confirmed() {
+    let c = Company::start().await;
+    c.log_in("ann");
+    let [project, config] = ["project", "config"].map(|it| c.d.cluster.path().join(it));
+    fs::create_dir(&project).unwrap();
+    fs::create_dir_all(config.join("chancery/projects")).unwrap();
+    let lock = fs::File::create(config.join("chancery/projects/lock")).unwrap();
+    lock.lock().unwrap();
+    let waiting = [(); 2].map(|()| {
+        let mut command = c.command("ann", "run --yes true");
+        command
+            .current_dir(&project)
+            .env("XDG_CONFIG_HOME", &config);
+        let mut run = command.stderr(Stdio::piped()).spawn().unwrap();
+        let mut notes = BufReader::new(run.stderr.take().unwrap())
+            .lines()
+            .map(Result::unwrap);
+        assert!(notes.any(|it| it.contains("waiting for another")));
+        (run, notes)
+    });
+    drop(lock);
+    let mut printed = String::new();
+    for (mut run, notes) in waiting {
+        printed.extend(notes);
+        assert!(run.wait().unwrap().success(), "{printed}");
+    }
+    assert_eq!(printed.matches("will run isolated").count(), 1, "{printed}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -278,8 +278,8 @@ async fn own_plan(request: &mut Request<'_>, output: Output) -> Result<Plan, Fai
 
 pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
     let mut request = Request::read(args).await?;
-    let plan = match &request.cluster.person {
-        Some(person) => person::plan(&request, person, output)?,
+    let plan = match request.cluster.person.clone() {
+        Some(person) => person::plan(&mut request, &person, output)?,
         None => own_plan(&mut request, output).await?,
     };
     let mut isolation = args.isolation.options(Some(&plan.agent), output.notes())?;

@@ -14,10 +14,33 @@ use super::{
 use crate::output::Output;
 
 pub(super) fn plan(
-    request: &Request<'_>,
+    request: &mut Request<'_>,
     person: &api::Person,
     output: Output,
 ) -> Result<Plan, Failure> {
+    let plan = draft(request, person)?;
+    if request.previous() == Some(&plan) && !request.args.review {
+        return Ok(plan);
+    }
+    check_isolation()?;
+    let _lock = Plan::lock(output)?;
+    // Another terminal may have confirmed a plan meanwhile.
+    request.plans = Plan::load_all()?;
+    let proposal = Proposal {
+        plan: draft(request, person)?,
+        imports: [].into(),
+        is_registered: true,
+        budget: None,
+        previous_budget: None,
+        repository: Err(String::new()),
+    };
+    question::confirm(request, &proposal, output)?;
+    proposal.plan.save()?;
+    Ok(proposal.plan)
+}
+
+/// The plan that the options and the previous plan call for.
+fn draft(request: &Request<'_>, person: &api::Person) -> Result<Plan, Failure> {
     let (args, recipe, previous) = (request.args, &request.recipe, request.previous());
     if !args.model_apis.is_empty() || args.budget.is_some() || args.repo.is_some() || args.no_repo {
         return Err(Failure::usage(
@@ -49,22 +72,7 @@ pub(super) fn plan(
         })?;
         plan.hosts.extend_from_slice(&subscription.hosts);
     }
-    if previous == Some(&plan) && !args.review {
-        return Ok(plan);
-    }
-    check_isolation()?;
-    let _lock = Plan::lock(output)?;
-    let proposal = Proposal {
-        plan,
-        imports: [].into(),
-        is_registered: true,
-        budget: None,
-        previous_budget: None,
-        repository: Err(String::new()),
-    };
-    question::confirm(request, &proposal, output)?;
-    proposal.plan.save()?;
-    Ok(proposal.plan)
+    Ok(plan)
 }
 
 /// The agent that is named, was used here before, is the only one, or is named like the program.
