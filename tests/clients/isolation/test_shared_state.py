@@ -56,6 +56,24 @@ class SharedState(MachineTest):
         self.machine.run("git branch -m topic renamed")
         self.assertEqual(self.machine.shell("git -C ../other status -sb"), "## renamed\nA  new\n")
 
+    def test_worktrees_that_are_added_while_a_run_ends_stay_usable(self) -> None:
+        project = self.machine.project
+        # These make the run's last search slow enough to overlap with the additions.
+        for number in range(4000):
+            (project / f"{number % 40}/empty-{number}").mkdir(parents=True)
+        shell = self.machine.isolated_shell()
+        print("exit", file=shell.input, flush=True)
+        for number in range(500):
+            record, top = project / f".git/worktrees/{number}", project / f"{number % 40}/{number}"
+            record.mkdir(parents=True)
+            (record / "HEAD").write_text("ref: refs/heads/main\n")
+            (record / "commondir").write_text("../..\n")
+            (record / "gitdir").write_text(f"{top}/.git\n")
+            top.mkdir()
+            (top / ".git").write_text(f"gitdir: {record}\n")
+        shell.exit()
+        self.assertEqual(self.machine.shell("find . -name '*.untrusted-*'"), "")
+
     def test_the_record_of_a_worktree_in_use_cannot_be_deleted(self) -> None:
         self.machine.shell(WORKTREE)
         shell = self.machine.isolated_shell()

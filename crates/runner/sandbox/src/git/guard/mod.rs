@@ -312,12 +312,32 @@ impl Guard {
         }
     }
 
+    /// Finds the repositories and worktrees that the program could have written.
+    fn find_repositories(&self, layout: &Layout) -> Found {
+        let search = || {
+            let mut found = Found::default();
+            for root in layout.writable() {
+                found.search(root, Scope::Directories, layout, &Plan::default());
+            }
+            found
+        };
+        let mut found = search();
+        // The user or another run may have added a worktree after the search had passed its record.
+        let mut directories = BTreeSet::from_iter(found.git_directories.drain(..));
+        let lacks_record = |pointer: &PathBuf| {
+            !self.pointers.contains_key(pointer)
+                && destination(pointer).is_none_or(|it| !directories.contains(&it))
+        };
+        if found.git_pointers.iter().any(lacks_record) {
+            directories.extend(search().git_directories);
+        }
+        found.git_directories.extend(directories);
+        found
+    }
+
     /// Checks new repositories too, and returns the new warnings. Nothing may be running inside.
     pub(crate) fn finish(mut self, layout: &Layout) -> Vec<String> {
-        let mut found = Found::default();
-        for root in layout.writable() {
-            found.search(root, Scope::Directories, layout, &Plan::default());
-        }
+        let found = self.find_repositories(layout);
         let added = found
             .git_directories
             .iter()
