@@ -13,7 +13,7 @@ from pathlib import Path
 
 from agents import AGENTS, own_recipes
 from harness import SECRET
-from harness.processes import eventually, until
+from harness.processes import eventually, process_parents, until
 from harness.terminal import Terminal
 
 CONFIRMATION = "Continue? [y/N]"
@@ -34,17 +34,6 @@ OPT_OUT_FILES = {
     "gemini": {".gemini/settings.json": '{"privacy": {"usageStatisticsEnabled": false}}'},
     "qwen": {".qwen/settings.json": '{"privacy": {"usageStatisticsEnabled": false}}'},
 }
-
-
-def processes() -> dict[int, int]:
-    """The parent of each live process in the suite's PID namespace."""
-    parents = {}
-    for path in Path("/proc").glob("[0-9]*/stat"):
-        with contextlib.suppress(OSError):
-            state, parent = path.read_text().rpartition(")")[2].split()[:2]
-            if state != "Z":
-                parents[int(path.parent.name)] = int(parent)
-    return parents
 
 
 class User:
@@ -69,7 +58,7 @@ class User:
         origin = Path("data/gitea-repositories/acme/app.git").resolve()
         self.shell(f"git clone -q {origin} app", self.home)
         self.shell("git remote set-url origin https://github.com/acme/app.git")
-        self._servers = set(processes())
+        self._servers = set(process_parents())
         test.addCleanup(self.kill_everything)
 
     def write(self, files: dict[str, str]) -> None:
@@ -146,7 +135,7 @@ class User:
             servers = self._servers - {1, os.getpid()}
             own = [
                 pid
-                for pid, parent in processes().items()
+                for pid, parent in process_parents().items()
                 if not {pid} & self._servers and parent not in servers
             ]
             for pid in own:

@@ -8,10 +8,9 @@ import subprocess
 import time
 import unittest
 from contextlib import suppress
-from pathlib import Path
 
 from harness.cluster import chancery
-from harness.processes import TIMEOUT, until
+from harness.processes import TIMEOUT, process_parents, until
 from machine import Machine
 
 NEXT_STARTS = [
@@ -67,10 +66,8 @@ with contextlib.suppress(ChildProcessError):
 def descendants(ancestor: int) -> list[int]:
     """Lists parents before their children."""
     children: dict[int, list[int]] = {}
-    for stat in Path("/proc").glob("[0-9]*/stat"):
-        with suppress(OSError):
-            parent = int(stat.read_text().rpartition(")")[2].split()[1])
-            children.setdefault(parent, []).append(int(stat.parent.name))
+    for pid, parent in process_parents().items():
+        children.setdefault(parent, []).append(pid)
     found = [ancestor]
     for pid in found:
         found += children.get(pid, [])

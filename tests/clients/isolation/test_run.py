@@ -10,7 +10,7 @@ import unittest
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
-from harness.processes import TIMEOUT, until
+from harness.processes import TIMEOUT, process_parents, until
 from harness.terminal import Terminal
 
 KEY, TOKEN = "sk-made-up-0123456789-0123456789", "ghp_madeup01234567890123456789"
@@ -106,8 +106,7 @@ class User(ExitStack):
     def processes(self) -> tuple[int, int]:
         """The personal cluster's node and gateway."""
         node = int((self.cluster / "dev.pid").read_text())
-        children = "".join(it.read_text() for it in Path(f"/proc/{node}/task").glob("*/children"))
-        return node, int(children.split()[0])
+        return node, next(pid for pid, parent in process_parents().items() if parent == node)
 
     def kill(self, *processes: int) -> None:
         for process in processes:

@@ -6,6 +6,7 @@ import socket
 import subprocess
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 TIMEOUT = int(os.environ.get("TIMEOUT", "300"))
@@ -18,6 +19,18 @@ def run(command: str, stdin: str = "", *, check: bool = True) -> str:
     done = subprocess.run(command, shell=True, input=stdin, capture_output=True, text=True, timeout=TIMEOUT)
     assert not (check and done.returncode), f"`{command}` failed: {done.stdout}{done.stderr}"
     return done.stdout if check else done.stdout + done.stderr
+
+
+def process_parents() -> dict[int, int]:
+    """The parent of each live process in this PID namespace."""
+    parents = {}
+    # A pattern that included `/stat` would raise ProcessLookupError when a process exits meanwhile.
+    for process in Path("/proc").glob("[0-9]*"):
+        with suppress(OSError):
+            state, parent = (process / "stat").read_text().rpartition(")")[2].split()[:2]
+            if state != "Z":
+                parents[int(process.name)] = int(parent)
+    return parents
 
 
 def eventually(condition: Callable[[], object]) -> bool:
