@@ -25,7 +25,9 @@ use openraft::{
 use parking_lot::Mutex;
 use tonic::Status;
 
-use super::{acceptances::Acceptances, reused_stream::ReusedStream, send_snapshot};
+use super::{
+    acceptances::Acceptances, learner_heartbeats, reused_stream::ReusedStream, send_snapshot,
+};
 use crate::{
     codec::{Undecodable, peer as codec},
     election_backoff::ElectionBackoff,
@@ -229,6 +231,20 @@ impl Network {
         Ok(Box::pin(answers.chain(end)))
     }
 
+    /// Sends one of openraft's heartbeats.
+    async fn heartbeat(
+        &mut self,
+        request: AppendEntriesRequest<Types>,
+        option: &RPCOption,
+    ) -> Rpc<StreamAppendResult<Types>> {
+        if self.book.may_lead(self.target) {
+            return self.append_one(request, option).await;
+        }
+        let sending = self.append_one(request, option);
+        let answer = learner_heartbeats::delayed(option.hard_ttl(), sending).await;
+        answer.unwrap_or_else(|| Err(late()))
+    }
+
     /// Sends one append, and notes whether the peer has accepted it.
     async fn append_one(
         &mut self,
@@ -301,6 +317,12 @@ fn unreachable(status: &Status) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(status))
 }
 
+fn late() -> RPCError<Types> {
+    unreachable(&Status::deadline_exceeded(
+        "the peer did not answer in time",
+    ))
+}
+
 fn undecodable(error: Undecodable) -> RPCError<Types> {
     RPCError::Network(NetworkError::new(&error))
 }
@@ -334,7 +356,7 @@ impl RaftNetworkV2<Types> for Network {
                 let option = option.clone();
                 async move {
                     let request = input.next().await?;
-                    let answer = network.append_one(request, &option).await;
+                    let answer = network.heartbeat(request, &option).await;
                     Some((answer, (network, input)))
                 }
             });
@@ -461,10 +483,7 @@ fn within_limit<T: Send + 'static>(
                         return Some((Ok(answer), Some(answers)));
                     }
                     Err(_) if before == 0 => {}
-                    Err(_) => {
-                        let late = Status::deadline_exceeded("the peer did not answer in time");
-                        return Some((Err(unreachable(&late)), None));
-                    }
+                    Err(_) => return Some((Err(late()), None)),
                 }
             }
         }
