@@ -157,7 +157,7 @@ impl Ledger {
             if report.gap.is_some() {
                 state.day(report.received_ms).has_gaps = true;
             }
-            for encoded in &report.tokens {
+            for encoded in report.tokens.iter().filter(|it| !it.is_empty()) {
                 let entry = api::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
                 let token = entry.token.unwrap_or_default();
                 let is_for_person = !token.actors.is_empty() && is_person(&token.subject);

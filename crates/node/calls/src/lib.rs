@@ -42,6 +42,7 @@ mod spending;
 mod tail;
 #[cfg(test)]
 mod tests;
+mod usage_cache;
 mod verify;
 mod writer;
 
@@ -54,10 +55,11 @@ pub use limits::CallLimits;
 pub use log::{AppendError, CallLog, Head};
 pub use page::{MAX_GAPS, merge};
 pub use query::{InvalidQuery, Query};
-pub use read::{merge_reads, read_log};
+pub use read::{merge_reads, read_log, read_log_with};
 pub use record::{countable, without_details};
 pub use search::Found;
 pub use tail::{Tail, TailPage};
+pub use usage_cache::UsageCache;
 pub use verify::{Damage, Verified, verify, verify_heads};
 pub use writer::{quota, spare_bytes};
 

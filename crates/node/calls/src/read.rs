@@ -7,11 +7,11 @@ use bytes::Bytes;
 use chancery_files::durable::if_present;
 use chancery_wire::api;
 use memchr::memmem::Finder;
-use prost::Message;
+use prost::Message as _;
 use zstd::bulk::Decompressor;
 
 use crate::{
-    Batch,
+    Batch, UsageCache,
     files::{self, segment_path},
     index::read_at,
     segment::{self, HASH_BYTES, HEADER_BYTES, Header, LENGTH_BYTES},
@@ -35,6 +35,19 @@ const REWIND_MS: u64 = 60_000;
 /// # Errors
 /// A file cannot be read.
 pub fn read_log(
+    directory: &Path,
+    request: &api::ReadCallLogsRequest,
+    is_original: bool,
+) -> io::Result<api::ReadCallLogsResponse> {
+    read_log_with(&UsageCache::default(), directory, request, is_original)
+}
+
+/// Like [`read_log`], for a log whose usage several readers follow.
+///
+/// # Errors
+/// A file cannot be read.
+pub fn read_log_with(
+    cache: &UsageCache,
     directory: &Path,
     request: &api::ReadCallLogsRequest,
     is_original: bool,
@@ -71,6 +84,7 @@ pub fn read_log(
         segment => numbers.partition_point(|it| *it < segment),
     };
     let mut reader = Reader {
+        cache,
         request,
         since_ms,
         last_hash: position.hash.clone(),
@@ -171,6 +185,7 @@ fn read_within(file: &File, offset: u64, length: usize) -> io::Result<Option<Vec
 }
 
 struct Reader<'a> {
+    cache: &'a UsageCache,
     request: &'a api::ReadCallLogsRequest,
     since_ms: u64,
     position: api::CallLogPosition,
@@ -221,7 +236,7 @@ impl Reader<'_> {
                 read_within(file, offset - HASH_BYTES as u64, HASH_BYTES + length)?
         {
             offset += length as u64;
-            if let Some((part, size)) = segment::read_frame(&linked, &mut self.decompressor) {
+            if let Some((part, size)) = self.read_frame(&linked) {
                 self.work += size + linked.len();
                 if let Some(whole) = batch.as_mut().filter(|it| continues(it, &part)) {
                     whole.tokens.extend(part.tokens);
@@ -249,15 +264,21 @@ impl Reader<'_> {
         Ok(())
     }
 
+    fn read_frame(&mut self, linked: &[u8]) -> Option<(Batch, usize)> {
+        let mut read = || segment::read_frame(linked, &mut self.decompressor);
+        match self.request.only_usage {
+            true => self.cache.part(linked.last_chunk()?, read),
+            false => read(),
+        }
+    }
+
     /// Adds a batch, unless it is incomplete. The node has not acknowledged such a batch.
     fn add(&mut self, batch: Option<Batch>) {
         let Some(batch) = batch.filter(|it| !it.has_next_part && it.received_ms >= self.since_ms)
         else {
             return;
         };
-        let filtered = |entry: &Bytes| match self.text.find(entry).is_some()
-            && (!self.request.only_usage || has_usage(entry))
-        {
+        let filtered = |entry: &Bytes| match !entry.is_empty() && self.text.find(entry).is_some() {
             true => entry.to_vec(),
             false => Vec::new(),
         };
@@ -278,28 +299,4 @@ fn continues(whole: &Batch, part: &Batch) -> bool {
         == (part.process, part.sequence, &part.reporter)
         && whole.gap.is_none()
         && (part.gap.is_some() || part.first_token as usize == whole.tokens.len())
-}
-
-/// Looks only at `DetailedCalls.calls.details.usage`, which avoids copying an entry's texts.
-fn has_usage(entry: &Bytes) -> bool {
-    #[derive(Message)]
-    struct Calls {
-        // Protobuf merges the repetitions of a field that is declared as singular.
-        #[prost(message, optional, tag = "2")]
-        calls: Option<Call>,
-    }
-    #[derive(Message)]
-    struct Call {
-        #[prost(message, optional, tag = "8")]
-        details: Option<Details>,
-    }
-    #[derive(Message)]
-    struct Details {
-        #[prost(bytes = "bytes", optional, tag = "9")]
-        usage: Option<Bytes>,
-    }
-    Calls::decode(entry.clone())
-        .ok()
-        .and_then(|it| it.calls?.details?.usage)
-        .is_some()
 }

@@ -10,7 +10,9 @@ use std::{
 };
 
 use axum::body::Bytes;
-use chancery_calls::{AppendError, Batch, CallLimits, CallLog, Found, Ledger, MAX_GAPS, Query};
+use chancery_calls::{
+    AppendError, Batch, CallLimits, CallLog, Found, Ledger, MAX_GAPS, Query, UsageCache,
+};
 use chancery_consensus::{PeerContext, PeerHandler};
 use chancery_credential::NodeNumber;
 use chancery_machine::SystemClock;
@@ -50,6 +52,7 @@ pub(super) struct Opened {
     pub log: CallLog,
     pub directory: PathBuf,
     pub copies: Arc<LogStore>,
+    pub usage: UsageCache,
     node: NodeNumber,
     name: String,
     reporter_bytes_per_second: u64,
@@ -91,6 +94,7 @@ impl LocalCalls {
                 log,
                 directory: directory.to_owned(),
                 copies,
+                usage: UsageCache::default(),
                 node,
                 name,
                 reporter_bytes_per_second: limits.reporter_bytes_per_second,

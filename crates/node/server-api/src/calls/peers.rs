@@ -143,11 +143,11 @@ impl Peers {
         let mut voters: Vec<_> = voters.map(|member| member.number).collect();
         let majority = voters.len() / 2 + 1;
         let is_voter = voters.contains(&own);
+        order_for(own, &mut voters);
         voters.retain(|voter| *voter != own && !self.is_slow(*voter));
         {
-            // Each node prefers the voters that follow it, which spreads the copies evenly.
             let failing = self.failing.lock();
-            voters.sort_by_key(|voter| (failing.get(voter).copied(), *voter < own, *voter));
+            voters.sort_by_key(|voter| failing.get(voter).copied());
         }
         let mut candidates = voters.into_iter();
         let first = self.copy(batch, &mut candidates, majority - usize::from(is_voter));
@@ -181,5 +181,33 @@ impl Peers {
             }
         }
         copies
+    }
+}
+
+/// Rotates the voters into the order in which node `own` prefers them, which spreads the copies
+/// evenly: a voter starts at itself, and read replicas start at different voters.
+fn order_for(own: NodeNumber, voters: &mut [NodeNumber]) {
+    voters.sort_unstable();
+    let of_replica = |_| own.0.checked_rem(voters.len() as u64).unwrap_or(0) as usize;
+    let first = voters.binary_search(&own).unwrap_or_else(of_replica);
+    voters.rotate_left(first);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn voters_and_read_replicas_spread_their_copies_evenly() {
+        let mut copies = BTreeMap::new();
+        for own in 1..=9 {
+            let mut voters = [1, 2, 3].map(NodeNumber);
+            order_for(NodeNumber(own), &mut voters);
+            for voter in &voters[..2] {
+                *copies.entry(voter.0).or_insert(0) += 1;
+            }
+        }
+        assert_eq!(Vec::from_iter(copies), [(1, 6), (2, 6), (3, 6)]);
+        order_for(NodeNumber(1), &mut []);
     }
 }

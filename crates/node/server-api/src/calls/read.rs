@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, time::Duration};
 
-use chancery_calls::{merge_reads, read_log};
+use chancery_calls::{merge_reads, read_log, read_log_with};
 use chancery_consensus::{PeerContext, PeerHandler};
 use chancery_credential::NodeNumber;
 use chancery_machine::SystemClock;
@@ -118,7 +118,8 @@ impl LocalCalls {
         self.on_disk(move |opened| {
             let request =
                 api::ReadCallLogsRequest::decode(message.request).map_err(io::Error::other)?;
-            let mut reads = vec![read_log(&opened.directory, &request, true)?];
+            let own = read_log_with(&opened.usage, &opened.directory, &request, true)?;
+            let mut reads = vec![own];
             for node in opened
                 .copies
                 .call_logs()

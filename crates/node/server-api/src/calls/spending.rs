@@ -28,6 +28,12 @@ const CHUNK_BYTES: u64 = 1 << 20;
 const MAX_FILE_BYTES: usize = 64 << 20;
 const GROUPS: [&str; 6] = ["day", "owner", "agent", "person", "connection", "model"];
 
+/// The pause between two reads of all logs. Every member asks every other, so a larger cluster reads
+/// less often: up to 15 members, each sends and answers at most three reads a second.
+fn read_interval(members: usize) -> Duration {
+    MAINTAIN_EVERY * members.div_ceil(3).clamp(1, 5) as u32
+}
+
 impl Calls {
     pub(super) async fn keep_ledger(&self) {
         let mut save_at = Instant::now();
@@ -37,7 +43,7 @@ impl Calls {
                 Ok(false) => {}
                 Err(error) => warn!(%error, "cannot update the spending totals"),
             }
-            sleep(MAINTAIN_EVERY).await;
+            sleep(read_interval(self.peers.members().len())).await;
         }
     }
 
