@@ -1,10 +1,6 @@
 //! The activity table, which tracks the mints and reported calls of each agent.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    net::IpAddr,
-    ops::Bound,
-};
+use std::{borrow::Cow, collections::BTreeMap, net::IpAddr, ops::Bound};
 
 use arcstr::ArcStr;
 use chancery_credential::{InstanceNumber, SpiffeId};
@@ -172,13 +168,13 @@ impl Activity {
     /// epoch.
     pub fn add(&mut self, report: &[Uses], now: u64) -> Vec<AgentAnomaly> {
         let mut noticed = Vec::new();
-        let mut active = BTreeSet::new();
+        let mut too_fast = BTreeMap::new();
         for uses in report {
             // Clamp future timestamps, which would otherwise mask later activity.
-            let uses = &Uses {
-                at: uses.at.min(now),
-                ..uses.clone()
-            };
+            let (id, mut uses) = (&uses.agent, Cow::Borrowed(uses));
+            if uses.at > now {
+                uses.to_mut().at = now;
+            }
             if let Some((instance, address)) = uses.instance {
                 let signal = self.instances.add(instance, address, uses.at);
                 noticed.extend(signal.map(|signal| AgentAnomaly {
@@ -189,26 +185,26 @@ impl Activity {
                 continue;
             }
             let agent = self.agents.entry(uses.agent.clone()).or_default();
-            agent.add(uses, &mut |signal| {
+            agent.add(&uses, &mut |signal| {
                 noticed.push(AgentAnomaly {
                     agent: uses.agent.clone(),
                     signal,
                     mostly: None,
                 });
             });
-            active.insert(uses.agent.clone());
+            match signal::mint_rate_signal(agent, now) {
+                Some(signal) => too_fast.insert(id, signal),
+                None => too_fast.remove(id),
+            };
         }
         let mut mostly = None;
-        for id in active {
-            let agent = self.agents.get(&id);
-            if let Some(signal) = agent.and_then(|agent| signal::mint_rate_signal(agent, now)) {
-                let mostly = mostly.get_or_insert_with(|| by_audience(report));
-                noticed.push(AgentAnomaly {
-                    mostly: mostly.get(&id).and_then(most),
-                    agent: id,
-                    signal,
-                });
-            }
+        for (id, signal) in too_fast {
+            let mostly = mostly.get_or_insert_with(|| by_audience(report));
+            noticed.push(AgentAnomaly {
+                mostly: mostly.get(id).and_then(most),
+                agent: id.clone(),
+                signal,
+            });
         }
         noticed
     }

@@ -183,7 +183,8 @@ impl AgentsActivity {
     /// Moves the calls that services reported to this node into the table, and returns them.
     fn take_calls(&self, is_registered: impl Fn(&SpiffeId) -> bool) -> CallReport {
         let sums = std::mem::take(&mut *self.calls.lock());
-        let report = sums.into_report(self.now(), is_registered);
+        let mut report = sums.into_report(self.now(), is_registered);
+        self.read(|table| report.drop_known_copies(table));
         self.add_call_report(&report);
         report
     }

@@ -79,6 +79,18 @@ impl AgentActivity {
         }
     }
 
+    /// When a call of the same kind to the same audience was last accepted.
+    #[must_use]
+    pub fn last_call_like(&self, calls: &Calls) -> Option<u64> {
+        let tally = match calls.kind {
+            CallKind::Accepted => self.calls.as_deref()?,
+            CallKind::Delegated => self.delegated_calls.as_deref()?,
+            CallKind::Refused | CallKind::Blocked => return None,
+        };
+        let mut called = tally.of(Kind::Audience);
+        Some(called.find(|used| used.thing.name == calls.audience)?.last)
+    }
+
     /// The signal for calls of this kind, if the agent has made too many of them.
     pub(crate) fn call_signal(&self, kind: CallKind, now: u64) -> Option<Signal> {
         let calls = self.calls.as_deref()?;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use chancery_activity::{CallKind, Calls};
+use chancery_activity::{Activity, CallKind, Calls};
 use chancery_credential::SpiffeId;
 use chancery_wire::{api, reasons};
 use foldhash::{HashMap, HashSet};
@@ -15,6 +15,8 @@ const SUM_BYTES: usize = 128;
 /// The maximum number of call counters of one agent: one per audience and kind of call.
 const MAX_SUMS_OF_AGENT: usize = 128;
 const MAX_INCOMPLETE_AUDIENCES: usize = 10_000;
+/// How far an audience's last call may be out of date if the node that counted it has crashed.
+const COPY_PRECISION_S: u64 = 60;
 /// Refusals that are caused by the cluster or the enforcement point, and not by the agent.
 const OUTAGES: [&str; 7] = [
     reasons::STALE,
@@ -32,6 +34,20 @@ pub(crate) struct CallReport {
     pub calls: Vec<Calls>,
     /// The audiences whose counts are incomplete, because some calls were not recorded.
     pub incomplete: BTreeSet<String>,
+}
+
+impl CallReport {
+    /// Drops the rows from copied batches, which count nothing, if `table` has a recent call like
+    /// them. Otherwise every node would hear of a call from each node that stores it.
+    pub(crate) fn drop_known_copies(&mut self, table: &Activity) {
+        let is_known = |calls: &Calls| {
+            let last = table
+                .agent(&calls.agent)
+                .and_then(|it| it.last_call_like(calls));
+            last.is_some_and(|last| calls.at.saturating_sub(last) < COPY_PRECISION_S)
+        };
+        self.calls.retain(|it| it.count > 0 || !is_known(it));
+    }
 }
 
 #[derive(Default)]

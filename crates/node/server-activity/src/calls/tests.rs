@@ -84,6 +84,24 @@ fn a_replicated_call_batch_updates_the_last_call_time_but_not_the_count() {
 }
 
 #[test]
+fn a_replicated_call_is_shared_only_if_no_recent_call_like_it_is_known() {
+    let known = AgentsActivity::default();
+    let calls = batch(&["worker"], &[(Accepted, "", 7)]);
+    let shared = |at: u64, copy: &api::ReportCallsRequest| {
+        known.now.store(at, std::sync::atomic::Ordering::Relaxed);
+        known.add_copied_calls(&copy.tokens);
+        known.take_calls(|_| true).calls.len()
+    };
+    assert_eq!([shared(NOW, &calls), shared(NOW + 3, &calls)], [1, 0]);
+    let mut elsewhere = calls.clone();
+    elsewhere.tokens[0].token.as_mut().unwrap().audience = "https://shop.example".to_owned();
+    assert_eq!(shared(NOW + 3, &elsewhere), 1);
+    assert_eq!(shared(NOW + COPY_PRECISION_S, &calls), 1);
+    known.add_calls(&calls);
+    assert_eq!(shared(NOW + COPY_PRECISION_S, &calls), 1, "it is counted");
+}
+
+#[test]
 fn call_counts_over_the_memory_limit_are_dropped_and_their_audience_is_flagged() {
     let mut sums = CallSums::default();
     let padding = "x".repeat(2_000);
