@@ -15,6 +15,7 @@ mod failover;
 mod forwarding;
 mod grants;
 mod interop;
+mod large_prompts;
 mod limits;
 mod people;
 mod provider_policy;

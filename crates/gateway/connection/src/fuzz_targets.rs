@@ -127,6 +127,10 @@ fn check_classification(input: &[u8]) -> Option<()> {
         target,
     };
     let request = Request::new(http, &headers, body, true);
+    if let Some(outline) = crate::operations::outline::outline(body) {
+        let is_valid = |text| serde_json::from_slice::<Value>(text).is_ok();
+        assert_eq!(is_valid(&outline), is_valid(body));
+    }
     for operation in crate::operations::hosted::operations(&api, &request)
         .iter()
         .flatten()

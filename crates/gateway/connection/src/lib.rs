@@ -15,6 +15,7 @@ pub mod mcp;
 pub mod operations;
 pub mod pkt_line;
 pub mod provider;
+mod read_ahead;
 mod refusal;
 mod replay;
 mod rule;
@@ -34,6 +35,7 @@ pub mod websocket;
 pub mod fuzz_targets;
 
 pub use chancery_credential::ApiKind;
+pub use read_ahead::ReadAhead;
 pub use refusal::{REASON_HEADER, Refusal};
 pub use replay::{Attempt, MAX_REPLAY_BYTES, Replay};
 pub use rule::{

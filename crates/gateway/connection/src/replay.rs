@@ -95,24 +95,41 @@ impl Replay {
     }
 
     /// Reads about `wanted` bytes from the beginning, even beyond [`MAX_REPLAY_BYTES`], and returns
-    /// them and whether they are the whole body. It can be sent afterwards.
-    pub async fn read_ahead(&self, wanted: usize) -> (Vec<u8>, bool) {
-        let (mut bytes, limit) = (Vec::new(), self.0.lock().limit.max(wanted));
+    /// them and whether they are the whole body. It can be sent afterwards. A whole body is copied at most
+    /// once: later calls and attempts share that copy.
+    pub async fn read_ahead(&self, wanted: usize) -> (Bytes, bool) {
+        let limit = self.0.lock().limit.max(wanted);
         self.0.lock().limit = limit;
         let Some(mut attempt) = self.attempt() else {
-            return (bytes, false);
+            return (Bytes::new(), false);
         };
-        while bytes.len() < wanted && bytes.len() + attempt.position * CHUNK_OVERHEAD <= limit {
-            match attempt
-                .frame()
-                .await
-                .map(|frame| frame.ok()?.into_data().ok())
-            {
-                Some(Some(data)) => bytes.extend_from_slice(&data),
-                end => return (bytes, end.is_none()),
+        let (mut chunks, mut length) = (Vec::new(), 0);
+        let is_complete = loop {
+            if length >= wanted || length + attempt.position * CHUNK_OVERHEAD > limit {
+                break attempt.is_end_stream();
             }
+            let frame = attempt.frame().await;
+            match frame.map(|frame| frame.ok()?.into_data().ok()) {
+                Some(Some(data)) => {
+                    length += data.len();
+                    // The recording's chunk, unlike a short `data`, keeps no read buffer alive.
+                    let kept = self.0.lock().chunk(chunks.len()).cloned();
+                    chunks.push(kept.unwrap_or(data));
+                }
+                end => break end.is_none(),
+            }
+        };
+        if let [only] = chunks.as_slice() {
+            return (only.clone(), is_complete);
         }
-        (bytes, attempt.is_end_stream())
+        let (bytes, mut recording) = (Bytes::from(chunks.concat()), self.0.lock());
+        if is_complete
+            && recording.attempt == attempt.number
+            && let Some(kept) = recording.chunks.as_mut().filter(|it| !it.is_empty())
+        {
+            *kept = vec![bytes.clone()];
+        }
+        (bytes, is_complete)
     }
 }
 
@@ -247,6 +264,25 @@ mod tests {
         let body = replay(&[Some(&*chunk); 5]);
         assert!(body.peek().await.is_none());
         assert_eq!(read(body.attempt()).await.len(), 5 * chunk.len());
+        assert!(body.attempt().is_none());
+    }
+
+    #[tokio::test]
+    async fn a_body_that_was_read_ahead_is_copied_once() {
+        let body = replay(&[Some(b"a"), Some(b"b"), Some(b"c")]);
+        assert_eq!(body.read_ahead(2).await, ("ab".into(), false));
+        let (first, is_complete) = body.read_ahead(10).await;
+        assert!(first == "abc" && is_complete);
+        let (second, is_complete) = body.read_ahead(10).await;
+        assert!(second.as_ptr() == first.as_ptr() && is_complete);
+        assert_eq!(read(body.attempt()).await, "abc");
+        assert_eq!(read(body.attempt()).await, "abc");
+    }
+
+    #[tokio::test]
+    async fn a_truncated_body_is_not_read_as_complete() {
+        let body = replay(&[Some(b"a"), Some(b"b"), None]);
+        assert_eq!(body.read_ahead(10).await, ("ab".into(), false));
         assert!(body.attempt().is_none());
     }
 

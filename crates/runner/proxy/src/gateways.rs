@@ -37,6 +37,8 @@ pub(crate) const STREAM_WINDOW: u32 = 512 << 10;
 pub(crate) const CONNECTION_WINDOW: u32 = 1 << 30;
 /// Above the gateway's default, so that the gateway's limit is the one that applies.
 pub(crate) const MAX_HEADER_BYTES: u32 = 256 << 10;
+/// Above a gateway's largest HTTP/2 frame, so that each frame is encrypted and written at once.
+const TLS_BUFFER_BYTES: usize = 256 << 10;
 const PING_INTERVAL: Duration = Duration::from_secs(2);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 const PROBE_INTERVAL: Duration = Duration::from_secs(1);
@@ -334,7 +336,8 @@ impl Address {
     }
 
     async fn connect(self: &Arc<Self>) -> Result<Pooled, crate::BoxError> {
-        let stream = tls::connect(self.authority.as_str(), self.http2.clone()).await?;
+        let mut stream = tls::connect(self.authority.as_str(), self.http2.clone()).await?;
+        stream.get_mut().1.set_buffer_limit(Some(TLS_BUFFER_BYTES));
         let (sender, connection) = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .keep_alive_interval(PING_INTERVAL)

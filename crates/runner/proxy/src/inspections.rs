@@ -1,8 +1,9 @@
 //! Classifies a request as the gateway will, so that the proxy can choose a grant for it.
 
+use bytes::Bytes;
 use chancery_connection::{
     ApiKind, Call, Decision, HttpCall, Replay, decide,
-    operations::{Inspection, Request},
+    operations::{Inspection, Outline, Request},
 };
 use chancery_credential::ToolCalls;
 use http::HeaderMap;
@@ -27,9 +28,11 @@ impl Inspections {
         http: HttpCall<'_>,
         headers: &HeaderMap,
         body: &Replay,
+        outline: &Outline,
         now: u64,
     ) -> Self {
-        let (mut all, mut bytes, mut is_complete) = (Self::default(), Vec::new(), body.is_empty());
+        let (mut all, mut bytes, mut is_complete) =
+            (Self::default(), Bytes::new(), body.is_empty());
         let connections: Vec<_> = table
             .serving(http.upstream)
             .filter(|it| it.kind != ApiKind::Mcp)
@@ -46,7 +49,8 @@ impl Inspections {
                 .iter()
                 .any(|it| it.rules.iter().any(ToolCalls::is_operation_rule));
             let inspection = loop {
-                let inspection = api.inspect(&Request::new(http, headers, &bytes, is_complete));
+                let request = Request::new(http, headers, &bytes, is_complete);
+                let inspection = api.inspect(&request.with_outline(outline, &bytes));
                 let call = Call::Request {
                     http,
                     api,

@@ -16,6 +16,7 @@ pub mod hosted;
 pub(crate) mod matching;
 pub mod models;
 mod operation;
+pub(crate) mod outline;
 mod request;
 mod s3;
 mod template;
@@ -35,6 +36,7 @@ pub use self::{
     file::InvalidRoutes,
     github::effect::{Effect, Merge, PullRequest},
     operation::{Lookup, Operation, Unclassified},
+    outline::Outline,
     request::Request,
 };
 use crate::{ApiKind, Authority, WEBSOCKET, api_kind, provider};

@@ -1,10 +1,11 @@
 //! A request, as classifiers see it.
 
+use bytes::Bytes;
 use http::HeaderMap;
 use serde_json::Value;
 
 use super::{
-    Unclassified,
+    Outline, Unclassified,
     fields::{self, Field, JSON},
     operation::invalid,
 };
@@ -27,6 +28,7 @@ pub struct Request<'a> {
     pub body: &'a [u8],
     /// Whether that is the whole body.
     pub is_complete: bool,
+    pub(super) outline: Option<(&'a Outline, &'a Bytes)>,
 }
 
 impl<'a> Request<'a> {
@@ -46,7 +48,15 @@ impl<'a> Request<'a> {
             headers,
             body,
             is_complete,
+            outline: None,
         }
+    }
+
+    /// Lets readers share `outline`. It is ignored unless `body` is this request's body.
+    #[must_use]
+    pub const fn with_outline(mut self, outline: &'a Outline, body: &'a Bytes) -> Self {
+        self.outline = Some((outline, body));
+        self
     }
 
     pub(super) const fn without_body(
@@ -63,6 +73,7 @@ impl<'a> Request<'a> {
             headers,
             body: &[],
             is_complete: true,
+            outline: None,
         }
     }
 
@@ -107,6 +118,12 @@ impl<'a> Request<'a> {
         self.is_complete
             .then_some(self.body)
             .ok_or(Unclassified::NeedsBody)
+    }
+
+    /// The outline of the body, if there is one. If reading it fails, the body must be read instead.
+    pub(super) fn outline(&self) -> Option<&'a [u8]> {
+        let (outline, body) = self.outline?;
+        std::ptr::eq::<[u8]>(&**body, self.body).then(|| outline.of(body))?
     }
 
     /// The only value of a header. CGI-style servers read `a_b` as `a-b`, so that is refused.

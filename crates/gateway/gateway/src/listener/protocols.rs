@@ -3,7 +3,7 @@
 
 use std::{convert::Infallible, pin::Pin, time::Duration};
 
-use chancery_connection::MAX_TARGET_BYTES;
+use chancery_connection::{MAX_TARGET_BYTES, ReadAhead};
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::{
@@ -22,8 +22,13 @@ const STREAM_WINDOW_BYTES: u32 = 256 << 10;
 /// The largest window that HTTP/2 allows.
 const MAX_WINDOW_BYTES: u32 = (1 << 31) - 1;
 const BUFFER_BYTES: usize = 128 << 10;
+/// h2 writes each frame by itself, so larger frames make an upload cheaper for both sides.
+const MAX_FRAME_BYTES: u32 = 128 << 10;
+/// With such frames, h2 accepts a header block in at most seven, which clients may cut at 16 KiB anyway.
+const MAX_HEAD_BYTES_WITH_LARGE_FRAMES: usize = 7 * (16 << 10);
 
-type Io = TokioIo<TlsStream<ClientSocket>>;
+type Tls = TlsStream<ReadAhead<ClientSocket>>;
+type Io = TokioIo<Tls>;
 type Responding = BoxFuture<'static, Result<Response<ResponseBody>, Infallible>>;
 
 pub(super) trait Handler:
@@ -94,14 +99,13 @@ impl Protocols {
             .initial_stream_window_size(STREAM_WINDOW_BYTES)
             .initial_connection_window_size(window)
             .max_send_buf_size(BUFFER_BYTES);
+        if head_bytes <= MAX_HEAD_BYTES_WITH_LARGE_FRAMES {
+            http2.max_frame_size(MAX_FRAME_BYTES);
+        }
         Self { http1, http2 }
     }
 
-    pub(super) fn serve(
-        &self,
-        tls: TlsStream<ClientSocket>,
-        handler: impl Handler,
-    ) -> Pin<Box<dyn Served>> {
+    pub(super) fn serve(&self, tls: Tls, handler: impl Handler) -> Pin<Box<dyn Served>> {
         let is_http2 = tls.get_ref().1.alpn_protocol() == Some(b"h2");
         let io = TokioIo::new(tls);
         match is_http2 {

@@ -15,7 +15,7 @@ use percent_encoding::percent_decode_str;
 
 use super::{
     apis::{Requested, anthropic, bedrock, bills_after_disconnect, gemini, openai, requested_tier},
-    object::{Member, Object},
+    object::{LazyObject, Member, Object},
 };
 use crate::{
     budgets::{Caching, Estimate},
@@ -41,7 +41,7 @@ impl Estimate {
         host: &str,
         target: Target<'_>,
         headers: &HeaderMap,
-        body: &[u8],
+        body: &LazyObject<'_>,
     ) -> Result<Self, Refusal> {
         let content_type = readable_content_type(headers)?;
         if operation.format == Format::Gemini {
@@ -53,8 +53,8 @@ impl Estimate {
                     "this endpoint takes JSON: send `Content-Type: application/json`",
                 ));
             }
-            let model =
-                multipart_text(content_type, body, "model").map_err(|why| uncountable(&why))?;
+            let model = multipart_text(content_type, body.text, "model")
+                .map_err(|why| uncountable(&why))?;
             // The size of a file says little about its tokens.
             return Ok(Self::new(
                 operation,
@@ -65,8 +65,8 @@ impl Estimate {
                 0,
             ));
         }
-        let body = Object::parse(if body.is_empty() { b"{}" } else { body })?;
-        let mut estimate = Self::of_object(operation, &body)?;
+        let body = body.get()?;
+        let mut estimate = Self::of_object(operation, body)?;
         if let Some(tier) = requested_tier(operation.format, headers) {
             estimate.usage.service_tier = tier;
         }

@@ -26,5 +26,6 @@ pub(crate) use self::{
     body::BodyMeter,
     estimate::uncountable,
     meter::{FUNDING_INTERVAL, GRACE, Meter},
+    object::LazyObject,
 };
 pub(crate) use crate::budgets::Estimate;

@@ -3,7 +3,7 @@
 //! A prompt is mostly long strings, which this skips with `memchr`. Nested values are checked only
 //! for what could make a lenient server split the object differently, such as comments.
 
-use std::{borrow::Cow, ops::Range};
+use std::{borrow::Cow, cell::OnceCell, ops::Range};
 
 use chancery_connection::Refusal;
 use serde::de::DeserializeOwned;
@@ -20,6 +20,35 @@ const MIN_FILE_BYTES: usize = 6_000;
 pub(crate) struct Object<'a> {
     pub(super) text: &'a [u8],
     pub(crate) members: Vec<Member<'a>>,
+}
+
+/// A request's body, which is split at most once. An empty one counts as an empty object.
+pub(crate) struct LazyObject<'a> {
+    pub(super) text: &'a [u8],
+    object: OnceCell<Result<Object<'a>, Refusal>>,
+}
+
+impl<'a> LazyObject<'a> {
+    pub(crate) const fn new(text: &'a [u8]) -> Self {
+        Self {
+            text,
+            object: OnceCell::new(),
+        }
+    }
+
+    pub(super) fn get(&self) -> Result<&Object<'a>, Refusal> {
+        let split = || {
+            Object::parse(if self.text.is_empty() {
+                b"{}"
+            } else {
+                self.text
+            })
+        };
+        self.object
+            .get_or_init(split)
+            .as_ref()
+            .map_err(Clone::clone)
+    }
 }
 
 pub(crate) struct Member<'a> {

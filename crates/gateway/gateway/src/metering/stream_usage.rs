@@ -11,7 +11,11 @@ use chancery_connection::{
 };
 use memchr::memmem::Finder;
 
-use super::{apis::openai, object::Object, uncountable};
+use super::{
+    apis::openai,
+    object::{LazyObject, Object},
+    uncountable,
+};
 
 /// A longer line passes unchanged.
 const MAX_LINE_BYTES: usize = 64 << 10;
@@ -28,8 +32,8 @@ pub(crate) fn is_openai(host: &str) -> bool {
 }
 
 /// The body with `stream_options.include_usage`, if it asks for a stream without that.
-pub(crate) fn request(body: &[u8]) -> Result<Option<Vec<u8>>, Refusal> {
-    let body = Object::parse(if body.is_empty() { b"{}" } else { body })?;
+pub(crate) fn request(body: &LazyObject<'_>) -> Result<Option<Vec<u8>>, Refusal> {
+    let body = body.get()?;
     if body.flag("stream")? != Some(true)
         || body.flag("stream_options.include_usage")? == Some(true)
     {

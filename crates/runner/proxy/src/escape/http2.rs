@@ -43,6 +43,13 @@ impl Frames {
         }
     }
 
+    /// The length of the frame with which `input` begins, if it is known to pass unchanged.
+    pub(super) fn unchanged(&self, input: &[u8]) -> Option<u64> {
+        let &[a, b, c, kind, ..] = input.first_chunk::<HEAD_BYTES>()?;
+        let length = HEAD_BYTES as u64 + u64::from(u32::from_be_bytes([0, a, b, c]));
+        (kind != HEADERS && self.open.is_none()).then_some(length)
+    }
+
     /// Consumes a frame of a header block, or returns the length of another frame, which passes
     /// unchanged. Returns `None` if it needs more input.
     pub(super) fn step(
@@ -50,14 +57,14 @@ impl Frames {
         input: &mut BytesMut,
         output: &mut BytesMut,
     ) -> io::Result<Option<u64>> {
+        if let Some(length) = self.unchanged(input) {
+            return Ok(Some(length));
+        }
         let Some(&[a, b, c, kind, flags, ref stream @ ..]) = input.first_chunk::<HEAD_BYTES>()
         else {
             return Ok(None);
         };
         let (stream, length) = (*stream, u32::from_be_bytes([0, a, b, c]) as usize);
-        if kind != HEADERS && self.open.is_none() {
-            return Ok(Some((HEAD_BYTES + length) as u64));
-        }
         if length + self.open.as_ref().map_or(0, |it| it.fields.len()) > MAX_BLOCK_BYTES {
             return Err(invalid());
         }

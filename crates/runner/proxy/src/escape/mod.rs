@@ -39,6 +39,23 @@ pub(crate) struct Escaper {
 }
 
 impl Escaper {
+    /// Consumes the beginning of `bytes` that passes unchanged, without copying it, and returns its length.
+    fn skip(&mut self, bytes: &[u8]) -> usize {
+        let mut rest = bytes;
+        while self.input.is_empty() && !rest.is_empty() {
+            if self.unchanged == 0 {
+                match self.frames.as_ref().and_then(|it| it.unchanged(rest)) {
+                    Some(length) => self.unchanged = length,
+                    None => break,
+                }
+            }
+            let passed = self.unchanged.min(rest.len() as u64);
+            self.unchanged -= passed;
+            rest = rest.get(passed as usize..).unwrap_or_default();
+        }
+        bytes.len() - rest.len()
+    }
+
     pub(crate) fn feed(&mut self, bytes: &[u8], output: &mut BytesMut) -> io::Result<()> {
         self.input.extend_from_slice(bytes);
         loop {
@@ -97,13 +114,16 @@ impl<S: AsyncRead + Unpin> AsyncRead for Escaped<S> {
         while this.output.is_empty() {
             ready!(Pin::new(&mut this.stream).poll_read(cx, buffer))?;
             let read = buffer.filled().get(start..).unwrap_or_default();
-            if let Some(left) = this.escaper.unchanged.checked_sub(read.len() as u64) {
-                this.escaper.unchanged = left;
+            let skipped = this.escaper.skip(read);
+            let Some(rest @ [_, ..]) = read.get(skipped..) else {
                 return Poll::Ready(Ok(()));
-            }
-            let fed = this.escaper.feed(read, &mut this.output);
-            buffer.set_filled(start);
+            };
+            let fed = this.escaper.feed(rest, &mut this.output);
+            buffer.set_filled(if fed.is_ok() { start + skipped } else { start });
             fed?;
+            if skipped > 0 {
+                break;
+            }
         }
         let length = this.output.len().min(buffer.remaining());
         buffer.put_slice(&this.output.split_to(length));
@@ -143,6 +163,9 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Escaped<S> {
 
 #[cfg(test)]
 mod tests {
+    use futures::FutureExt;
+    use tokio::io::AsyncReadExt;
+
     use super::*;
 
     fn assert_escapes(input: &[u8], expected: &[u8]) {
@@ -152,7 +175,24 @@ mod tests {
                 escaper.feed(chunk, &mut output).unwrap();
             }
             assert_eq!(output, expected, "{size}");
+
+            let (mut stream, mut output) = (Escaped::new(input), Vec::new());
+            let mut buffer = vec![0; size];
+            while let length @ 1.. = stream.read(&mut buffer).now_or_never().unwrap().unwrap() {
+                output.extend_from_slice(&buffer[..length]);
+            }
+            assert_eq!(output, expected, "{size}");
         }
+    }
+
+    #[test]
+    fn http2_data_is_not_copied() {
+        let (mut escaper, mut output) = (Escaper::default(), BytesMut::new());
+        let start = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+        escaper.feed(start, &mut output).unwrap();
+        let data = b"\0\0\x02\0\0\0\0\0\x01/>".repeat(3);
+        let headers = b"\0\0\x01\x01\x05\0\0\0\x03\x84";
+        assert_eq!(escaper.skip(&[&data[..], headers].concat()), data.len());
     }
 
     #[test]

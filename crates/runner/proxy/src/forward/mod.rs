@@ -11,7 +11,7 @@ use std::{
 use chancery_client::{Error, reasons};
 use chancery_connection::{
     ApiKind, Authority, HttpCall, MAX_REPLAY_BYTES, REASON_HEADER, Refusal, Replay, Route, Target,
-    WEBSOCKET, mcp::Cancellation,
+    WEBSOCKET, mcp::Cancellation, operations::Outline,
 };
 use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header,
@@ -143,6 +143,7 @@ struct Prepared {
     target: String,
     headers: HeaderMap,
     body: Replay,
+    outline: Outline,
     presented: Presented,
     tool: Option<ToolRequest>,
     cancellation: Option<Cancellation>,
@@ -231,6 +232,7 @@ impl Prepared {
             target: remaining,
             headers: head.headers,
             body,
+            outline: Outline::default(),
             presented,
             tool,
             websocket,
@@ -296,7 +298,17 @@ impl Prepared {
     ) -> Option<Response<Body>> {
         let inspections = match self.presented.delegated {
             Some(_) => Inspections::default(),
-            None => Inspections::of(table, call.http, &self.headers, &self.body, now()).await,
+            None => {
+                Inspections::of(
+                    table,
+                    call.http,
+                    &self.headers,
+                    &self.body,
+                    &self.outline,
+                    now(),
+                )
+                .await
+            }
         };
         let call = &ProgramCall {
             inspections: &inspections,

@@ -82,7 +82,8 @@ impl Prepared {
         let model_call = ModelCall::new(
             connection,
             http,
-            Request::new(http, &self.headers, &body, is_complete),
+            Request::new(http, &self.headers, &body, is_complete)
+                .with_outline(&self.outline, &body),
         );
         if let Some(policy) = &self.policy {
             if model_call.needs_grant(policy) && !is_fresh {

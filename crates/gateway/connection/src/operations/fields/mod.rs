@@ -241,7 +241,10 @@ fn in_body(
             "the JSON body also has this field if it is read as a form: write `&` as `\\u0026`"
                 .to_owned(),
         ),
-        _ => json::read(body, fields),
+        // `Field::text` refuses an omitted text.
+        _ => (request.outline())
+            .and_then(|outline| json::read(outline, fields).ok())
+            .map_or_else(|| json::read(body, fields), Ok),
     };
     found.map_err(Unclassified::Invalid)
 }

@@ -16,6 +16,7 @@ fn post(path: &str, body: &[u8], is_complete: bool) -> Classified {
         headers: &headers,
         body,
         is_complete,
+        outline: None,
     };
     classify(&Api::default(), &request)
 }

@@ -32,6 +32,7 @@ fn classified(line: &str, body: &[u8], is_complete: bool) -> Classified {
         headers: &headers,
         body,
         is_complete,
+        outline: None,
     };
     Api::of(&spec, "").unwrap().classify(&request)
 }

@@ -11,9 +11,12 @@ use super::{
     action::{Action, Actions, plain_authority},
     forms::{Forms, Tool, fold},
 };
+use crate::operations::outline::{MAX_KEPT_BYTES, OMITTED};
 
 /// Longer texts are neither types nor IDs.
 const MAX_WORD_BYTES: usize = 256;
+// An omitted text is never a word.
+const _: () = assert!(MAX_WORD_BYTES <= MAX_KEPT_BYTES);
 
 /// `is_search` says that the endpoint searches, whatever the body has.
 pub(super) fn read(
@@ -21,6 +24,7 @@ pub(super) fn read(
     own_host: &str,
     is_search: bool,
     body: &[u8],
+    is_outline: bool,
 ) -> Result<Actions, String> {
     let (mut actions, mut json) = (
         Actions::default(),
@@ -30,6 +34,7 @@ pub(super) fn read(
         forms,
         own_host,
         is_search,
+        is_outline,
         parent: "",
         key: "",
     };
@@ -46,9 +51,25 @@ struct Place<'a> {
     forms: &'a Forms,
     own_host: &'a str,
     is_search: bool,
+    is_outline: bool,
     /// The folded keys of the object that has the value, and of the value.
     parent: &'a str,
     key: &'a str,
+}
+
+impl Place<'_> {
+    /// Whether a text at this place can ask for an action.
+    fn has_meaningful_text(self) -> bool {
+        let Self {
+            forms, parent, key, ..
+        } = self;
+        matches!(
+            key,
+            "alloweddomains" | "model" | "models" | "tools" | "mcpservers"
+        ) || forms.pages.contains_in(parent, key)
+            || forms.is_url_key(key)
+            || forms.url_or_data.contains_in(parent, key)
+    }
 }
 
 /// What an object needs to know about a member's value.
@@ -103,9 +124,20 @@ impl<'de> Visitor<'de> for Scan<'_> {
         Ok(Shape::Other)
     }
 
-    fn visit_str<E>(self, text: &str) -> Result<Shape, E> {
+    fn visit_str<E: Error>(self, text: &str) -> Result<Shape, E> {
         let Self(place, actions) = self;
         let Place { forms, key, .. } = place;
+        let is_omitted = place.is_outline && text == OMITTED;
+        let shape = match !is_omitted && text.len() <= MAX_WORD_BYTES {
+            true => Shape::Word(text.to_owned()),
+            false => Shape::Other,
+        };
+        if !place.has_meaningful_text() {
+            return Ok(shape);
+        }
+        if is_omitted {
+            return Err(E::custom("the outline lacks this text"));
+        }
         if key == "alloweddomains" {
             actions.add(Action::Fetch(plain_authority(text)));
         } else if matches!(key, "model" | "models") {
@@ -135,10 +167,7 @@ impl<'de> Visitor<'de> for Scan<'_> {
         {
             actions.add(action);
         }
-        Ok(match text.len() <= MAX_WORD_BYTES {
-            true => Shape::Word(text.to_owned()),
-            false => Shape::Other,
-        })
+        Ok(shape)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut elements: A) -> Result<Shape, A::Error> {

@@ -95,7 +95,12 @@ pub fn operations(api: &Api, request: &Request<'_>) -> Result<Vec<Operation>, Un
         fields::FORM if body.contains(&b'&') => {
             Err("the body is labelled as a form: send JSON".to_owned())
         }
-        _ => json::read(forms, request.host, is_search, body),
+        _ => {
+            let read =
+                |text, is_outline| json::read(forms, request.host, is_search, text, is_outline);
+            let outlined = request.outline().and_then(|it| read(it, true).ok());
+            outlined.map_or_else(|| read(body, false), Ok)
+        }
     };
     let actions = actions.map_err(Unclassified::Invalid)?.0.into_iter();
     Ok(actions.map(Action::into_operation).collect())

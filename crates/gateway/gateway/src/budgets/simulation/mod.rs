@@ -26,7 +26,7 @@ use tokio::{
 use self::provider::{Call, PRICES, Running};
 use super::{Budgets, Funds};
 use crate::{
-    metering::{BodyMeter, Endpoint, Estimate, FUNDING_INTERVAL, Meter},
+    metering::{BodyMeter, Endpoint, Estimate, FUNDING_INTERVAL, LazyObject, Meter},
     request::stages::tests::claims,
     telemetry::Telemetry,
 };
@@ -229,7 +229,7 @@ async fn make(call: &Call, gateway: &Budgets, world: &Arc<World>) -> bool {
         "api.test",
         target,
         &HeaderMap::new(),
-        body.as_bytes(),
+        &LazyObject::new(body.as_bytes()),
     )
     .unwrap();
     let charge = match gateway

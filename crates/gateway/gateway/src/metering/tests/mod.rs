@@ -6,7 +6,7 @@ mod responses;
 use chancery_connection::{Target, operations::Api};
 use http::{HeaderMap, HeaderName, Method};
 
-use super::{Endpoint, Estimate};
+use super::{Endpoint, Estimate, LazyObject};
 
 const GEMINI: &str = "/v1beta/models/pro:generateContent";
 
@@ -33,7 +33,7 @@ fn estimate(target: &str, header_lines: &str, body: &str) -> Option<Estimate> {
         "api.test",
         target,
         &headers(header_lines),
-        body.as_bytes(),
+        &LazyObject::new(body.as_bytes()),
     )
     .ok()
 }

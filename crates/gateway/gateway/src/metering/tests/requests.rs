@@ -4,7 +4,7 @@ use chancery_connection::operations::Api;
 use http::Method;
 
 use super::{GEMINI, estimate};
-use crate::metering::{Endpoint, stream_usage};
+use crate::metering::{Endpoint, LazyObject, stream_usage};
 
 const CHAT: &str = "/v1/chat/completions";
 
@@ -193,7 +193,7 @@ fn a_request_that_a_server_could_read_differently_is_refused() {
         "\u{feff}{}",
         "{}{}",
     ] {
-        let is_refused = stream_usage::request(body.as_bytes()).is_err();
+        let is_refused = stream_usage::request(&LazyObject::new(body.as_bytes())).is_err();
         assert!(is_refused || estimate(CHAT, "", body).is_none(), "{body}");
     }
     for header in [
@@ -237,7 +237,7 @@ fn only_text_with_a_maximum_output_is_bounded() {
 #[test]
 fn usage_is_requested_only_for_a_stream_that_would_omit_it() {
     let sent = |body: &str| {
-        stream_usage::request(body.as_bytes())
+        stream_usage::request(&LazyObject::new(body.as_bytes()))
             .unwrap()
             .map(|it| String::from_utf8(it).unwrap())
     };

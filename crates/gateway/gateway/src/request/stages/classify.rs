@@ -180,5 +180,9 @@ pub(super) fn request<'a>(state: &'a State<'_>) -> Request<'a> {
         RequestBody::Streamed(body, _) => (body.unread(), body.is_end_stream()),
         other => (other.buffered(), true),
     };
-    Request::new(state.http(), &state.head.headers, body, is_complete)
+    let request = Request::new(state.http(), &state.head.headers, body, is_complete);
+    match &state.body {
+        RequestBody::Buffered(body) => request.with_outline(&state.outline, body),
+        _ => request,
+    }
 }

@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     body::{RequestBody, read_at_least},
-    metering::{Endpoint, Estimate, stream_usage},
+    metering::{Endpoint, Estimate, LazyObject, stream_usage},
     recording::Summary,
 };
 
@@ -102,18 +102,17 @@ pub(super) async fn request_usage(state: &mut State<'_>) -> Result<(), Refusal> 
         _ => 0,
     };
     read_within(state, wanted, limit).await?;
-    if let RequestBody::Buffered(body) = &state.body
-        && memchr::memmem::find(body, b"\"stream\"").is_some()
-        && let Ok(estimate) = Estimate::of_request(
-            operation,
-            state.route.upstream.host(),
-            state.route.target,
-            &state.head.headers,
-            body,
-        )
-        && (is_openai || prices.is_some_and(|it| it.find(&estimate.usage.model).is_some()))
-        && let Ok(Some(replacement)) = stream_usage::request(body)
-    {
+    if memchr::memmem::find(state.body.buffered(), b"\"stream\"").is_none() {
+        return Ok(());
+    }
+    let (body, route) = (LazyObject::new(state.body.buffered()), &state.route);
+    let (host, headers) = (route.upstream.host(), &state.head.headers);
+    let replacement = Estimate::of_request(operation, host, route.target, headers, &body)
+        .ok()
+        .filter(|it| is_openai || prices.is_some_and(|all| all.find(&it.usage.model).is_some()))
+        .and_then(|_| stream_usage::request(&body).ok()?);
+    drop(body);
+    if let Some(replacement) = replacement {
         state.ask_for_usage(replacement);
     }
     Ok(())

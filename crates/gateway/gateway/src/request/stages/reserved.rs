@@ -1,6 +1,6 @@
 //! Stage 4: reserves the call's estimated cost in every budget that covers it.
 
-use chancery_connection::Refusal;
+use chancery_connection::{Refusal, operations::Outline};
 
 use super::{
     permitted::Permitted,
@@ -9,7 +9,7 @@ use super::{
 use crate::{
     body::RequestBody,
     budgets::Charge,
-    metering::{Endpoint, Estimate, stream_usage, uncountable},
+    metering::{Endpoint, Estimate, LazyObject, stream_usage, uncountable},
     recording::Summary,
     refusals::NEEDS_APPROVAL,
 };
@@ -26,6 +26,7 @@ impl<'a> Permitted<'a> {
         if state.needs_approval {
             return Err(NEEDS_APPROVAL.because("this call needs approval"));
         }
+        state.outline = Outline::default();
         let mut estimate = prepare(&mut state, summary)?;
         // A message that starts no response is part of an earlier call.
         let charge = match state.form == Form::Message
@@ -68,31 +69,32 @@ fn prepare(state: &mut State<'_>, summary: &Summary) -> Result<Option<Box<Estima
         return Ok(None);
     };
     let (host, is_budgeted) = (state.route.upstream.host(), state.budgets.counts_tokens());
-    let read = |body| {
+    let body = LazyObject::new(state.body.buffered());
+    let read = || {
         Estimate::of_request(
             operation,
             host,
             state.route.target,
             &state.head.headers,
-            body,
+            &body,
         )
     };
     let mut estimate = match &state.body {
-        body if is_budgeted => read(body.buffered())?,
-        RequestBody::Buffered(body) => {
-            read(body).unwrap_or_else(|_| Estimate::of_unread(operation))
-        }
+        _ if is_budgeted => read()?,
+        RequestBody::Buffered(_) => read().unwrap_or_else(|_| Estimate::of_unread(operation)),
         _ => Estimate::of_unread(operation),
     };
     estimate.add_context(host, &summary.operations, &summary.provider_operations);
     if state.form == Form::Message {
         estimate.can_be_cut = estimate.can_stream_at(host);
     }
-    if is_budgeted
-        && stream_usage::is_opt_in(operation, host)
-        && let Some(body) = stream_usage::request(state.body.buffered())?
-    {
-        state.ask_for_usage(body);
+    let replacement = match is_budgeted && stream_usage::is_opt_in(operation, host) {
+        true => stream_usage::request(&body)?,
+        false => None,
+    };
+    drop(body);
+    if let Some(replacement) = replacement {
+        state.ask_for_usage(replacement);
     }
     Ok(Some(Box::new(estimate)))
 }

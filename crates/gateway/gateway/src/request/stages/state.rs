@@ -7,7 +7,7 @@ use chancery_connection::{
     Call, HttpCall, Refusal, Route, WEBSOCKET,
     mcp::Cancellation,
     once_approved,
-    operations::{Inspection, models::Metered},
+    operations::{Inspection, Outline, models::Metered},
 };
 use chancery_credential::{Claims, ToolCalls};
 use http::{HeaderValue, request::Parts};
@@ -90,6 +90,8 @@ pub(super) struct State<'a> {
     /// The method, and the headers that will be sent.
     pub(super) head: Parts,
     pub(super) body: RequestBody,
+    /// Shared by the classifiers, until the request is reserved for.
+    pub(super) outline: Outline,
     /// The share of the agent's buffer limit that the body takes.
     pub(super) memory: Reservation,
     pub(super) agent: Arc<Agent>,
@@ -173,6 +175,7 @@ impl<'a> State<'a> {
             accepted_codings: AcceptedCodings::of(&head.headers),
             head,
             body,
+            outline: Outline::default(),
             memory: Reservation::default(),
             agent,
             stream,
