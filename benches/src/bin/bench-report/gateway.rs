@@ -35,7 +35,7 @@ const STREAMS: usize = 1_000;
 const MIB: usize = 1 << 20;
 /// The upstream host name that offers only HTTP/1.1, because nginx does not use HTTP/2 upstream.
 pub const HTTP1: &str = "http1.test";
-const HTTP2: &str = "api.test";
+pub const HTTP2: &str = "api.test";
 
 /// A measured path to the upstream server, direct or through a proxy, with its HTTP/1.1 clients.
 struct Route {

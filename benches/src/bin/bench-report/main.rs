@@ -82,7 +82,7 @@ async fn main() -> ExitCode {
         "connections" => (vec![connections::idle_connections().await], Value::Null),
         "overload" => (overload::at_twice_the_capacity().await, Value::Null),
         "gateway" => (gateway().await, Value::Null),
-        "models" => (models::model_traffic().await, Value::Null),
+        "models" => (models::model_traffic(out).await, Value::Null),
         "budgets" => (with_budgets().await, Value::Null),
         budgets::UPSTREAM_PART => {
             budgets::serve_upstream(out);
@@ -118,7 +118,7 @@ async fn measure_all(out: &Path) {
     write(&ratios);
     ratios.extend(gateway().await);
     write(&ratios);
-    ratios.extend(models::model_traffic().await);
+    ratios.extend(models::model_traffic(out).await);
     write(&ratios);
     ratios.extend(with_budgets().await);
     write(&ratios);
