@@ -15,7 +15,6 @@ pub mod mcp;
 pub mod operations;
 pub mod pkt_line;
 pub mod provider;
-mod read_ahead;
 mod refusal;
 mod replay;
 mod rule;
@@ -35,7 +34,6 @@ pub mod websocket;
 pub mod fuzz_targets;
 
 pub use chancery_credential::ApiKind;
-pub use read_ahead::ReadAhead;
 pub use refusal::{REASON_HEADER, Refusal};
 pub use replay::{Attempt, MAX_REPLAY_BYTES, Replay};
 pub use rule::{

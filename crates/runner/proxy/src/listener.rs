@@ -3,7 +3,7 @@
 use std::{convert::Infallible, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use chancery_connection::{Authority, ReadAhead, Refusal};
+use chancery_connection::{Authority, Refusal};
 use chancery_outbound::causes;
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -233,7 +233,7 @@ pub(crate) async fn intercept(
         (Box::new(stream), None)
     } else {
         let acceptor = TlsAcceptor::from(shared.certificates.server(upstream.host())?);
-        let stream = acceptor.accept(ReadAhead::new(stream)).await?;
+        let stream = acceptor.accept(stream).await?;
         let server_name = stream.get_ref().1.server_name().map(str::to_owned);
         (Box::new(stream), server_name)
     };

@@ -5,7 +5,6 @@ mod socket;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use chancery_connection::ReadAhead;
 use chancery_credential::CertificateThumbprint;
 use futures::FutureExt;
 use hyper::service::service_fn;
@@ -74,7 +73,7 @@ async fn connection(
     let peer = socket.peer().clone();
     // Boxed, so that an open connection does not keep the memory of its handshake.
     let start = Box::pin(async {
-        let tls = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(ReadAhead::new(socket)))
+        let tls = timeout(HANDSHAKE_TIMEOUT, acceptor.accept(socket))
             .await
             .ok()?;
         let tls = tls

@@ -3,7 +3,7 @@
 
 use std::{convert::Infallible, pin::Pin, time::Duration};
 
-use chancery_connection::{MAX_TARGET_BYTES, ReadAhead};
+use chancery_connection::MAX_TARGET_BYTES;
 use futures::future::BoxFuture;
 use http::{Request, Response};
 use hyper::{
@@ -27,8 +27,7 @@ const MAX_FRAME_BYTES: u32 = 128 << 10;
 /// With such frames, h2 accepts a header block in at most seven, which clients may cut at 16 KiB anyway.
 const MAX_HEAD_BYTES_WITH_LARGE_FRAMES: usize = 7 * (16 << 10);
 
-type Tls = TlsStream<ReadAhead<ClientSocket>>;
-type Io = TokioIo<Tls>;
+type Io = TokioIo<TlsStream<ClientSocket>>;
 type Responding = BoxFuture<'static, Result<Response<ResponseBody>, Infallible>>;
 
 pub(super) trait Handler:
@@ -105,7 +104,11 @@ impl Protocols {
         Self { http1, http2 }
     }
 
-    pub(super) fn serve(&self, tls: Tls, handler: impl Handler) -> Pin<Box<dyn Served>> {
+    pub(super) fn serve(
+        &self,
+        tls: TlsStream<ClientSocket>,
+        handler: impl Handler,
+    ) -> Pin<Box<dyn Served>> {
         let is_http2 = tls.get_ref().1.alpn_protocol() == Some(b"h2");
         let io = TokioIo::new(tls);
         match is_http2 {
