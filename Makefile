@@ -254,6 +254,10 @@ bench-growth: rocksdb-optimized ## Measure how the cost of a mint, a check and a
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-growth
 	@$(MEASURED)/bench-growth "$$CARGO_TARGET_DIR/bench"
 
+bench-scale: rocksdb-optimized ## Measure the capacity of 1, 3, 5 and 9 nodes (6 minutes, needs root); PART=hour measures memory over an hour
+	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-scale
+	@$(MEASURED)/bench-scale "$$CARGO_TARGET_DIR/bench" $(PART)
+
 bench-peers: rocksdb-optimized ## Compare Chancery with a minimal server, and with SPIRE, Vault, nginx, etcd and Redis if they are installed: PART=tokens, fleet, streams, sdk, writes or checks
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-peers
 	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench" $(PART)

@@ -10,12 +10,15 @@
 //! For `make bench-peers`: the servers `minimal`, `etcd`, `redis`, `spire` and `openbao`, their
 //! connections (`foreign`), their load (`closed_loop`), and its results (`sample`).
 //!
+//! For `make bench-scale` and overload: `cpu_group`.
+//!
 //! For `make bench-layers` and `make bench-guard`: `counting`.
 
 #![allow(clippy::cast_precision_loss)]
 
 pub mod closed_loop;
 pub mod counting;
+pub mod cpu_group;
 pub mod crowded;
 pub mod etcd;
 pub mod followed;

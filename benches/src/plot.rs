@@ -156,6 +156,54 @@ pub fn growth(growth: &Growth, path: &Path) {
     root.present().unwrap();
 }
 
+/// Draws (nodes, mints per second) points, beside a line that grows in proportion to the first.
+///
+/// # Panics
+/// When there are no points, or the file cannot be written.
+pub fn scaling(caption: &str, points: &[(f64, f64)], path: &Path) {
+    let ((first, rate), (last, _)) = (points[0], points[points.len() - 1]);
+    let linear = vec![(first, rate), (last, rate * last / first)];
+    let highest = points.iter().map(|it| it.1).fold(linear[1].1, f64::max);
+    let root = SVGBackend::new(path, (WIDTH, 400)).into_drawing_area();
+    root.fill(&WHITE).unwrap();
+    let mut chart = ChartBuilder::on(&root)
+        .caption(caption, ("sans-serif", 22))
+        .margin(12)
+        .x_label_area_size(46)
+        .y_label_area_size(70)
+        .build_cartesian_2d(0.0..last + 0.5, 0.0..highest * 1.1)
+        .unwrap();
+    chart
+        .configure_mesh()
+        .x_desc("Nodes")
+        .y_desc("Mints per second")
+        .x_label_formatter(&|nodes| format!("{nodes:.0}"))
+        .y_label_formatter(&|rate| format!("{rate:.0}"))
+        .label_style(("sans-serif", 17))
+        .max_light_lines(0)
+        .draw()
+        .unwrap();
+    for (name, points, colour, size) in [
+        ("Linear scaling", linear, RGBColor(160, 160, 160), 0),
+        ("Measured", points.to_vec(), COLOURS[0], 4),
+    ] {
+        let line = colour.stroke_width(2);
+        chart
+            .draw_series(LineSeries::new(points, line.filled()).point_size(size))
+            .unwrap()
+            .label(name)
+            .legend(move |(x, y)| PathElement::new([(x, y), (x + 18, y)], line));
+    }
+    chart
+        .configure_series_labels()
+        .position(SeriesLabelPosition::UpperLeft)
+        .label_font(("sans-serif", 17))
+        .background_style(WHITE)
+        .draw()
+        .unwrap();
+    root.present().unwrap();
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,13 +1,13 @@
 //! Measures goodput and `chancery stop` latency at a node that is offered twice its capacity.
 
 use std::{
-    fs,
     path::PathBuf,
     time::{Duration, Instant},
 };
 
 use chancery_benches::{
     closed_loop::repeat,
+    cpu_group::CpuGroup,
     ratio::{
         Bound::{AtLeast, AtMost},
         Ratio,
@@ -23,43 +23,15 @@ use chancery_tests::{
 };
 use futures::future::join_all;
 
-const PERIOD_US: u32 = 10_000;
 const AGENTS: usize = 1_000;
 /// Longer than a call's deadline, so that queues have reached their final length.
 const WARM_UP: Duration = Duration::from_secs(12);
 const MEASURED: Duration = Duration::from_secs(10);
 const STOPS: u32 = 5;
 
-/// A control group with a CPU quota, in version 1 or 2 of the interface.
-struct CpuQuota(PathBuf);
-
-impl CpuQuota {
-    fn create(percent: u32) -> Option<Self> {
-        let quota_us = PERIOD_US * percent / 100;
-        let v1 = PathBuf::from("/sys/fs/cgroup/cpu");
-        let parent = if v1.is_dir() { &v1 } else { v1.parent()? };
-        let group = Self(parent.join(format!("chancery-bench-{}-{percent}", std::process::id())));
-        fs::create_dir(&group.0).ok()?;
-        let set = |file: &str, value: String| fs::write(group.0.join(file), value).ok();
-        if v1.is_dir() {
-            set("cpu.cfs_period_us", PERIOD_US.to_string())?;
-            set("cpu.cfs_quota_us", quota_us.to_string())?;
-        } else {
-            set("cpu.max", format!("{quota_us} {PERIOD_US}"))?;
-        }
-        Some(group)
-    }
-}
-
-impl Drop for CpuQuota {
-    fn drop(&mut self) {
-        let _ = fs::remove_dir(&self.0);
-    }
-}
-
 pub async fn at_twice_the_capacity() -> Vec<Ratio> {
     // A mint costs a client more than it costs the node, so the node gets a fraction of one core.
-    let Some((for_fleet, for_busy)) = CpuQuota::create(30).zip(CpuQuota::create(15)) else {
+    let Some((for_fleet, for_busy)) = CpuGroup::limited_to(30).zip(CpuGroup::limited_to(15)) else {
         println!("  overload is skipped: limiting a node's CPU time needs root");
         return Vec::new();
     };
@@ -90,14 +62,13 @@ pub async fn at_twice_the_capacity() -> Vec<Ratio> {
 
 /// Offers a node twice its capacity. Returns goodput divided by capacity, and the duration of the
 /// slowest `chancery stop`. Capacity is the clients' mint rate with `in_flight` concurrent mints.
-async fn measure(quota: &CpuQuota, count: usize, in_flight: usize) -> (f64, Duration) {
+async fn measure(quota: &CpuGroup, count: usize, in_flight: usize) -> (f64, Duration) {
     let cluster = Cluster::of(1).await;
     let clients = connect(&cluster, count).await;
     for number in 0..STOPS {
         Agent::register(&cluster, &format!("rogue{number}")).await;
     }
-    let node = cluster.nodes[0].pid().unwrap();
-    fs::write(quota.0.join("cgroup.procs"), node.to_string()).unwrap();
+    quota.add(cluster.nodes[0].pid().unwrap());
 
     let turn = std::cell::Cell::new(0);
     let next = || async {

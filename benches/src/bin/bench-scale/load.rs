@@ -1,0 +1,279 @@
+//! The design load's mix, from SDK clients that choose their nodes themselves.
+//!
+//! Every call has a token of its own and a record. Services follow the revocation feed, and report
+//! as the SDK's verifier does. They do not verify signatures, which no node would notice, and which
+//! would make the load generator the limit.
+
+use std::{
+    cell::Cell,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicBool, AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use chancery_benches::WAIT_TIMEOUT;
+use chancery_client::{
+    CallReporting, Client, Config, Error, Idempotence, Identity, RetryPolicy, Verifier,
+    VerifierConfig,
+    api::{self, call_service_client::CallServiceClient},
+    meta, v1,
+};
+use chancery_load::{Turn, offer};
+use chancery_tests::{
+    agent::{AUDIENCE, Agent, OWNER, add_owner, mint, register, register_fleet},
+    calls::now_ms,
+    cluster::Cluster,
+    service::Service,
+};
+use futures::future::join_all;
+use tokio::time::sleep;
+
+/// The calls of one active agent at the design load: 10,000 an hour.
+pub const AGENT_RATE: f64 = 10_000.0 / 3_600.0;
+/// The design load has 10,000 active agents, and reaches 10 million registrations and as many
+/// revocations within its 90 days of history. That is one of each for this many calls.
+pub const CALLS_PER_WRITE: u64 = 10_000 * 10_000 * 24 * 90 / 10_000_000;
+pub const AGENTS_PER_SERVICE: usize = 100;
+/// As many records as fit in a report of 64 KiB.
+const REPORT_RECORDS: usize = 400;
+/// A new client probes every node. More handshakes a second than this would distort the round-trip
+/// times by which it chooses one.
+const HANDSHAKE_RATE: u32 = 300;
+
+/// What the clients have done since the last [`Load::take`].
+#[derive(Default)]
+pub struct Tally {
+    /// Of each successful mint.
+    pub latencies: Vec<Duration>,
+    pub records: u64,
+    pub writes: u64,
+    /// Mints, records and writes that failed despite the SDK's retries, or could not be sent.
+    pub failed: u64,
+    pub last_error: Option<String>,
+}
+
+struct Caller {
+    id: String,
+    client: Client,
+    reporter: Arc<Reporter>,
+}
+
+struct Reporter {
+    client: Client,
+    records: Mutex<Vec<api::DetailedCalls>>,
+    _verifier: Verifier,
+}
+
+/// The clients of one cluster.
+pub struct Load {
+    operator: Client,
+    callers: Mutex<Vec<Arc<Caller>>>,
+    mints: AtomicU64,
+    tally: Mutex<Tally>,
+}
+
+/// A client with default settings, whose seeds are the voters.
+fn client(cluster: &Cluster, identity: Identity, number: usize) -> Client {
+    let voters = cluster.nodes.iter().take(crate::testbed::VOTERS);
+    let mut endpoints = Vec::from_iter(voters.map(|node| node.api()));
+    let first = number % endpoints.len();
+    endpoints.rotate_left(first);
+    let config = Config {
+        endpoints,
+        root: cluster.root(),
+        identity: Some(identity),
+        retry: RetryPolicy::default(),
+    };
+    Client::new(config).unwrap().following_membership(None)
+}
+
+impl Load {
+    pub async fn new(cluster: &Cluster) -> Arc<Self> {
+        add_owner(&cluster.operator(), OWNER).await;
+        Arc::new(Self {
+            operator: client(cluster, cluster.operator_identity(), 0),
+            callers: Mutex::default(),
+            // Starting halfway makes a short run's share of writes right on average.
+            mints: AtomicU64::new(CALLS_PER_WRITE / 2),
+            tally: Mutex::default(),
+        })
+    }
+
+    pub fn agents(&self) -> usize {
+        self.callers.lock().unwrap().len()
+    }
+
+    /// Registers and connects agents and their services, and waits until they have chosen nodes.
+    pub async fn grow(self: &Arc<Self>, cluster: &Cluster, count: usize) {
+        let numbers = Vec::from_iter(self.agents()..self.agents() + count);
+        let mut pace =
+            tokio::time::interval(Duration::from_secs(cluster.nodes.len() as u64) / HANDSHAKE_RATE);
+        pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        for numbers in numbers.chunks(AGENTS_PER_SERVICE) {
+            let reporter = self.add_service(cluster, numbers[0]).await;
+            let agent = |number| Agent::unregistered(&format!("a{number}"), OWNER);
+            let agents = Vec::from_iter(numbers.iter().map(agent));
+            let specs = agents.iter().map(Agent::spec).collect();
+            register_fleet(&cluster.operator(), specs).await.unwrap();
+            for (agent, number) in agents.into_iter().zip(numbers) {
+                pace.tick().await;
+                let client = client(cluster, agent.identity(), *number);
+                mint(&client).await.unwrap();
+                self.callers.lock().unwrap().push(Arc::new(Caller {
+                    id: agent.id,
+                    client,
+                    reporter: reporter.clone(),
+                }));
+            }
+        }
+        sleep(Duration::from_secs(3)).await;
+    }
+
+    async fn add_service(self: &Arc<Self>, cluster: &Cluster, first: usize) -> Arc<Reporter> {
+        let number = first / AGENTS_PER_SERVICE;
+        let service = Service::register(cluster, &format!("service-{first}")).await;
+        let client = client(cluster, service.identity(), number);
+        let verifier = Verifier::follow(&client, VerifierConfig::default());
+        verifier.set_call_reporting(CallReporting::Counted);
+        verifier.ready(WAIT_TIMEOUT).await.unwrap();
+        let reporter = Arc::new(Reporter {
+            client,
+            records: Mutex::default(),
+            _verifier: verifier,
+        });
+        tokio::spawn(self.clone().report(reporter.clone()));
+        reporter
+    }
+
+    /// Sends a service's records every second, one report at a time, and a heartbeat every fourth.
+    async fn report(self: Arc<Self>, reporter: Arc<Reporter>) {
+        let mut report = api::RecordCallsRequest::default();
+        (report.process, report.is_open) = (fastrand::u64(..), true);
+        for round in 0_u64.. {
+            // The jitter keeps services from reporting together after they were frozen.
+            sleep(Duration::from_millis(fastrand::u64(750..1_250))).await;
+            let records = std::mem::take(&mut *reporter.records.lock().unwrap());
+            let heartbeat = round.is_multiple_of(4).then_some(&[][..]);
+            for batch in records.chunks(REPORT_RECORDS).chain(heartbeat) {
+                (report.sequence, report.time_ms) = (report.sequence + 1, now_ms());
+                report.tokens = batch.to_vec();
+                let send = |attempt| {
+                    let report = report.clone();
+                    async move { CallServiceClient::new(attempt).record_calls(report).await }
+                };
+                match reporter.client.call(Idempotence::Repeatable, send).await {
+                    Ok(stored) if stored.copies > 0 => {
+                        self.tally.lock().unwrap().records += batch.len() as u64;
+                    }
+                    Ok(_) => self.fail(batch.len(), &"no node stored a report"),
+                    Err(error) => self.fail(batch.len(), &error),
+                }
+            }
+        }
+    }
+
+    fn fail(&self, count: usize, why: &dyn std::fmt::Display) {
+        if count > 0 {
+            let mut tally = self.tally.lock().unwrap();
+            tally.failed += count as u64;
+            tally.last_error = Some(why.to_string());
+        }
+    }
+
+    /// Makes one call of an agent. Its latency counts from `due`.
+    async fn call(self: &Arc<Self>, caller: &Caller, due: Instant) {
+        let minted = match mint(&caller.client).await {
+            Ok(minted) => minted,
+            Err(error) => return self.fail(1, &error),
+        };
+        self.tally.lock().unwrap().latencies.push(due.elapsed());
+        let record = api::DetailedCalls {
+            token: Some(api::CallToken {
+                audience: AUDIENCE.to_owned(),
+                token_id: minted.token_id,
+                subject: caller.id.clone(),
+                ..api::CallToken::default()
+            }),
+            calls: vec![api::DetailedCall {
+                time_ms: now_ms(),
+                count: 1,
+                method: "tools/call".to_owned(),
+                tool: "read_ledger".to_owned(),
+                outcome: api::CallOutcome::Accepted.into(),
+                ..api::DetailedCall::default()
+            }],
+        };
+        caller.reporter.records.lock().unwrap().push(record);
+        let number = self.mints.fetch_add(1, Ordering::Relaxed);
+        if number.is_multiple_of(CALLS_PER_WRITE) {
+            let load = self.clone();
+            tokio::spawn(async move {
+                match load.register_and_suspend(number).await {
+                    Ok(()) => load.tally.lock().unwrap().writes += 2,
+                    Err(error) => load.fail(1, &error),
+                }
+            });
+        }
+    }
+
+    /// The suspension waits until it is enforced on every node, which is the default.
+    async fn register_and_suspend(&self, number: u64) -> Result<(), Error> {
+        let agent = Agent::unregistered(&format!("passing{number}"), OWNER);
+        register(&self.operator, agent.spec()).await?;
+        let request = v1::SuspendRequest {
+            meta: meta("a benchmark")?,
+            subject: Some(v1::Subject {
+                subject: Some(v1::subject::Subject::Agent(agent.id)),
+            }),
+        };
+        self.operator.suspend(request).await.map(drop)
+    }
+
+    /// Runs `work` while every agent makes its next call as soon as it has a token.
+    pub async fn saturating<T>(self: &Arc<Self>, work: impl Future<Output = T>) -> T {
+        let is_over = Arc::new(AtomicBool::new(false));
+        let callers = self.callers.lock().unwrap().clone();
+        let tasks = Vec::from_iter(callers.into_iter().map(|caller| {
+            let (load, is_over) = (self.clone(), is_over.clone());
+            tokio::spawn(async move {
+                while !is_over.load(Ordering::Relaxed) {
+                    load.call(&caller, Instant::now()).await;
+                }
+            })
+        }));
+        let outcome = work.await;
+        is_over.store(true, Ordering::Relaxed);
+        join_all(tasks).await;
+        outcome
+    }
+
+    /// Runs `work` while the agents take turns to make `rate` calls a second in total.
+    pub async fn paced<T>(self: &Arc<Self>, rate: f64, work: impl Future<Output = T>) -> T {
+        let (callers, is_over) = (self.callers.lock().unwrap().clone(), Cell::new(false));
+        let call = |turn: Turn| {
+            let (load, caller) = (self.clone(), callers[turn.number % callers.len()].clone());
+            async move { load.call(&caller, turn.due).await }
+        };
+        // The SDK's deadline bounds the calls in flight.
+        let rate = (rate as u32).max(1);
+        let offering = offer(rate, usize::MAX, || is_over.get(), call, drop);
+        let working = async {
+            let outcome = work.await;
+            is_over.set(true);
+            outcome
+        };
+        tokio::join!(offering, working).1
+    }
+
+    pub fn take(&self) -> Tally {
+        std::mem::take(&mut self.tally.lock().unwrap())
+    }
+
+    /// How many attempts of mints the SDK has repeated so far.
+    pub fn retries(&self) -> u64 {
+        let callers = self.callers.lock().unwrap();
+        (callers.iter().map(|it| it.client.statistics().retries)).sum()
+    }
+}
