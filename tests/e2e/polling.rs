@@ -461,6 +461,54 @@ async fn a_thousand_credentials_are_checked_in_one_message() {
     assert_eq!(reason(&refused.unwrap_err()), "METHOD_NOT_PERMITTED");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_small_batches_are_answered_in_order_and_by_every_claim() {
+    let cluster = Cluster::of(1).await;
+    let service = Service::register(&cluster).await;
+    let client = Agent::register(&cluster, "checked")
+        .await
+        .at(&cluster, &[0]);
+    let (good, revoked) = (mint(&client).await.unwrap(), mint(&client).await.unwrap());
+    let seen = revoke(&cluster, &revoked).await;
+    await_revision(&cluster, 0, &seen).await;
+    let changed = |change: &dyn Fn(&mut v1::TokenFacts)| {
+        let mut credential = facts(&good);
+        if let Credential::Facts(facts) = &mut credential {
+            change(facts);
+        }
+        credential
+    };
+    // The node waits for a read lease before it refuses a revision that it does not have.
+    let cases = [
+        (facts(&good), ""),
+        (changed(&|it| it.revision += 1 << 30), "REVISION_UNKNOWN"),
+        (facts(&revoked), "TOKEN_REVOKED"),
+        (
+            changed(&|it| it.ancestors.push(revoked.token_id.clone())),
+            "ANCESTOR_REVOKED",
+        ),
+        (
+            changed(&|it| it.owners.push("no name".to_owned())),
+            "INVALID_FIELD",
+        ),
+        (facts(&good), ""),
+    ];
+    // More than the node answers without yielding to other callers.
+    let cases: Vec<_> = cases.iter().chain([&cases[0]; 600]).collect();
+    let sent = cases.iter().map(|(it, _)| vec![it.clone()]).collect();
+    let answers = batches(&service.client, sent).await;
+    assert_eq!(answers.len(), cases.len());
+    for ((answer, (_, expected)), sequence) in answers.iter().zip(cases).zip(7..) {
+        let result = &batch(answer).results[0];
+        let reason = result
+            .refusal
+            .as_ref()
+            .map_or(&result.reason, |it| &it.reason);
+        assert_eq!((answer.sequence, reason.as_str()), (sequence, *expected));
+        assert_eq!(result.in_force, expected.is_empty());
+    }
+}
+
 /// A token's claims, as sent by a verifier that has already checked the signature.
 fn facts(minted: &chancery_client::Minted) -> Credential {
     let token = UnverifiedToken::parse(&minted.token).unwrap();

@@ -7,7 +7,7 @@ use chancery_benches::{
     mint_caller::Transport,
 };
 
-const PARTS: [&str; 3] = ["mints", "writes", "forwarded"];
+const PARTS: [&str; 4] = ["mints", "checks", "writes", "forwarded"];
 const MINTS: [(&str, Transport, usize); 3] = [
     ("A unary mint", Transport::Unary, 1),
     ("A unary mint, 8 in flight", Transport::Unary, 8),
@@ -32,6 +32,11 @@ async fn main() -> ExitCode {
             let node = cluster.mint(transport, in_flight).await;
             report(title, &node, Some(&baseline));
         }
+    }
+    if is_chosen("checks") {
+        let mut cluster = CountedCluster::start(0).await;
+        report("A streamed check", &cluster.check(1).await, None);
+        report("16 streamed checks", &cluster.check(16).await, None);
     }
     if is_chosen("writes") {
         let mut cluster = CountedCluster::start(0).await;

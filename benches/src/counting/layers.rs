@@ -4,7 +4,7 @@
 pub(super) const OTHER: &str = "Other";
 
 /// Each layer with the prefixes of its functions. The first match counts.
-const LAYERS: [(&str, &[&str]); 17] = [
+const LAYERS: [(&str, &[&str]); 19] = [
     (
         "Cryptography",
         &[
@@ -37,11 +37,18 @@ const LAYERS: [(&str, &[&str]); 17] = [
         ],
     ),
     (
+        "Parsing claims",
+        &["chancery_server_api::revocation::facts::"],
+    ),
+    ("Validation", &["chancery_revocation::judge::"]),
+    (
         "Service",
         &[
             "chancery_server_api::dispatch::",
             "chancery_server_api::split",
             "chancery_server_api::tokens::",
+            "chancery_server_api::cluster::member_list::",
+            "chancery_server_api::revocation::",
             "chancery_server_api::registry::",
             "chancery_server_replica::command::",
             "chancery_server_replica::consistency",

@@ -8,7 +8,7 @@ use std::{
 };
 
 use prost::Message;
-use prost_types::FileDescriptorSet;
+use prost_types::{FileDescriptorSet, field_descriptor_proto::Type};
 
 const ROOT: &str = "../../../proto";
 
@@ -71,14 +71,36 @@ fn main() -> Result<(), Box<dyn Error>> {
     let between_nodes = protox::compile(&peer, [ROOT])?.encode_to_vec();
     fs::write(out.join("chancery.peer.v1.bin"), between_nodes)?;
 
+    let mut current = protox::compile([log, peer, public].concat(), [ROOT])?;
+    leave_encoded(&mut current, "CheckStreamRequest", "credentials")?;
     tonic_prost_build::configure()
+        .bytes(".chancery.v1.CheckStreamRequest.credentials")
+        .skip_debug([".chancery.v1.CheckStreamRequest"])
         .bytes(".chancery.peer.v1")
         .bytes(".chancery.log.v1")
         .boxed(".chancery.log.v1.Connection.account")
         .skip_debug(SECRET)
-        .compile_fds(protox::compile([log, peer, public].concat(), [ROOT])?)?;
+        .compile_fds(current)?;
     fs::write(out.join("rpcs.rs"), rpc_table(&api)?)?;
     generate_released(&out.join("released"))
+}
+
+/// Makes a field of messages a field of bytes, which has the same encoding. Its reader then chooses
+/// when to decode each message.
+fn leave_encoded(
+    files: &mut FileDescriptorSet,
+    message: &str,
+    field: &str,
+) -> Result<(), Box<dyn Error>> {
+    let found = (files.file.iter_mut())
+        .flat_map(|file| &mut file.message_type)
+        .filter(|it| it.name() == message)
+        .flat_map(|it| &mut it.field)
+        .find(|it| it.name() == field)
+        .ok_or_else(|| format!("{message} has no field `{field}`"))?;
+    found.set_type(Type::Bytes);
+    found.type_name = None;
+    Ok(())
 }
 
 /// The files of one package, sorted.

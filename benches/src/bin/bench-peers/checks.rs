@@ -1,14 +1,29 @@
 //! Compares revocation checks over the network with key look-ups in Redis.
 
-use chancery_benches::{load::sample, ratio::Ratio, redis::Redis, sample::Comparison};
+use chancery_benches::{
+    load::sample,
+    ratio::{Bound::AtMost, Ratio},
+    redis::Redis,
+    sample::Comparison,
+};
 
-use crate::{SPAN, clusters, turns};
+use crate::{OURS, SPAN, clusters, turns};
 
+const BATCHED: &str = "Checks, 16 a message";
 /// Each load's name, its `chancery bench` arguments, and the pipeline depth for Redis.
-const LOADS: [(&str, &str, u32); 2] = [
-    ("Checks", "check --facts --connections 8 --in-flight 1", 1),
+const LOADS: [(&str, &str, u32); 3] = [
     (
-        "Checks, 16 a message",
+        "Unary checks",
+        "check --facts --connections 8 --in-flight 1",
+        1,
+    ),
+    (
+        "Checks, 1 a message",
+        "check --facts --connections 8 --in-flight 1 --batch 1",
+        1,
+    ),
+    (
+        BATCHED,
         "check --facts --connections 8 --in-flight 1 --batch 16",
         16,
     ),
@@ -29,5 +44,11 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
             }
         }
     }
-    Vec::new()
+    let rounds = results.pairs(BATCHED, [OURS, "Redis"]).into_iter();
+    vec![Ratio::of(
+        "check_batch_cpu_per_redis",
+        "CPU time for streamed checks, 16 to a message / Redis's for as many look-ups, both with TLS",
+        AtMost(1.2),
+        rounds.map(|(ours, redis)| ours.cpu_us / redis.cpu_us),
+    )]
 }

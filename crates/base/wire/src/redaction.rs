@@ -64,6 +64,7 @@ redact_public_api!(api);
 redact_public_api!(v1);
 show_only! { log: SealedSecret { key_id } }
 show_only! { api:
+    CheckStreamRequest { sequence, min_revision }
     ConfirmPersonRequest {}
     HoldCallRequest { summary }
     ListHeldCallsResponse { calls }

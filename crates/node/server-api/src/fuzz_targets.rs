@@ -16,7 +16,7 @@ use tonic_types::StatusExt;
 
 use crate::{
     registry::{agent_messages, principals},
-    revocation::facts::StatedFacts,
+    revocation::facts::{StatedFacts, encoded_facts},
 };
 
 /// Fuzzes the parser of OAuth form bodies, and checks that it keeps every non-empty parameter.
@@ -107,12 +107,22 @@ pub fn subject_message(input: &[u8]) -> bool {
 }
 
 /// Fuzzes the parser of `TokenFacts` messages, and checks that it preserves their IDs and owners.
+/// Whatever the direct decoder accepts must equal the result of parsing the message.
 pub fn token_facts(input: &[u8]) -> bool {
     let mut message = api::TokenFacts::default();
     let facts = read(input, |read: api::TokenFacts| {
         message = read;
         StatedFacts::parse(&message)
     });
+    if let Some(decoded) = StatedFacts::decode(input) {
+        assert_eq!(Some(decoded), facts);
+    }
+    if let Some(encoded) = encoded_facts(input)
+        && let Ok(inner) = api::TokenFacts::decode(encoded)
+    {
+        let whole = api::Credential::decode(input).unwrap().credential;
+        assert_eq!(whole, Some(api::credential::Credential::Facts(inner)));
+    }
     let Some(facts) = facts else {
         return false;
     };

@@ -98,6 +98,13 @@ impl PermitBudget {
         self.left = self.left.saturating_sub(pieces);
     }
 
+    /// Takes a permit if a unary request would get one at once. Use it only for work that costs
+    /// about as much as such a request.
+    pub fn acquire_if_free(&mut self) {
+        self.permit = self.scheduler.try_take_one();
+        self.left = Self::PIECES;
+    }
+
     /// Whether it has a permit that covers this many pieces.
     pub const fn is_enough(&self, pieces: usize) -> bool {
         self.permit.is_some() && self.left >= pieces

@@ -9,13 +9,14 @@ use chancery_revocation::{
 use chancery_server_listener::{caller::Caller, scheduler::PermitBudget};
 use chancery_server_replica::{consistency::stale, parse};
 use chancery_wire::api::{self, credential::Credential};
+use prost::Message as _;
 use tonic::Status;
 
 use super::{
     check_metrics::count_checks,
     check_stream::StreamPacer,
     checker::{Checker, alarm},
-    facts::StatedFacts,
+    facts::{StatedFacts, encoded_facts},
 };
 use crate::stream_refusal::refusal;
 
@@ -24,6 +25,17 @@ const MAX_CREDENTIALS: usize = 1000;
 /// The work units that parsing or verifying a token costs; unsigned token facts cost one. A permit
 /// covers eight tokens, about half a millisecond.
 const TOKEN_PIECES: usize = PermitBudget::PIECES / 8;
+
+/// The work units that each credential of a batch costs, once to parse it and once to validate it.
+fn pieces_each(message: &api::CheckStreamRequest) -> usize {
+    let has_only_facts = (message.credentials.iter()).all(|it| encoded_facts(it).is_some());
+    if has_only_facts { 1 } else { TOKEN_PIECES }
+}
+
+/// The work units of a whole batch.
+pub(super) fn pieces(message: &api::CheckStreamRequest) -> usize {
+    2 * pieces_each(message) * message.credentials.len()
+}
 
 /// Checks a batch, taking as many scheduler permits as it needs.
 ///
@@ -51,16 +63,11 @@ pub(super) async fn check_batch(
             .await?;
     }
     let expected = checker.expectations(None)?;
-    let is_token = |it: &api::Credential| matches!(it.credential, Some(Credential::Token(_)));
-    let each = if message.credentials.iter().any(is_token) {
-        TOKEN_PIECES
-    } else {
-        1
-    };
+    let each = pieces_each(&message);
     let per_turn = PermitBudget::PIECES / each;
     let mut stated = Vec::with_capacity(count);
     let mut foreign = Vec::new();
-    let mut credentials = message.credentials.into_iter().enumerate();
+    let mut credentials = message.credentials.iter().enumerate();
     while stated.len() < count {
         let next = per_turn.min(count - stated.len());
         pace.acquire_permit(each * next).await;
@@ -165,7 +172,8 @@ fn judge<'a>(
     stated: impl Iterator<Item = &'a ParsedCredential> + Clone,
 ) -> Vec<Verdict<()>> {
     let view = checker.replica.consensus.view();
-    let facts: Vec<Facts<'_>> = stated.clone().filter_map(ParsedCredential::facts).collect();
+    let mut facts = Vec::with_capacity(stated.size_hint().1.unwrap_or_default());
+    facts.extend(stated.clone().filter_map(ParsedCredential::facts));
     let of_facts = judge_facts_together(&facts, expected.limits, view, &SystemClock);
     let mut of_facts = of_facts.into_iter();
     stated
@@ -183,7 +191,7 @@ fn judge<'a>(
 /// A parsed entry of a batch: a whole token, or unsigned facts about one.
 enum ParsedCredential {
     Token(String),
-    Facts(Box<StatedFacts>),
+    Facts(StatedFacts),
 }
 
 impl ParsedCredential {
@@ -192,9 +200,14 @@ impl ParsedCredential {
     fn read(
         checker: &Checker,
         caller: &Caller,
-        credential: api::Credential,
+        encoded: &[u8],
         set_aside: impl FnOnce(String, Audience),
     ) -> Result<Self, Status> {
+        if let Some(stated) = encoded_facts(encoded).and_then(StatedFacts::decode) {
+            return Ok(Self::Facts(stated));
+        }
+        let credential = api::Credential::decode(encoded)
+            .map_err(|error| parse::invalid("credential", error))?;
         match parse::required("credential", credential.credential)? {
             Credential::Token(token) => {
                 let presented = checker.read_token(&token)?;
@@ -208,10 +221,7 @@ impl ParsedCredential {
                 }
                 Ok(Self::Token(token))
             }
-            Credential::Facts(facts) => {
-                let stated = StatedFacts::parse(&facts)?;
-                Ok(Self::Facts(Box::new(stated)))
-            }
+            Credential::Facts(facts) => StatedFacts::parse(&facts).map(Self::Facts),
         }
     }
 

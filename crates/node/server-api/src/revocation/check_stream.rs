@@ -7,7 +7,10 @@
 //!                                     └─────┘ while the permit lasts
 //! ```
 //!
-//! Unread responses are limited to two groups. A group is one large batch, or as many small batches
+//! A few checks that need not wait are made on the task of their connection, because passing them
+//! between tasks would cost more than making them.
+//!
+//! Unread responses are limited to two flushes, each of one large batch, or of as many small batches
 //! as one permit covers.
 
 use std::sync::Arc;
@@ -19,7 +22,7 @@ use chancery_server_listener::{
     spawn_abort_on_drop::spawn_abort_on_drop,
 };
 use chancery_wire::api::{self, check_stream_response::Outcome};
-use futures::{Stream, StreamExt, stream};
+use futures::{FutureExt, Stream, StreamExt, stream};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
 
@@ -33,58 +36,72 @@ const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
 /// The maximum number of batches that are taken from the stream at once.
 const READY_BATCHES: usize = 32;
 
+/// The most work that is done on the connection's task: 32 checks by claims, or two tokens.
+const SMALL_GROUP: usize = PermitBudget::PIECES / 2;
+
+type Requests = Vec<Result<api::CheckStreamRequest, Status>>;
+
 /// Answers the requests in order and one at a time, so that a stream keeps at most one thread busy.
 pub(crate) fn answers(
     checker: Arc<Checker>,
     caller: Caller,
     requests: Streaming<api::CheckStreamRequest>,
 ) -> impl Stream<Item = Answer> + Send {
+    let caller = Arc::new(caller);
+    let groups = requests.ready_chunks(READY_BATCHES);
+    groups.flat_map(move |together| answer_group(checker.clone(), caller.clone(), together))
+}
+
+/// Answers batches that arrived together.
+fn answer_group(
+    checker: Arc<Checker>,
+    caller: Arc<Caller>,
+    together: Requests,
+) -> impl Stream<Item = Answer> + Send {
     let (out, sent) = mpsc::channel(1);
-    let pace = StreamPacer {
+    let mut pace = StreamPacer {
         budget: checker.scheduler.series(QuotaKey::of(&caller.identity)),
-        answered: Vec::new(),
+        answered: Vec::with_capacity(together.len()),
         out,
     };
-    let work =
-        spawn_abort_on_drop(async move { answer_all(&checker, &caller, requests, pace).await });
+    if together.iter().flatten().map(batch::pieces).sum::<usize>() <= SMALL_GROUP {
+        pace.budget.acquire_if_free();
+    }
+    let mut work = Box::pin(async move { answer_all(&checker, &caller, together, pace).await });
+    // A response body is polled only while it can be sent, so work that waits gets its own task.
+    // Otherwise an unread stream could keep a permit.
+    let is_done = work.as_mut().now_or_never().is_some();
+    let work = (!is_done).then(|| spawn_abort_on_drop(work));
     let sent = stream::unfold((sent, work), |(mut sent, work)| async move {
         if let Some(answers) = sent.recv().await {
             return Some((stream::iter(answers), (sent, work)));
         }
         // The work has ended. If it panicked, the panic is passed on here.
-        work.await;
+        work?.await;
         None
     });
     sent.flatten()
 }
 
-async fn answer_all(
-    checker: &Checker,
-    caller: &Caller,
-    requests: Streaming<api::CheckStreamRequest>,
-    mut pace: StreamPacer,
-) {
-    let mut requests = requests.ready_chunks(READY_BATCHES);
-    while let Some(together) = requests.next().await {
-        for request in together {
-            let began = SystemClock::boot();
-            let answer = match request {
-                Ok(request) => answer(checker, caller, request, &mut pace).await,
-                Err(status) => Err(status),
-            };
-            record_duration(
-                CHECK_STREAM,
-                SystemClock::boot().since(began).unwrap_or_default(),
-                1,
-            );
-            let ends_stream = answer.is_err();
-            pace.answered.push(answer);
-            if ends_stream {
-                return pace.pause().await;
-            }
+async fn answer_all(checker: &Checker, caller: &Caller, together: Requests, mut pace: StreamPacer) {
+    for request in together {
+        let began = SystemClock::boot();
+        let answer = match request {
+            Ok(request) => answer(checker, caller, request, &mut pace).await,
+            Err(status) => Err(status),
+        };
+        record_duration(
+            CHECK_STREAM,
+            SystemClock::boot().since(began).unwrap_or_default(),
+            1,
+        );
+        let ends_stream = answer.is_err();
+        pace.answered.push(answer);
+        if ends_stream {
+            break;
         }
-        pace.pause().await;
     }
+    pace.pause().await;
 }
 
 /// Checks one batch. A refused batch gets a refusal message and the stream continues. Fails, which

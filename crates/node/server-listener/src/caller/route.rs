@@ -716,7 +716,9 @@ impl Route {
     /// connection. A certificate may be signed by a PKCS #11 token, which can be slow or hang.
     #[must_use]
     pub fn is_brief(&self) -> bool {
-        (self.shape == Shape::Unary && !self.operations.contains(&Certify)) || self.is_mint_stream()
+        (self.shape == Shape::Unary && !self.operations.contains(&Certify))
+            || self.is_mint_stream()
+            || self.path == "/chancery.v1.RevocationService/CheckStream"
     }
 
     /// Whether a request may have this HTTP method.
@@ -741,13 +743,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn mints_run_on_the_connections_task_but_certificates_and_revocations_do_not() {
+    fn mints_and_checks_run_on_the_connections_task_but_certificates_and_revocations_do_not() {
         let is_brief = |method| {
             let route = route_of(&format!("/chancery.v1.{method}"));
             route.unwrap().is_brief()
         };
         assert!(is_brief("TokenService/Mint"));
         assert!(is_brief("TokenService/MintStream"));
+        assert!(is_brief("RevocationService/CheckStream"));
         assert!(!is_brief("CertificateService/Issue"));
         assert!(!is_brief("RevocationService/Revoke"), "a stop");
     }

@@ -7,7 +7,8 @@
 //!
 //! Streams, pages of lists, certificates and urgent requests get a task of their own, and so does
 //! every request beyond [`MAX_SLOTS`]: a busy connection still uses all cores, and leaves its
-//! thread to others soon. A stream of mints counts as brief, because it spawns its larger batches.
+//! thread to others soon. Streams of mints and checks count as brief, because they spawn their
+//! larger batches.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
