@@ -27,7 +27,7 @@ func (v *Verifier) follow(ctx context.Context) {
 	for failures := 0; ; failures++ {
 		n, _ := v.client.members.pick()
 		s := &subscription{verifier: v, feed: feed{validator: &v.validator, requestedAge: v.maxAge}}
-		err := s.run(ctx, n.conn)
+		err := s.run(ctx, n)
 		if v.isClosed.Load() || ctx.Err() != nil {
 			return
 		}
@@ -56,7 +56,8 @@ type subscription struct {
 	wasAnswered           bool
 }
 
-func (s *subscription) run(ctx context.Context, conn *grpc.ClientConn) error {
+func (s *subscription) run(ctx context.Context, n *node) error {
+	conn := n.conn
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	// Opening a stream blocks while the connection is being established.
@@ -90,6 +91,9 @@ func (s *subscription) run(ctx context.Context, conn *grpc.ClientConn) error {
 		case policy := <-s.policies:
 			err = s.receivePolicy(policy)
 		case message := <-messages:
+			if message.err == nil {
+				s.verifier.client.members.announced(n, message.value.MembersVersion)
+			}
 			hadTerms := s.feed.hasTerms
 			// Only a node whose cluster ID has been accepted may set throttles.
 			if err = s.receive(message); !hadTerms && s.feed.hasTerms {

@@ -17,6 +17,7 @@ import (
 const (
 	pollInterval  = 10 * time.Second
 	pollTimeout   = 3 * time.Second
+	confirmedFor  = 5 * time.Second       // How long a stream's confirmation replaces a poll.
 	probeDelay    = 2 * time.Second       // Spares short-lived programs the handshakes of probes.
 	probeLifetime = 10 * time.Minute      // How long a successful probe is valid.
 	failurePause  = 30 * time.Second      // How long a client does not move back to a failed node.
@@ -34,6 +35,8 @@ type node struct {
 	contacted time.Time // Zero before the first poll or probe.
 	failed    time.Time // When a call or a probe last failed there.
 	roundTrip time.Duration
+	version   *uint64   // The version of the members at the last contact. Older releases have none.
+	confirmed time.Time // When a stream last announced that version.
 }
 
 // membership tracks the cluster's nodes, and chooses the one to call (decision 0059).
@@ -146,7 +149,32 @@ func (m *membership) member(n *node) (member, bool) {
 	return member{}, false
 }
 
-// follow polls the membership until ctx ends.
+// announced takes in the version of the members that a stream from n carries, if any.
+func (m *membership) announced(n *node, version *uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	switch {
+	case version == nil || n.version == nil:
+	case *version == *n.version:
+		n.confirmed = time.Now()
+	case n == m.current:
+		n.confirmed = time.Time{}
+		notify(m.refresh)
+	}
+}
+
+// isConfirmed reports whether a stream from n has done the work of a poll.
+func (m *membership) isConfirmed(n *node) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !n.reachable || time.Since(n.confirmed) >= confirmedFor {
+		return false
+	}
+	n.contacted = n.confirmed
+	return true
+}
+
+// follow tracks the membership until ctx ends.
 func (m *membership) follow(ctx context.Context) {
 	current, _ := m.pick()
 	if !m.ask(ctx, current) {
@@ -159,9 +187,9 @@ func (m *membership) follow(ctx context.Context) {
 			return
 		case <-time.After(wait):
 			failures = 0
-			m.update(ctx)
+			m.update(ctx, true)
 		case <-m.refresh:
-			m.update(ctx)
+			m.update(ctx, false)
 			// While calls keep failing, polls must not add to the cluster's load.
 			sleep(ctx, backoff(500*time.Millisecond, 4*time.Second, failures))
 			failures++
@@ -169,9 +197,9 @@ func (m *membership) follow(ctx context.Context) {
 	}
 }
 
-func (m *membership) update(ctx context.Context) {
+func (m *membership) update(ctx context.Context, isRegular bool) {
 	current, _ := m.pick()
-	isServing := m.ask(ctx, current)
+	isServing := isRegular && m.isConfirmed(current) || m.ask(ctx, current)
 
 	var probes sync.WaitGroup
 	probed := false
@@ -222,10 +250,14 @@ func (m *membership) ask(ctx context.Context, n *node) bool {
 
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	n.version, n.confirmed = nil, time.Time{}
 	if err != nil {
 		n.reachable = nodeError(err).isUnsupported() // An older release still serves.
 	} else {
 		n.reachable = m.learn(n, response) && response.GetServing()
+		if response.GetReady() { // A node that is not ready yet is polled until it is.
+			n.version = response.Version
+		}
 		if n.roundTrip == 0 || took < n.roundTrip {
 			n.roundTrip = took
 		}

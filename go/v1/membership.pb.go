@@ -150,7 +150,15 @@ type ListMembersResponse struct {
 	// Whether the responding node serves requests.
 	Serving bool `protobuf:"varint,4,opt,name=serving,proto3" json:"serving,omitempty"`
 	// Whether the responding node is ready for new clients, as at `/readyz`.
-	Ready         bool `protobuf:"varint,5,opt,name=ready,proto3" json:"ready,omitempty"`
+	Ready bool `protobuf:"varint,5,opt,name=ready,proto3" json:"ready,omitempty"`
+	// Identifies this list of members. Compare versions only for equality, and only with those from
+	// the same node. Absent for a caller that gets no members.
+	//
+	// After this call, a serving node announces its current version in the caller's `MintStream` and
+	// `Watch` responses, at most once a second on each stream. While the same version keeps arriving,
+	// the caller need not call again, and its request stays valid. A different version means that
+	// the members have changed. A node with many clients spreads that news over up to ten seconds.
+	Version       *uint64 `protobuf:"fixed64,6,opt,name=version,proto3,oneof" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -218,6 +226,13 @@ func (x *ListMembersResponse) GetReady() bool {
 		return x.Ready
 	}
 	return false
+}
+
+func (x *ListMembersResponse) GetVersion() uint64 {
+	if x != nil && x.Version != nil {
+		return *x.Version
+	}
+	return 0
 }
 
 // A node that clients can call.
@@ -456,13 +471,16 @@ const file_chancery_v1_membership_proto_rawDesc = "" +
 	"\x1cchancery/v1/membership.proto\x12\vchancery.v1\"T\n" +
 	"\x12ListMembersRequest\x12\x1c\n" +
 	"\treachable\x18\x01 \x03(\tR\treachable\x12 \n" +
-	"\vunreachable\x18\x02 \x03(\tR\vunreachable\"\xc3\x01\n" +
+	"\vunreachable\x18\x02 \x03(\tR\vunreachable\"\xee\x01\n" +
 	"\x13ListMembersResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x125\n" +
 	"\amembers\x18\x02 \x03(\v2\x1b.chancery.v1.MemberEndpointR\amembers\x12\x18\n" +
 	"\aremoved\x18\x03 \x03(\tR\aremoved\x12\x18\n" +
 	"\aserving\x18\x04 \x01(\bR\aserving\x12\x14\n" +
-	"\x05ready\x18\x05 \x01(\bR\x05ready\"_\n" +
+	"\x05ready\x18\x05 \x01(\bR\x05ready\x12\x1d\n" +
+	"\aversion\x18\x06 \x01(\x06H\x00R\aversion\x88\x01\x01B\n" +
+	"\n" +
+	"\b_version\"_\n" +
 	"\x0eMemberEndpoint\x12\x18\n" +
 	"\aaddress\x18\x01 \x01(\tR\aaddress\x12\x14\n" +
 	"\x05voter\x18\x02 \x01(\bR\x05voter\x12\x1d\n" +
@@ -532,6 +550,7 @@ func file_chancery_v1_membership_proto_init() {
 	if File_chancery_v1_membership_proto != nil {
 		return
 	}
+	file_chancery_v1_membership_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -30,8 +30,9 @@ const (
 // Tells clients where the cluster's nodes are, and tells operators which clients depend on one node.
 type MembershipServiceClient interface {
 	// Returns the API addresses of the members. Call it every ten seconds and after a failure to
-	// follow changes of the membership. Every registered key gets the list, even while it is
-	// suspended; other callers get an empty one. A node responds even without a read lease.
+	// follow changes of the membership, or use `ListMembersResponse.version`. Every registered key
+	// gets the list, even while it is suspended; other callers get an empty one. A node responds even
+	// without a read lease.
 	ListMembers(ctx context.Context, in *ListMembersRequest, opts ...grpc.CallOption) (*ListMembersResponse, error)
 	// Returns the agents, services and gateways that are connected to a member and may not find
 	// another one. The responding node forwards the request. Any operator may call it.
@@ -73,8 +74,9 @@ func (c *membershipServiceClient) ListDependentClients(ctx context.Context, in *
 // Tells clients where the cluster's nodes are, and tells operators which clients depend on one node.
 type MembershipServiceServer interface {
 	// Returns the API addresses of the members. Call it every ten seconds and after a failure to
-	// follow changes of the membership. Every registered key gets the list, even while it is
-	// suspended; other callers get an empty one. A node responds even without a read lease.
+	// follow changes of the membership, or use `ListMembersResponse.version`. Every registered key
+	// gets the list, even while it is suspended; other callers get an empty one. A node responds even
+	// without a read lease.
 	ListMembers(context.Context, *ListMembersRequest) (*ListMembersResponse, error)
 	// Returns the agents, services and gateways that are connected to a member and may not find
 	// another one. The responding node forwards the request. Any operator may call it.

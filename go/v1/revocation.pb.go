@@ -1320,9 +1320,12 @@ type WatchResponse struct {
 	//	*WatchResponse_Pong
 	Event isWatchResponse_Event `protobuf_oneof:"event"`
 	// Set on every event after the initial terms.
-	Policy        *PolicyRevisions `protobuf:"bytes,5,opt,name=policy,proto3" json:"policy,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Policy *PolicyRevisions `protobuf:"bytes,5,opt,name=policy,proto3" json:"policy,omitempty"`
+	// The current `ListMembersResponse.version`. Set in some responses to a caller that has listed
+	// the members at this node.
+	MembersVersion *uint64 `protobuf:"fixed64,6,opt,name=members_version,json=membersVersion,proto3,oneof" json:"members_version,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *WatchResponse) Reset() {
@@ -1403,6 +1406,13 @@ func (x *WatchResponse) GetPolicy() *PolicyRevisions {
 		return x.Policy
 	}
 	return nil
+}
+
+func (x *WatchResponse) GetMembersVersion() uint64 {
+	if x != nil && x.MembersVersion != nil {
+		return *x.MembersVersion
+	}
+	return 0
 }
 
 type isWatchResponse_Event interface {
@@ -2455,14 +2465,16 @@ const file_chancery_v1_revocation_proto_rawDesc = "" +
 	"\x04ping\x18\x03 \x01(\v2\x11.chancery.v1.PingR\x04ping\"6\n" +
 	"\x04Ping\x12\x12\n" +
 	"\x04sent\x18\x01 \x01(\x06R\x04sent\x12\x1a\n" +
-	"\brevision\x18\x02 \x01(\x04R\brevision\"\x8c\x02\n" +
+	"\brevision\x18\x02 \x01(\x04R\brevision\"\xce\x02\n" +
 	"\rWatchResponse\x127\n" +
 	"\bsnapshot\x18\x01 \x01(\v2\x19.chancery.v1.ViewSnapshotH\x00R\bsnapshot\x12.\n" +
 	"\x05delta\x18\x02 \x01(\v2\x16.chancery.v1.ViewDeltaH\x00R\x05delta\x12*\n" +
 	"\x05terms\x18\x03 \x01(\v2\x12.chancery.v1.TermsH\x00R\x05terms\x12'\n" +
 	"\x04pong\x18\x04 \x01(\v2\x11.chancery.v1.PongH\x00R\x04pong\x124\n" +
-	"\x06policy\x18\x05 \x01(\v2\x1c.chancery.v1.PolicyRevisionsR\x06policyB\a\n" +
-	"\x05event\"Q\n" +
+	"\x06policy\x18\x05 \x01(\v2\x1c.chancery.v1.PolicyRevisionsR\x06policy\x12,\n" +
+	"\x0fmembers_version\x18\x06 \x01(\x06H\x01R\x0emembersVersion\x88\x01\x01B\a\n" +
+	"\x05eventB\x12\n" +
+	"\x10_members_version\"Q\n" +
 	"\x0fPolicyRevisions\x12\x1c\n" +
 	"\tthrottles\x18\x01 \x01(\x04R\tthrottles\x12 \n" +
 	"\vconnections\x18\x02 \x01(\x04R\vconnections\"\xe5\x01\n" +

@@ -621,9 +621,12 @@ type MintStreamResponse struct {
 	//
 	//	*MintStreamResponse_Response
 	//	*MintStreamResponse_Refusal
-	Outcome       isMintStreamResponse_Outcome `protobuf_oneof:"outcome"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Outcome isMintStreamResponse_Outcome `protobuf_oneof:"outcome"`
+	// The current `ListMembersResponse.version`. Set in some responses to a caller that has listed
+	// the members at this node.
+	MembersVersion *uint64 `protobuf:"fixed64,4,opt,name=members_version,json=membersVersion,proto3,oneof" json:"members_version,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *MintStreamResponse) Reset() {
@@ -686,6 +689,13 @@ func (x *MintStreamResponse) GetRefusal() *Refusal {
 		}
 	}
 	return nil
+}
+
+func (x *MintStreamResponse) GetMembersVersion() uint64 {
+	if x != nil && x.MembersVersion != nil {
+		return *x.MembersVersion
+	}
+	return 0
 }
 
 type isMintStreamResponse_Outcome interface {
@@ -1559,12 +1569,14 @@ const file_chancery_v1_token_proto_rawDesc = "" +
 	"\x11MintStreamRequest\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x122\n" +
 	"\arequest\x18\x02 \x01(\v2\x18.chancery.v1.MintRequestR\arequest\x12 \n" +
-	"\vtraceparent\x18\x03 \x01(\tR\vtraceparent\"\xa6\x01\n" +
+	"\vtraceparent\x18\x03 \x01(\tR\vtraceparent\"\xe8\x01\n" +
 	"\x12MintStreamResponse\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x127\n" +
 	"\bresponse\x18\x02 \x01(\v2\x19.chancery.v1.MintResponseH\x00R\bresponse\x120\n" +
-	"\arefusal\x18\x03 \x01(\v2\x14.chancery.v1.RefusalH\x00R\arefusalB\t\n" +
-	"\aoutcome\"\xa3\x01\n" +
+	"\arefusal\x18\x03 \x01(\v2\x14.chancery.v1.RefusalH\x00R\arefusal\x12,\n" +
+	"\x0fmembers_version\x18\x04 \x01(\x06H\x01R\x0emembersVersion\x88\x01\x01B\t\n" +
+	"\aoutcomeB\x12\n" +
+	"\x10_members_version\"\xa3\x01\n" +
 	"\aRefusal\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +

@@ -23,7 +23,7 @@ use crate::{
     error::{Refusal, reason_of},
     identity::SharedIdentity,
     lane::Lane,
-    membership::Membership,
+    membership::{Announcements, Membership},
     mint_limit::MintLimit,
     preference::{Preference, Problem},
     seen::{NewestState, with_limits},
@@ -54,15 +54,18 @@ pub(crate) struct Node {
     pub(crate) address: String,
     pub(crate) channel: Channel,
     pub(crate) lane: Lane,
+    pub(crate) announcements: Arc<Announcements>,
     /// Whether the lazy channel has been handed out for a call, and so may be connected.
     is_used: AtomicBool,
 }
 
 impl Node {
     fn new(address: &str, channel: Channel) -> Arc<Self> {
+        let announcements = Arc::<Announcements>::default();
         Arc::new(Self {
             address: address.to_owned(),
-            lane: Lane::over(channel.clone()),
+            lane: Lane::over(channel.clone(), announcements.clone()),
+            announcements,
             channel,
             is_used: AtomicBool::new(false),
         })

@@ -20,6 +20,7 @@ use tonic::{Code, Request, Status, transport::Channel};
 
 use crate::{
     clock::SystemClock,
+    membership::Announcements,
     preference::PROBLEM_LIFETIME,
     shared_stream::{Answer, SharedStream},
     trace::Traceparent,
@@ -37,6 +38,7 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(5);
 /// for an unrelated reason, the mint is resent as a unary call.
 pub(crate) struct Lane {
     channel: Channel,
+    announcements: Arc<Announcements>,
     /// The channel's runtime, which also reads the streams. A caller's runtime may be idle.
     runtime: Handle,
     in_flight: AtomicUsize,
@@ -75,9 +77,10 @@ impl Streak {
 }
 
 impl Lane {
-    pub(crate) fn over(channel: Channel) -> Self {
+    pub(crate) fn over(channel: Channel, announcements: Arc<Announcements>) -> Self {
         Self {
             channel,
+            announcements,
             runtime: Handle::current(),
             in_flight: AtomicUsize::new(0),
             streams: Mutex::default(),
@@ -147,7 +150,8 @@ impl Lane {
         }
         let refused = streams.no_stream_before.is_some_and(|until| now < until);
         if streams.open.len() < STREAMS && !refused {
-            let stream = Arc::new(SharedStream::open(self.channel.clone(), &self.runtime));
+            let (channel, announcements) = (self.channel.clone(), self.announcements.clone());
+            let stream = Arc::new(SharedStream::open(channel, announcements, &self.runtime));
             streams.open.push(stream.clone());
             streams.streak = Streak::default();
             return Some(stream);

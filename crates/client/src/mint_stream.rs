@@ -2,25 +2,57 @@
 
 use std::sync::Arc;
 
-use chancery_wire::v1::{
-    MintRequest, MintStreamRequest, MintStreamResponse, mint_stream_response::Outcome,
-    token_service_client::TokenServiceClient,
+use chancery_wire::{
+    api::{self, token_service_client::TokenServiceClient},
+    v1::{MintRequest, MintStreamRequest, MintStreamResponse, mint_stream_response::Outcome},
 };
+use futures::{Stream, StreamExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Code, Streaming};
+use tonic::{Code, Status, Streaming, transport::Channel};
 
 use crate::{
     call::{Idempotence, call},
     client::Minted,
     endpoints::{Endpoints, Node},
     error::{Error, Refusal},
+    membership::Announcements,
     retry::RetryPolicy,
     trace::TraceSource,
 };
 
 /// How many requests can be queued before [`MintStream::send`] waits.
 const WINDOW: usize = 128;
+
+/// The responses of a mint stream. What they announce about the members is passed on.
+pub(crate) struct Responses {
+    stream: Streaming<api::MintStreamResponse>,
+    announcements: Arc<Announcements>,
+}
+
+impl Responses {
+    pub(crate) async fn open(
+        channel: Channel,
+        announcements: Arc<Announcements>,
+        requests: impl Stream<Item = MintStreamRequest> + Send + 'static,
+    ) -> Result<Self, Status> {
+        let requests = requests.map(api::MintStreamRequest::from);
+        let opened = TokenServiceClient::new(channel)
+            .mint_stream(requests)
+            .await?;
+        Ok(Self {
+            stream: opened.into_inner(),
+            announcements,
+        })
+    }
+
+    pub(crate) async fn message(&mut self) -> Result<Option<MintStreamResponse>, Status> {
+        Ok(self.stream.message().await?.map(|response| {
+            self.announcements.receive(response.members_version);
+            response.to_released()
+        }))
+    }
+}
 
 /// An open stream of mints at one node. The stream ends if the node is lost or the caller is no
 /// longer authorized. You can then open a new stream without any clean-up. After a response that is
@@ -29,7 +61,7 @@ pub struct MintStream {
     endpoints: Arc<Endpoints>,
     node: Arc<Node>,
     requests: mpsc::Sender<MintStreamRequest>,
-    answers: Streaming<MintStreamResponse>,
+    answers: Responses,
     next: u64,
     trace: TraceSource,
 }
@@ -45,13 +77,11 @@ impl MintStream {
             retry,
             Idempotence::Repeatable,
             |node: Arc<Node>, _| {
-                let channel = node.channel.clone();
+                let (channel, announcements) = (node.channel.clone(), node.announcements.clone());
                 async move {
                     let (requests, receiver) = mpsc::channel(WINDOW);
-                    let answers = TokenServiceClient::new(channel)
-                        .mint_stream(ReceiverStream::new(receiver))
-                        .await?
-                        .into_inner();
+                    let receiver = ReceiverStream::new(receiver);
+                    let answers = Responses::open(channel, announcements, receiver).await?;
                     Ok(tonic::Response::new((requests, answers)))
                 }
             },

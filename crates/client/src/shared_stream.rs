@@ -5,8 +5,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use chancery_revocation::BootTime;
 use chancery_wire::v1::{
-    MintRequest, MintResponse, MintStreamRequest, MintStreamResponse,
-    mint_stream_response::Outcome, token_service_client::TokenServiceClient,
+    MintRequest, MintResponse, MintStreamRequest, MintStreamResponse, mint_stream_response::Outcome,
 };
 use futures::StreamExt as _;
 use parking_lot::Mutex;
@@ -17,7 +16,10 @@ use tokio::{
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Status, transport::Channel};
 
-use crate::{clock::SystemClock, error::status_of, trace::Traceparent};
+use crate::{
+    clock::SystemClock, error::status_of, membership::Announcements, mint_stream::Responses,
+    trace::Traceparent,
+};
 
 /// The maximum number of unanswered requests on one stream.
 pub(crate) const WINDOW: usize = 256;
@@ -63,13 +65,18 @@ struct Request {
 impl SharedStream {
     /// Opens a stream. Requests may be sent before it is open; if it cannot be opened, they are
     /// lost.
-    pub(crate) fn open(channel: Channel, runtime: &Handle) -> Self {
+    pub(crate) fn open(
+        channel: Channel,
+        announcements: Arc<Announcements>,
+        runtime: &Handle,
+    ) -> Self {
         let (requests, receiver) = mpsc::channel(WINDOW);
         let slots = Arc::new(Semaphore::new(WINDOW));
         let unanswered = Arc::new(Mutex::new(Unanswered::default()));
         let reader = Reader {
             slots: slots.clone(),
             unanswered: unanswered.clone(),
+            announcements,
         };
         runtime.spawn(reader.run(channel, receiver));
         Self {
@@ -142,6 +149,7 @@ impl SharedStream {
 struct Reader {
     slots: Arc<Semaphore>,
     unanswered: Arc<Mutex<Unanswered>>,
+    announcements: Arc<Announcements>,
 }
 
 impl Reader {
@@ -161,13 +169,13 @@ impl Reader {
 
     /// Opens the stream and delivers its responses. Returns why the stream ended.
     async fn read(&self, channel: Channel, requests: mpsc::Receiver<MintStreamRequest>) -> Status {
-        let mut client = TokenServiceClient::new(channel);
         // The requests end when this function returns. Otherwise, the node would keep an idle stream
         // open until the client's next mint.
         let (_reading, stopped) = oneshot::channel::<()>();
-        let opening = client.mint_stream(ReceiverStream::new(requests).take_until(stopped));
+        let requests = ReceiverStream::new(requests).take_until(stopped);
+        let opening = Responses::open(channel, self.announcements.clone(), requests);
         let mut answers = match tokio::time::timeout(IDLE, opening).await {
-            Ok(Ok(response)) => response.into_inner(),
+            Ok(Ok(responses)) => responses,
             Ok(Err(status)) => return status,
             Err(_) => return lost("opening the stream timed out"),
         };
@@ -250,6 +258,7 @@ mod tests {
         let reader = Reader {
             slots,
             unanswered: Arc::new(Mutex::new(unanswered)),
+            announcements: Arc::default(),
         };
         let remaining_wait = reader.remaining_wait();
         let ended = reader.unanswered.lock().ended;

@@ -1,5 +1,6 @@
 //! Operators add, replace and remove nodes of clusters of real processes.
 
+mod announcements;
 mod clients;
 mod copies;
 mod departures;

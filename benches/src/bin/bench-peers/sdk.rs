@@ -22,8 +22,8 @@ use crate::{OURS, compared, turns};
 /// Each fleet's ratio, its clients, their mints in a round, and the bound. In the smaller fleet,
 /// each client mints 10,000 times an hour.
 const FLEETS: [(&str, usize, usize, f64); 2] = [
-    ("sdk_fleet_cpu_per_released", 10_000, 1, 1.1),
-    ("sdk_busy_cpu_per_released", 1_250, 5, 0.9),
+    ("sdk_fleet_cpu_per_released", 10_000, 1, 0.9),
+    ("sdk_busy_cpu_per_released", 1_250, 5, 1.1),
 ];
 
 /// Compares streamed with unary mints, for agents that each mint three times a second.
@@ -50,12 +50,13 @@ pub async fn streams(results: &mut Comparison) -> Vec<Ratio> {
     )]
 }
 
-/// Compares this SDK and node with unary calls to the first binary in `CHANCERY_COMPARED`. The
-/// binaries of `make released` are no baseline, because they are development builds.
+/// Compares SDK clients of this node with those of the first binary in `CHANCERY_COMPARED`. Clients
+/// of `158392b8` poll for the members, because it announces no changes. The binaries of
+/// `make released` are no baseline, because they are development builds.
 #[tokio::main(flavor = "current_thread")]
 pub async fn fleet(results: &mut Comparison) -> Vec<Ratio> {
     let Some(path) = compared().into_iter().next() else {
-        println!("  skipped: set CHANCERY_COMPARED to a release build of b7da7d17");
+        println!("  skipped: set CHANCERY_COMPARED to a release build of 158392b8");
         return Vec::new();
     };
     let mut ratios = Vec::new();
@@ -69,7 +70,7 @@ pub async fn fleet(results: &mut Comparison) -> Vec<Ratio> {
             ),
             (
                 path.as_str(),
-                Fleet::start(released, &agents, Transport::Unary).await,
+                Fleet::start(released, &agents, Transport::Automatic).await,
             ),
         ];
         let load = format!("{} SDK clients, 3500 a second", agents.len());
@@ -83,8 +84,7 @@ pub async fn fleet(results: &mut Comparison) -> Vec<Ratio> {
     ratios
 }
 
-/// A client of `agent`. Like a user's, an automatic one also polls the cluster's membership, which
-/// the SDK of `b7da7d17` did not.
+/// A client of `agent`. Like a user's, an automatic one also follows the cluster's membership.
 fn client(agent: &Agent, cluster: &Cluster, transport: Transport) -> Client {
     if transport != Transport::Automatic {
         return agent.at(cluster, &[0]);

@@ -67,7 +67,7 @@ impl MockTokens {
         };
         let routes = Routes::new(TokenServiceServer::new(node.clone()));
         let channel = FakeNode::serve(routes).channel();
-        (node, Arc::new(Lane::over(channel)))
+        (node, Arc::new(Lane::over(channel, Arc::default())))
     }
 
     fn opened(&self) -> usize {

@@ -1,9 +1,10 @@
 //! Follows the cluster's membership, so that a client outlives the nodes that it was configured with.
 //!
 //! The configured endpoints are seeds. A background task ([`tracker`]) asks the preferred node for
-//! the members, and lets calls use each member that it can reach. [`list`] keeps the members across
-//! restarts.
+//! the members, and lets calls use each member that it can reach. The client's streams tell it when
+//! to ask again ([`announcements`]). [`list`] keeps the members across restarts.
 
+mod announcements;
 mod list;
 mod tracker;
 
@@ -19,6 +20,7 @@ use tokio::{
     task::AbortHandle,
 };
 
+pub(crate) use self::announcements::Announcements;
 pub use self::list::MEMBERS_FILE;
 use self::{list::MemberList, tracker::Tracker};
 use crate::{client::Client, endpoints::Endpoints, profile::Profile};

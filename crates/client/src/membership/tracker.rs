@@ -38,6 +38,13 @@ const POLL_TIMEOUT: Duration = Duration::from_secs(3);
 const PROBE_DELAY: Duration = Duration::from_secs(2);
 /// How long a successful probe is valid.
 const PROBE_LIFETIME: Duration = Duration::from_secs(600);
+/// A member that seems distant may only have been busy, as a new one is with the probes of all
+/// clients. It is probed again after each of these pauses.
+const DISTANT_RETRIES: [Duration; 3] = [
+    Duration::from_secs(5),
+    Duration::from_secs(30),
+    Duration::from_secs(120),
+];
 /// A client picks randomly among members whose round-trip time is within this of the shortest.
 const LATENCY_WINDOW: Duration = Duration::from_millis(15);
 
@@ -67,6 +74,8 @@ pub(super) struct Tracker {
     list: Option<MemberList>,
     saved: Option<MemberList>,
     contacts: BTreeMap<String, (Contact, BootTime)>,
+    /// How often each member was probed since it was first reached.
+    repeated_probes: BTreeMap<String, usize>,
     /// Orders the members differently for each client (rendezvous hashing), so that a change of
     /// the membership moves few clients.
     rank: RandomState,
@@ -102,13 +111,25 @@ impl Tracker {
         }
         let (mut pause, mut backoff) = (PROBE_DELAY, MIN_INTERVAL);
         loop {
-            if timeout(pause, refresh.notified()).await.is_err() {
+            let Some(preferred) = endpoints.upgrade().and_then(|it| it.preferred()) else {
+                return;
+            };
+            // Holding the node would keep its connection open.
+            let announcements = preferred.announcements.clone();
+            drop(preferred);
+            let is_regular = tokio::select! {
+                biased;
+                () = refresh.notified() => false,
+                () = announcements.changed() => false,
+                () = sleep(pause) => true,
+            };
+            if is_regular {
                 backoff = MIN_INTERVAL;
             }
             let Some(endpoints) = endpoints.upgrade() else {
                 return;
             };
-            self.update(&endpoints).await;
+            self.update(&endpoints, is_regular).await;
             endpoints.membership.advance(Progress::Chosen);
             drop(endpoints);
             // While calls keep failing, polls must not add to the cluster's load.
@@ -119,9 +140,12 @@ impl Tracker {
         }
     }
 
-    async fn update(&mut self, endpoints: &Endpoints) {
+    async fn update(&mut self, endpoints: &Endpoints, is_regular: bool) {
         let reported = self.report();
-        let current = self.poll(endpoints).await;
+        let current = match is_regular.then(|| self.confirmed(endpoints)).flatten() {
+            Some(address) => Some(address),
+            None => self.poll(endpoints).await,
+        };
         self.probe_members(endpoints, current.is_none()).await;
         // Send the updated report to the current node, and then to the node that the client moves
         // to.
@@ -131,6 +155,17 @@ impl Tracker {
         if self.choose(endpoints, current.as_deref()).await || current.is_some() {
             endpoints.disconnect_unused();
         }
+    }
+
+    /// The preferred node's address, if its streams have done the work of a poll.
+    fn confirmed(&mut self, endpoints: &Endpoints) -> Option<String> {
+        let (node, now) = (endpoints.preferred()?, SystemClock::boot());
+        let is_confirmed = node.announcements.replace_poll(&self.report(), now);
+        match self.contacts.get_mut(&node.address)? {
+            (Contact::Reachable(_), at) if is_confirmed => *at = now,
+            _ => return None,
+        }
+        Some(node.address.clone())
     }
 
     /// Asks the preferred node for the members. Returns its address if it serves.
@@ -153,17 +188,35 @@ impl Tracker {
         due.sort();
         due.dedup();
         due.retain(|address| match self.contacts.get(address) {
-            Some((Contact::Reachable(_), at)) => SystemClock::elapsed(*at) >= PROBE_LIFETIME,
+            Some((Contact::Reachable(_), at)) => {
+                SystemClock::elapsed(*at) >= self.probe_lifetime(address)
+            }
             _ => true,
         });
         let mut probes = FuturesUnordered::new();
         for address in due {
+            if self.is_reachable(&address) {
+                *self.repeated_probes.entry(address.clone()).or_default() += 1;
+            }
             let (node, report) = (endpoints.node(&address), self.report());
             probes.push(async move { (address, probe(node, report).await) });
         }
         while let Some((address, reply)) = probes.next().await {
             self.record(endpoints, &address, reply);
         }
+    }
+
+    fn probe_lifetime(&self, address: &str) -> Duration {
+        let repeated = self.repeated_probes.get(address).copied().unwrap_or(0);
+        let is_distant = self.round_trip(address) > Some(self.longest_near_round_trip());
+        let retry = DISTANT_RETRIES.get(repeated).filter(|_| is_distant);
+        retry.copied().unwrap_or(PROBE_LIFETIME)
+    }
+
+    fn longest_near_round_trip(&self) -> Duration {
+        let minting = self.members().filter(|member| !member.check_only);
+        let times = minting.filter_map(|member| self.round_trip(&member.address));
+        times.min().unwrap_or_default() + LATENCY_WINDOW
     }
 
     /// Moves the client to the first candidate that is ready, unless it is at a better one.
@@ -200,8 +253,8 @@ impl Tracker {
         let mut near: Vec<_> = minting
             .filter_map(|member| Some((self.round_trip(&member.address)?, &member.address)))
             .collect();
-        let shortest = near.iter().map(|(time, _)| *time).min().unwrap_or_default();
-        near.retain(|(time, _)| *time <= shortest + LATENCY_WINDOW);
+        let longest = self.longest_near_round_trip();
+        near.retain(|(time, _)| *time <= longest);
         near.sort_by_key(|(_, address)| self.rank.hash_one(address));
         let near = near.into_iter().map(|(_, address)| address);
         dedicated.chain(near).cloned().collect()
@@ -258,6 +311,7 @@ impl Tracker {
             let is_member = |address: &String| list.members.iter().any(|it| it.address == *address);
             let is_seed = |it: &String| self.seeds.contains(it) && !list.removed.contains(it);
             (self.contacts).retain(|address, _| is_member(address) || is_seed(address));
+            (self.repeated_probes).retain(|address, _| self.contacts.contains_key(address));
             self.list = Some(list);
         }
         true
@@ -335,8 +389,13 @@ async fn probe(node: Option<Arc<Node>>, report: api::ListMembersRequest) -> Repl
 async fn ask(node: &Node, report: api::ListMembersRequest) -> Reply {
     let mut service = MembershipServiceClient::new(node.channel.clone());
     let began = SystemClock::boot();
-    match timeout(POLL_TIMEOUT, service.list_members(report)).await {
-        Ok(Ok(response)) => Reply::Members(response.into_inner(), SystemClock::elapsed(began)),
+    node.announcements.forget();
+    match timeout(POLL_TIMEOUT, service.list_members(report.clone())).await {
+        Ok(Ok(response)) => {
+            let response = response.into_inner();
+            node.announcements.polled(report, response.version);
+            Reply::Members(response, SystemClock::elapsed(began))
+        }
         Ok(Err(status)) if reason_of(&status).as_deref() == Some("METHOD_NOT_IN_TABLE") => {
             Reply::OlderRelease
         }
@@ -346,77 +405,4 @@ async fn ask(node: &Node, report: api::ListMembersRequest) -> Reply {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::{
-        super::list::tests::{list, words},
-        *,
-    };
-
-    /// A tracker that has reached some members, with their round-trip times in milliseconds.
-    fn tracker(seeds: &str, members: &str, reached: &[(&str, u64)]) -> Tracker {
-        let contacts = reached.iter().map(|(address, time)| {
-            let contact = Contact::Reachable(Some(Duration::from_millis(*time)));
-            ((*address).to_owned(), (contact, SystemClock::boot()))
-        });
-        Tracker {
-            seeds: words(seeds),
-            list: Some(list(seeds, members, "n0")),
-            contacts: contacts.collect(),
-            ..Tracker::default()
-        }
-    }
-
-    #[test]
-    fn clients_spread_over_the_nearby_members_that_mint() {
-        let reached = [
-            ("n1", 1),
-            ("n2", 3),
-            ("n3", 80),
-            ("replica", 2),
-            ("checker", 1),
-        ];
-        let choose = |_| tracker("n0 n1", "n1 n2 n3 n4 replica checker", &reached).candidates();
-        let chosen: BTreeSet<_> = (0..200)
-            .map(choose)
-            .map(|candidates| candidates[0].clone())
-            .collect();
-        assert_eq!(Vec::from_iter(chosen), ["n1", "n2", "replica"]);
-    }
-
-    #[test]
-    fn a_configured_load_balancer_or_replica_stays_preferred() {
-        for seed in ["balancer", "checker"] {
-            let tracker = tracker(seed, "n1 checker", &[("n1", 1), ("checker", 1)]);
-            assert_eq!(tracker.candidates(), [seed, "n1"]);
-        }
-    }
-
-    #[test]
-    fn calls_skip_removed_seeds_and_members_that_were_never_reachable() {
-        let tracker = tracker("n0 tunnel", "n1 n2 n3", &[("n2", 1)]);
-        assert_eq!(tracker.usable(&[]), ["tunnel", "n2"]);
-        assert_eq!(tracker.usable(&words("n3 n9")), ["tunnel", "n2", "n3"]);
-    }
-
-    #[test]
-    fn a_lagging_node_does_not_undo_a_membership_change() {
-        let mut tracker = tracker("n1", "n1 n2", &[]);
-        let mut older = list("n1", "n1", "");
-        older.revision -= 1;
-        assert!(tracker.learn(older, true));
-        assert_eq!(tracker.members().count(), 2);
-    }
-
-    #[test]
-    fn a_restored_cluster_is_followed_only_when_the_previous_one_is_down() {
-        let mut restored = list("n1", "n7", "");
-        restored.cluster_id = "2-0000000000000002".parse().unwrap();
-        assert!(!tracker("n1", "n1 n2", &[("n1", 1)]).learn(restored.clone(), true));
-        let mut tracker = tracker("n1", "n1 n2", &[]);
-        assert!(!tracker.learn(restored.clone(), false));
-        assert!(tracker.learn(restored.clone(), true));
-        assert_eq!(tracker.list, Some(restored));
-    }
-}
+mod tests;

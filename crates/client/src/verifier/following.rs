@@ -235,11 +235,12 @@ async fn stream(
         let idle = follower.next_action_in(now, wanted).min(MAX_SLEEP);
         tokio::select! {
             message = feed.message() => {
-                let api::WatchResponse { event, policy } = match message {
+                let api::WatchResponse { event, policy, members_version } = match message {
                     Ok(Some(message)) => message,
                     Ok(None) => return "the node closed the revocation stream".to_owned(),
                     Err(status) => return Refusal::of(&status).to_string(),
                 };
+                node.announcements.receive(members_version);
                 if !shared.has_policies(policy).await {
                     return "the latest throttles, connections or budgets did not arrive".to_owned();
                 }

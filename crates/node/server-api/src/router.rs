@@ -38,8 +38,8 @@ use crate::{
     },
     budgets::{Budgets, LEASE_REQUEST_BYTES, PRICES_REQUEST_BYTES},
     cluster::{
-        Clusters, backups::Backups, clients::Members, jwks, keys::Keys, membership::Membership,
-        settings::SettingsHandler, this_node::ThisNode,
+        Clusters, backups::Backups, clients::Members, jwks, keys::Keys, member_list::MemberLists,
+        membership::Membership, settings::SettingsHandler, this_node::ThisNode,
     },
     dispatch::{Dispatcher, GrpcServices},
     federation::{
@@ -105,10 +105,11 @@ pub fn router(
         confirmations: Confirmations::default(),
     });
     let mut grpc = GrpcServices::default();
-    let credentials = add_credentials(&mut grpc, &node, &provider_tokens);
+    let member_lists = Arc::new(MemberLists::new(node.status.clone(), node.callers.clone()));
+    let credentials = add_credentials(&mut grpc, &node, &provider_tokens, &member_lists);
     add_registry(&mut grpc, &node, &provider_tokens);
     add_federation(&mut grpc, &node);
-    add_cluster(&mut grpc, &node, admin.clone());
+    add_cluster(&mut grpc, &node, member_lists, admin.clone());
     add_reflection(&mut grpc)?;
     let (reporter, health) = health::grpc::server();
     grpc.add_service(health);
@@ -130,6 +131,7 @@ fn add_credentials(
     grpc: &mut GrpcServices,
     node: &Components,
     provider_tokens: &Arc<ProviderTokens>,
+    member_lists: &Arc<MemberLists>,
 ) -> Router {
     let Components {
         replica,
@@ -157,11 +159,13 @@ fn add_credentials(
         scheduler: scheduler.clone(),
         shedding: callers.shedding(),
         status: node.status.clone(),
+        member_lists: member_lists.clone(),
     }));
     let revocations = Revocations {
         replica: replica.clone(),
         checker: checker.clone(),
         feed: feed.clone(),
+        member_lists: member_lists.clone(),
     };
     add_services!(
         grpc,
@@ -281,7 +285,7 @@ fn add_federation(grpc: &mut GrpcServices, node: &Components) {
     );
 }
 
-fn add_cluster(grpc: &mut GrpcServices, node: &Components, admin: Router) {
+fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberLists>, admin: Router) {
     let replica = &node.replica;
     let this_node = Arc::new(ThisNode {
         replica: replica.clone(),
@@ -297,7 +301,10 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, admin: Router) {
     node.forwarded.serve(&this_node, node.runtime.clone());
     add_services!(
         grpc,
-        MembershipServiceServer(Members(this_node.clone())),
+        MembershipServiceServer(Members {
+            node: this_node.clone(),
+            lists
+        }),
         ClusterServiceServer(Clusters {
             replica: replica.clone(),
             membership: Membership {

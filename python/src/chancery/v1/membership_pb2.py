@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x63hancery/v1/membership.proto\x12\x0b\x63hancery.v1\"<\n\x12ListMembersRequest\x12\x11\n\treachable\x18\x01 \x03(\t\x12\x13\n\x0bunreachable\x18\x02 \x03(\t\"\x8f\x01\n\x13ListMembersResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12,\n\x07members\x18\x02 \x03(\x0b\x32\x1b.chancery.v1.MemberEndpoint\x12\x0f\n\x07removed\x18\x03 \x03(\t\x12\x0f\n\x07serving\x18\x04 \x01(\x08\x12\r\n\x05ready\x18\x05 \x01(\x08\"D\n\x0eMemberEndpoint\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\r\n\x05voter\x18\x02 \x01(\x08\x12\x12\n\ncheck_only\x18\x03 \x01(\x08\"-\n\x1bListDependentClientsRequest\x12\x0e\n\x06number\x18\x01 \x01(\x04\"^\n\x1cListDependentClientsResponse\x12-\n\x07\x63lients\x18\x01 \x03(\x0b\x32\x1c.chancery.v1.DependentClient\x12\x0f\n\x07omitted\x18\x02 \x01(\x04\"\xf4\x01\n\x0f\x44\x65pendentClient\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x31\n\x05\x63\x61use\x18\x03 \x01(\x0e\x32\".chancery.v1.DependentClient.Cause\"\x89\x01\n\x05\x43\x61use\x12\x15\n\x11\x43\x41USE_UNSPECIFIED\x10\x00\x12\x19\n\x15\x43\x41USE_FIXED_ENDPOINTS\x10\x01\x12\x12\n\x0e\x43\x41USE_LEARNING\x10\x02\x12\x1c\n\x18\x43\x41USE_OUTDATED_ENDPOINTS\x10\x03\x12\x1c\n\x18\x43\x41USE_OTHERS_UNREACHABLE\x10\x04\x32\xd2\x01\n\x11MembershipService\x12P\n\x0bListMembers\x12\x1f.chancery.v1.ListMembersRequest\x1a .chancery.v1.ListMembersResponse\x12k\n\x14ListDependentClients\x12(.chancery.v1.ListDependentClientsRequest\x1a).chancery.v1.ListDependentClientsResponseB1\n\x0b\x63hancery.v1B\nMembershipZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1c\x63hancery/v1/membership.proto\x12\x0b\x63hancery.v1\"<\n\x12ListMembersRequest\x12\x11\n\treachable\x18\x01 \x03(\t\x12\x13\n\x0bunreachable\x18\x02 \x03(\t\"\xb1\x01\n\x13ListMembersResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12,\n\x07members\x18\x02 \x03(\x0b\x32\x1b.chancery.v1.MemberEndpoint\x12\x0f\n\x07removed\x18\x03 \x03(\t\x12\x0f\n\x07serving\x18\x04 \x01(\x08\x12\r\n\x05ready\x18\x05 \x01(\x08\x12\x14\n\x07version\x18\x06 \x01(\x06H\x00\x88\x01\x01\x42\n\n\x08_version\"D\n\x0eMemberEndpoint\x12\x0f\n\x07\x61\x64\x64ress\x18\x01 \x01(\t\x12\r\n\x05voter\x18\x02 \x01(\x08\x12\x12\n\ncheck_only\x18\x03 \x01(\x08\"-\n\x1bListDependentClientsRequest\x12\x0e\n\x06number\x18\x01 \x01(\x04\"^\n\x1cListDependentClientsResponse\x12-\n\x07\x63lients\x18\x01 \x03(\x0b\x32\x1c.chancery.v1.DependentClient\x12\x0f\n\x07omitted\x18\x02 \x01(\x04\"\xf4\x01\n\x0f\x44\x65pendentClient\x12\x11\n\tprincipal\x18\x01 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x02 \x01(\t\x12\x31\n\x05\x63\x61use\x18\x03 \x01(\x0e\x32\".chancery.v1.DependentClient.Cause\"\x89\x01\n\x05\x43\x61use\x12\x15\n\x11\x43\x41USE_UNSPECIFIED\x10\x00\x12\x19\n\x15\x43\x41USE_FIXED_ENDPOINTS\x10\x01\x12\x12\n\x0e\x43\x41USE_LEARNING\x10\x02\x12\x1c\n\x18\x43\x41USE_OUTDATED_ENDPOINTS\x10\x03\x12\x1c\n\x18\x43\x41USE_OTHERS_UNREACHABLE\x10\x04\x32\xd2\x01\n\x11MembershipService\x12P\n\x0bListMembers\x12\x1f.chancery.v1.ListMembersRequest\x1a .chancery.v1.ListMembersResponse\x12k\n\x14ListDependentClients\x12(.chancery.v1.ListDependentClientsRequest\x1a).chancery.v1.ListDependentClientsResponseB1\n\x0b\x63hancery.v1B\nMembershipZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -35,17 +35,17 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_LISTMEMBERSREQUEST']._serialized_start=45
   _globals['_LISTMEMBERSREQUEST']._serialized_end=105
   _globals['_LISTMEMBERSRESPONSE']._serialized_start=108
-  _globals['_LISTMEMBERSRESPONSE']._serialized_end=251
-  _globals['_MEMBERENDPOINT']._serialized_start=253
-  _globals['_MEMBERENDPOINT']._serialized_end=321
-  _globals['_LISTDEPENDENTCLIENTSREQUEST']._serialized_start=323
-  _globals['_LISTDEPENDENTCLIENTSREQUEST']._serialized_end=368
-  _globals['_LISTDEPENDENTCLIENTSRESPONSE']._serialized_start=370
-  _globals['_LISTDEPENDENTCLIENTSRESPONSE']._serialized_end=464
-  _globals['_DEPENDENTCLIENT']._serialized_start=467
-  _globals['_DEPENDENTCLIENT']._serialized_end=711
-  _globals['_DEPENDENTCLIENT_CAUSE']._serialized_start=574
-  _globals['_DEPENDENTCLIENT_CAUSE']._serialized_end=711
-  _globals['_MEMBERSHIPSERVICE']._serialized_start=714
-  _globals['_MEMBERSHIPSERVICE']._serialized_end=924
+  _globals['_LISTMEMBERSRESPONSE']._serialized_end=285
+  _globals['_MEMBERENDPOINT']._serialized_start=287
+  _globals['_MEMBERENDPOINT']._serialized_end=355
+  _globals['_LISTDEPENDENTCLIENTSREQUEST']._serialized_start=357
+  _globals['_LISTDEPENDENTCLIENTSREQUEST']._serialized_end=402
+  _globals['_LISTDEPENDENTCLIENTSRESPONSE']._serialized_start=404
+  _globals['_LISTDEPENDENTCLIENTSRESPONSE']._serialized_end=498
+  _globals['_DEPENDENTCLIENT']._serialized_start=501
+  _globals['_DEPENDENTCLIENT']._serialized_end=745
+  _globals['_DEPENDENTCLIENT_CAUSE']._serialized_start=608
+  _globals['_DEPENDENTCLIENT_CAUSE']._serialized_end=745
+  _globals['_MEMBERSHIPSERVICE']._serialized_start=748
+  _globals['_MEMBERSHIPSERVICE']._serialized_end=958
 # @@protoc_insertion_point(module_scope)

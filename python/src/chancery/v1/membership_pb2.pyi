@@ -60,12 +60,22 @@ class ListMembersResponse(_message.Message):
     REMOVED_FIELD_NUMBER: _builtins.int
     SERVING_FIELD_NUMBER: _builtins.int
     READY_FIELD_NUMBER: _builtins.int
+    VERSION_FIELD_NUMBER: _builtins.int
     consistency_token: _builtins.str
     """The consistency token of the state that this response reflects."""
     serving: _builtins.bool
     """Whether the responding node serves requests."""
     ready: _builtins.bool
     """Whether the responding node is ready for new clients, as at `/readyz`."""
+    version: _builtins.int
+    """Identifies this list of members. Compare versions only for equality, and only with those from
+    the same node. Absent for a caller that gets no members.
+
+    After this call, a serving node announces its current version in the caller's `MintStream` and
+    `Watch` responses, at most once a second on each stream. While the same version keeps arriving,
+    the caller need not call again, and its request stays valid. A different version means that
+    the members have changed. A node with many clients spreads that news over up to ten seconds.
+    """
     @_builtins.property
     def members(self) -> _containers.RepeatedCompositeFieldContainer[Global___MemberEndpoint]:
         """The members, without those that are quarantined or being removed."""
@@ -82,12 +92,15 @@ class ListMembersResponse(_message.Message):
         removed: _abc.Iterable[_builtins.str] | None = ...,
         serving: _builtins.bool = ...,
         ready: _builtins.bool = ...,
+        version: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_version", b"_version", "version", b"version"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consistency_token", b"consistency_token", "members", b"members", "ready", b"ready", "removed", b"removed", "serving", b"serving"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_version", b"_version", "consistency_token", b"consistency_token", "members", b"members", "ready", b"ready", "removed", b"removed", "serving", b"serving", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__version: _TypeAlias = _typing.Literal["version"]  # noqa: Y015
+    _WhichOneofArgType__version: _TypeAlias = _typing.Literal["_version", b"_version"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__version) -> _WhichOneofReturnType__version | None: ...
 
 Global___ListMembersResponse: _TypeAlias = ListMembersResponse  # noqa: Y015
 

@@ -53,8 +53,9 @@ class MembershipServiceServicer(object):
 
     def ListMembers(self, request, context):
         """Returns the API addresses of the members. Call it every ten seconds and after a failure to
-        follow changes of the membership. Every registered key gets the list, even while it is
-        suspended; other callers get an empty one. A node responds even without a read lease.
+        follow changes of the membership, or use `ListMembersResponse.version`. Every registered key
+        gets the list, even while it is suspended; other callers get an empty one. A node responds even
+        without a read lease.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -35,8 +35,9 @@ class MembershipServiceStub:
     def __new__(cls, channel: _aio.Channel) -> MembershipServiceAsyncStub: ...
     ListMembers: _grpc.UnaryUnaryMultiCallable[_membership_pb2.ListMembersRequest, _membership_pb2.ListMembersResponse]
     """Returns the API addresses of the members. Call it every ten seconds and after a failure to
-    follow changes of the membership. Every registered key gets the list, even while it is
-    suspended; other callers get an empty one. A node responds even without a read lease.
+    follow changes of the membership, or use `ListMembersResponse.version`. Every registered key
+    gets the list, even while it is suspended; other callers get an empty one. A node responds even
+    without a read lease.
     """
     ListDependentClients: _grpc.UnaryUnaryMultiCallable[_membership_pb2.ListDependentClientsRequest, _membership_pb2.ListDependentClientsResponse]
     """Returns the agents, services and gateways that are connected to a member and may not find
@@ -50,8 +51,9 @@ class MembershipServiceAsyncStub(MembershipServiceStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListMembers: _aio.UnaryUnaryMultiCallable[_membership_pb2.ListMembersRequest, _membership_pb2.ListMembersResponse]  # type: ignore[assignment]
     """Returns the API addresses of the members. Call it every ten seconds and after a failure to
-    follow changes of the membership. Every registered key gets the list, even while it is
-    suspended; other callers get an empty one. A node responds even without a read lease.
+    follow changes of the membership, or use `ListMembersResponse.version`. Every registered key
+    gets the list, even while it is suspended; other callers get an empty one. A node responds even
+    without a read lease.
     """
     ListDependentClients: _aio.UnaryUnaryMultiCallable[_membership_pb2.ListDependentClientsRequest, _membership_pb2.ListDependentClientsResponse]  # type: ignore[assignment]
     """Returns the agents, services and gateways that are connected to a member and may not find
@@ -68,8 +70,9 @@ class MembershipServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_membership_pb2.ListMembersResponse, _abc.Awaitable[_membership_pb2.ListMembersResponse]]:
         """Returns the API addresses of the members. Call it every ten seconds and after a failure to
-        follow changes of the membership. Every registered key gets the list, even while it is
-        suspended; other callers get an empty one. A node responds even without a read lease.
+        follow changes of the membership, or use `ListMembersResponse.version`. Every registered key
+        gets the list, even while it is suspended; other callers get an empty one. A node responds even
+        without a read lease.
         """
 
     @_abc_1.abstractmethod

@@ -652,6 +652,11 @@ class WatchResponse(_message.Message):
     TERMS_FIELD_NUMBER: _builtins.int
     PONG_FIELD_NUMBER: _builtins.int
     POLICY_FIELD_NUMBER: _builtins.int
+    MEMBERS_VERSION_FIELD_NUMBER: _builtins.int
+    members_version: _builtins.int
+    """The current `ListMembersResponse.version`. Set in some responses to a caller that has listed
+    the members at this node.
+    """
     @_builtins.property
     def snapshot(self) -> Global___ViewSnapshot:
         """One part of a snapshot of the revocation state."""
@@ -680,13 +685,19 @@ class WatchResponse(_message.Message):
         terms: Global___Terms | None = ...,
         pong: Global___Pong | None = ...,
         policy: Global___PolicyRevisions | None = ...,
+        members_version: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["delta", b"delta", "event", b"event", "policy", b"policy", "pong", b"pong", "snapshot", b"snapshot", "terms", b"terms"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_members_version", b"_members_version", "delta", b"delta", "event", b"event", "members_version", b"members_version", "policy", b"policy", "pong", b"pong", "snapshot", b"snapshot", "terms", b"terms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["delta", b"delta", "event", b"event", "policy", b"policy", "pong", b"pong", "snapshot", b"snapshot", "terms", b"terms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_members_version", b"_members_version", "delta", b"delta", "event", b"event", "members_version", b"members_version", "policy", b"policy", "pong", b"pong", "snapshot", b"snapshot", "terms", b"terms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__members_version: _TypeAlias = _typing.Literal["members_version"]  # noqa: Y015
+    _WhichOneofArgType__members_version: _TypeAlias = _typing.Literal["_members_version", b"_members_version"]  # noqa: Y015
     _WhichOneofReturnType_event: _TypeAlias = _typing.Literal["snapshot", "delta", "terms", "pong"]  # noqa: Y015
     _WhichOneofArgType_event: _TypeAlias = _typing.Literal["event", b"event"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__members_version) -> _WhichOneofReturnType__members_version | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType_event) -> _WhichOneofReturnType_event | None: ...
 
 Global___WatchResponse: _TypeAlias = WatchResponse  # noqa: Y015

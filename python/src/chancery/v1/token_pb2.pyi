@@ -314,8 +314,13 @@ class MintStreamResponse(_message.Message):
     SEQUENCE_FIELD_NUMBER: _builtins.int
     RESPONSE_FIELD_NUMBER: _builtins.int
     REFUSAL_FIELD_NUMBER: _builtins.int
+    MEMBERS_VERSION_FIELD_NUMBER: _builtins.int
     sequence: _builtins.int
     """The `sequence` of the request."""
+    members_version: _builtins.int
+    """The current `ListMembersResponse.version`. Set in some responses to a caller that has listed
+    the members at this node.
+    """
     @_builtins.property
     def response(self) -> Global___MintResponse:
         """The token, if the mint succeeded."""
@@ -330,13 +335,19 @@ class MintStreamResponse(_message.Message):
         sequence: _builtins.int = ...,
         response: Global___MintResponse | None = ...,
         refusal: Global___Refusal | None = ...,
+        members_version: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["outcome", b"outcome", "refusal", b"refusal", "response", b"response"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_members_version", b"_members_version", "members_version", b"members_version", "outcome", b"outcome", "refusal", b"refusal", "response", b"response"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["outcome", b"outcome", "refusal", b"refusal", "response", b"response", "sequence", b"sequence"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_members_version", b"_members_version", "members_version", b"members_version", "outcome", b"outcome", "refusal", b"refusal", "response", b"response", "sequence", b"sequence"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__members_version: _TypeAlias = _typing.Literal["members_version"]  # noqa: Y015
+    _WhichOneofArgType__members_version: _TypeAlias = _typing.Literal["_members_version", b"_members_version"]  # noqa: Y015
     _WhichOneofReturnType_outcome: _TypeAlias = _typing.Literal["response", "refusal"]  # noqa: Y015
     _WhichOneofArgType_outcome: _TypeAlias = _typing.Literal["outcome", b"outcome"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__members_version) -> _WhichOneofReturnType__members_version | None: ...
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType_outcome) -> _WhichOneofReturnType_outcome | None: ...
 
 Global___MintStreamResponse: _TypeAlias = MintStreamResponse  # noqa: Y015

@@ -184,6 +184,7 @@ impl RevocationService for Service {
                     throttles: 0,
                     connections,
                 }),
+                members_version: None,
             })
         }))))
     }

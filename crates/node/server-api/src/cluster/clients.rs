@@ -11,16 +11,21 @@ use chancery_wire::api::{
 };
 use tonic::{Request, Response, Status};
 
-use super::this_node::ThisNode;
+use super::{
+    member_list::{MemberLists, takes_clients},
+    this_node::ThisNode,
+};
 
-const MAX_REMOVED: usize = 64;
 const MAX_CLIENTS: usize = 1_000;
-/// How long a client's membership report stays valid. A client that is silent for longer is polling
-/// another node.
-const REPORT_LIFETIME: Duration = Duration::from_secs(20);
+/// How long a client's membership report stays valid after a poll or a confirmation on a stream. A
+/// client that is silent for longer has moved to another node.
+const REPORT_LIFETIME: Duration = Duration::from_secs(25);
 
 /// The `MembershipService` of a node.
-pub(crate) struct Members(pub Arc<ThisNode>);
+pub(crate) struct Members {
+    pub(crate) node: Arc<ThisNode>,
+    pub(crate) lists: Arc<MemberLists>,
+}
 
 #[tonic::async_trait]
 impl MembershipService for Members {
@@ -28,18 +33,14 @@ impl MembershipService for Members {
         &self,
         request: Request<api::ListMembersRequest>,
     ) -> Result<Response<api::ListMembersResponse>, Status> {
-        let node = &self.0;
-        let read = |state: &State| (state.revision(), Vec::from_iter(state.nodes().cloned()));
-        let (revision, nodes) = node.replica.consensus.read_state(read);
-        let members = || nodes.iter().filter(|node| takes_clients(node));
-        let numbers = |addresses: &[String]| {
-            let named = members().filter(|node| addresses.contains(&node.api_address));
-            named.map(|node| node.number).collect()
-        };
-        let report = MembershipReport {
+        let node = &self.node;
+        let (revision, list) = self.lists.read();
+        let report = |connection: &Connection| MembershipReport {
             at: SystemClock::boot(),
-            reachable: numbers(&request.get_ref().reachable),
-            unreachable: numbers(&request.get_ref().unreachable),
+            from: connection.remote,
+            version: list.version,
+            reachable: list.numbers_of(&request.get_ref().reachable),
+            unreachable: list.numbers_of(&request.get_ref().unreachable),
         };
         let health = node.status.health();
         let mut response = api::ListMembersResponse {
@@ -49,19 +50,10 @@ impl MembershipService for Members {
             ..api::ListMembersResponse::default()
         };
         let connection = request.extensions().get::<Connection>();
-        if connection.is_some_and(|it| node.callers.store_report(it, report)) {
-            response
-                .members
-                .extend(members().map(|it| api::MemberEndpoint {
-                    address: it.api_address.clone(),
-                    voter: it.votes,
-                    check_only: it.check_only,
-                }));
-            let removed = nodes.iter().rev().filter(|node| node.removed_at.is_some());
-            let removed = removed.map(|node| &node.api_address);
-            let unused =
-                removed.filter(|address| members().all(|node| node.api_address != **address));
-            response.removed.extend(unused.take(MAX_REMOVED).cloned());
+        if connection.is_some_and(|it| node.callers.store_report(it, report(it))) {
+            response.version = Some(list.version);
+            response.members = list.members.into_iter().map(|(_, it)| it).collect();
+            response.removed = list.removed;
         }
         Ok(Response::new(response))
     }
@@ -71,12 +63,11 @@ impl MembershipService for Members {
         request: Request<api::ListDependentClientsRequest>,
     ) -> Result<Response<api::ListDependentClientsResponse>, Status> {
         let number = request.into_inner().number;
-        self.0.dependent_clients_of(number).await.map(Response::new)
+        self.node
+            .dependent_clients_of(number)
+            .await
+            .map(Response::new)
     }
-}
-
-const fn takes_clients(node: &NodeRecord) -> bool {
-    !node.barred && !node.retiring && node.removed_at.is_none()
 }
 
 impl ThisNode {
@@ -207,6 +198,8 @@ mod tests {
         let following = |reachable: &[u64], unreachable: &[u64]| {
             let report = MembershipReport {
                 at: SystemClock::boot(),
+                from: ([127, 0, 0, 1], 1).into(),
+                version: 0,
                 reachable: numbers(reachable),
                 unreachable: numbers(unreachable),
             };

@@ -6,6 +6,7 @@ pub(crate) mod forwarding;
 mod join_relay;
 pub(crate) mod jwks;
 pub(crate) mod keys;
+pub(crate) mod member_list;
 pub(crate) mod membership;
 pub(crate) mod settings;
 pub(crate) mod this_node;

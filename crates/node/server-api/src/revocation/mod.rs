@@ -31,11 +31,11 @@ use chancery_server_replica::{
 use chancery_wire::api::{
     self, check_request, revocation_service_server::RevocationService, revoke_request,
 };
-use futures::Stream;
+use futures::{Stream, TryStreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::{checker::CheckOutcome, facts::StatedFacts};
-use crate::{revocation::checker::Checker, split};
+use crate::{cluster::member_list::MemberLists, revocation::checker::Checker, split};
 
 /// A check returns only whether the token is valid.
 type Checked = CheckOutcome<()>;
@@ -49,6 +49,7 @@ pub(crate) struct Revocations {
     pub replica: Replica,
     pub(crate) checker: Arc<Checker>,
     pub feed: Arc<RevocationFeed>,
+    pub(crate) member_lists: Arc<MemberLists>,
 }
 
 #[tonic::async_trait]
@@ -179,9 +180,14 @@ impl RevocationService for Revocations {
         &self,
         request: Request<Streaming<api::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
+        let mut announcer = self.member_lists.announcer(&request);
         let (caller, requests) = split(request)?;
         let responses = self.feed.watch(&caller.identity, requests).await?;
-        Ok(Response::new(responses))
+        let responses = responses.map_ok(move |mut response| {
+            response.members_version = announcer.version_if_due();
+            response
+        });
+        Ok(Response::new(Box::pin(responses)))
     }
 
     async fn list_changes(

@@ -189,6 +189,7 @@ impl Tokens {
         Ok(api::MintStreamResponse {
             sequence: message.sequence,
             outcome: Some(outcome),
+            members_version: None,
         })
     }
 }

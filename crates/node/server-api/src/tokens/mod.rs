@@ -33,13 +33,14 @@ use chancery_wire::{
     api::{self, token_service_server::TokenService},
     headers, reasons,
 };
-use futures::Stream;
+use futures::{Stream, TryStreamExt as _};
 use metrics::{Counter, counter};
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use self::mint_refusal::mint_refusal;
 pub(crate) use self::request::parse_request;
 use crate::{
+    cluster::member_list::MemberLists,
     federation::provider_tokens::ProviderTokens,
     health::NodeStatus,
     revocation::{checker, checker::Checker},
@@ -62,6 +63,7 @@ pub(crate) struct TokenContext {
     pub scheduler: FairScheduler,
     pub shedding: Arc<Shedding>,
     pub status: NodeStatus,
+    pub(crate) member_lists: Arc<MemberLists>,
 }
 
 /// A mint response that may have to wait until its record is synced.
@@ -96,8 +98,13 @@ impl TokenService for Tokens {
         &self,
         request: Request<Streaming<api::MintStreamRequest>>,
     ) -> Result<Response<Self::MintStreamStream>, Status> {
+        let mut announcer = self.0.member_lists.announcer(&request);
         let (caller, requests) = split(request)?;
         let answers = self.clone().serve_stream(caller, requests);
+        let answers = answers.map_ok(move |mut answer| {
+            answer.members_version = announcer.version_if_due();
+            answer
+        });
         Ok(Response::new(Box::pin(answers)))
     }
 

@@ -2,7 +2,7 @@
 
 use std::{
     collections::HashMap,
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::{Arc, OnceLock},
 };
 
@@ -19,7 +19,12 @@ const MAX_AUTHORITY: usize = 259;
 /// What a client that follows the membership reported when it last asked for the members.
 #[derive(Debug, Clone)]
 pub struct MembershipReport {
+    /// When the client asked, or a stream last confirmed `version` to it.
     pub at: BootTime,
+    /// The connection that asked. Several processes may share a key and an IP address.
+    pub from: SocketAddr,
+    /// The version of the list that the client got.
+    pub version: u64,
     pub reachable: Vec<NodeNumber>,
     pub unreachable: Vec<NodeNumber>,
 }
@@ -85,13 +90,27 @@ impl Callers {
         })
     }
 
+    /// The client of an open connection, if it presented a key.
+    #[must_use]
+    pub fn client_of(&self, connection: &Connection) -> Option<Arc<ConnectedClient>> {
+        let key = key_of(connection)?;
+        let clients = self.0.connected.lock();
+        clients.get(&key).map(|(client, _)| client.clone())
+    }
+
+    /// The number of connected clients.
+    #[must_use]
+    pub fn client_count(&self) -> usize {
+        self.0.connected.lock().len()
+    }
+
     /// Stores the report of a connection's client. Returns whether its key is registered.
     #[must_use]
     pub fn store_report(&self, connection: &Connection, report: MembershipReport) -> bool {
         let Some(key) = key_of(connection) else {
             return false;
         };
-        if let Some((client, _)) = self.0.connected.lock().get(&key) {
+        if let Some(client) = self.client_of(connection) {
             *client.report.lock() = Some(report);
         }
         self.identity_of(key.0).is_some()

@@ -88,7 +88,7 @@ impl VerifierSession {
         let terms = terms(&context, requested_ms, watcher.is_gateway)?;
         let response = api::WatchResponse {
             event: Some(Event::Terms(terms.clone())),
-            policy: None,
+            ..api::WatchResponse::default()
         };
         let verifier_session = Self {
             context,

@@ -226,6 +226,7 @@ fn response(context: &RevocationFeed, update: Update) -> api::WatchResponse {
     api::WatchResponse {
         event: Some(event),
         policy: Some(context.subscriptions.policy_revisions()),
+        members_version: None,
     }
 }
 

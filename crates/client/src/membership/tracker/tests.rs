@@ -1,0 +1,141 @@
+//! Tests when the tracker polls and probes, and which nodes it chooses.
+
+use std::{
+    collections::BTreeSet,
+    sync::atomic::{AtomicU64, Ordering},
+};
+
+use api::membership_service_server::{MembershipService, MembershipServiceServer};
+use chancery_credential::ConsistencyToken;
+use tonic::{Request, Response, Status, service::Routes};
+
+use super::{
+    super::list::tests::{list, words},
+    *,
+};
+use crate::fake_node::FakeNode;
+
+/// The only member of a cluster, which counts its polls.
+struct Polled(Arc<AtomicU64>);
+
+#[tonic::async_trait]
+impl MembershipService for Polled {
+    async fn list_members(
+        &self,
+        _: Request<api::ListMembersRequest>,
+    ) -> Result<Response<api::ListMembersResponse>, Status> {
+        self.0.fetch_add(1, Ordering::SeqCst);
+        Ok(Response::new(api::ListMembersResponse {
+            consistency_token: ConsistencyToken::from_bytes([1; 24]).to_string(),
+            serving: true,
+            version: Some(7),
+            ..Default::default()
+        }))
+    }
+
+    async fn list_dependent_clients(
+        &self,
+        _: Request<api::ListDependentClientsRequest>,
+    ) -> Result<Response<api::ListDependentClientsResponse>, Status> {
+        Err(Status::unimplemented("not used"))
+    }
+}
+
+#[tokio::test]
+async fn a_confirmation_replaces_a_regular_poll_but_not_one_after_a_failure() {
+    let polls = Arc::new(AtomicU64::new(0));
+    let routes = Routes::new(MembershipServiceServer::new(Polled(polls.clone())));
+    let endpoints = Endpoints::over(vec![FakeNode::serve(routes).channel()]);
+    let mut tracker = Tracker::default();
+    tracker.update(&endpoints, true).await;
+    for (announced, is_regular, expected) in [
+        (None, true, 1),
+        (Some(7), true, 0),
+        (Some(7), false, 1),
+        (Some(8), true, 1),
+    ] {
+        polls.store(0, Ordering::SeqCst);
+        endpoints
+            .preferred()
+            .unwrap()
+            .announcements
+            .receive(announced);
+        tracker.update(&endpoints, is_regular).await;
+        assert_eq!(polls.load(Ordering::SeqCst), expected, "{announced:?}");
+    }
+}
+
+/// A tracker that has reached some members, with their round-trip times in milliseconds.
+fn tracker(seeds: &str, members: &str, reached: &[(&str, u64)]) -> Tracker {
+    let contacts = reached.iter().map(|(address, time)| {
+        let contact = Contact::Reachable(Some(Duration::from_millis(*time)));
+        ((*address).to_owned(), (contact, SystemClock::boot()))
+    });
+    Tracker {
+        seeds: words(seeds),
+        list: Some(list(seeds, members, "n0")),
+        contacts: contacts.collect(),
+        ..Tracker::default()
+    }
+}
+
+#[test]
+fn clients_spread_over_the_nearby_members_that_mint() {
+    let reached = [
+        ("n1", 1),
+        ("n2", 3),
+        ("n3", 80),
+        ("replica", 2),
+        ("checker", 1),
+    ];
+    let choose = |_| tracker("n0 n1", "n1 n2 n3 n4 replica checker", &reached).candidates();
+    let chosen: BTreeSet<_> = (0..200)
+        .map(choose)
+        .map(|candidates| candidates[0].clone())
+        .collect();
+    assert_eq!(Vec::from_iter(chosen), ["n1", "n2", "replica"]);
+}
+
+#[test]
+fn a_member_that_seems_distant_is_probed_again_soon_but_not_for_ever() {
+    let mut tracker = tracker("n1", "n1 n2 n3", &[("n1", 1), ("n2", 9), ("n3", 80)]);
+    assert_eq!(tracker.probe_lifetime("n2"), PROBE_LIFETIME);
+    assert!(tracker.probe_lifetime("n3") < POLL_INTERVAL);
+    (tracker.repeated_probes).insert("n3".to_owned(), DISTANT_RETRIES.len());
+    assert_eq!(tracker.probe_lifetime("n3"), PROBE_LIFETIME);
+}
+
+#[test]
+fn a_configured_load_balancer_or_replica_stays_preferred() {
+    for seed in ["balancer", "checker"] {
+        let tracker = tracker(seed, "n1 checker", &[("n1", 1), ("checker", 1)]);
+        assert_eq!(tracker.candidates(), [seed, "n1"]);
+    }
+}
+
+#[test]
+fn calls_skip_removed_seeds_and_members_that_were_never_reachable() {
+    let tracker = tracker("n0 tunnel", "n1 n2 n3", &[("n2", 1)]);
+    assert_eq!(tracker.usable(&[]), ["tunnel", "n2"]);
+    assert_eq!(tracker.usable(&words("n3 n9")), ["tunnel", "n2", "n3"]);
+}
+
+#[test]
+fn a_lagging_node_does_not_undo_a_membership_change() {
+    let mut tracker = tracker("n1", "n1 n2", &[]);
+    let mut older = list("n1", "n1", "");
+    older.revision -= 1;
+    assert!(tracker.learn(older, true));
+    assert_eq!(tracker.members().count(), 2);
+}
+
+#[test]
+fn a_restored_cluster_is_followed_only_when_the_previous_one_is_down() {
+    let mut restored = list("n1", "n7", "");
+    restored.cluster_id = "2-0000000000000002".parse().unwrap();
+    assert!(!tracker("n1", "n1 n2", &[("n1", 1)]).learn(restored.clone(), true));
+    let mut tracker = tracker("n1", "n1 n2", &[]);
+    assert!(!tracker.learn(restored.clone(), false));
+    assert!(tracker.learn(restored.clone(), true));
+    assert_eq!(tracker.list, Some(restored));
+}
