@@ -125,8 +125,10 @@ mod tests {
     use super::*;
 
     fn entry(has_usage: bool) -> Bytes {
-        let mut details = api::CallDetails::default();
-        details.usage = has_usage.then(api::CallUsage::default);
+        let details = api::CallDetails {
+            usage: has_usage.then(api::CallUsage::default),
+            ..api::CallDetails::default()
+        };
         let entry = api::DetailedCalls {
             token: None,
             calls: vec![api::DetailedCall {

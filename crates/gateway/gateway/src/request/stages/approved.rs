@@ -9,7 +9,7 @@
 use chancery_client::api::{self, HeldCallState};
 use chancery_connection::{
     ApiKind, Refusal,
-    operations::{Effect, Operation},
+    operations::{Effect, Operation, Outline},
 };
 use http::{HeaderValue, header};
 use tokio::time::Instant;
@@ -41,6 +41,8 @@ pub(super) async fn send<'a>(
 ) -> Result<Sent<'a>, Refusal> {
     let (shared, caller) = (via.shared, via.caller);
     let cancellation = permitted.state().cancellation.take();
+    // The buffer limits do not count the outline, so it is not kept during the wait.
+    permitted.state().outline = Outline::default();
     let (dispatched, mut claim) = (Dispatched::default(), None);
     let interruption = async {
         let cancelled = async {
