@@ -262,7 +262,7 @@ bench-peers: rocksdb-optimized ## Compare Chancery with a minimal server, and wi
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-peers
 	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench" $(PART)
 
-bench-layers: rocksdb-optimized ## Count the instructions, allocations and copies of whole requests by layer (needs valgrind): PART=mints, writes or forwarded
+bench-layers: rocksdb-optimized ## Count the instructions, allocations and copies of whole requests by layer (needs valgrind): PART=mints, checks, writes or forwarded
 	@tests/harness/scripts/need.sh valgrind:valgrind
 	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-layers
 	@$(MEASURED)/bench-layers $(PART)
