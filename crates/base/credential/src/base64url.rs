@@ -8,6 +8,10 @@ use base64::Engine as _;
 use base64::engine::Simd;
 use base64::engine::general_purpose::{NO_PAD, URL_SAFE_NO_PAD};
 
+use crate::alphabet::{Alphabet, DIGITS, LOWER_CASE, UPPER_CASE};
+
+static ALPHABET: Alphabet = Alphabet::of(&[UPPER_CASE, LOWER_CASE, DIGITS, b"-_"]);
+
 /// An encoder that uses SIMD instructions where the processor has them.
 static ENCODER: LazyLock<Simd> = LazyLock::new(|| Simd::url_safe(NO_PAD));
 
@@ -65,14 +69,28 @@ pub(crate) fn decode(text: &[u8]) -> Option<Vec<u8>> {
     URL_SAFE_NO_PAD.decode(text).ok()
 }
 
-/// Decodes exactly `N` bytes, `N` at most 64.
+/// Decodes exactly `N` bytes, and accepts the same texts as [`decode`]. For a value as short as an
+/// id, the library spends most of its time on handling the last characters.
 pub(crate) fn decode_array<const N: usize>(text: &[u8]) -> Option<[u8; N]> {
     if text.len() != encoded_len(N) {
         return None;
     }
-    let mut target = [0_u8; 66];
-    let length = URL_SAFE_NO_PAD.decode_slice(text, &mut target).ok()?;
-    target.get(..length)?.try_into().ok()
+    let (mut bytes, mut positions) = ([0; N], 0);
+    let mut decode_group = |group: [u8; 4]| {
+        let [a, b, c, d] = group.map(|character| ALPHABET.position(character));
+        positions |= a | b | c | d;
+        [a << 2 | b >> 4, b << 4 | c >> 2, c << 6 | d]
+    };
+    let ((groups, last), (targets, last_target)) = (text.as_chunks(), bytes.as_chunks_mut());
+    for (group, target) in groups.iter().zip(targets) {
+        *target = decode_group(*group);
+    }
+    let mut padded = [b'A'; 4];
+    padded.get_mut(..last.len())?.copy_from_slice(last);
+    let decoded = decode_group(padded);
+    let (used, trailing) = decoded.split_at_checked(last_target.len())?;
+    last_target.copy_from_slice(used);
+    (positions < 64 && trailing.iter().all(|bits| *bits == 0)).then_some(bytes)
 }
 
 pub(crate) fn parse_array<const N: usize>(text: &str) -> Result<[u8; N], EncodingError> {
@@ -103,6 +121,24 @@ mod tests {
         }
         assert_eq!(decode_array(b"AAAAAAAAAAAAAAAAAAAAAA"), Some([0_u8; 16]));
         assert_eq!(decode_array(encode(&[7; 64]).as_bytes()), Some([7_u8; 64]));
+    }
+
+    #[test]
+    fn an_array_is_decoded_as_the_library_does_with_any_byte_at_any_place() {
+        fn compare<const N: usize>() {
+            let valid = encode(&std::array::from_fn::<u8, N, _>(|at| {
+                (at * 101 % 256) as u8
+            }));
+            for (at, byte) in (0..valid.len()).flat_map(|at| (0..=255).map(move |it| (at, it))) {
+                let mut text = valid.clone().into_bytes();
+                text[at] = byte;
+                let decoded = decode_array::<N>(&text).map(Vec::from);
+                assert_eq!(decoded, decode(&text), "{text:?}");
+            }
+        }
+        compare::<16>();
+        compare::<32>();
+        compare::<48>();
     }
 
     #[test]

@@ -27,6 +27,7 @@
 #![deny(unsafe_code)]
 
 mod algorithm;
+mod alphabet;
 mod api_kind;
 mod audience;
 mod base64url;

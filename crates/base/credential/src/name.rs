@@ -3,12 +3,14 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::alphabet::{Alphabet, DIGITS, LOWER_CASE, UPPER_CASE};
 use crate::connection::ConnectionName;
 use crate::spiffe::SpiffeId;
 use crate::thumbprint::KeyThumbprint;
 
 /// Longest name, in bytes.
 const MAX_NAME_BYTES: usize = 128;
+static NAME: Alphabet = Alphabet::of(&[UPPER_CASE, LOWER_CASE, DIGITS, b"._@-"]);
 
 /// Why a text is not a name.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,9 +33,7 @@ pub(crate) fn check(text: &str) -> Result<(), NameError> {
     if text.len() > MAX_NAME_BYTES {
         return Err(NameError::TooLong);
     }
-    let allowed =
-        |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'@' | b'-');
-    if !text.bytes().all(allowed) {
+    if !NAME.covers(text) {
         return Err(NameError::Character);
     }
     Ok(())

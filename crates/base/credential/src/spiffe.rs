@@ -5,11 +5,14 @@ use std::str::FromStr;
 
 use arcstr::ArcStr;
 
+use crate::alphabet::{Alphabet, DIGITS, LOWER_CASE, UPPER_CASE};
 use crate::name::checked_text;
 
 const SCHEME: &str = "spiffe://";
 const MAX_ID_BYTES: usize = 2048;
 const MAX_TRUST_DOMAIN_BYTES: usize = 255;
+static TRUST_DOMAIN: Alphabet = Alphabet::of(&[LOWER_CASE, DIGITS, b"._-"]);
+static PATH: Alphabet = Alphabet::of(&[UPPER_CASE, LOWER_CASE, DIGITS, b"._-/"]);
 
 /// Why a text is not a SPIFFE ID or a trust domain.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -53,10 +56,7 @@ fn check_trust_domain(name: &str) -> Result<(), SpiffeIdError> {
     if name.len() > MAX_TRUST_DOMAIN_BYTES {
         return Err(SpiffeIdError::TrustDomainTooLong);
     }
-    let allowed = |byte: u8| {
-        byte.is_ascii_lowercase() || byte.is_ascii_digit() || matches!(byte, b'.' | b'_' | b'-')
-    };
-    if !name.bytes().all(allowed) {
+    if !TRUST_DOMAIN.covers(name) {
         return Err(SpiffeIdError::TrustDomainCharacter);
     }
     Ok(())
@@ -67,18 +67,16 @@ fn check_path(path: &str) -> Result<(), SpiffeIdError> {
     if path.is_empty() {
         return Err(SpiffeIdError::TrailingSlash);
     }
-    let allowed =
-        |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b'/');
-    if !path.bytes().all(allowed) {
+    if !PATH.covers(path) {
         return Err(SpiffeIdError::PathCharacter);
     }
     if path.ends_with('/') {
         return Err(SpiffeIdError::TrailingSlash);
     }
-    for segment in path.split('/') {
+    for segment in path.as_bytes().split(|byte| *byte == b'/') {
         match segment {
-            "" => return Err(SpiffeIdError::EmptySegment),
-            "." | ".." => return Err(SpiffeIdError::RelativeSegment),
+            b"" => return Err(SpiffeIdError::EmptySegment),
+            b"." | b".." => return Err(SpiffeIdError::RelativeSegment),
             _ => {}
         }
     }
@@ -171,12 +169,11 @@ impl FromStr for SpiffeId {
             return Err(SpiffeIdError::TooLong);
         }
         let name = text.strip_prefix(SCHEME).ok_or(SpiffeIdError::Scheme)?;
-        let (domain, path) = match name.split_once('/') {
-            Some((domain, path)) => (domain, Some(path)),
-            None => (name, None),
-        };
+        let slash = name.bytes().position(|byte| byte == b'/');
+        let parts = slash.and_then(|at| name.split_at_checked(at));
+        let (domain, path) = parts.unwrap_or((name, ""));
         check_trust_domain(domain)?;
-        check_path(path.ok_or(SpiffeIdError::NoPath)?)?;
+        check_path(path.strip_prefix('/').ok_or(SpiffeIdError::NoPath)?)?;
         Ok(Self(ArcStr::from(text)))
     }
 }
