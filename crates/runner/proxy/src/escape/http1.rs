@@ -26,12 +26,16 @@ pub(super) enum Framing {
     Opaque,
 }
 
+const fn may_begin_request(byte: u8) -> bool {
+    matches!(byte, b'A'..=b'Z' | b'\r' | b'\n')
+}
+
 impl Line {
     /// Moves one line to `output`, and returns how many bytes after it pass unchanged. Returns `None`
     /// if the line is incomplete.
     pub(super) fn step(&mut self, input: &mut BytesMut, output: &mut BytesMut) -> Option<u64> {
         let is_request = matches!(self, Self::Request);
-        if is_request && !matches!(input.first()?, b'A'..=b'Z' | b'\r' | b'\n') {
+        if is_request && !may_begin_request(*input.first()?) {
             return Some(REST);
         }
         let Some(end) = input.iter().position(|byte| *byte == b'\n') else {
@@ -42,9 +46,25 @@ impl Line {
             true => output.extend_from_slice(&escape(&line)),
             false => output.extend_from_slice(&line),
         }
-        let (next, unchanged) = self.after(String::from_utf8_lossy(&line).trim_ascii_end());
+        Some(self.advance(&line))
+    }
+
+    /// Passes over the first line of `input` if it is complete and needs no change. Returns how many
+    /// bytes pass unchanged, including that line.
+    pub(super) fn skip(&mut self, input: &[u8]) -> Option<u64> {
+        let is_request = matches!(self, Self::Request);
+        if matches!(self, Self::Http2) || is_request && !may_begin_request(*input.first()?) {
+            return None;
+        }
+        let line = input.get(..=input.iter().position(|byte| *byte == b'\n')?)?;
+        let is_unchanged = !is_request || escape(line) == line;
+        is_unchanged.then(|| self.advance(line).saturating_add(line.len() as u64))
+    }
+
+    fn advance(&mut self, line: &[u8]) -> u64 {
+        let (next, unchanged) = self.after(String::from_utf8_lossy(line).trim_ascii_end());
         *self = next;
-        Some(unchanged)
+        unchanged
     }
 
     fn after(self, line: &str) -> (Self, u64) {

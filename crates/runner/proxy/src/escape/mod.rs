@@ -44,7 +44,11 @@ impl Escaper {
         let mut rest = bytes;
         while self.input.is_empty() && !rest.is_empty() {
             if self.unchanged == 0 {
-                match self.frames.as_ref().and_then(|it| it.unchanged(rest)) {
+                let unchanged = match &self.frames {
+                    Some(frames) => frames.unchanged(rest),
+                    None => self.line.skip(rest),
+                };
+                match unchanged {
                     Some(length) => self.unchanged = length,
                     None => break,
                 }
@@ -193,6 +197,13 @@ mod tests {
         let data = b"\0\0\x02\0\0\0\0\0\x01/>".repeat(3);
         let headers = b"\0\0\x01\x01\x05\0\0\0\x03\x84";
         assert_eq!(escaper.skip(&[&data[..], headers].concat()), data.len());
+    }
+
+    #[test]
+    fn http1_requests_are_not_copied_until_one_needs_escaping() {
+        let plain = b"PUT /a HTTP/1.1\r\nContent-Length: 3\r\n\r\n<\n>".repeat(2);
+        let requests = [&plain[..], b"GET /> HTTP/1.1\r\n\r\n"].concat();
+        assert_eq!(Escaper::default().skip(&requests), plain.len());
     }
 
     #[test]
