@@ -1,7 +1,7 @@
 //! The task that learns the members, probes them, and chooses the node that a client prefers.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     hash::{BuildHasher, RandomState},
     path::PathBuf,
     sync::{Arc, Weak},
@@ -39,7 +39,7 @@ const PROBE_DELAY: Duration = Duration::from_secs(2);
 /// How long a successful probe is valid.
 const PROBE_LIFETIME: Duration = Duration::from_secs(600);
 /// A member that seems distant may only have been busy, as a new one is with the probes of all
-/// clients. It is probed again after each of these pauses.
+/// clients. If the client would prefer it otherwise, it is probed again after each of these pauses.
 const DISTANT_RETRIES: [Duration; 3] = [
     Duration::from_secs(5),
     Duration::from_secs(30),
@@ -179,22 +179,10 @@ impl Tracker {
         (self.is_reachable(&node.address)).then(|| node.address.clone())
     }
 
-    /// Probes members without a recent successful contact, and such seeds too if `with_seeds`.
+    /// Probes the members that are due, and such seeds too if `with_seeds`.
     async fn probe_members(&mut self, endpoints: &Endpoints, with_seeds: bool) {
-        let mut due: Vec<_> = self.members().map(|it| it.address.clone()).collect();
-        if with_seeds {
-            due.extend(self.seeds.iter().cloned());
-        }
-        due.sort();
-        due.dedup();
-        due.retain(|address| match self.contacts.get(address) {
-            Some((Contact::Reachable(_), at)) => {
-                SystemClock::elapsed(*at) >= self.probe_lifetime(address)
-            }
-            _ => true,
-        });
         let mut probes = FuturesUnordered::new();
-        for address in due {
+        for address in self.due(with_seeds, SystemClock::boot()) {
             if self.is_reachable(&address) {
                 *self.repeated_probes.entry(address.clone()).or_default() += 1;
             }
@@ -206,11 +194,33 @@ impl Tracker {
         }
     }
 
+    /// The addresses that have not been reached, and at most one whose probe has expired. Each probe
+    /// costs a TLS handshake, and the probes of clients that started together expire together.
+    fn due(&self, with_seeds: bool, now: BootTime) -> Vec<String> {
+        let seeds = self.seeds.iter().filter(|_| with_seeds);
+        let all = BTreeSet::from_iter(self.members().map(|it| &it.address).chain(seeds));
+        let (reached, unreached): (Vec<_>, Vec<_>) =
+            all.into_iter().partition(|it| self.is_reachable(it));
+        let has_expired = |address: &&String| {
+            let contact = self.contacts.get(*address);
+            contact.is_some_and(|(_, at)| at.plus(self.probe_lifetime(address)) <= now)
+        };
+        let expired = reached.into_iter().filter(has_expired);
+        let first = expired.min_by_key(|address| self.rank.hash_one(address));
+        unreached.into_iter().chain(first).cloned().collect()
+    }
+
     fn probe_lifetime(&self, address: &str) -> Duration {
         let repeated = self.repeated_probes.get(address).copied().unwrap_or(0);
         let is_distant = self.round_trip(address) > Some(self.longest_near_round_trip());
-        let retry = DISTANT_RETRIES.get(repeated).filter(|_| is_distant);
+        let is_missed = is_distant && self.outranks_candidates(address);
+        let retry = DISTANT_RETRIES.get(repeated).filter(|_| is_missed);
         retry.copied().unwrap_or(PROBE_LIFETIME)
+    }
+
+    fn outranks_candidates(&self, address: &str) -> bool {
+        let rank = self.rank.hash_one(address);
+        (self.candidates().iter()).all(|it| rank < self.rank.hash_one(it))
     }
 
     fn longest_near_round_trip(&self) -> Duration {

@@ -1,9 +1,6 @@
 //! Tests when the tracker polls and probes, and which nodes it chooses.
 
-use std::{
-    collections::BTreeSet,
-    sync::atomic::{AtomicU64, Ordering},
-};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use api::membership_service_server::{MembershipService, MembershipServiceServer};
 use chancery_credential::ConsistencyToken;
@@ -96,13 +93,40 @@ fn clients_spread_over_the_nearby_members_that_mint() {
     assert_eq!(Vec::from_iter(chosen), ["n1", "n2", "replica"]);
 }
 
+/// A tracker that has reached four members with these round-trip times, and the members by rank.
+fn ranked(times: [u64; 4]) -> (Tracker, Vec<String>) {
+    let mut tracker = tracker("n1", "n1 n2 n3 n4", &[]);
+    let mut members = words("n1 n2 n3 n4");
+    members.sort_by_key(|it| tracker.rank.hash_one(it));
+    for (member, time) in members.iter().zip(times) {
+        let contact = Contact::Reachable(Some(Duration::from_millis(time)));
+        (tracker.contacts).insert(member.clone(), (contact, SystemClock::boot()));
+    }
+    (tracker, members)
+}
+
 #[test]
-fn a_member_that_seems_distant_is_probed_again_soon_but_not_for_ever() {
-    let mut tracker = tracker("n1", "n1 n2 n3", &[("n1", 1), ("n2", 9), ("n3", 80)]);
-    assert_eq!(tracker.probe_lifetime("n2"), PROBE_LIFETIME);
-    assert!(tracker.probe_lifetime("n3") < POLL_INTERVAL);
-    (tracker.repeated_probes).insert("n3".to_owned(), DISTANT_RETRIES.len());
-    assert_eq!(tracker.probe_lifetime("n3"), PROBE_LIFETIME);
+fn a_member_that_seems_distant_is_probed_again_only_if_the_client_might_move_to_it() {
+    let (mut tracker, members) = ranked([80, 80, 1, 80]);
+    let later = SystemClock::boot().plus(PROBE_LIFETIME / 2);
+    for member in &members[..2] {
+        assert_eq!(tracker.due(false, later), [member.as_str()]);
+        (tracker.repeated_probes).insert(member.clone(), DISTANT_RETRIES.len());
+    }
+    assert!(tracker.due(false, later).is_empty());
+}
+
+/// Otherwise each client would make a handshake with every node at the same moment.
+#[test]
+fn expired_probes_are_repeated_one_at_a_time_and_failed_ones_together() {
+    let (mut tracker, members) = ranked([1; 4]);
+    let later = SystemClock::boot().plus(PROBE_LIFETIME);
+    assert_eq!(tracker.due(false, later), members[..1]);
+    for member in &members[..2] {
+        (tracker.contacts).insert(member.clone(), (Contact::Unreachable, later));
+    }
+    let due = BTreeSet::from_iter(tracker.due(false, later));
+    assert_eq!(due, members[..3].iter().cloned().collect());
 }
 
 #[test]
