@@ -12,6 +12,7 @@ mod backups;
 mod cached_jwks;
 mod call_log;
 mod certificates;
+mod check_stream;
 mod cluster_faults;
 mod command_line;
 mod concurrency;
