@@ -17,6 +17,7 @@ const MOST: f64 = 3.0;
 const NAMES: f64 = 1.5;
 const MET: RGBColor = RGBColor(0, 158, 115);
 const NOT_MET: RGBColor = RGBColor(213, 94, 0);
+const GREY: RGBColor = RGBColor(160, 160, 160);
 const COLOURS: [RGBColor; 4] = [
     RGBColor(0, 114, 178),
     RGBColor(213, 94, 0),
@@ -85,7 +86,7 @@ pub fn comparison(results: &Comparison, ours: &str, path: &Path) {
             let end = 320 + (450.0 * per_core(series) / longest) as i32;
             let colour = match series.system == ours {
                 true => COLOURS[0],
-                false => RGBColor(160, 160, 160),
+                false => GREY,
             };
             let bar = Rectangle::new([(320, top), (end, top + LINE - 5)], colour.filled());
             root.draw(&bar).unwrap();
@@ -139,20 +140,7 @@ pub fn growth(growth: &Growth, path: &Path) {
         .max_light_lines(0)
         .draw()
         .unwrap();
-    for ((name, points), colour) in relative.into_iter().zip(COLOURS) {
-        let line = colour.stroke_width(2);
-        chart
-            .draw_series(LineSeries::new(points, line).point_size(3))
-            .unwrap()
-            .label(name)
-            .legend(move |(x, y)| PathElement::new([(x, y), (x + 18, y)], line));
-    }
-    chart
-        .configure_series_labels()
-        .position(SeriesLabelPosition::UpperLeft)
-        .background_style(WHITE)
-        .draw()
-        .unwrap();
+    draw_lines(&mut chart, relative.into_iter().zip(COLOURS));
     root.present().unwrap();
 }
 
@@ -183,13 +171,23 @@ pub fn scaling(caption: &str, points: &[(f64, f64)], path: &Path) {
         .max_light_lines(0)
         .draw()
         .unwrap();
-    for (name, points, colour, size) in [
-        ("Linear scaling", linear, RGBColor(160, 160, 160), 0),
-        ("Measured", points.to_vec(), COLOURS[0], 4),
-    ] {
+    let lines = [("Linear scaling", linear), ("Measured", points.to_vec())];
+    draw_lines(&mut chart, lines.into_iter().zip([GREY, COLOURS[0]]));
+    root.present().unwrap();
+}
+
+/// A line's name and points.
+type Line<'a> = (&'a str, Vec<(f64, f64)>);
+
+/// Draws the lines and their legend.
+fn draw_lines<'a, 'b: 'a>(
+    chart: &mut ChartContext<'a, SVGBackend<'b>, impl CoordTranslate<From = (f64, f64)>>,
+    lines: impl Iterator<Item = (Line<'a>, RGBColor)>,
+) {
+    for ((name, points), colour) in lines {
         let line = colour.stroke_width(2);
         chart
-            .draw_series(LineSeries::new(points, line.filled()).point_size(size))
+            .draw_series(LineSeries::new(points, line.filled()).point_size(3))
             .unwrap()
             .label(name)
             .legend(move |(x, y)| PathElement::new([(x, y), (x + 18, y)], line));
@@ -201,7 +199,6 @@ pub fn scaling(caption: &str, points: &[(f64, f64)], path: &Path) {
         .background_style(WHITE)
         .draw()
         .unwrap();
-    root.present().unwrap();
 }
 
 #[cfg(test)]

@@ -49,8 +49,9 @@ pub fn write(out: &Path, percent: u32, sizes: &[Size], memory: &Memory) {
         "sizing": sizing::rows(sizes, memory),
     });
     fs::write(out.join("scale.json"), format!("{all:#}\n")).unwrap();
-    let capacities = (sizes.iter()).map(|it| (it.nodes as f64, it.at_capacity(Window::rate)));
-    let caption = format!("Capacity of nodes with {percent} % of a core each");
+    let capacities =
+        (sizes.iter()).map(|it| (it.nodes as f64, it.at_capacity(Window::completed_rate)));
+    let caption = format!("Recorded mints of nodes with {percent} % of a core each");
     plot::scaling(
         &caption,
         &Vec::from_iter(capacities),
@@ -58,13 +59,13 @@ pub fn write(out: &Path, percent: u32, sizes: &[Size], memory: &Memory) {
     );
 }
 
-/// The target, and the conditions under which the run has measured the nodes.
-fn ratios(sizes: &[Size], quota: f64) -> [Ratio; 3] {
+/// The target, and the condition under which the run has measured the nodes.
+fn ratios(sizes: &[Size], quota: f64) -> [Ratio; 2] {
     let worst = |figure: &dyn Fn(&Size) -> f64| [sizes.iter().map(figure).fold(f64::MAX, f64::min)];
     [
         Ratio::of(
             "scale_efficiency",
-            "mints per second of the largest cluster / as many times one node's",
+            "recorded mints per second of the largest cluster / as many times one node's",
             AtLeast(0.85),
             sizes[sizes.len() - 1].efficiencies(&sizes[0]),
         ),
@@ -73,12 +74,6 @@ fn ratios(sizes: &[Size], quota: f64) -> [Ratio; 3] {
             "the least share of its quota that a node used; if low, the generator was the limit",
             AtLeast(0.95),
             worst(&|size| size.at_capacity(|it| it.least(|node| node.cores)) / quota),
-        ),
-        Ratio::of(
-            "scale_recorded",
-            "calls stored / tokens minted at capacity; if low, the nodes put off a part of the work",
-            AtLeast(0.9),
-            worst(&|size| share(&size.saturated, |it| it.records)),
         ),
     ]
 }
@@ -107,6 +102,9 @@ fn at_capacity(sizes: &[Size], quota: f64) -> String {
         ("Mints per second", 0, &|size| {
             size.at_capacity(Window::rate)
         }),
+        ("Recorded mints per second", 0, &|size| {
+            size.at_capacity(Window::completed_rate)
+        }),
         ("Efficiency", 2, &|size| median(efficiencies(size))),
         ("Efficiency, worst round", 2, &|size| {
             efficiencies(size).into_iter().fold(f64::MAX, f64::min)
@@ -115,7 +113,7 @@ fn at_capacity(sizes: &[Size], quota: f64) -> String {
             efficiencies(size).into_iter().fold(0.0, f64::max)
         }),
         ("CPU per mint, µs", 0, &|size| size.at_capacity(cpu_us)),
-        ("CPU per mint above idle, µs", 0, &|size| {
+        ("CPU per recorded mint above idle, µs", 0, &|size| {
             1e6 * size.cost_of_mint()
         }),
         ("Idle node, mean, % of a core", 2, &|size| {

@@ -39,15 +39,16 @@ impl Size {
         median(self.paced.iter().map(figure))
     }
 
-    /// The seconds of CPU time for a mint at capacity, on all nodes and above their idle use.
+    /// The seconds of CPU time for a recorded mint at capacity, on all nodes and above their idle use.
     pub fn cost_of_mint(&self) -> f64 {
-        self.at_capacity(|it| (it.cores() - self.idle.cores()) / it.rate())
+        self.at_capacity(|it| (it.cores() - self.idle.cores()) / it.completed_rate())
     }
 
     /// For each round, the capacity per node divided by the capacity of `single`.
     pub fn efficiencies(&self, single: &Self) -> impl Iterator<Item = f64> {
         let rounds = self.saturated.iter().zip(&single.saturated);
-        rounds.map(|(own, single)| own.rate() / self.nodes as f64 / single.rate())
+        rounds
+            .map(|(own, single)| own.completed_rate() / self.nodes as f64 / single.completed_rate())
     }
 }
 
@@ -65,7 +66,7 @@ pub fn compare(out: &Path, percent: u32, rounds: u32) {
             testbed.warm_up();
             let capacity = testbed.saturate();
             println!("{name}, saturated: {}", capacity.summary());
-            let target = testbed.pace(TARGET_LOAD * capacity.rate());
+            let target = testbed.pace(TARGET_LOAD * capacity.completed_rate());
             println!("{name}, paced: {}", target.summary());
             testbed.freeze();
             saturated.push(capacity);

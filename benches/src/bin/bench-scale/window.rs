@@ -43,6 +43,12 @@ impl Window {
         self.mints as f64 / self.seconds
     }
 
+    /// The calls per second that got both a token and a stored record. Saturated nodes may mint
+    /// faster than the voters store records, but they could not keep that up.
+    pub fn completed_rate(&self) -> f64 {
+        self.mints.min(self.records) as f64 / self.seconds
+    }
+
     /// The CPU time of all nodes.
     pub fn cores(&self) -> f64 {
         self.nodes.iter().map(|node| node.cores).sum()
