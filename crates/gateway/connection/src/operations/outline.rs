@@ -68,11 +68,12 @@ fn is_escaped(body: &[u8], quote: usize) -> bool {
     !backslashes.is_multiple_of(2)
 }
 
-/// Whether a string, with its quotes, is valid JSON and has over [`MAX_KEPT_BYTES`] of text. One without
-/// a space does not count: it may be a `data:` URL, which a reader needs.
+/// Whether a string, with its quotes, is valid JSON and has over [`MAX_KEPT_BYTES`] of text. One with a
+/// colon and no space does not count: it may be a `data:` URL, which a reader needs.
 fn is_long_text(literal: &[u8]) -> bool {
+    let has = |byte| memchr::memchr(byte, literal).is_some();
     // A common escape takes two bytes for one.
-    if literal.len() <= 2 * MAX_KEPT_BYTES + 2 || memchr::memchr(b' ', literal).is_none() {
+    if literal.len() <= 2 * MAX_KEPT_BYTES + 2 || !has(b' ') && has(b':') {
         return false;
     }
     match is_common(literal) {
@@ -132,12 +133,15 @@ mod tests {
     #[test]
     fn only_long_valid_values_are_omitted() {
         let (long, short) = (prose(9_000), prose(500));
-        let (key, data, invalid) = (prose(600), "A".repeat(600), prose(600) + r"\x");
+        let (key, base64, invalid) = (prose(600), "A".repeat(600), prose(600) + r"\x");
+        let data = format!("data:,{base64}");
         let body = |text: &str, unicode: &str| {
             format!(r#"{{"{key}" :["{text}","{short}","{data}","{invalid}","{unicode}"]}}"#)
         };
-        let found = outline(body(&long, &format!(r"{long}\u00e9")).as_bytes());
-        assert_eq!(found.unwrap(), body(r"\u0000", r"\u0000").as_bytes());
+        for text in [&long, &base64] {
+            let found = outline(body(text, &format!(r"{long}\u00e9")).as_bytes());
+            assert_eq!(found.unwrap(), body(r"\u0000", r"\u0000").as_bytes());
+        }
         assert_eq!(outline(body(&long, r"\u0000").as_bytes()), None);
     }
 
@@ -164,7 +168,7 @@ mod tests {
                 r#""commands":{"open":[{"ref_id":@}]}"#, r#""metadata":@"#, r#""a":@@"#, r#""a":\@"#,
             ]),
             start in prop::sample::select(vec!["", "model", "https://a.test/", "a:online:", "@preset/", r"\u0000"]),
-            filler in prop::sample::select(vec![" ", r"\n", r"\\", r"\u0020"]),
+            filler in prop::sample::select(vec![" ", "A", r"\n", r"\\", r"\u0020"]),
             length in prop::sample::select(vec![0_usize, 100, 255, 256, 257, 600, 5_000]),
             end in prop::sample::select(vec![
                 &b""[..], b" ", b" ", b" \n", b" \xff", br" \x", br" \ud800", br" \ud83d\ude00", br" \",

@@ -107,11 +107,12 @@ pub(super) async fn request_usage(state: &mut State<'_>) -> Result<(), Refusal> 
     }
     let (body, route) = (LazyObject::new(state.body.buffered()), &state.route);
     let (host, headers) = (route.upstream.host(), &state.head.headers);
-    let replacement = Estimate::of_request(operation, host, route.target, headers, &body)
-        .ok()
+    let estimate = Estimate::of_request(operation, host, route.target, headers, &body).ok();
+    let replacement = (estimate.as_ref())
         .filter(|it| is_openai || prices.is_some_and(|all| all.find(&it.usage.model).is_some()))
         .and_then(|_| stream_usage::request(&body).ok()?);
     drop(body);
+    state.estimate = estimate.map(Box::new);
     if let Some(replacement) = replacement {
         state.ask_for_usage(replacement);
     }

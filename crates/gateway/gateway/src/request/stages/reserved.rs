@@ -79,9 +79,13 @@ fn prepare(state: &mut State<'_>, summary: &Summary) -> Result<Option<Box<Estima
             &body,
         )
     };
-    let mut estimate = match &state.body {
+    let mut estimate = match (state.estimate.take(), &state.body) {
         _ if is_budgeted => read()?,
-        RequestBody::Buffered(_) => read().unwrap_or_else(|_| Estimate::of_unread(operation)),
+        // `observe::request_usage` has already read the body.
+        (Some(estimate), _) => *estimate,
+        (None, RequestBody::Buffered(_)) => {
+            read().unwrap_or_else(|_| Estimate::of_unread(operation))
+        }
         _ => Estimate::of_unread(operation),
     };
     estimate.add_context(host, &summary.operations, &summary.provider_operations);

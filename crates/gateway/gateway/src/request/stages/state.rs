@@ -83,7 +83,7 @@ pub(super) struct State<'a> {
     pub(super) provider: Option<&'a Arc<Provider>>,
     pub(super) budgets: CoveringBudgets,
     pub(super) endpoint: Endpoint<'a>,
-    /// Set for a model call, once it has been reserved for.
+    /// Set for a model call, at the latest when it has been reserved for.
     pub(super) estimate: Option<Box<Estimate>>,
     /// The agent's own body, if the gateway sends one that asks for usage instead.
     pub(super) original_body: Option<Bytes>,
