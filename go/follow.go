@@ -24,6 +24,7 @@ const (
 
 // follow keeps the view current, and fails over between nodes, until ctx ends.
 func (v *Verifier) follow(ctx context.Context) {
+	v.client.members.awaitChoice(ctx)
 	for failures := 0; ; failures++ {
 		n, _ := v.client.members.pick()
 		s := &subscription{verifier: v, feed: feed{validator: &v.validator, requestedAge: v.maxAge}}

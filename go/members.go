@@ -17,12 +17,17 @@ import (
 const (
 	pollInterval  = 10 * time.Second
 	pollTimeout   = 3 * time.Second
-	confirmedFor  = 5 * time.Second       // How long a stream's confirmation replaces a poll.
-	probeDelay    = 2 * time.Second       // Spares short-lived programs the handshakes of probes.
-	probeLifetime = 10 * time.Minute      // How long a successful probe is valid.
-	failurePause  = 30 * time.Second      // How long a client does not move back to a failed node.
-	latencyWindow = 15 * time.Millisecond // Members this close to the nearest one are equally good.
+	choiceTimeout = 300 * time.Millisecond // How long a verifier waits for the first choice of a node.
+	confirmedFor  = 5 * time.Second        // How long a stream's confirmation replaces a poll.
+	probeDelay    = 2 * time.Second        // Spares short-lived programs the handshakes of probes.
+	probeLifetime = 10 * time.Minute       // How long a successful probe is valid.
+	failurePause  = 30 * time.Second       // How long a client does not move back to a failed node.
+	latencyWindow = 15 * time.Millisecond  // Members this close to the nearest one are equally good.
 )
+
+// distantRetries are the pauses after which a member that seems distant is probed again, if the
+// client would prefer it otherwise. It may only have been busy with the probes of other clients.
+var distantRetries = [...]time.Duration{5 * time.Second, 30 * time.Second, 2 * time.Minute}
 
 // node is a seed or a member. membership.mu guards the fields after conn.
 type node struct {
@@ -35,6 +40,7 @@ type node struct {
 	contacted time.Time // Zero before the first poll or probe.
 	failed    time.Time // When a call or a probe last failed there.
 	roundTrip time.Duration
+	repeats   int       // How often a successful probe was repeated.
 	version   *uint64   // The version of the members at the last contact. Older releases have none.
 	confirmed time.Time // When a stream last announced that version.
 }
@@ -44,6 +50,7 @@ type membership struct {
 	profile *profile
 	dial    func(address string) (*grpc.ClientConn, error)
 	refresh chan struct{} // Requests a poll after a failure.
+	chosen  chan struct{} // Closed after the first choice of a node.
 	rank    maphash.Seed  // Orders the members differently for each client.
 
 	mu      sync.Mutex
@@ -54,7 +61,7 @@ type membership struct {
 }
 
 func newMembership(p *profile, dial func(string) (*grpc.ClientConn, error)) (*membership, error) {
-	m := &membership{profile: p, dial: dial, refresh: make(chan struct{}, 1), rank: maphash.MakeSeed()}
+	m := &membership{profile: p, dial: dial, refresh: make(chan struct{}, 1), chosen: make(chan struct{}), rank: maphash.MakeSeed()}
 	for _, seed := range p.seeds {
 		conn, err := dial(seed)
 		if err != nil {
@@ -86,6 +93,17 @@ func (m *membership) pick() (n *node, usable int) {
 		}
 	}
 	return m.current, max(usable, 1)
+}
+
+// awaitChoice waits briefly until a node has been chosen. A subscription stays at its node, so
+// without this wait all verifiers would use the first seed.
+func (m *membership) awaitChoice(ctx context.Context) {
+	notify(m.refresh)
+	select {
+	case <-m.chosen:
+	case <-ctx.Done():
+	case <-time.After(choiceTimeout):
+	}
 }
 
 // avoid moves on from a node that failed a call.
@@ -181,6 +199,7 @@ func (m *membership) follow(ctx context.Context) {
 		notify(m.refresh)
 	}
 	m.save()
+	markChosen := sync.OnceFunc(func() { close(m.chosen) })
 	for wait, failures := probeDelay, 0; ; wait = jitter(pollInterval) {
 		select {
 		case <-ctx.Done():
@@ -188,8 +207,10 @@ func (m *membership) follow(ctx context.Context) {
 		case <-time.After(wait):
 			failures = 0
 			m.update(ctx, true)
+			markChosen()
 		case <-m.refresh:
 			m.update(ctx, false)
+			markChosen()
 			// While calls keep failing, polls must not add to the cluster's load.
 			sleep(ctx, backoff(500*time.Millisecond, 4*time.Second, failures))
 			failures++
@@ -202,31 +223,56 @@ func (m *membership) update(ctx context.Context, isRegular bool) {
 	isServing := isRegular && m.isConfirmed(current) || m.ask(ctx, current)
 
 	var probes sync.WaitGroup
-	probed := false
-	m.mu.Lock()
-	for _, n := range m.nodes {
-		_, isMember := m.member(n)
-		isDue := !n.reachable || !n.ready || time.Since(n.contacted) > probeLifetime
-		if n != current && (!isServing || isDue && (isMember || n.usable)) {
-			probed = true
-			probes.Go(func() {
-				if m.ask(ctx, n) {
-					m.ask(ctx, n) // Measures the round trip without the handshake.
-				}
-			})
-		}
+	due := m.takeDue(current, isServing)
+	for _, n := range due {
+		probes.Go(func() {
+			if m.ask(ctx, n) {
+				m.ask(ctx, n) // Measures the round trip without the handshake.
+			}
+		})
 	}
-	m.mu.Unlock()
 	probes.Wait()
 
 	// `node remove` waits until a node's clients report that they have reached another member.
-	if probed && isServing {
+	if len(due) > 0 && isServing {
 		m.ask(ctx, current)
 	}
 	if chosen := m.choose(); chosen != current {
 		m.ask(ctx, chosen)
 	}
 	m.save()
+}
+
+// takeDue returns the nodes to probe now: all others if current does not serve, and otherwise those
+// that were not ready, and at most one whose probe has expired. Each probe costs a TLS handshake,
+// and the probes of clients that started together expire together.
+func (m *membership) takeDue(current *node, isServing bool) (due []*node) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var expired []*node
+	for _, n := range m.nodes {
+		lifetime := probeLifetime
+		if n.repeats < len(distantRetries) && n.roundTrip > max(current.roundTrip, latencyWindow) && m.compareRanks(n, current) < 0 {
+			lifetime = distantRetries[n.repeats]
+		}
+		switch _, isMember := m.member(n); {
+		case n == current, isServing && !isMember && !n.usable:
+		case !isServing, !n.ready:
+			due = append(due, n)
+		case time.Since(n.contacted) > lifetime:
+			expired = append(expired, n)
+		}
+	}
+	if len(expired) > 0 {
+		first := slices.MinFunc(expired, m.compareRanks)
+		first.repeats++
+		due = append(due, first)
+	}
+	return due
+}
+
+func (m *membership) compareRanks(a, b *node) int {
+	return cmp.Compare(maphash.String(m.rank, a.address), maphash.String(m.rank, b.address))
 }
 
 // ask polls one node, and reports whether it serves this cluster.
@@ -324,9 +370,7 @@ func (m *membership) choose() *node {
 	if len(near) > 0 {
 		nearest := slices.MinFunc(near, func(a, b *node) int { return cmp.Compare(a.roundTrip, b.roundTrip) })
 		near = slices.DeleteFunc(near, func(n *node) bool { return n.roundTrip > nearest.roundTrip+latencyWindow })
-		m.current = slices.MinFunc(near, func(a, b *node) int {
-			return cmp.Compare(maphash.String(m.rank, a.address), maphash.String(m.rank, b.address))
-		})
+		m.current = slices.MinFunc(near, m.compareRanks)
 	}
 	return m.current
 }

@@ -1,6 +1,8 @@
 package chancery
 
 import (
+	"hash/maphash"
+	"slices"
 	"testing"
 	"time"
 
@@ -30,6 +32,60 @@ func TestAnnouncementsReplacePolls(t *testing.T) {
 	if n.confirmed = time.Now().Add(-confirmedFor); m.isConfirmed(n) {
 		t.Error("a silent stream still replaces polls")
 	}
+}
+
+// ranked returns a membership whose nodes, by rank, were reached `age` ago with these round-trip times.
+func ranked(age time.Duration, milliseconds ...time.Duration) *membership {
+	m := &membership{rank: maphash.MakeSeed()}
+	for i := range milliseconds {
+		m.nodes = append(m.nodes, &node{address: string(rune('a' + i)), usable: true, ready: true, contacted: time.Now().Add(-age)})
+	}
+	slices.SortFunc(m.nodes, m.compareRanks)
+	for i, n := range m.nodes {
+		n.roundTrip = milliseconds[i] * time.Millisecond
+	}
+	return m
+}
+
+func TestExpiredProbesAreRepeatedOneAtATime(t *testing.T) {
+	m := ranked(2*probeLifetime, 1, 1, 1, 1)
+	if due := m.takeDue(m.nodes[0], true); !slices.Equal(due, m.nodes[1:2]) {
+		t.Errorf("due: %v", due)
+	}
+	if due := m.takeDue(m.nodes[0], false); !slices.Equal(due, m.nodes[1:]) {
+		t.Errorf("due after a failure: %v", due)
+	}
+}
+
+func TestDistantMemberIsProbedAgainOnlyIfPreferred(t *testing.T) {
+	m := ranked(probeLifetime/2, 80, 1, 80)
+	for range distantRetries {
+		if due := m.takeDue(m.nodes[1], true); !slices.Equal(due, m.nodes[:1]) {
+			t.Fatalf("due: %v", due)
+		}
+	}
+	if due := m.takeDue(m.nodes[1], true); len(due) > 0 {
+		t.Errorf("due after the last retry: %v", due)
+	}
+}
+
+func TestVerifiersSpreadBeyondTheFirstSeed(t *testing.T) {
+	t.Parallel()
+	// By default, clients avoid a new node for a minute.
+	profile := testcluster.Start(t, 3, "--jwks-max-age", "1s").Service()
+	eventually(t, "a verifier that hears from another node", func() bool {
+		verifier := newVerifier(t, profile)
+		defer verifier.client.Close()
+		defer verifier.Close()
+		m, followed := verifier.client.members, -1
+		eventually(t, "an announcement", func() bool {
+			m.mu.Lock()
+			defer m.mu.Unlock()
+			followed = slices.IndexFunc(m.nodes, func(n *node) bool { return !n.confirmed.IsZero() })
+			return followed >= 0
+		})
+		return followed > 0
+	})
 }
 
 func TestVerifierHearsAnnouncements(t *testing.T) {

@@ -50,15 +50,15 @@ type Node struct {
 }
 
 // Start creates a cluster that lasts until the test ends.
-func Start(t testing.TB, nodes int) *Cluster {
+func Start(t testing.TB, nodes int, initFlags ...string) *Cluster {
 	t.Helper()
 	c := &Cluster{t: t, Dir: t.TempDir(), binary: os.Getenv("CHANCERY_BIN")}
 	if c.binary == "" {
 		t.Fatal("set CHANCERY_BIN to the absolute path of the chancery binary, or run check.sh")
 	}
 	first := c.request()
-	c.Run("init", "--request", "n1/request.json", "--san", "127.0.0.1", "--trust-domain", "example.org",
-		"--issuer-url", "https://chancery.example.org", "--operator", "alice")
+	c.Run(append([]string{"init", "--request", "n1/request.json", "--san", "127.0.0.1", "--trust-domain", "example.org",
+		"--issuer-url", "https://chancery.example.org", "--operator", "alice"}, initFlags...)...)
 	c.join(first)
 	c.Run("owner", "add", "payments")
 	for range nodes - 1 {

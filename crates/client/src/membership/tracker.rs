@@ -220,7 +220,7 @@ impl Tracker {
 
     fn outranks_candidates(&self, address: &str) -> bool {
         let rank = self.rank.hash_one(address);
-        (self.candidates().iter()).all(|it| rank < self.rank.hash_one(it))
+        (self.candidates().iter()).all(|it| !self.is_reachable(it) || rank < self.rank.hash_one(it))
     }
 
     fn longest_near_round_trip(&self) -> Duration {

@@ -116,6 +116,15 @@ fn a_member_that_seems_distant_is_probed_again_only_if_the_client_might_move_to_
     assert!(tracker.due(false, later).is_empty());
 }
 
+#[test]
+fn an_unreachable_seed_does_not_keep_a_distant_member_from_being_probed_again() {
+    let (mut tracker, members) = ranked([80, 1, 1, 1]);
+    let mut seeds = (0..u32::MAX).map(|number| format!("balancer{number}"));
+    let seed = seeds.find(|it| tracker.rank.hash_one(it) < tracker.rank.hash_one(&members[0]));
+    tracker.seeds = vec![seed.unwrap()];
+    assert_eq!(tracker.probe_lifetime(&members[0]), DISTANT_RETRIES[0]);
+}
+
 /// Otherwise each client would make a handshake with every node at the same moment.
 #[test]
 fn expired_probes_are_repeated_one_at_a_time_and_failed_ones_together() {
