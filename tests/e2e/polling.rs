@@ -9,14 +9,11 @@ use chancery_tests::{
     agent::{AUDIENCE, Agent, mint},
     cluster::{Cluster, short_retries},
     https,
-    method::reason,
     until::until,
 };
 use serde_json::Value;
-use tonic::{Code, Streaming};
-use v1::{
-    revocation_service_client::RevocationServiceClient, view_change::Change, watch_response::Event,
-};
+use tonic::Streaming;
+use v1::{view_change::Change, watch_response::Event};
 
 /// What a poller knows from the responses so far.
 #[derive(Default)]
