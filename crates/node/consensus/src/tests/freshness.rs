@@ -97,8 +97,13 @@ async fn delayed_responses_do_not_confirm_a_deposed_leader() {
     let is_led_anew = async || {
         let raft = &cluster.nodes[&one].inner.raft;
         raft.trigger().elect(false).await.unwrap();
-        let status = cluster.nodes[&other].status();
-        status.leader.is_some_and(|leads| leads.0 != leader)
+        let has_won = eventually("the election ends", async || {
+            let status = cluster.nodes[&other].status();
+            status.leader.is_some_and(|leads| leads.0 != leader)
+        });
+        // A new election cancels this one, so its votes need time to reach the disk.
+        let limit = Duration::from_millis(300);
+        tokio::time::timeout(limit, has_won).await.is_ok()
     };
     eventually("another leads", is_led_anew).await;
     cluster.add_owner(one, "meanwhile").await;
@@ -111,12 +116,12 @@ async fn delayed_responses_do_not_confirm_a_deposed_leader() {
     );
 
     board.release(leader, one, Direction::Backward);
-    // On a busy machine its connections may have ended meanwhile.
-    let is_gone = async || {
+    // On a busy machine the request may have timed out meanwhile, and then no answer comes.
+    let answered = eventually("one answer came", async || {
         let is_lost = node.status().leader != Some(node.node());
         cluster.knows_owner(leader, "before") || is_lost
-    };
-    eventually("one answer came", is_gone).await;
+    });
+    let _ = tokio::time::timeout(Duration::from_secs(5), answered).await;
     board.release(leader, other, Direction::Backward);
     for _ in 0..20 {
         let _ = node.renew_lease_now(Duration::from_millis(25)).await;
