@@ -3,6 +3,7 @@
 import gzip
 import json
 import os
+import ssl
 import subprocess
 import sys
 import traceback
@@ -47,6 +48,16 @@ def send(url: str, body: object, form: str = "") -> str:
     content = gzip.compress(data) if form == "gzip" else map(str.encode, pieces) if form else data
     response = pool().request("POST", url, body=content, headers=headers)
     return PASSED if response.status == 200 else response.data.decode()
+
+
+def count_session_tickets(url: str, connections: int) -> int:
+    """Opens and closes WebSockets, and returns how many of them got a TLS session ticket."""
+    count = 0
+    for _ in range(connections):
+        with connect(url) as opened:
+            assert isinstance(opened.socket, ssl.SSLSocket) and opened.socket.session
+            count += opened.socket.session.has_ticket
+    return count
 
 
 def send_all(calls: list[tuple[str, object]]) -> list[str]:

@@ -335,6 +335,12 @@ class EndToEnd(unittest.TestCase):
         self.assertTrue(eventually(has_all), output)
         return output
 
+    def test_no_session_ticket_races_with_a_websocket_handshake(self) -> None:
+        with Run("tickets", *PLAIN) as agent:
+            # One connection first, because the client can hang if it loses the race.
+            for connections in 1, 100:
+                self.assertEqual(agent("count_session_tickets", SOCKETS[0], connections), 0)
+
     def test_sdks_follow_the_advice_until_the_grant_is_removed(self) -> None:
         def message(part: object) -> Json:
             return {"messages": [{"role": "user", "content": [part]}]}

@@ -58,6 +58,9 @@ impl CertificateAuthority {
             .with_no_client_auth()
             .with_single_cert(chain, PrivatePkcs8KeyDer::from(key.serialize_der()).into())?;
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
+        // Python's synchronous WebSocket client loses its request if one thread reads a session
+        // ticket while another writes. On loopback, a ticket often arrives at that moment.
+        config.send_tls13_tickets = 0;
         let config = Arc::new(config);
         servers.insert(host.to_owned(), config.clone());
         Ok(config)
