@@ -64,7 +64,7 @@ fn capacity(percent: u32) -> f64 {
     median((0..3).map(|_| {
         let window = testbed.saturate();
         println!("saturated: {}", window.summary());
-        window.rate()
+        window.completed_rate()
     }))
 }
 

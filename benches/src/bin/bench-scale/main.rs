@@ -25,22 +25,25 @@ use chancery_benches::{cpu_group::CpuGroup, resident::raise_file_limit};
 
 /// The default quota, with which nine nodes and the load generator fit on two cores.
 const NODE_PERCENT: u32 = 12;
+/// The default quota of the hour. Its three nodes can have more, which leaves them room for
+/// periodic work.
+const HOUR_NODE_PERCENT: u32 = 35;
 /// The share of its capacity at which a cluster should run.
 const TARGET_LOAD: f64 = 0.6;
 
 fn main() -> ExitCode {
     let mut arguments = env::args().skip(1);
     let out = arguments.next().unwrap_or("target/bench".to_owned());
-    let (part, default): (fn(&Path, u32, u32), _) = match arguments.next().as_deref() {
-        None | Some("sizes") => (sizes::compare, 3),
-        Some("hour") => (hour::watch, 60),
+    let (part, count, percent): (fn(&Path, u32, u32), _, _) = match arguments.next().as_deref() {
+        None | Some("sizes") => (sizes::compare, 3, NODE_PERCENT),
+        Some("hour") => (hour::watch, 60, HOUR_NODE_PERCENT),
         Some(unknown) => {
             eprintln!("there is no part `{unknown}`: use `sizes [ROUNDS]` or `hour [MINUTES]`");
             return ExitCode::from(2);
         }
     };
-    let count = positive(arguments.next(), default);
-    let percent = positive(env::var("CHANCERY_NODE_PERCENT").ok(), NODE_PERCENT);
+    let count = positive(arguments.next(), count);
+    let percent = positive(env::var("CHANCERY_NODE_PERCENT").ok(), percent);
     let Some((count, percent)) = count.zip(percent) else {
         eprintln!("ROUNDS, MINUTES and CHANCERY_NODE_PERCENT must be positive whole numbers");
         return ExitCode::from(2);
