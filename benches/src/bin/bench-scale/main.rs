@@ -25,8 +25,8 @@ use chancery_benches::{cpu_group::CpuGroup, resident::raise_file_limit};
 
 /// The default quota, with which nine nodes and the load generator fit on two cores.
 const NODE_PERCENT: u32 = 12;
-/// The default quota of the hour. Its three nodes can have more, which leaves them room for
-/// periodic work.
+/// The default quota for `hour`. It runs only three nodes, so each can have a larger quota, with
+/// room for periodic work.
 const HOUR_NODE_PERCENT: u32 = 35;
 /// The share of its capacity at which a cluster should run.
 const TARGET_LOAD: f64 = 0.6;
