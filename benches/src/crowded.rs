@@ -50,7 +50,7 @@ impl Crowded {
         let data = cluster.nodes[0].directory().join("data");
         let identity = DirectoryIdentity::of_directory(&data).unwrap().unwrap();
         prefill(&data, &identity, crowd(agents)).unwrap();
-        cluster.start(0);
+        cluster.spawn(0);
         let crowded = Self { cluster };
         crowded.serves().await;
         crowded

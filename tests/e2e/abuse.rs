@@ -142,8 +142,7 @@ async fn a_node_with_a_low_open_file_limit_serves_registered_clients_in_a_connec
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     let script = format!("ulimit -n {FILES} && exec \"$@\"");
     cluster.nodes[0].place().enter = ["sh", "-c", &script, "sh"].map(str::to_owned).to_vec();
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
 
     let idle = connect_idle(&cluster, IDLE).await;
     // The node keeps a silent HTTP/2 connection for 30 seconds or more. It closes an HTTP/1.1 one

@@ -75,8 +75,7 @@ async fn every_node_reports_an_agents_cluster_wide_activity() {
 
     // SIGKILL keeps the node from saving its activity, so it must fetch it from its peers.
     cluster.nodes[2].kill();
-    cluster.start(2);
-    cluster.serving(2).await;
+    cluster.start(2).await;
     until("the third node had asked the others", || async {
         is_known(&cluster, 2)
     })

@@ -142,14 +142,11 @@ async fn a_cached_jwks_verifies_every_token_through_a_rolling_restart_and_a_cras
         &["epoch", "rotate", "--profile", "profile"],
     );
     for position in 0..3 {
-        assert_eq!(cluster.nodes[position].stop(), Some(0));
-        cluster.nodes[position].start();
-        cluster.serving(position).await;
+        cluster.restart(position).await;
     }
     kept(&cluster, 2).await;
     cluster.nodes[1].kill();
-    cluster.nodes[1].start();
-    cluster.serving(1).await;
+    cluster.start(1).await;
     for position in 0..3 {
         let client = agent.at(&cluster, &[position]);
         let minted = until("the node had its key again", async || {
@@ -175,8 +172,7 @@ async fn a_node_that_missed_an_emergency_rotation_discards_its_signing_key() {
     let rotate = ["epoch", "rotate", "--profile", "profile"];
     succeed(&cluster.path(), &[&rotate[..], &["--emergency"]].concat());
     succeed(&cluster.path(), &rotate);
-    cluster.nodes[2].start();
-    cluster.serving(2).await;
+    cluster.start(2).await;
     let client = agent.at(&cluster, &[2]);
     let minted = until("the node had another key", async || {
         mint(&client).await.ok()
@@ -200,8 +196,7 @@ async fn an_external_sealing_key_can_be_added_and_changed_without_losing_the_sig
         if round == 0 {
             set_sealing_key(&cluster.nodes[1], &secret);
         }
-        cluster.nodes[1].start();
-        cluster.serving(1).await;
+        cluster.start(1).await;
         let client = agent.at(&cluster, &[1]);
         let minted = until("the node had its key again", async || {
             mint(&client).await.ok()
@@ -223,16 +218,14 @@ async fn an_external_sealing_key_preserves_a_single_nodes_signing_key_across_a_c
     kept(&cluster, 0).await;
     let keys = CachedJwks::at(&cluster).await;
     cluster.nodes[0].kill();
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let token = mint(&agent.at(&cluster, &[0])).await.unwrap().token;
     assert_eq!(keys.refuses(&token), None);
 
     // Without the right sealing key, the stored signing key cannot be decrypted.
     cluster.nodes[0].kill();
     write_private(&secret, "another secret of thirty-two bytes and more");
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let token = mint(&agent.at(&cluster, &[0])).await.unwrap().token;
     let refused = keys.refuses(&token).unwrap();
     assert!(refused.ends_with("is unknown"), "{refused}");

@@ -228,8 +228,7 @@ async fn reported_calls_are_validated_and_can_be_searched_tailed_and_archived() 
         let line = format!("records {line} --calls --data-dir n1");
         assert_eq!(run(&home, &words(&line)).status.code(), Some(1), "{line}");
     }
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let found = until("the log was loaded", async || {
         Some(everything(&auditor).await).filter(|found| found.records.len() == 3)
     });

@@ -51,8 +51,7 @@ async fn acknowledged_writes_survive_the_loss_of_each_node_in_turn() {
         cluster.nodes[position].kill();
         let others: Vec<usize> = (0..3).filter(|other| *other != position).collect();
         cluster.leader(&others).await;
-        cluster.nodes[position].start();
-        cluster.serving(position).await;
+        cluster.start(position).await;
     }
     let mut written = Vec::new();
     for writer in writers {
@@ -71,11 +70,9 @@ async fn acknowledged_writes_survive_the_loss_of_each_node_in_turn() {
         node.kill();
     }
     for node in &mut cluster.nodes {
-        node.start();
+        node.spawn();
     }
-    for position in 0..3 {
-        cluster.serving(position).await;
-    }
+    cluster.settled(&[0, 1, 2]).await;
     read_back(&cluster, &[0, 1, 2], &written).await;
 
     // A fourth node joins from a snapshot, because the log no longer has all entries.
@@ -174,8 +171,7 @@ async fn a_member_with_an_empty_disk_refuses_to_start() {
     // The data is back.
     std::fs::remove_dir(&data).unwrap();
     std::fs::rename(&kept, &data).unwrap();
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
 }
 
 /// Asserts that `serve` exits with 3, after which a supervisor does not restart it.

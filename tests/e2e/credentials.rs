@@ -111,8 +111,7 @@ async fn tokens_verify_everywhere_before_during_and_after_a_rotation_and_a_resta
 
     settled(&cluster, &[1, 2]).await;
     assert_eq!(cluster.nodes[0].stop(), Some(0), "SIGTERM drains");
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     assert_eq!(
         http::get(&cluster.nodes[0].admin(), "/readyz").unwrap().0,
         503,
@@ -134,8 +133,7 @@ async fn a_new_signing_key_delays_readiness_only_while_peers_have_older_keys() {
     }
     settled(&cluster, &[0, 1, 2]).await;
     cluster.nodes[0].kill();
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let ready = |position: usize| http::get(&cluster.nodes[position].admin(), "/readyz").unwrap();
     let (code, body) = ready(0);
     assert!(code == 503 && body.contains("settling"), "{code} {body}");
@@ -144,8 +142,8 @@ async fn a_new_signing_key_delays_readiness_only_while_peers_have_older_keys() {
     for node in &mut cluster.nodes {
         node.kill();
     }
-    cluster.nodes[0].start();
-    cluster.nodes[1].start();
+    cluster.spawn(0);
+    cluster.spawn(1);
     let ready = until("a node that came back was ready", || async {
         let is_ready = |position: &usize| {
             let answer = http::get(&cluster.nodes[*position].admin(), "/readyz");
@@ -174,7 +172,6 @@ async fn a_bound_token_is_refused_without_its_certificate() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "bound").await;
     let token = mint(&agent.at(&cluster, &[0])).await.unwrap().token;
-    cluster.settled().await;
     let before = cluster.status(0).await.unwrap().state_digest;
     let thief = CertificateThumbprint::of_certificate(b"a thief's");
     let presented = [

@@ -82,8 +82,7 @@ async fn the_advice_works_while_one_voter_after_another_is_lost() {
     );
     cluster.nodes[0].kill();
     follow(&cluster, &recovery.replace("DIR", "n1"), &["--yes"]);
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     follow(
         &cluster,
         &advice(&cluster, "resume everything").await,

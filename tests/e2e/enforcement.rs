@@ -186,12 +186,12 @@ async fn enforcement_waits_out_the_read_lease_of_a_killed_node_but_not_of_a_drai
         "it had given its proofs back: {enforcement:?}"
     );
 
-    cluster.nodes[stopped].start();
+    cluster.spawn(stopped);
     cluster.serving(stopped).await;
     let second = Agent::register(&cluster, "killed").await;
     cluster.nodes[stopped].kill();
     suspend_everywhere(&operator, &second).await;
-    cluster.nodes[stopped].start();
+    cluster.spawn(stopped);
     cluster.serving(stopped).await;
     assert_mints_nothing(&cluster, stopped, &first).await;
     assert_mints_nothing(&cluster, stopped, &second).await;

@@ -164,8 +164,7 @@ async fn compare_records(mints: usize) {
     print_rate("records of one agent that were found", of_one.len(), began);
 
     // After `kill -9` at most as many records are missing as the gap says.
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let began = Instant::now();
     let before = received.len();
     let (minting, mut ids) = begin(&cluster, &agents, usize::MAX);
@@ -178,8 +177,7 @@ async fn compare_records(mints: usize) {
         received.insert(id);
     }
     let began = print_rate("tokens up to a kill", received.len() - before, began);
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     let report = verified(&cluster.nodes[0]);
     let gaps = report["gaps"].as_array().unwrap();

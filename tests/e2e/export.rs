@@ -154,8 +154,7 @@ async fn records_are_exported_once_across_crashes_retries_and_a_removal() {
     exporter.stop();
     assert_fails(&cluster, ONCE, "cannot read the");
 
-    cluster.start(1);
-    cluster.serving(1).await;
+    cluster.start(1).await;
     ids.extend(mint_many(&agent.at(&cluster, &[2]), 5).await);
     until("node 3 is removed", || async {
         run(&cluster, "node remove 3 --profile profile")
@@ -198,8 +197,7 @@ async fn an_export_continues_with_gaps_after_a_lost_node_and_a_recovery() {
     cluster.nodes[1].kill();
     cluster.nodes[0].kill();
     succeed(&cluster, "recover --dir n1 --yes --profile profile");
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     report_at(&cluster, 2, &[0]).await;
     for _ in 0..2 {
         export_mints(&cluster, &[]).await;
@@ -224,8 +222,7 @@ async fn restore(cluster: &mut Cluster, backup: &str) -> usize {
          --api {api} --peer {peer} --profile profile"
     );
     succeed(cluster, &line);
-    cluster.start(position);
-    cluster.serving(position).await;
+    cluster.start(position).await;
     succeed(
         cluster,
         "resume everything --reason restored --profile profile",
@@ -342,8 +339,7 @@ async fn archives_have_the_same_records_and_show_missing_segments_as_gaps() {
 
     // A node that has lost its files numbers its segments from 1 again.
     fs::remove_dir_all(home.join("n1/records")).unwrap();
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     export_mints(&cluster, &mint_many(&agent, 1).await).await;
     assert!(count_once(&home.join("out/mints"), "id") > mints);
     let causes = column(&home.join("out/gaps"), "cause");

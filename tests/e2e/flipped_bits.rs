@@ -84,8 +84,7 @@ impl Rig {
             .open(configuration)
             .unwrap();
         write!(configuration, "{CONFIGURATION}").unwrap();
-        cluster.nodes[0].start();
-        cluster.serving(0).await;
+        cluster.start(0).await;
         let minting = Agent::register(&cluster, "minting").await;
         let operator = cluster.operator();
         let mut agents = Vec::new();
@@ -133,7 +132,7 @@ impl Rig {
 
         let log = self.cluster.nodes[0].log();
         let log_length = fs::read(&log).unwrap().len();
-        self.cluster.nodes[0].start();
+        self.cluster.spawn(0);
         let began = Moment::now();
         let reaction = loop {
             if let Some(code) = self.cluster.nodes[0].ended() {

@@ -125,7 +125,6 @@ async fn the_audit_log_is_filtered_by_subject_actor_node_and_time() {
 
     // The audit log survives a restart.
     cluster.nodes[0].kill();
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     assert_eq!(history(&cluster, &["--about", subject]), about);
 }

@@ -59,8 +59,7 @@ async fn a_rewritten_issuance_log_is_detected_against_the_replicated_log() {
 
     // Replace the issuance log with a different, well-formed one.
     fs::remove_dir_all(directory.join("records")).unwrap();
-    cluster.start(2);
-    cluster.serving(2).await;
+    cluster.start(2).await;
     let third = agent.at(&cluster, &[2]);
     for _ in 0..20 {
         mint(&third).await.unwrap();

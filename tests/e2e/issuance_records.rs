@@ -210,8 +210,7 @@ async fn after_a_kill_a_gap_covers_the_missing_records_and_names_their_signing_k
         while let Some(last) = ids.recv().await {
             minted_ids.push(last);
         }
-        cluster.nodes[0].start();
-        cluster.serving(0).await;
+        cluster.start(0).await;
     }
     assert_eq!(cluster.nodes[0].stop(), Some(0));
 
@@ -332,8 +331,7 @@ async fn on_a_small_disk(setting: &str) -> Option<(Cluster, SmallDisk, Client)> 
     let configuration = cluster.nodes[0].configuration();
     let mut file = File::options().append(true).open(configuration).unwrap();
     writeln!(file, "[records]\nwaiting = 1024").unwrap();
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let client = agent.at(&cluster, &[0]);
     Some((cluster, disk, client))
 }

@@ -148,7 +148,6 @@ async fn a_caller_with_too_many_rejected_commands_is_refused_and_others_are_not(
     let agent = Agent::register(&cluster, "untouched").await;
     let minting = agent.at(&cluster, &[0]).channel().unwrap();
     let channel = cluster.operator_at(0).channel().unwrap();
-    cluster.settled().await;
     let before = cluster.status(0).await.unwrap();
 
     let mut all = Vec::new();

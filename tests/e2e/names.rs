@@ -115,6 +115,6 @@ async fn the_leader_logs_the_name_of_a_node_that_does_not_answer() {
     };
     cluster.nodes[stopped].kill();
     await_log("a node is not responding to the leader").await;
-    cluster.start(stopped);
+    cluster.spawn(stopped);
     await_log("the node is responding again").await;
 }

@@ -20,7 +20,6 @@ use v1::subject::Subject;
 async fn a_client_assertion_is_single_use_and_valid_only_for_this_cluster() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
-    cluster.settled().await;
     let identity = agent.identity();
     let assertion = |audience: &str| assertion(&identity, &agent.id, audience, now_s());
     let post = async |assertion: &str| {
@@ -106,7 +105,6 @@ async fn an_id_jags_client_and_resource_are_enforced_in_jwt_bearer_and_token_exc
 async fn every_node_immediately_accepts_client_assertions_signed_with_a_new_key() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
-    cluster.settled().await;
     let leader = cluster.leader(&[0, 1, 2]).await;
     keep_public_key(&cluster.operator(), &agent.identity()).await;
     let mut keys = agent.spec().public_keys;
@@ -190,7 +188,7 @@ async fn a_check_only_node_answers_a_dpop_token_request_with_503() {
     let mut cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let position = cluster.admit_as(&["--check-only"]);
-    cluster.start(position);
+    cluster.spawn(position);
     until("the node was fresh", || async {
         cluster.status(position).await.ok()?.fresh.then_some(())
     })
@@ -315,8 +313,7 @@ async fn a_client_assertion_cannot_be_replayed_after_a_restart() {
     })
     .await;
     cluster.nodes[0].kill();
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let (status, said) = token(&cluster, None, &before).await;
     assert_eq!(
         (status, &said["error"]),

@@ -18,7 +18,6 @@ async fn an_agent_can_set_may_act_and_introspects_only_its_own_tokens() {
     let grant = format!("{ORIGIN} read");
     let allow = ["allow", "billing", &grant, "--profile", "profile"];
     succeed(&cluster.path(), &allow);
-    cluster.settled().await;
     let (own, others) = (billing.identity(), other.identity());
     // URL libraries add a slash to an origin.
     let form = format!("grant_type=client_credentials&resource={ORIGIN}/&may_act=other");

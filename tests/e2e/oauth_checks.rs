@@ -19,7 +19,6 @@ async fn every_node_introspects_a_token_as_active_until_its_agent_is_suspended()
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;
-    cluster.settled().await;
     let (client, server) = (agent.identity(), service.identity());
     let minted = ask(&cluster, 0, Some(&client), "/oauth/token", TOKEN_FORM).await;
     assert_eq!(minted.status, 200, "{}", minted.body);
@@ -74,7 +73,6 @@ async fn revocation_accepts_a_token_with_copy_and_paste_artifacts() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;
-    cluster.settled().await;
     let (client, server) = (agent.identity(), service.identity());
     let is_active = async |token: &str| {
         let form = format!("token={token}");
@@ -111,7 +109,6 @@ async fn a_node_without_a_quorum_fails_introspection_instead_of_reporting_inacti
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;
-    cluster.settled().await;
     let request = v1::MintRequest {
         audience: "https://ledger.example/v2".to_owned(),
         ..mint_request()
@@ -158,7 +155,6 @@ async fn introspection_can_return_a_signed_jwt_response() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;
-    cluster.settled().await;
     let minted = agent
         .at(&cluster, &[0])
         .mint(mint_request())

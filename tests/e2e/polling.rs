@@ -360,8 +360,7 @@ async fn a_watch_resumes_at_another_node() {
     };
     let mut cluster = cluster;
     cluster.nodes[0].kill();
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let mut feed = watch(&cluster.operator_at(0), &old.to_string()).await;
     let first = feed.message().await.unwrap().unwrap().event;
     assert!(matches!(first, Some(Event::Snapshot(_))), "{first:?}");

@@ -221,10 +221,8 @@ mod interop {
             for key in &keys {
                 assert!(read(key).starts_with("pkcs11:"), "{}", key.display());
             }
-            cluster.start(position);
-            cluster.serving(position).await;
+            cluster.start(position).await;
         }
-        cluster.settled().await;
         let agent = Agent::register(&cluster, "billing").await;
         for position in [0, 1] {
             let client = agent.at(&cluster, &[position]);

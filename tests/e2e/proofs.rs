@@ -177,8 +177,7 @@ async fn an_auditor_detects_a_rewritten_issuance_log() {
     let directory = cluster.nodes[0].directory();
     copy(&directory, &home.join("former"));
 
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     mint_and_note(&cluster, "second").await;
     let extended = follow("seen");
     let seen: Value = serde_json::from_slice(&extended.stdout).unwrap();
@@ -191,8 +190,7 @@ async fn an_auditor_detects_a_rewritten_issuance_log() {
     cluster.nodes[0].kill();
     fs::remove_dir_all(&directory).unwrap();
     copy(&home.join("former"), &directory);
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let shorter = String::from_utf8(follow("seen").stderr).unwrap();
     assert!(shorter.contains("LOG_SHORTENED"), "{shorter}");
     for file in ["third", "fourth"] {

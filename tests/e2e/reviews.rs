@@ -62,8 +62,7 @@ async fn an_owner_removes_unused_grants_and_transfers_its_agents() {
     );
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     remember(&cluster);
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let token = mint(&billing.at(&cluster, &[0])).await.unwrap().token;
     let unused = |review: &Value, agent: &str| {
         let id = format!("/{agent}");

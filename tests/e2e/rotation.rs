@@ -350,14 +350,12 @@ async fn tokens_verify_until_they_expire_while_keys_rotate_and_leaders_are_kille
                 cluster.nodes[leader].kill();
                 let others: Vec<usize> = (0..3).filter(|other| *other != leader).collect();
                 cluster.leader(&others).await;
-                cluster.nodes[leader].start();
-                cluster.serving(leader).await;
+                cluster.start(leader).await;
                 killed = Some(leader);
             }
             Some(node) => {
                 assert_eq!(cluster.nodes[node].stop(), Some(0), "SIGTERM drains");
-                cluster.nodes[node].start();
-                cluster.serving(node).await;
+                cluster.start(node).await;
             }
         }
         restarts += 1;

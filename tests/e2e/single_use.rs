@@ -61,7 +61,7 @@ async fn a_single_use_token_is_void_after_its_minting_node_is_killed() {
     let away = scene.used(&service, &open).await;
     assert!(away.contains(AWAY), "{away}");
 
-    scene.cluster.start(2);
+    scene.cluster.spawn(2);
     let answers = until("the node had returned", || async {
         Some([
             scene.verdict(&service, &open).await.ok()?,

@@ -370,7 +370,7 @@ async fn a_suspension_waits_for_a_quorum_and_is_then_carried_out() {
     );
     let code = brief.status.code();
     assert!(matches!(code, Some(OUTAGE | UNKNOWN)), "{}", stderr(&brief));
-    cluster.nodes[follower].start();
+    cluster.spawn(follower);
     let (code, output) = command.ended().await;
     assert_eq!(code, Some(0), "{output}");
     assert!(output.contains("enforced"), "{output}");
@@ -397,8 +397,7 @@ async fn an_interrupted_suspension_reports_how_to_send_it_again() {
     let id = output.split("--request-id ").nth(1).unwrap();
     let id = id.split('`').next().unwrap();
 
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let again = [&suspend[..], &["--request-id", id]].concat();
     let suspended = json(&home, &as_root(&again));
     assert_eq!(suspended["committed"]["state"], "enforced");

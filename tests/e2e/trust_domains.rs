@@ -144,8 +144,7 @@ async fn the_last_good_bundle_outlives_its_server_and_a_restart() {
 
     server.abort();
     cluster.nodes[0].kill();
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let failing = until("the outage was named", || async {
         let shown = shown(&cluster, "other.example");
         shown["problem"].is_string().then_some(shown)

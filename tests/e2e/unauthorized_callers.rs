@@ -40,7 +40,6 @@ async fn expect_refusals(
 async fn every_protected_grpc_method_refuses_unauthorized_callers() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "curious").await;
-    cluster.settled().await;
     let digest = cluster.status(0).await.unwrap().state_digest;
 
     let stranger = cluster.client(&[0], Some(Identity::generate().unwrap()), short_retries());
@@ -121,7 +120,6 @@ async fn every_protected_grpc_method_refuses_unauthorized_callers() {
 async fn refused_calls_do_not_change_the_state() {
     let cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "curious").await;
-    cluster.settled().await;
     let before = cluster.status(0).await.unwrap().state_digest;
     let stranger = cluster.client(&[0], Some(Identity::generate().unwrap()), short_retries());
     let anonymous = cluster.client(&[0], None, short_retries());
@@ -142,7 +140,6 @@ fn is_from_service(status: &tonic::Status) -> bool {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unknown_peer_key_reaches_no_method_between_nodes() {
     let cluster = Cluster::of(3).await;
-    cluster.settled().await;
     let before = cluster.status(0).await.unwrap().state_digest;
     let strange = Identity::generate().unwrap().private_key_pem().to_string();
     let operator = cluster.operator_identity().private_key_pem().to_string();

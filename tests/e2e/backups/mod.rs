@@ -50,8 +50,7 @@ async fn restore(cluster: &mut Cluster, backup: &str, position: usize) {
         &[&open[..], &node, &addresses, &PROFILE].concat(),
     );
     assert_eq!(restored["resumed_by"], "root");
-    cluster.nodes[position].start();
-    cluster.serving(position).await;
+    cluster.start(position).await;
 }
 
 fn owners(home: &Path) -> BTreeSet<String> {
@@ -222,7 +221,6 @@ async fn a_damaged_backup_is_refused_and_leaves_no_files() {
 async fn a_cluster_is_recovered_from_one_surviving_node_of_three() {
     let mut cluster = Cluster::of(3).await;
     let home = cluster.path();
-    cluster.settled().await;
     let agent = Agent::register(&cluster, "billing").await;
     add_owner(&cluster.operator(), "the-last").await;
     until("each node had the last change", async || {
@@ -248,8 +246,7 @@ async fn a_cluster_is_recovered_from_one_surviving_node_of_three() {
     fs::remove_file(home.join("unpinned/pin.toml")).unwrap();
     succeed(&home, &[&recover[..], &["--yes"], &PROFILE].concat());
 
-    cluster.nodes[2].start();
-    cluster.serving(2).await;
+    cluster.start(2).await;
     assert!(owners(&home).contains("the-last"));
     resume(&home);
     let client = agent.at(&cluster, &[2]);
@@ -261,7 +258,7 @@ async fn a_cluster_is_recovered_from_one_surviving_node_of_three() {
 
     // The lost nodes come back, and have a quorum of the previous cluster.
     for position in 0..2 {
-        cluster.nodes[position].start();
+        cluster.spawn(position);
     }
     let previous = cluster.nodes[0].api();
     for profile in [

@@ -133,8 +133,7 @@ async fn a_certificate_issued_just_before_a_crash_can_still_be_revoked_by_crl() 
     let agent = agent(&cluster, "worker").await;
     let certified = certify(&cluster, &agent, 0).await;
     cluster.nodes[0].kill();
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let address = cluster.nodes[0].address;
     for certified in [&certified, &certify(&cluster, &agent, 0).await] {
         let home = directory(&cluster, certified).await;
@@ -162,8 +161,7 @@ async fn a_node_without_a_read_lease_serves_no_crl() {
     });
     let refused = refused.await;
     assert!(refused.body.contains("lease"), "{}", refused.body);
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     lists(&cluster).await;
 }
 

@@ -53,7 +53,7 @@ async fn an_empty_environment_variable_counts_as_unset() {
     let before = fs::read_to_string(cluster.nodes[0].log()).unwrap().len();
     let environment = &mut cluster.nodes[0].place().environment;
     environment.extend(VARIABLES.map(|(name, value)| (name, value.into())));
-    cluster.nodes[0].start_with(&[]);
+    cluster.nodes[0].spawn_with(&[]);
     cluster.serving(0).await;
     let log = fs::read_to_string(cluster.nodes[0].log()).unwrap();
     assert!(

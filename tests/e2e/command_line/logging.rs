@@ -24,7 +24,7 @@ async fn a_log_line_in_json_names_its_request_and_trace() {
     assert_eq!(node.stop(), Some(0));
     let before = fs::read_to_string(node.log()).unwrap().len();
     let filter = "info,openraft=error,chancery_server=debug";
-    node.start_with(&["--log", filter, "--log-format", "json"]);
+    node.spawn_with(&["--log", filter, "--log-format", "json"]);
     let path = node.log();
     cluster.serving(0).await;
 
@@ -81,7 +81,7 @@ async fn a_node_and_a_gateway_start_serve_and_stop_while_nobody_reads_their_logs
     let pipes = logs.each_ref().map(|log| stall(log));
     let (_remove_pipes, flags) = (RemoveFiles(logs), d.flags());
 
-    d.cluster.nodes[0].start_with(&["--log", "debug"]);
+    d.cluster.nodes[0].spawn_with(&["--log", "debug"]);
     d.cluster.serving(0).await;
     d.gateways[0]
         .start(&[flags, vec!["--log=debug".to_owned()]].concat())

@@ -102,7 +102,7 @@ async fn a_node_that_knows_no_current_member_rejoins_with_a_new_join_bundle() {
     cluster.leader(&[2, 3]).await;
 
     let key_of = |node: &str| fs::read_to_string(home.join(node).join("peer.key")).unwrap();
-    cluster.nodes[away].start();
+    cluster.spawn(away);
     let (peer, san) = (
         cluster.nodes[away].peer(),
         cluster.nodes[away].address.to_string(),
@@ -126,9 +126,7 @@ async fn a_node_that_knows_no_current_member_rejoins_with_a_new_join_bundle() {
     fresh.extend(["--peers", "--profile", "profile", "--endpoint", &current]);
     succeed(&home, &fresh);
     succeed(&home, &["join", "--dir", "n2", "n2.fresh"]);
-    assert_eq!(cluster.nodes[away].stop(), Some(0));
-    cluster.nodes[away].start();
-    cluster.serving(away).await;
+    cluster.restart(away).await;
     let status = cluster.status(away).await.unwrap();
     assert_eq!(status.node, 2, "it is the same node");
 }
@@ -205,7 +203,7 @@ async fn an_expired_certificate_is_found_and_renewed_through_another_node() {
     in_the_past.succeed(&home, &renew(&san, "n2.admission", "n2.old"));
     in_the_past.succeed(&home, &["join", "--dir", "n2", "n2.old"]);
     cluster.nodes[1].stop();
-    cluster.nodes[1].start();
+    cluster.spawn(1);
 
     let first = cluster.nodes[0].api();
     let through_first = ["--profile", "profile", "--endpoint", &first];

@@ -267,8 +267,7 @@ async fn every_command_reads_files_in_every_text_encoding() {
             ],
             form,
         );
-        cluster.start(0);
-        cluster.serving(0).await;
+        cluster.start(0).await;
     }
 }
 

@@ -89,7 +89,7 @@ async fn the_systemd_unit_allows_for_the_longest_drain() {
     let file = cluster.nodes[0].configuration();
     let text = fs::read_to_string(&file).unwrap();
     fs::write(&file, format!("drain_seconds = {waits}\n{text}")).unwrap();
-    cluster.start(0);
+    cluster.spawn(0);
     let node = RefCell::new(&mut cluster.nodes[0]);
     let code = until("the node had refused its configuration", || async {
         node.borrow_mut().ended()

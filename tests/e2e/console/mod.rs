@@ -206,7 +206,7 @@ async fn an_operator_finds_and_suspends_a_runaway_agent_using_only_the_keyboard(
     cluster.nodes[1].kill();
     sees(&browser, "The cluster has no leader.").await;
     for position in [1, 2] {
-        cluster.start(position);
+        cluster.spawn(position);
     }
     sees(&browser, "all 3 nodes are up").await;
 }

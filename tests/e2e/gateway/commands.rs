@@ -412,8 +412,7 @@ pub(super) async fn restore_into(d: &mut Deployment, position: usize) {
          --api {api} --peer {peer}"
     );
     json(d, &restore);
-    d.cluster.nodes[position].start();
-    d.cluster.serving(position).await;
+    d.cluster.start(position).await;
     json(d, "resume everything --reason restored");
     let flags = [d.flags(), vec![format!("--endpoint={api}")]].concat();
     d.gateways[0].start(&flags).await;

@@ -115,8 +115,7 @@ async fn spending_without_a_budget_outlives_the_records() {
     let calls = deployment.cluster.nodes[0].directory().join("calls");
     deployment.cluster.nodes[0].stop();
     fs::remove_file(calls.join("spending/0.totals")).unwrap();
-    deployment.cluster.start(0);
-    deployment.cluster.serving(0).await;
+    deployment.cluster.start(0).await;
     until("the totals were saved", || {
         ready(calls.join("spending/0.totals").exists().then_some(()))
     })
@@ -127,8 +126,7 @@ async fn spending_without_a_budget_outlives_the_records() {
     );
     deployment.cluster.nodes[0].kill();
     fs::remove_file(calls.join("000000000001.calls")).unwrap();
-    deployment.cluster.start(0);
-    deployment.cluster.serving(0).await;
+    deployment.cluster.start(0).await;
     assert_eq!(run(&deployment, "calls")["total"], 0);
     assert_eq!(run(&deployment, spending)["groups"], sums["groups"]);
 
@@ -176,8 +174,7 @@ async fn a_change_that_cannot_be_recorded_is_refused_or_leaves_a_gap() {
         .unwrap()
         .write_all(b"\n[calls]\nreporter_bytes_per_second = 8192\n")
         .unwrap();
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let deployment = Deployment::on(cluster, 1, &[]).await;
     run(
         &deployment,
@@ -248,8 +245,7 @@ async fn following_findings_survives_an_outage() {
     printed("/before").await;
     deployment.cluster.nodes[0].kill();
     printed("trying again").await;
-    deployment.cluster.start(0);
-    deployment.cluster.serving(0).await;
+    deployment.cluster.start(0).await;
     run(&deployment, "slow after --reason=test");
     printed("/after").await;
 }

@@ -329,8 +329,7 @@ async fn a_restored_cluster_has_its_gateways_connections_and_removed_names() {
         "restore all.age --key backup.key --ca ca --dir {name} --name {name} --san {address} \
          --api {api} --peer {peer} --profile profile"
     ));
-    cluster.nodes[position].start();
-    cluster.serving(position).await;
+    cluster.start(position).await;
     run("resume everything --reason restored --profile profile");
 
     let triage = triage.at(&cluster, &[position]);
@@ -357,8 +356,7 @@ mod upgrades {
         let mut cluster = Cluster::create_with(released, Network::loopback(), &[], |_| {}).await;
         assert_eq!(cluster.nodes[0].stop(), Some(0));
         cluster.nodes[0].build = Build::this();
-        cluster.start(0);
-        cluster.serving(0).await;
+        cluster.start(0).await;
 
         let admin = cluster.operator();
         let register = gateway(&Identity::generate().unwrap());

@@ -283,8 +283,7 @@ async fn round(
 
     deployment.gateways[1].heal();
     if fault == Fault::NodeKilled {
-        deployment.cluster.start(0);
-        deployment.cluster.serving(0).await;
+        deployment.cluster.start(0).await;
     }
     deployment.succeed(&["resume", "agent", &lead.id, "--reason=the next round"]);
     deployment.connections_delivered().await;

@@ -178,9 +178,7 @@ async fn envoy_accepts_tokens_during_node_failures_and_ext_authz_enforces_a_susp
     command(&["epoch", "rotate"]);
     go_on().await;
     for position in 0..3 {
-        assert_eq!(cluster.nodes[position].stop(), Some(0));
-        cluster.nodes[position].start();
-        cluster.serving(position).await;
+        cluster.restart(position).await;
         go_on().await;
     }
     kept(&cluster).await;

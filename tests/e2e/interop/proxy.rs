@@ -159,8 +159,8 @@ async fn a_node_fetches_keys_and_exports_traces(setup: &mut Setup, issuer: &Issu
             "authorization=Bearer%20known".into(),
         ),
     ]);
-    node.start();
-    setup.cluster.serving(0).await;
+    node.spawn();
+    setup.cluster.settled(&[0]).await;
     until("the node had the keys", async || {
         (setup.operate(&["platform", "list"])[0]["keys"] != 0).then_some(())
     })

@@ -161,8 +161,7 @@ async fn a_tokens_status_is_served_again_after_its_node_restarts_from_a_crash() 
     assert_eq!(answer.status, 503, "{}", answer.body);
     assert!(answer.headers.contains("retry-after"), "{}", answer.headers);
 
-    cluster.nodes[0].start();
-    cluster.serving(0).await;
+    cluster.start(0).await;
     for position in [0, 1, 2] {
         assert_eq!(status(&cluster, position, &of_bad).await, "revoked");
         assert_eq!(status(&cluster, position, &fine).await, "valid");

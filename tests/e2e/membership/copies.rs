@@ -52,8 +52,7 @@ async fn a_copy_of_a_running_node_refuses_to_start_and_the_original_keeps_servin
 
     // The node starts again as usual, at the address that its copy found taken.
     cluster.nodes[1].stop();
-    cluster.nodes[1].start();
-    cluster.serving(1).await;
+    cluster.start(1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -225,8 +225,7 @@ async fn a_revoked_node_is_readmitted_with_new_keys_and_its_data() {
     let configuration = cluster.nodes[2].configuration();
     let text = std::fs::read_to_string(&configuration).unwrap();
     std::fs::write(&configuration, text.replace("n3-again", "n3")).unwrap();
-    cluster.nodes[2].start();
-    cluster.serving(2).await;
+    cluster.start(2).await;
     mint(&agent.at(&cluster, &[2])).await.unwrap();
     assert_eq!(standing(&cluster, 2, 3).await, v1::node::Standing::Voter);
 }

@@ -73,7 +73,7 @@ impl Scenario {
             "> chancery node add --request n{number}/request.json"
         ));
         self.narrator.members(&self.cluster, &self.serving).await;
-        self.cluster.nodes[position].start();
+        self.cluster.spawn(position);
         // The command itself waits until the node has caught up.
         self.narrator
             .succeed(&self.cluster, &["node", "promote", &number]);
@@ -103,7 +103,7 @@ impl Scenario {
             command = self.start_replacement(old, position);
         }
         self.cluster.nodes[position].join(admission.to_str().unwrap());
-        self.cluster.nodes[position].start();
+        self.cluster.spawn(position);
         if interrupted {
             until("the new node voted", || self.votes(number)).await;
             interrupt(&mut command);

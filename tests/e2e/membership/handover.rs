@@ -114,9 +114,7 @@ async fn every_mint_and_call_is_found_after_all_nodes_were_replaced_twice() {
         fs::remove_dir_all(cluster.nodes[old].directory()).unwrap();
     }
     for position in 4..6 {
-        assert_eq!(cluster.nodes[position].stop(), Some(0));
-        cluster.start(position);
-        cluster.serving(position).await;
+        cluster.restart(position).await;
     }
 
     let found = all_calls(&cluster).await;
@@ -237,7 +235,7 @@ async fn a_removal_is_refused_until_the_voters_have_space_and_resumes_after_a_re
 
     cluster.nodes[1].kill();
     disk.free_space();
-    cluster.start(1);
+    cluster.spawn(1);
     until("the node was removed", async || {
         run(&cluster.path(), &remove).status.success().then_some(())
     })

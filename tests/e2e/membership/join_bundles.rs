@@ -63,8 +63,7 @@ async fn a_node_that_is_added_again_keeps_its_number() {
         serde_json::from_str(&std::fs::read_to_string(&file).unwrap()).unwrap();
     assert_eq!(anew["node"], 2);
     cluster.nodes[position].join("n2.admission");
-    cluster.nodes[position].start();
-    cluster.serving(position).await;
+    cluster.start(position).await;
 
     // Another node with the same name.
     let (api, peer) = (

@@ -56,7 +56,7 @@ async fn a_check_only_node_is_ready_mints_nothing_and_cannot_vote() {
     let mut cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "watched").await;
     let position = cluster.admit_as(&["--check-only"]);
-    cluster.nodes[position].start();
+    cluster.spawn(position);
     until("the node was fresh", || async {
         cluster.status(position).await.ok()?.fresh.then_some(())
     })

@@ -77,9 +77,7 @@ async fn voters_and_learners_serve_the_current_lists_of_a_removed_node() {
     assert_eq!(valid_at(&cluster, 0, &tokens).await, [false, true, true]);
 
     let learner = cluster.join().await;
-    assert_eq!(cluster.nodes[0].stop(), Some(0));
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.restart(0).await;
     suspend(&cluster.operator(), tokens[1].0.clone()).await;
     for position in [learner, 0] {
         assert_eq!(
@@ -96,8 +94,7 @@ async fn voters_and_learners_serve_the_current_lists_of_a_removed_node() {
             std::fs::write(file, "damaged").unwrap();
         }
     }
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     assert_eq!(valid_at(&cluster, 0, &tokens).await, [false; 3]);
 }
 

@@ -28,7 +28,7 @@ async fn an_older_leader_does_not_confirm_an_upgrade_and_doctor_names_it() {
 
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     cluster.nodes[0].build = Build::this();
-    cluster.start(0);
+    cluster.spawn(0);
     until("doctor advised raising the version", || async {
         let (_, text) = operate(&cluster, "doctor");
         text.contains("`chancery cluster upgrade`").then_some(())
@@ -52,8 +52,7 @@ async fn a_recovery_of_older_data_says_that_export_needs_a_higher_version() {
         "{text}"
     );
     cluster.nodes[0].build = Build::this();
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let (is_done, text) = operate(&cluster, "export out --once");
     assert!(
         !is_done && text.contains("chancery cluster upgrade"),

@@ -84,8 +84,7 @@ async fn upgrade_under_agents(release: Release) {
         let cluster = &mut deployment.cluster;
         assert_eq!(cluster.nodes[position].stop(), Some(0));
         cluster.nodes[position].build = Build::this();
-        cluster.start(position);
-        cluster.serving(position).await;
+        cluster.start(position).await;
         more_calls().await;
         assert!(echoes(&mut socket).await, "a node's upgrade cut a stream");
     }

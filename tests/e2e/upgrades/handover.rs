@@ -52,8 +52,7 @@ async fn remove_and_roll_back(released: &Build) {
         files::of_node(&cluster.nodes[2].directory());
         build.succeed(&home, &["records", "verify", "--data-dir", "n3"]);
         cluster.nodes[2].build = build.clone();
-        cluster.start(2);
-        cluster.serving(2).await;
+        cluster.start(2).await;
     }
     let found = this.succeed(&home, &["records", "find", "--data-dir", "n3"]);
     assert!(String::from_utf8(found.stdout).unwrap().contains(&token));
@@ -81,8 +80,7 @@ async fn a_node_removed_before_the_upgrade_leaves_a_call_log_gap_dated_before_th
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     let upgraded_ms = now_ms();
     cluster.nodes[0].build = Build::this();
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     let gap = until("the gap was recorded", async || {
         list(&cluster.operator(), Default::default())
             .await

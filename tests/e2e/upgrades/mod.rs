@@ -64,8 +64,7 @@ impl Upgrade {
 
     async fn start_as(&mut self, position: usize, build: &Build) {
         self.cluster.nodes[position].build = build.clone();
-        self.cluster.start(position);
-        self.cluster.serving(position).await;
+        self.cluster.start(position).await;
         println!(
             "{:5.1?}: node {} runs as {}",
             self.began.elapsed(),
@@ -160,7 +159,7 @@ async fn roll_followers_first(release: Release) {
     // Now a node with the released binary ends and logs the reason. The other nodes continue.
     assert_eq!(upgrade.cluster.nodes[last].stop(), Some(0));
     upgrade.cluster.nodes[last].build = released;
-    upgrade.cluster.start(last);
+    upgrade.cluster.spawn(last);
     let node = RefCell::new(&mut upgrade.cluster.nodes[last]);
     let code = until("the released binary had ended", || async {
         node.borrow_mut().ended()
@@ -202,8 +201,7 @@ async fn replay_both_ways(release: Release) {
         let mut cluster = Cluster::create_with(released.clone(), network, &SETTINGS, |_| {}).await;
         assert_eq!(cluster.nodes[0].stop(), Some(0));
         cluster.nodes[0].build = first;
-        cluster.start(0);
-        cluster.serving(0).await;
+        cluster.start(0).await;
         let operator = cluster.operator();
         for number in 0..20 {
             let agent = Agent::register(&cluster, &format!("agent-{number}")).await;

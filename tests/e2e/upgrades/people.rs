@@ -43,8 +43,7 @@ async fn doctor_and_the_upgrade_name_the_providers_whose_people_gain_access() {
 
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     cluster.nodes[0].build = Build::this();
-    cluster.start(0);
-    cluster.serving(0).await;
+    cluster.start(0).await;
     assert!(warns("cluster upgrade"));
     assert!(!warns("doctor") && !warns("cluster upgrade"));
 }

@@ -69,8 +69,7 @@ fn recorded(cluster: &Cluster, build: &Build) -> BTreeSet<String> {
 
 async fn run_as(cluster: &mut Cluster, position: usize, build: &Build) {
     cluster.nodes[position].build = build.clone();
-    cluster.start(position);
-    cluster.serving(position).await;
+    cluster.start(position).await;
 }
 
 /// A voter that the release created, and a learner that this build creates.

@@ -174,8 +174,7 @@ async fn a_thousand_calls_are_each_logged_once_although_their_node_is_killed() {
     println!("all were counted {:?} after the last", called.elapsed());
 
     // The first node's copies add nothing when it is back.
-    scene.cluster.start(0);
-    scene.cluster.serving(0).await;
+    scene.cluster.start(0).await;
     assert_eq!(scene.calls(&agent).await, expected);
 }
 

@@ -33,8 +33,7 @@ impl Scenario {
         upgraded.build = Build::this();
         let enter = &mut upgraded.place().enter;
         enter.truncate(enter.len() - EMULATED.len());
-        scenario.cluster.start(0);
-        scenario.cluster.serving(0).await;
+        scenario.cluster.start(0).await;
         let operator = scenario.cluster.operator_identity();
         scenario.operator = scenario
             .cluster
@@ -50,8 +49,7 @@ impl Scenario {
             let node = &mut scenario.cluster.nodes[position];
             assert_eq!(node.stop(), Some(0));
             node.build = Build::this();
-            scenario.cluster.start(position);
-            scenario.cluster.serving(position).await;
+            scenario.cluster.start(position).await;
         }
         scenario
     }
@@ -64,7 +62,7 @@ impl Scenario {
             assert_eq!(self.cluster.nodes[position].stop(), Some(0));
         }
         for position in 0..2 {
-            self.cluster.start(position);
+            self.cluster.spawn(position);
         }
         for position in 0..2 {
             self.cluster.serving(position).await;

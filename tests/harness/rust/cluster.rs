@@ -17,6 +17,9 @@ pub const TRUST_DOMAIN: &str = "test.example";
 /// The `iss` of every token.
 pub const ISSUER: &str = "https://chancery.test.example";
 
+/// The first cluster version in which nodes have issuing CAs.
+const ISSUING_CAS_SINCE: u32 = 4;
+
 /// When set, the files and logs of each cluster are kept, to investigate a failure.
 const KEEP: &str = "CHANCERY_KEEP_TEST_CLUSTERS";
 
@@ -31,8 +34,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Creates a cluster of one node and waits until it serves. `settings` are further flags of
-    /// `init`.
+    /// Creates a cluster of one node and waits until it has settled. `settings` are further flags
+    /// of `init`.
     pub async fn create(settings: &[&str]) -> Self {
         Self::create_on(Network::loopback(), settings, |_| {}).await
     }
@@ -49,6 +52,18 @@ impl Cluster {
 
     /// Like [`Self::create_on`], with another build for the operator and the nodes.
     pub async fn create_with(
+        build: Build,
+        network: Network,
+        settings: &[&str],
+        prepare: impl FnOnce(&mut Node),
+    ) -> Self {
+        let cluster = Self::initialize(build, network, settings, prepare).await;
+        cluster.settled(&[0]).await;
+        cluster
+    }
+
+    /// Creates a cluster of one node, and waits only until it serves.
+    async fn initialize(
         build: Build,
         mut network: Network,
         settings: &[&str],
@@ -94,7 +109,7 @@ impl Cluster {
         cluster.build.succeed(&cluster.path(), &init);
         first.join("n1.admission");
         cluster.nodes.push(first);
-        cluster.start(0);
+        cluster.spawn(0);
         cluster.serving(0).await;
         cluster
     }
@@ -107,26 +122,32 @@ impl Cluster {
 
     /// Like [`Self::of`], with another build.
     pub async fn of_build(build: Build, size: usize) -> Self {
-        let settings = ["--jwks-max-age", "1s"];
-        let mut cluster = Self::create_with(build, Network::loopback(), &settings, |_| {}).await;
-        for _ in 1..size {
-            let joined = cluster.join().await;
-            cluster.promote(joined).await;
-        }
-        cluster
+        Self::of_voters(build, Network::loopback(), size, |_| {}).await
     }
 
     /// Creates a cluster of three voters on hosts of their own: in network namespaces, or behind
     /// proxies where namespaces are not permitted. `prepare` is called with each node before its
     /// process starts.
-    pub async fn on_three_hosts(mut prepare: impl FnMut(&mut Node)) -> Self {
+    pub async fn on_three_hosts(prepare: impl FnMut(&mut Node)) -> Self {
+        Self::of_voters(Build::this(), Network::partitionable(), 3, prepare).await
+    }
+
+    /// A new node needs a second to settle, so this waits once for all of them.
+    async fn of_voters(
+        build: Build,
+        network: Network,
+        size: usize,
+        mut prepare: impl FnMut(&mut Node),
+    ) -> Self {
         let settings = ["--jwks-max-age", "1s"];
-        let network = Network::partitionable();
-        let mut cluster = Self::create_on(network, &settings, &mut prepare).await;
-        for _ in 1..3 {
-            let joined = cluster.join_as(&mut prepare).await;
-            cluster.promote(joined).await;
+        let mut cluster = Self::initialize(build, network, &settings, &mut prepare).await;
+        for _ in 1..size {
+            let position = cluster.admit_on_network(&mut prepare).await;
+            cluster.spawn(position);
+            cluster.serving(position).await;
+            cluster.promote(position).await;
         }
+        cluster.settled(&Vec::from_iter(0..size)).await;
         cluster
     }
 
@@ -137,17 +158,34 @@ impl Cluster {
 
     /// Like [`Self::join`]; `prepare` is called with the node before its process starts.
     pub async fn join_as(&mut self, prepare: impl FnOnce(&mut Node)) -> usize {
-        let position = self.request_on_network().await;
-        prepare(&mut self.nodes[position]);
-        self.admit_requested(position, &[]);
-        self.start(position);
-        self.serving(position).await;
+        let position = self.admit_on_network(prepare).await;
+        self.start(position).await;
         position
     }
 
-    /// Starts a node's process.
-    pub fn start(&mut self, position: usize) {
-        self.nodes[position].start();
+    async fn admit_on_network(&mut self, prepare: impl FnOnce(&mut Node)) -> usize {
+        let position = self.request_on_network().await;
+        prepare(&mut self.nodes[position]);
+        self.admit_requested(position, &[]);
+        position
+    }
+
+    /// Starts a node, and waits until it has [settled](Self::settled).
+    pub async fn start(&mut self, position: usize) {
+        self.spawn(position);
+        self.settled(&[position]).await;
+    }
+
+    /// Stops a node cleanly, and [starts](Self::start) it again.
+    pub async fn restart(&mut self, position: usize) {
+        assert_eq!(self.nodes[position].stop(), Some(0));
+        self.start(position).await;
+    }
+
+    /// Starts a node's process without waiting: for a node that needs others to start first, or
+    /// that is not expected to serve.
+    pub fn spawn(&mut self, position: usize) {
+        self.nodes[position].spawn();
         if let (Network::Proxies(_, proxies), Some(pid)) =
             (&self.network, self.nodes[position].pid())
         {
@@ -237,15 +275,40 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until new nodes have finished their startup writes, the last of which submits their
-    /// issuing CA keys.
-    pub async fn settled(&self) {
-        let operator = self.operator();
-        until("the nodes had offered their CAs", || async {
+    /// Waits until the nodes at `positions` serve and have finished their startup writes, and until
+    /// every other node that serves has applied those writes.
+    pub async fn settled(&self, positions: &[usize]) {
+        let mut revision = 0;
+        for &position in positions {
+            self.serving(position).await;
+            revision = revision.max(self.offered_ca(position).await);
+        }
+        for (position, node) in self.nodes.iter().enumerate() {
+            if node.pid().is_none() || node.is_paused() {
+                continue;
+            }
+            until(&format!("{} had caught up", node.name), || async {
+                let status = self.status(position).await;
+                let is_behind = status.is_ok_and(|it| it.fresh && it.revision < revision);
+                (!is_behind).then_some(())
+            })
+            .await;
+        }
+    }
+
+    /// Waits for a node's last startup write, which submits the key of its issuing CA. Returns a
+    /// revision that includes it.
+    async fn offered_ca(&self, position: usize) -> u64 {
+        let what = format!("{} had offered its CA", self.nodes[position].name);
+        let operator = self.operator_at(position);
+        until(&what, || async {
             let known = operator.authorities(v1::AuthoritiesRequest::default());
-            (known.await.ok()?.issuing.len() == self.nodes.len()).then_some(())
+            let issuing = known.await.map(|it| it.issuing).unwrap_or_default();
+            let status = operator.status(v1::StatusRequest::default()).await.ok()?;
+            let has_offered = issuing.iter().any(|ca| ca.node == status.node);
+            (has_offered || status.cluster_version < ISSUING_CAS_SINCE).then_some(status.revision)
         })
-        .await;
+        .await
     }
 
     /// Waits until one of `positions` leads, and returns its position.

@@ -171,19 +171,19 @@ impl Node {
         self.directory().join("node.toml")
     }
 
-    /// Starts its process.
+    /// Starts its process, without waiting for it.
     ///
     /// # Panics
     /// If the process is already running.
-    pub fn start(&mut self) {
-        self.start_with(&["--log", "info,openraft=error"]);
+    pub fn spawn(&mut self) {
+        self.spawn_with(&["--log", "info,openraft=error"]);
     }
 
     /// Starts the node with these `chancery serve` options.
     ///
     /// # Panics
     /// If the process is already running.
-    pub fn start_with(&mut self, options: &[&str]) {
+    pub fn spawn_with(&mut self, options: &[&str]) {
         assert!(self.running.is_none(), "{} runs already", self.name);
         let mut command = match self.place.enter.split_first() {
             None => Command::new(self.build.path()),
@@ -209,7 +209,7 @@ impl Node {
     ///
     /// # Panics
     /// If the process is already running.
-    pub fn start_as(&mut self, program: &Path, arguments: &[&str], stdin: impl Into<Stdio>) {
+    pub fn spawn_as(&mut self, program: &Path, arguments: &[&str], stdin: impl Into<Stdio>) {
         assert!(self.running.is_none(), "{} runs already", self.name);
         let mut command = Command::new(program);
         command

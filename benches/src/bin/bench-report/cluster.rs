@@ -46,7 +46,6 @@ pub async fn by_three_nodes() -> Vec<Ratio> {
 
 /// Measures the CPU use per node of an idle cluster, as a percentage of one core.
 pub async fn idle(cluster: &Cluster) -> Ratio {
-    cluster.settled().await;
     let processes: Vec<String> = (cluster.nodes.iter())
         .map(|node| node.pid().unwrap().to_string())
         .collect();

@@ -32,7 +32,7 @@ pub async fn restart() -> Option<Ratio> {
         cluster.nodes[0].stop();
         cluster.nodes[0].build = build;
         let began = Instant::now();
-        cluster.start(0);
+        cluster.spawn(0);
         // Short attempts with new clients, so that no backoff is measured.
         until_promptly("it minted", || async {
             let client = cluster.client(

@@ -163,6 +163,5 @@ async fn start_nodes(size: usize, percent: u32) -> Cluster {
             cluster.promote(joined).await;
         }
     }
-    cluster.settled().await;
     cluster
 }

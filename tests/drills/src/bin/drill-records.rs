@@ -82,8 +82,7 @@ async fn drill(deployment: &mut Deployment, agent: &Agent) {
         }
         writers.join_all().await;
         if let Some(node) = node {
-            deployment.cluster.start(node);
-            deployment.cluster.serving(node).await;
+            deployment.cluster.start(node).await;
         }
         if let Some(gateway) = gateway {
             let flags = deployment.flags();

@@ -128,8 +128,7 @@ async fn approved_calls_arrive_at_most_once_while_gateways_and_leaders_are_kille
         }
         if kills_leader {
             d.cluster.nodes[leader].kill();
-            d.cluster.start(leader);
-            d.cluster.serving(leader).await;
+            d.cluster.start(leader).await;
         }
         if kills_gateway {
             d.gateways[kills % 2].start(&flags).await;

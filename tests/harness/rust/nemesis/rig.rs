@@ -184,7 +184,7 @@ impl Rig {
                 );
             }
             if node.pid().is_none() {
-                self.cluster.start(position);
+                self.cluster.spawn(position);
             } else {
                 node.signal(Signal::CONT);
             }
@@ -221,7 +221,7 @@ impl Rig {
     async fn killed(&mut self, position: usize, hold: Duration) -> String {
         self.cluster.nodes[position].kill();
         tokio::time::sleep(hold).await;
-        self.cluster.start(position);
+        self.cluster.spawn(position);
         self.cluster.nodes[position].name.clone()
     }
 
@@ -230,7 +230,7 @@ impl Rig {
             node.kill();
         }
         for position in 0..self.cluster.nodes.len() {
-            self.cluster.start(position);
+            self.cluster.spawn(position);
         }
         for position in 0..self.cluster.nodes.len() {
             self.cluster.serving(position).await;
@@ -257,8 +257,7 @@ impl Rig {
                 "{} drains",
                 self.cluster.nodes[position].name
             );
-            self.cluster.start(position);
-            self.cluster.serving(position).await;
+            self.cluster.start(position).await;
         }
         "each".to_owned()
     }
@@ -275,7 +274,7 @@ impl Rig {
         let ended = node.ended();
         let description = format!("{}, ended: {ended:?}", node.name);
         if ended.is_some() {
-            self.cluster.start(position);
+            self.cluster.spawn(position);
         }
         description
     }
@@ -313,7 +312,7 @@ impl Rig {
         if let Network::Namespaces(namespaces) = self.cluster.network() {
             namespaces.throttle(number(last), Some(THROTTLED_KILOBITS));
         }
-        self.cluster.start(last);
+        self.cluster.spawn(last);
         let sending = tokio::time::timeout(UNTIL_SENT, self.sending(&others)).await;
         let description = match sending {
             Ok(leader) => {
@@ -328,7 +327,7 @@ impl Rig {
         tokio::time::sleep(hold).await;
         for position in 0..last {
             if self.cluster.nodes[position].pid().is_none() {
-                self.cluster.start(position);
+                self.cluster.spawn(position);
             }
         }
         description

@@ -185,7 +185,7 @@ impl Rig {
         let node = &mut self.cluster.nodes[position];
         let directory = node.directory();
         preload::follow_disk(node.place(), &self.library, &directory, &journal);
-        node.start();
+        node.spawn();
     }
 
     /// Runs a round.

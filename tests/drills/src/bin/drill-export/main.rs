@@ -111,8 +111,7 @@ async fn export_under_faults(cluster: &mut Cluster, records: u64) -> Load {
         .await;
         drop(exporter);
         if let Some(victim) = victim {
-            cluster.start(victim);
-            cluster.serving(victim).await;
+            cluster.start(victim).await;
         }
         println!("round {round} of {rounds}: {end} calls");
     }

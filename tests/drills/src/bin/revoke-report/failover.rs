@@ -73,7 +73,7 @@ pub async fn measure(scene: &mut Fixture, count: usize) -> Failovers {
         all.mints += minted.load(Ordering::Relaxed) + lost.load(Ordering::Relaxed);
         all.lost += lost.load(Ordering::Relaxed);
         all.tried_again += client.statistics().retries;
-        scene.cluster.start(leader);
+        scene.cluster.spawn(leader);
         for position in positions {
             scene.cluster.serving(position).await;
         }

@@ -123,7 +123,7 @@ async fn measure_one(scene: &mut Fixture, kind: Kind, rng: &mut Rng) -> Measurem
     scene.forget();
     scene.cluster.network().heal();
     if kind == Kind::LeaderKilled {
-        scene.cluster.start(leader);
+        scene.cluster.spawn(leader);
     }
     if kind != Kind::Healthy {
         for position in all {

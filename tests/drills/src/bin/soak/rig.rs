@@ -61,7 +61,7 @@ impl Rig {
             assert_eq!(node.stop(), Some(0));
             let text = std::fs::read_to_string(node.configuration()).unwrap();
             std::fs::write(node.configuration(), text + CONFIGURATION).unwrap();
-            node.start();
+            node.spawn();
             cluster.serving(position).await;
         }
         let operator = cluster.operator();

@@ -207,7 +207,7 @@ async fn cluster(collector: &Collector) -> (Cluster, Seeds) {
         snapshot_often(&cluster.nodes[position]);
         trace_to(&cluster.nodes[position], collector.address(), 1.0);
         assert_eq!(cluster.nodes[position].stop(), Some(0));
-        cluster.nodes[position].start_with(&["--log", EVERYTHING]);
+        cluster.nodes[position].spawn_with(&["--log", EVERYTHING]);
         cluster.serving(position).await;
     }
     assert_eq!(cluster.admit(), SEEDED);
@@ -357,7 +357,7 @@ async fn keys_and_tokens_are_only_in_the_files_of_their_holders() {
     // One node is killed and restarted.
     cluster.nodes[0].kill();
     cluster.leader(&[1, 2]).await;
-    cluster.nodes[0].start_with(&["--log", EVERYTHING]);
+    cluster.nodes[0].spawn_with(&["--log", EVERYTHING]);
     cluster.serving(0).await;
     secrets.extend(by_sdk(&cluster, agent).await);
 

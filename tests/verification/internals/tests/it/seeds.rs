@@ -29,7 +29,7 @@ impl Seeds {
             .collect();
         let (reader, mut writer) = std::io::pipe().unwrap();
         writer.write_all(all.as_flattened()).unwrap();
-        node.start_as(Path::new(PROGRAM), arguments, reader);
+        node.spawn_as(Path::new(PROGRAM), arguments, reader);
         Self { all, _pipe: writer }
     }
 
