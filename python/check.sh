@@ -2,7 +2,7 @@
 # python/check.sh DIR [TEST | --lint | --install]: runs the tests of the Python package, or one file of them
 # with both major versions of the MCP SDK. --lint runs the linter and the type checker instead. The tools are
 # installed into DIR, once; --install does only that. The tests start a node: CHANCERY_BIN names the binary,
-# by default the workspace's debug build.
+# by default that of `make binary`.
 set -eu
 tools=${1:?usage: python/check.sh DIRECTORY-FOR-TOOLS}
 mkdir -p "$tools"

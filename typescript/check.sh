@@ -1,13 +1,13 @@
 #!/bin/sh
 # typescript/check.sh DIR [TEST | --lint | --install]: runs the tests of the TypeScript package, or one file
 # of them. --lint runs the linter and the type checker instead. It works in DIR, where its tools are installed
-# once; --install does only that. The tests start a node: CHANCERY_BIN names the binary, by default the
-# workspace's debug build.
+# once; --install does only that. The tests start a node: CHANCERY_BIN names the binary, by default that of
+# `make binary`.
 set -eu
 tools=${1:?usage: typescript/check.sh DIRECTORY-FOR-TOOLS}
 cd "$(dirname "$0")"
 ../tests/harness/scripts/install.sh npm "$tools" package.json
-export CHANCERY_BIN="${CHANCERY_BIN:-$(cd .. && pwd)/target/debug/chancery}"
+export CHANCERY_BIN="${CHANCERY_BIN:-$(cd .. && pwd)/target/optimized/debug/chancery}"
 CHANCERY_VECTORS=$(cd ../tests/clients/vectors && pwd)
 export CHANCERY_VECTORS
 

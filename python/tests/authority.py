@@ -21,7 +21,7 @@ from typing import Any
 from urllib.parse import urlsplit
 
 ROOT = Path(__file__).parents[2]
-CHANCERY = os.environ.get("CHANCERY_BIN") or str(ROOT / "target/debug/chancery")
+CHANCERY = os.environ.get("CHANCERY_BIN") or str(ROOT / "target/optimized/debug/chancery")
 # Below the ports that Linux gives to outgoing connections and to listeners on port 0.
 PORTS = range(20_000, 32_000)
 

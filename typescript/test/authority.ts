@@ -13,7 +13,8 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 
-const CHANCERY = process.env.CHANCERY_BIN ?? join(import.meta.dirname, "../../target/debug/chancery");
+const BUILT = join(import.meta.dirname, "../../target/optimized/debug/chancery");
+const CHANCERY = process.env.CHANCERY_BIN ?? BUILT;
 
 /**
  * A free port that no other test gets while this process runs: an abstract socket is its lease.

@@ -22,7 +22,7 @@ use crate::{
 const MARGIN: Duration = Duration::from_secs(2);
 const POLL_EVERY: Duration = Duration::from_millis(10);
 /// The lowest rate of mints that the load has to reach at each node, per second.
-const PROMISED_RATE: f64 = 500.0;
+const PROMISED_RATE: f64 = 100.0;
 
 /// Kills the leader under load, and checks that a new one is elected and that no mint fails.
 pub async fn run(chancery: &Chancery, cluster: &mut Cluster) -> Outcome<()> {

@@ -22,8 +22,8 @@ use crate::{
 };
 
 /// The rate of mints for each node, per second. It is above the rate that the demo checks, so that
-/// the measured rate does not fall below it.
-const RATE_PER_NODE: u32 = 525;
+/// the measured rate does not fall below it. Unoptimized nodes and clients sustain it on two cores.
+const RATE_PER_NODE: u32 = 110;
 const CALLERS_PER_NODE: usize = 7;
 
 /// The timing and outcome of one mint request.

@@ -8,4 +8,4 @@ shift 2
 scripts=$here/../../harness/scripts
 "$scripts/install.sh" pip "$target/export" --constraint "$here/constraints.txt" "$@"
 "$scripts/lint.sh" export
-exec "$target/debug/drill-export" "$records" "$target/export/bin/python" "$here/queries.py" "$@"
+exec "$target/optimized/debug/drill-export" "$records" "$target/export/bin/python" "$here/queries.py" "$@"

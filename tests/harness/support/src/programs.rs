@@ -7,7 +7,7 @@ use std::{env, path::PathBuf, process::Command, sync::LazyLock};
 
 use crate::repository_path;
 
-/// The path of the `chancery` binary, which the first call brings up to date.
+/// The path of the optimized `chancery` binary, which the first call brings up to date.
 /// If `CHANCERY_BIN` is set, returns that path and builds nothing.
 ///
 /// # Panics
@@ -18,8 +18,22 @@ pub fn chancery_binary() -> PathBuf {
         if let Some(path) = env::var_os("CHANCERY_BIN").filter(|path| !path.is_empty()) {
             return path.into();
         }
-        build("--bin", "chancery");
-        profile_directory().join("chancery")
+        let directory = profile_directory();
+        let Some(mut cargo) = cargo() else {
+            return directory.join("chancery");
+        };
+        if !directory.ends_with("debug") {
+            // A benchmark's binary must not have the features that tests enable.
+            build(cargo.args(["--package", "chancery-cli"]));
+            return directory.join("chancery");
+        }
+        let target = directory.parent().unwrap();
+        build(
+            Command::new(repository_path("tests/harness/scripts/optimized.sh"))
+                .args(["build", "--workspace", "--bin", "chancery"])
+                .env("CARGO_TARGET_DIR", target),
+        );
+        target.join("optimized/debug/chancery")
     });
     BINARY.clone()
 }
@@ -30,7 +44,9 @@ pub fn chancery_binary() -> PathBuf {
 /// If the example does not compile.
 #[must_use]
 pub fn example_binary(name: &str) -> PathBuf {
-    build("--example", name);
+    if let Some(mut cargo) = cargo() {
+        build(cargo.args(["--workspace", "--example", name]));
+    }
     profile_directory().join("examples").join(name)
 }
 
@@ -45,23 +61,23 @@ pub fn profile_directory() -> PathBuf {
     path
 }
 
-/// Builds one target into [`profile_directory`]. Does nothing unless Cargo or nextest started this
-/// process: a drill or a benchmark that is run directly uses the binaries beside it.
-fn build(target_option: &str, name: &str) {
-    let (Some(cargo), Some(_)) = (env::var_os("CARGO"), env::var_os("CARGO_MANIFEST_DIR")) else {
-        return;
-    };
+/// A `cargo build` into [`profile_directory`]. `None` unless Cargo or nextest started this process:
+/// a drill or a benchmark that is run directly uses the binaries beside it.
+fn cargo() -> Option<Command> {
+    env::var_os("CARGO_MANIFEST_DIR")?;
     let directory = profile_directory();
     let profile = match directory.file_name().unwrap().to_str().unwrap() {
         "debug" => "dev",
         other => other,
     };
-    let status = Command::new(cargo)
-        .args(["build", "--workspace", target_option, name])
-        .args(["--profile", profile, "--target-dir"])
-        .arg(directory.parent().unwrap())
-        .current_dir(repository_path(""))
-        .status()
-        .unwrap();
-    assert!(status.success(), "`cargo build` failed for `{name}`");
+    let mut cargo = Command::new(env::var_os("CARGO")?);
+    cargo
+        .args(["build", "--profile", profile, "--target-dir"])
+        .arg(directory.parent().unwrap());
+    Some(cargo)
+}
+
+fn build(command: &mut Command) {
+    let status = command.current_dir(repository_path("")).status().unwrap();
+    assert!(status.success(), "{command:?} failed");
 }

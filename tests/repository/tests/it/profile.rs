@@ -1,8 +1,8 @@
-//! The development profile turns debug assertions on only for the crates that have some.
+//! The settings of the development profile for the workspace's crates.
 
 use std::fs;
 
-use crate::tree::{files, metadata, root};
+use crate::tree::{files, metadata, root, table};
 
 #[test]
 fn every_crate_with_a_debug_assertion_has_them_enabled() {
@@ -23,6 +23,26 @@ fn every_crate_with_a_debug_assertion_has_them_enabled() {
         assert!(
             is_enabled || !has_assertion,
             "set `debug-assertions = true` for {} under [profile.dev.package]",
+            package.name
+        );
+    }
+}
+
+/// The profile's defaults are for third-party crates, so a crate that it does not list is optimized.
+#[test]
+fn the_development_profile_optimizes_no_crate_of_the_workspace() {
+    let manifest = table("../../Cargo.toml");
+    let listed = &manifest["profile"]["dev"]["package"];
+    // The model checker runs for longer than it compiles.
+    let packages = metadata().packages.into_iter();
+    for package in packages.filter(|package| package.name != "chancery-models") {
+        let settings = listed.get(package.name.as_str());
+        let level = settings.and_then(|it| it.get("opt-level")?.as_integer());
+        assert_eq!(
+            level,
+            Some(0),
+            "set `opt-level = 0` for {} under [profile.dev.package], and optimize it in \
+             .cargo/optimized.toml if a node or a gateway runs it for a request",
             package.name
         );
     }
