@@ -1,8 +1,9 @@
 # The commands for building and testing Chancery. `make help-all` lists them; CONTRIBUTING.md and
 # tests/README.md explain them.
 #
-# Every target selects the whole workspace, or one crate together with chancery-features. Cargo then
-# resolves one set of features, and compiles each third-party crate once.
+# Development builds select the whole workspace, or some crates together with chancery-features. Cargo then
+# resolves one set of features, and compiles each third-party crate once. Those features include test code,
+# so release builds select a single package.
 
 SHELL := /bin/sh
 .DEFAULT_GOAL := help
@@ -22,14 +23,18 @@ export PATH := $(PATH):$(CHANCERY_TOOLS)/bin
 export PYTHONPYCACHEPREFIX := $(TARGET)/pycache
 unexport PYTHONDONTWRITEBYTECODE
 
-# The binary that the suites test: the development build, or CHANCERY_BIN, which Cargo then does not build.
-TESTED := $(abspath $(or $(CHANCERY_BIN),$(TARGET)/debug/chancery))
+# $(BUILD_OPTIMIZED) --bin NAME builds $(OPTIMIZED)/NAME.
+BUILD_OPTIMIZED := tests/harness/scripts/optimized.sh build --workspace
+OPTIMIZED := $(TARGET)/optimized/debug
+# The binary that the suites test: the optimized development build, or CHANCERY_BIN, which Cargo then does not build.
+TESTED := $(abspath $(or $(CHANCERY_BIN),$(OPTIMIZED)/chancery))
 # Tells the tests that the binary is up to date, so that they do not each run Cargo.
 WITH_BINARY := CHANCERY_BIN="$(TESTED)"
 IN_NAMESPACES := $(WITH_BINARY) tests/harness/scripts/namespace.sh
-BINARIES := --bin chancery --bin demo
+RUN_STEPS := tests/harness/tiers/steps.py
+RUST_TESTS := tests/harness/tiers/rust.py
 
-EVERYDAY := setup build demo fix check test test-crate test-all handbook clients reference stubs bench package \
+EVERYDAY := setup build demo fix check-changed check test test-crate test-all handbook clients reference stubs bench package \
 	release-check help-all
 # $(call describe,TARGETS,WIDTH) prints the description of each of these targets, or else of every target.
 describe = awk -F ':.*\#\# ' -v names='$(1)' '/^[a-z-]+:.*\#\# / { text[$$1] = $$2; all = all " " $$1 } \
@@ -55,60 +60,61 @@ rocksdb: compilers
 rocksdb-optimized: compilers ## Compile RocksDB with optimization, before `cargo build --release`
 	@deploy/rocksdb.sh --optimized
 
-build: rocksdb ## Build the binaries
-	@cargo build --workspace $(BINARIES)
+build: rocksdb ## Build the binaries, without optimization
+	@cargo build --workspace --bin chancery --bin demo
 
 demo: build ## Kill a leader under load, then run an isolated agent and stop it
 	@"$$CARGO_TARGET_DIR/debug/demo" $(ARGS)
 
-# The steps of each run, in the notation of tests/harness/scripts/steps.sh. Cargo locks the target directory, so
-# compilation overlaps only with downloads and with suites that do not call Cargo. Suites that run in
-# parallel share no port and no directory.
-QUICK_CHECKS := check-format check-scripts check-workflows check-protos check-dependencies check-simulator-patch
-SLOW_CHECKS := check-clippy check-docs
-LINTS := check-packages,check-suites
-INSTALL := install-test-tools,install-packages,interop-tools,install-oauth,install-console,install-differential,install-github,install-agents,install-isolation
-SCRIPTED := beside:handbook beside:typescript python go
-CLIENT_SUITES := oauth-clients examples differential-quick github-quick providers-quick beside:agents-quick daily-quick isolation
-RUST_SUITES := test-rust test-extended demo test-docs
-# What `make test-all` runs and CI does not.
-SLOW_SUITES := conformance go-extended export-quick
+# The three tiers are check-changed, ci and test-all. Their steps are in the notation of steps.py, cheapest
+# first. Cargo locks the target directory, so compilation overlaps only with steps that do not call Cargo.
+# Suites that run in parallel share no port and no directory.
+check-changed: rocksdb ## Check and test what uncommitted work or the last commit can affect; BASE=… compares with a commit
+	@tests/harness/tiers/changed.py $(BASE)
 
-test: rocksdb ## Test the crates, the docs' commands and the client packages
-	@tests/harness/scripts/steps.sh binary keep-going install-test-tools beside:build-tests $(SCRIPTED) wait test-rust test-docs
+check: ## Check formatting, lints, types, protos, licences and API documentation
+	@$(RUN_STEPS) compilers check-format check-links check-simulator-patch check-workflows check-scripts check-protos \
+		check-dependencies beside:check-packages,check-suites rocksdb check-clippy check-docs
 
-test-all: rocksdb ## Add upgrade, interop, conformance, browser, loom and simulation tests
-	@tests/harness/scripts/steps.sh beside:$(INSTALL),install-conformance binary released wait \
-		idle:build-tests,build-sim-smoke,loom $(CLIENT_SUITES) $(SCRIPTED) wait $(RUST_SUITES) sim-smoke $(SLOW_SUITES)
+test: ## Test the crates, the client packages and the docs' commands, then run real clusters
+	@$(RUN_STEPS) install-test-tools test-harness rocksdb build-tests keep-going test-unit test-docs binary \
+		beside:handbook beside:go,typescript python wait test-e2e
 
-check: rocksdb ## Check formatting, lints, types, protos, licences and API documentation
-	@tests/harness/scripts/steps.sh $(QUICK_CHECKS) beside:$(LINTS) $(SLOW_CHECKS)
-
-# .ci/run runs this target: check, test-all without the slow suites, and bench-guard.
+# The gate, which .ci/run runs.
 ci:
-	@tests/harness/scripts/steps.sh compilers $(QUICK_CHECKS) beside:$(INSTALL),$(LINTS) rocksdb $(SLOW_CHECKS) \
-		binary released wait idle:build-tests,build-sim-smoke,loom $(CLIENT_SUITES) $(SCRIPTED) wait $(RUST_SUITES) sim-smoke bench-guard
+	@$(RUN_STEPS) check check-simulator test test-upgrade
 
-# Two jobs of .github/workflows/ci.yml.
-ci-rust:
-	@tests/harness/scripts/steps.sh beside:install-test-tools,interop-tools,install-console binary released \
-		build-tests wait $(RUST_SUITES) loom bench-guard
+test-all: ## Run the gate, and add older releases, third-party clients, load, faults and simulation
+	@$(RUN_STEPS) ci full-rust full-clients full-rest
 
-ci-clients:
-	@tests/harness/scripts/steps.sh beside:$(INSTALL) binary wait $(CLIENT_SUITES) $(SCRIPTED)
+# What test-all adds, in parts that can run on different machines.
+full-rust:
+	@$(RUN_STEPS) beside:install-test-tools,interop-tools,install-console demo binary released build-tests loom wait \
+		test-extended test-load bench-guard
+
+full-clients:
+	@$(RUN_STEPS) beside:install-test-tools,interop-tools,install-oauth,install-differential,install-github,install-agents,install-isolation \
+		binary wait oauth-clients examples differential-quick github-quick providers-quick beside:agents-quick daily-quick isolation
+
+full-rest:
+	@$(RUN_STEPS) beside:install-test-tools,install-conformance binary released wait sim-smoke export-quick go-extended \
+		conformance test-scale
 
 # The drills have deadlines, so they run one at a time. With CI=true, a skipped check is a failure.
-release-check: rocksdb ## Run every suite that CI does not, including the drills (needs root)
-	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" tests/harness/scripts/steps.sh \
-		beside:install-test-tools,install-deploy binary released wait check-sdk-rust $(SLOW_SUITES) \
+release-check: rocksdb ## Run every suite that `make test-all` does not, including the drills (needs root)
+	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" $(RUN_STEPS) \
+		beside:install-test-tools,install-deploy binary released wait check-sdk-rust \
 		upstream differential github operations accounts providers story agents agents-isolated daily llama \
 		package-quick package-test deploy-check attacks nemesis powercut \
 		drill-expiry drill-replace drill-go drill-records drill-refresh-kills drill-keycloak \
 		drill-people drill-approvals drill-isolation-kills kubernetes
 
-# Set TEST on the command line. An environment variable named TEST must not deselect tests.
+# Set these on the command line. Environment variables of the same names must not deselect tests.
 TEST =
-ONE_CRATE = -p chancery-$(or $(CRATE),$(error name a crate: make test-crate CRATE=authority)) -p chancery-features
+CRATE =
+BASE =
+PAGES =
+SELECTED = $(if $(CRATE),--crate $(CRATE)) $(if $(TEST),--test $(TEST))
 # The programs that the tests of a crate start.
 NEEDS_internals := binary
 NEEDS_workload := binary
@@ -116,39 +122,56 @@ NEEDS_tests := binary sdk-examples install-test-tools
 
 # Doctests are selected by their names: --doc would compile chancery-features, and with it every crate.
 test-crate: rocksdb $(NEEDS_$(CRATE)) ## Test one crate: CRATE=authority; TEST=text selects tests by name
-	@$(if $(NEEDS_$(CRATE)),$(WITH_BINARY)) tests/harness/scripts/rust.sh default "$(TEST)" $(ONE_CRATE)
-	@[ -n "$(TEST)" ] || cargo test --quiet $(ONE_CRATE) -- '(line'
+	@$(if $(CRATE),,$(error name a crate: make test-crate CRATE=authority))
+	@$(if $(NEEDS_$(CRATE)),$(WITH_BINARY)) $(RUST_TESTS) crate $(SELECTED)
+	@[ -n "$(TEST)" ] || cargo test --quiet -p chancery-$(CRATE) -p chancery-features -- '(line'
 
-test-rust: binary
-	@$(WITH_BINARY) tests/harness/scripts/rust.sh default "$(TEST)" --workspace
+test-unit: rocksdb ## Run the Rust tests that start no node; TEST=text selects tests by name, here and below
+	@$(RUST_TESTS) unit $(SELECTED)
 
-test-extended: binary released interop-tools install-console ## Run the Rust tests that need a released binary, a third-party program or Chromium; TEST=text selects tests by name
-	@$(WITH_BINARY) tests/harness/scripts/rust.sh extended "$(TEST)" --workspace
+test-e2e: binary install-test-tools ## Run the Rust tests that start real processes
+	@$(WITH_BINARY) $(RUST_TESTS) e2e $(SELECTED)
+
+test-upgrade: binary released-latest install-test-tools ## Upgrade a running cluster from the latest release
+	@$(WITH_BINARY) $(RUST_TESTS) upgrade $(SELECTED)
+
+test-extended: binary released interop-tools install-console ## Run the Rust tests that need an older release, a third-party program or Chromium
+	@$(WITH_BINARY) $(RUST_TESTS) extended $(SELECTED)
+
+test-load: binary install-test-tools ## Run the Rust tests under load and faults
+	@$(WITH_BINARY) $(RUST_TESTS) load $(SELECTED)
+
+test-scale: binary ## Start a node with a million agents, and record a million mints (writes a gigabyte)
+	@$(WITH_BINARY) $(RUST_TESTS) scale --config .cargo/optimized.toml --crate consensus tests $(SELECTED)
 
 # --doc would also run rustdoc on the crates that have `doctest = false`.
 test-docs: rocksdb
 	@cargo test --quiet --workspace -- '(line'
 
-build-tests: build
+test-harness:
+	@python3 -m unittest discover --start-directory tests/harness/tiers
+
+build-tests: rocksdb
 	@cargo test --no-run --workspace
 
-binary: $(if $(CHANCERY_BIN),,rocksdb)
-	@$(if $(CHANCERY_BIN),true,cargo build --workspace --bin chancery)
+binary: $(if $(CHANCERY_BIN),,rocksdb) ## Build the optimized binary that tests start, as target/optimized/debug/chancery
+	@$(if $(CHANCERY_BIN),true,$(BUILD_OPTIMIZED) --bin chancery)
 
 sdk-examples:
 	@cargo build --workspace --examples
 
+# Oldest first, as in tests/harness/rust/released.rs.
+RELEASES := 9d3fb3d def14724 b7da7d17 158392b8 eabbfc65
+
 released:
-	@tests/releases/build.sh "$$CHANCERY_RELEASED" 9d3fb3d def14724 b7da7d17 158392b8
+	@tests/releases/build.sh "$$CHANCERY_RELEASED" $(RELEASES)
+
+released-latest:
+	@tests/releases/build.sh "$$CHANCERY_RELEASED" $(lastword $(RELEASES))
 
 install-test-tools:
 	@tests/harness/scripts/need.sh curl:curl ip:iproute2 openssl:openssl sysctl:procps
 	@tests/harness/scripts/tool.sh cargo-nextest || true
-
-install-packages:
-	@go/check.sh "$(TARGET)/clients/go" --install
-	@python/check.sh "$(TARGET)/clients/python" --install
-	@typescript/check.sh "$(TARGET)/clients/typescript" --install
 
 install-oauth:
 	@tests/clients/oauth/install.sh "$(TARGET)/clients/oauth"
@@ -200,94 +223,98 @@ drill-expiry: binary install-test-tools ## Step the clocks past day 400 with onl
 	@deploy/check/expiry.sh "$(TESTED)"
 
 drill-records: rocksdb ## Kill gateways and nodes during 10,000 writes, and check that each has a record
-	@cargo build --workspace --bin chancery --bin drill-records
-	@"$$CARGO_TARGET_DIR/debug/drill-records"
+	@$(BUILD_OPTIMIZED) --bin chancery --bin drill-records
+	@"$(OPTIMIZED)/drill-records"
 
 bench-records: rocksdb binary ## Measure the latency of recording in advance, and the size of a record on a node
-	@cargo build --workspace --bin drill-records
-	@$(WITH_BINARY) "$$CARGO_TARGET_DIR/debug/drill-records" benchmark
+	@$(BUILD_OPTIMIZED) --bin drill-records
+	@$(WITH_BINARY) "$(OPTIMIZED)/drill-records" benchmark
 
 drill-approvals: binary ## Kill gateways and leaders during 1,000 calls that are approved once, and check that none is sent twice
-	@APPROVED_CALLS=1000 $(WITH_BINARY) cargo test --workspace --test e2e approvals::kills -- --nocapture
+	@APPROVED_CALLS=1000 $(WITH_BINARY) cargo test --workspace --test e2e approvals::kills -- --include-ignored --nocapture
 
 drill-replace: rocksdb ## Replace every node, restart every gateway and rotate all keys and certificates under load
-	@cargo build --workspace --bin chancery --bin drill-replace
-	@"$$CARGO_TARGET_DIR/debug/drill-replace"
+	@$(BUILD_OPTIMIZED) --bin chancery --bin drill-replace
+	@"$(OPTIMIZED)/drill-replace"
 
 drill-export: rocksdb binary ## Export 10 million calls while the exporter and nodes are killed, query them with DuckDB and ClickHouse, and measure the exporter
-	@cargo build --workspace --bin drill-export
+	@$(BUILD_OPTIMIZED) --bin drill-export
 	@$(WITH_BINARY) tests/drills/export/run.sh "$$CARGO_TARGET_DIR" "$(or $(RECORDS),10000000)" duckdb chdb
 
 export-quick: rocksdb
-	@cargo build --workspace --bin chancery --bin drill-export
+	@$(BUILD_OPTIMIZED) --bin chancery --bin drill-export
 	@tests/drills/export/run.sh "$$CARGO_TARGET_DIR" 20000 duckdb
 
 attacks: rocksdb ## Run known attacks against a local three-node cluster, and check that each one fails
-	@cargo build --workspace --bin chancery --bin attacks
-	@"$$CARGO_TARGET_DIR/debug/attacks"
+	@$(BUILD_OPTIMIZED) --bin chancery --bin attacks
+	@"$(OPTIMIZED)/attacks"
 
 soak: rocksdb ## Run three nodes for an hour under mixed load, then with abusive clients (see docs/internals/long-runs.md)
-	@cargo build --workspace --bin chancery --bin soak
-	@CHANCERY_SOAK_OUT="$${CHANCERY_SOAK_OUT:-$$CARGO_TARGET_DIR/soak}" "$$CARGO_TARGET_DIR/debug/soak"
+	@$(BUILD_OPTIMIZED) --bin chancery --bin soak
+	@CHANCERY_SOAK_OUT="$${CHANCERY_SOAK_OUT:-$$CARGO_TARGET_DIR/soak}" "$(OPTIMIZED)/soak"
 
 nemesis: rocksdb ## Inject faults into real nodes and check the guarantees: ROUNDS=100; FROM=n continues at round n
-	@cargo build --workspace --bin chancery --bin nemesis
+	@$(BUILD_OPTIMIZED) --bin chancery --bin nemesis
 	@CHANCERY_NEMESIS_OUT="$${CHANCERY_NEMESIS_OUT:-$$CARGO_TARGET_DIR/nemesis}" \
-		ROUNDS="$(or $(ROUNDS),100)" FROM="$(or $(FROM),0)" "$$CARGO_TARGET_DIR/debug/nemesis"
+		ROUNDS="$(or $(ROUNDS),100)" FROM="$(or $(FROM),0)" "$(OPTIMIZED)/nemesis"
 
 powercut: rocksdb ## Simulate power failures on real nodes: ROUNDS=100; FROM=n continues at round n
-	@cargo build --workspace --bin chancery --bin powercut
+	@$(BUILD_OPTIMIZED) --bin chancery --bin powercut
 	@CHANCERY_POWERCUT_OUT="$${CHANCERY_POWERCUT_OUT:-$$CARGO_TARGET_DIR/powercut}" \
-		ROUNDS="$(or $(ROUNDS),100)" FROM="$(or $(FROM),0)" "$$CARGO_TARGET_DIR/debug/powercut"
+		ROUNDS="$(or $(ROUNDS),100)" FROM="$(or $(FROM),0)" "$(OPTIMIZED)/powercut"
 
 # Benchmarks use a release build. BINARY=… measures another chancery binary, such as a packaged one.
 MEASURED := $(if $(BINARY),CHANCERY_MEASURED="$(abspath $(BINARY))") "$$CARGO_TARGET_DIR/release"
 # Like the packages, benchmarks use AWS-LC's default entropy source, which .cargo/config.toml turns off.
 RELEASE_CARGO := AWS_LC_SYS_NO_JITTER_ENTROPY=0 cargo
+BUILD_BENCH := $(RELEASE_CARGO) build --release -p chancery-benches
+
+measured: rocksdb-optimized
+	@$(if $(BINARY),true,$(RELEASE_CARGO) build --release -p chancery-cli)
+
 # PART is calls, https, signatures, verifier, reporting, packages, restart, connections, gateway, models, budgets,
 # cluster, overload, idle, agents or 'call-log [CALLS]'.
-bench: rocksdb-optimized $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes); PART=… selects one
-	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-report
+bench: measured $(if $(filter-out restart,$(firstword $(PART))),,released) ## Compare each operation with its baseline (30 minutes); PART=… selects one
+	@$(BUILD_BENCH) --bin bench-report
 	@$(MEASURED)/bench-report "$$CARGO_TARGET_DIR/bench" $(PART)
 
-bench-growth: rocksdb-optimized ## Measure how the cost of a mint, a check and a write grows with the cluster (an hour)
-	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-growth
+bench-growth: measured ## Measure how the cost of a mint, a check and a write grows with the cluster (an hour)
+	@$(BUILD_BENCH) --bin bench-growth
 	@$(MEASURED)/bench-growth "$$CARGO_TARGET_DIR/bench"
 
-bench-scale: rocksdb-optimized ## Measure the capacity of 1, 3, 5 and 9 nodes (6 minutes, needs root); PART=hour measures memory over an hour
-	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-scale
+bench-scale: measured ## Measure the capacity of 1, 3, 5 and 9 nodes (6 minutes, needs root); PART=hour measures memory over an hour
+	@$(BUILD_BENCH) --bin bench-scale
 	@$(MEASURED)/bench-scale "$$CARGO_TARGET_DIR/bench" $(PART)
 
-bench-peers: rocksdb-optimized ## Compare Chancery with a minimal server, and with SPIRE, Vault, nginx, etcd and Redis if they are installed: PART=tokens, fleet, streams, sdk, writes or checks
-	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-peers
+bench-peers: measured ## Compare Chancery with a minimal server, and with SPIRE, Vault, nginx, etcd and Redis if they are installed: PART=tokens, fleet, streams, sdk, writes or checks
+	@$(BUILD_BENCH) --bin bench-minimal --bin bench-peers
 	@$(MEASURED)/bench-peers "$$CARGO_TARGET_DIR/bench" $(PART)
 
-bench-layers: rocksdb-optimized ## Count the instructions, allocations and copies of whole requests by layer (needs valgrind): PART=mints, checks, writes or forwarded
+bench-layers: measured ## Count the instructions, allocations and copies of whole requests by layer (needs valgrind): PART=mints, checks, writes or forwarded
 	@tests/harness/scripts/need.sh valgrind:valgrind
-	@$(RELEASE_CARGO) build --release --workspace --bin chancery --bin bench-minimal --bin bench-layers
+	@$(BUILD_BENCH) --bin bench-minimal --bin bench-layers
 	@$(MEASURED)/bench-layers $(PART)
 
-bench-steps: rocksdb-optimized ## Benchmark each step of a mint, a check and a write; STEPS=text selects steps by name
-	@$(RELEASE_CARGO) build --release --workspace --bin chancery
-	@$(RELEASE_CARGO) bench --workspace --bench micro -- "$(STEPS)"
+bench-steps: measured ## Benchmark each step of a mint, a check and a write; STEPS=text selects steps by name
+	@$(RELEASE_CARGO) bench -p chancery-benches --bench micro -- "$(STEPS)"
 
 bench-guard: rocksdb ## Check the work of hot paths and whole requests against their budgets (needs valgrind); RECORD=1 resets those of requests
 	@if tests/harness/scripts/need.sh valgrind:valgrind; then \
-		cargo build --workspace --bin chancery --bin bench-guard && "$$CARGO_TARGET_DIR/debug/bench-guard" $(if $(filter 1,$(RECORD)),--record); \
+		$(BUILD_OPTIMIZED) --bin chancery --bin bench-guard && "$(OPTIMIZED)/bench-guard" $(if $(filter 1,$(RECORD)),--record); \
 	else tests/harness/scripts/skip.sh "bench-guard: valgrind is not installed"; fi
 
 revoke-report: rocksdb ## Measure how long a revoked token is still accepted, and write docs/reference/revocation-latency.md
-	@cargo build --workspace --bin chancery --bin revoke-report
-	@"$$CARGO_TARGET_DIR/debug/revoke-report" --docs docs/reference
+	@$(BUILD_OPTIMIZED) --bin chancery --bin revoke-report
+	@"$(OPTIMIZED)/revoke-report" --docs docs/reference
 
-handbook: binary ## Run the docs' commands on real nodes; REWRITE=1 updates their output
+handbook: binary check-links ## Run the docs' commands on real nodes; REWRITE=1 updates their output
 	@REWRITE= python3 tests/repository/handbook/test_handbook.py
 	@if go/usable.sh; then go -C go build ./examples/... || exit; omit='^#'; \
 	else tests/harness/scripts/skip.sh "the README's commands: they need Go 1.25" || exit; omit='^#|,README.md$$'; fi && \
 	python3 tests/repository/handbook "$(TESTED)" $(or $(PAGES),$$(grep -Ev "$$omit" tests/repository/handbook/pages.txt))
 
 reference: binary ## Regenerate docs/reference from the code
-	@REWRITE=1 $(WITH_BINARY) tests/harness/scripts/rust.sh default reference_is_current --workspace
+	@REWRITE=1 $(WITH_BINARY) $(RUST_TESTS) crate --test reference_is_current
 
 prices: ## Regenerate the bundled model prices from the genai-prices package in tests/clients/gateway
 	@tests/clients/gateway/install.sh "$(TARGET)/interop/gateway"
@@ -307,8 +334,9 @@ clients: check-packages go python typescript ## Lint, type-check and test the Go
 go python typescript: binary
 	@$(WITH_BINARY) $@/check.sh "$(TARGET)/clients/$@"
 
-go-extended: binary released sdk-examples
-	@$(WITH_BINARY) CHANCERY_VERDICTS="$(TARGET)/debug/examples/verdicts" go/check.sh "$(TARGET)/clients/go" --differential
+go-extended: binary released
+	@$(BUILD_OPTIMIZED) --example verdicts
+	@$(WITH_BINARY) CHANCERY_VERDICTS="$(OPTIMIZED)/examples/verdicts" go/check.sh "$(TARGET)/clients/go" --differential
 	@$(WITH_BINARY) go/check.sh "$(TARGET)/clients/go" --grpcurl
 	@for release in "$$CHANCERY_RELEASED"/*/chancery; do \
 		[ ! -e "$$release" ] || CHANCERY_BIN="$$release" go/check.sh "$(TARGET)/clients/go" 'TestExamples|TestRevokedTokenIsRefused' || exit; \
@@ -328,10 +356,10 @@ interop-tools: ## Install the third-party programs that `make test-extended` nee
 	@tests/clients/gateway/install.sh "$(TARGET)/interop/gateway"
 
 interop: rocksdb ## Test third-party programs and all examples against real nodes
-	@tests/harness/scripts/steps.sh test-interop clients oauth-clients examples conformance console
+	@$(RUN_STEPS) test-interop clients oauth-clients examples conformance console
 
 test-interop: binary interop-tools
-	@$(WITH_BINARY) tests/harness/scripts/rust.sh extended interop:: --workspace
+	@$(WITH_BINARY) $(RUST_TESTS) extended --test interop::
 
 oauth-clients: binary install-oauth ## Test the OAuth clients of docs/reference/compatible-clients.md against a node
 	@$(WITH_BINARY) tests/clients/oauth/run.sh "$(TARGET)/clients/oauth"
@@ -428,7 +456,7 @@ bench-isolation: binary ## Measure what isolation adds to the start of a run and
 	@$(WITH_BINARY) tests/clients/isolation/run.sh benchmark
 
 console: binary install-console ## Test the web console in Chromium; PICTURES=docs/operations regenerates the screenshots
-	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) tests/harness/scripts/rust.sh extended console:: --workspace
+	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) $(RUST_TESTS) extended --test console::
 
 llama: binary ## Check that budgets are charged what a real llama.cpp server reports (downloads a 270 MB model)
 	@tests/clients/llama/install.sh "$(TARGET)-llama"
@@ -437,19 +465,22 @@ llama: binary ## Check that budgets are charged what a real llama.cpp server rep
 
 loom: ## Check the order in which revocations are published, under every thread interleaving
 	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/base/revocation/tests/loom-rustc.sh" \
-		cargo test -p chancery-revocation -p chancery-features --test revocation publication_loom
+		cargo test --config .cargo/optimized.toml -p chancery-revocation -p chancery-features --test revocation publication_loom
 
 # The simulator is built from a copy of the sources that has deliberate bugs: see docs/internals/simulation-bugs.md.
-BUILD_SIMULATOR := tests/verification/mutation/source.sh copy "$(TARGET)/simulation-source" && \
+# $(call on_simulator,COMMAND) runs that command of Cargo on the copy.
+on_simulator = tests/verification/mutation/source.sh copy "$(TARGET)/simulation-source" && \
 	CARGO_TARGET_DIR="$(TARGET)" RUSTC_WRAPPER="$(CURDIR)/tests/verification/simulation/rustc.sh" \
 	RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/tests/verification/simulation/rustc.sh" \
-	cargo build --manifest-path "$(TARGET)/simulation-source/Cargo.toml" -p chancery-simulation
+	cargo $(1) --manifest-path "$(TARGET)/simulation-source/Cargo.toml" -p chancery-simulation
+# Without optimization, the simulator reuses the third-party crates that the tests and Clippy compiled.
+SMOKE := -p chancery-features --bin chancery-simulation --config tests/verification/simulation/smoke.toml
 SIMULATOR := "$(TARGET)/simulation/chancery-simulation"
 SEED ?= 1
 HOURS ?= 1
 
 simulation: rocksdb-optimized
-	@$(BUILD_SIMULATOR) --quiet --profile simulation
+	@$(call on_simulator,build) --quiet --profile simulation
 
 sim: simulation ## Replay one simulated cluster: SEED=…, ARGS="--trace --mutation …"
 	@$(SIMULATOR) run --seed $(SEED) $(ARGS)
@@ -460,18 +491,24 @@ sim-soak: simulation ## Simulate clusters under faults on all cores: HOURS=…
 sim-hunt: simulation ## Inject each deliberate bug, and search for a simulation seed that exposes it: ARGS=names
 	@$(SIMULATOR) hunt $(ARGS)
 
-# This build is not optimized, so it reuses the third-party crates that the tests compiled.
+check-simulator: rocksdb
+	@$(call on_simulator,check) $(SMOKE)
+
 build-sim-smoke: rocksdb
-	@$(BUILD_SIMULATOR) -p chancery-features --bin chancery-simulation --config tests/verification/simulation/smoke.toml
+	@$(call on_simulator,build) $(SMOKE)
 
 # In seed 67, the log of a node with a slow disk passes the snapshot that the node is receiving.
 sim-smoke: build-sim-smoke
+	@"$(TARGET)/debug/chancery-simulation" scenarios
 	@"$(TARGET)/debug/chancery-simulation" run --seed 67
 	@"$(TARGET)/debug/chancery-simulation" same --seconds 6 1 2 3
 	@"$(TARGET)/debug/chancery-simulation" soak --seeds 8 --seconds 15 --hours 0.1
 
 check-format:
 	@cargo fmt --all --check
+
+check-links:
+	@python3 tests/repository/handbook --links
 
 check-suites: ## Lint and type-check the tests that are not written in Rust
 	@tests/harness/scripts/lint.sh
@@ -501,9 +538,8 @@ check-packages:
 	@python/check.sh "$(TARGET)/clients/python" --lint
 	@typescript/check.sh "$(TARGET)/clients/typescript" --lint
 
-# Clippy 1.95 can crash on the incremental cache of an earlier commit.
 check-clippy: rocksdb
-	@$(if $(CI),CARGO_INCREMENTAL=0) cargo clippy --workspace --all-targets -- -D warnings
+	@cargo clippy --workspace --all-targets -- -D warnings
 
 check-docs: rocksdb
 	@RUSTDOCFLAGS="-D warnings" cargo doc --workspace --no-deps
@@ -511,6 +547,9 @@ check-docs: rocksdb
 deny: ## Check dependencies for licences, bans, sources and security advisories (needs the network)
 	@tests/harness/scripts/tool.sh cargo-deny || { echo "cargo install --locked cargo-deny" >&2; exit 1; }
 	@cargo deny check
+
+outdated: ## Report advisories and newer versions of crates and Go modules (needs the network)
+	@tests/repository/dependencies.sh
 
 mutants: rocksdb ## Run mutation tests on the code that validates tokens and commands: ARGS="-p chancery-revocation"
 	@cargo mutants --version >/dev/null 2>&1 || { echo "cargo install --locked cargo-mutants" >&2; exit 1; }

@@ -2,7 +2,7 @@
 # go/check.sh DIR [TEST | --lint | --install | --drill | --differential | --grpcurl | --bench | --fuzz]
 #
 # Runs the tests of the Go package, or those that match the pattern TEST. The tests start nodes: CHANCERY_BIN
-# names the binary, by default the workspace's debug build. The tools are installed into DIR, once.
+# names the binary, by default that of `make binary`. The tools are installed into DIR, once.
 #
 #   --lint          runs gofmt, go vet and staticcheck
 #   --install       only downloads the modules, and installs staticcheck
@@ -16,7 +16,7 @@ set -eu
 tools=${1:?usage: go/check.sh DIRECTORY-FOR-TOOLS}
 mkdir -p "$tools"
 tools=$(cd "$tools" && pwd)
-CHANCERY_BIN=$(realpath -m "${CHANCERY_BIN:-${CARGO_TARGET_DIR:-$(dirname "$0")/../target}/debug/chancery}")
+CHANCERY_BIN=$(realpath -m "${CHANCERY_BIN:-${CARGO_TARGET_DIR:-$(dirname "$0")/../target}/optimized/debug/chancery}")
 export CHANCERY_BIN
 cd "$(dirname "$0")"
 ./usable.sh || exec ../tests/harness/scripts/skip.sh "the Go package: it needs Go 1.25"
@@ -70,5 +70,11 @@ case ${2:-} in
     done
     ;;
 --*) echo "unknown option $2: see the top of go/check.sh" >&2 && exit 2 ;;
-*) run -run "${2:-.}" . ;;
+*)
+    # Only the verbose output names every test, which the count needs.
+    run -v -run "${2:-.}" . >"$tools/test.log" 2>&1 && status=0 || status=$?
+    if [ $status = 0 ]; then grep -e '--- SKIP' -e '^ok' "$tools/test.log"; else grep -v '^=== ' "$tools/test.log"; fi
+    echo "go: $(grep -c '^--- PASS' "$tools/test.log") passed, $(grep -c '^--- FAIL' "$tools/test.log") failed"
+    exit $status
+    ;;
 esac

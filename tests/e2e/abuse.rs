@@ -87,6 +87,7 @@ async fn service(cluster: &Cluster) -> Client {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn idle_clients_and_slow_subscribers_cost_little_and_do_not_block_others() {
     const WATCHERS: usize = 100;
     raise_open_files();
@@ -135,6 +136,7 @@ const FILES: usize = 700;
 /// The node reserves file descriptors for its databases, and unauthenticated clients get only a
 /// share of the rest.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_node_with_a_low_open_file_limit_serves_registered_clients_in_a_connection_flood() {
     raise_open_files();
     let mut cluster = Cluster::of(1).await;
@@ -193,6 +195,7 @@ async fn connect_unknown(
 const EACH_KIB: u64 = 64;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn ten_thousand_unfinished_posts_use_bounded_memory_and_block_no_other_client() {
     const CLIENTS: usize = 10_000;
     raise_open_files();

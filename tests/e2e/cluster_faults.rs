@@ -33,6 +33,7 @@ struct Written {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn acknowledged_writes_survive_the_loss_of_each_node_in_turn() {
     let mut cluster = Cluster::of(3).await;
     for node in &cluster.nodes {
@@ -90,6 +91,7 @@ async fn acknowledged_writes_survive_the_loss_of_each_node_in_turn() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn an_isolated_node_refuses_requests_until_it_is_connected_again() {
     let cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "patient").await;
@@ -154,6 +156,7 @@ async fn mint_once(agent: &Client) -> Result<v1::MintResponse, tonic::Status> {
 
 /// A member whose disk is empty has lost its votes, so it refuses to start.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_member_with_an_empty_disk_refuses_to_start() {
     let mut cluster = Cluster::of(1).await;
     cluster.nodes[0].kill();
@@ -199,6 +202,7 @@ fn assert_refuses_to_start(cluster: &Cluster, position: usize, data: &std::path:
 
 /// Follows the replacement procedure that the empty-disk error recommends.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_node_that_lost_its_disk_is_replaced_by_one_with_a_new_node_number() {
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "steady").await;

@@ -32,6 +32,7 @@ async fn mint_in_turn(client: Client, count: usize, minted: Arc<AtomicUsize>) ->
 /// 200 tasks share one client. Requests that wait on the streams to a killed node are sent to
 /// another node, each by itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn tasks_that_share_a_client_lose_no_mint_when_a_node_is_killed() {
     const TASKS: usize = 200;
     const MINTS: usize = 40;
@@ -76,6 +77,7 @@ async fn flood(mut stream: MintStream, count: usize, answered: Arc<AtomicUsize>)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_flood_of_mints_by_one_agent_does_not_starve_another_agent() {
     const STREAMS: usize = 64;
     const EACH: usize = 400;

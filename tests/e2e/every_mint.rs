@@ -216,6 +216,7 @@ async fn compare_records(mints: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn each_of_4000_mints_is_in_the_issuance_log_or_in_a_reported_gap() {
     compare_records(4_000).await;
 }
@@ -223,7 +224,7 @@ async fn each_of_4000_mints_is_in_the_issuance_log_or_in_a_reported_gap() {
 /// To run only this test and see its figures: `cargo test --workspace --test e2e a_million_mints --
 /// --ignored --nocapture`. `CHANCERY_MINTS` sets another number.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "takes minutes and half a gigabyte"]
+#[ignore = "takes minutes and half a gigabyte: make test-scale"]
 async fn each_of_a_million_mints_has_a_record() {
     let mints = std::env::var(MINTS).map_or(1_000_000, |mints| mints.parse().unwrap());
     compare_records(mints).await;

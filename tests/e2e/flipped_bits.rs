@@ -200,6 +200,7 @@ fn flips() -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_node_never_serves_data_with_a_flipped_bit() {
     let mut rig = Rig::set_up().await;
     let mut rng = Rng::with_seed(4);
@@ -254,6 +255,7 @@ async fn a_node_never_serves_data_with_a_flipped_bit() {
 /// RocksDB mistakes a record with a corrupt length for a torn write, and drops it and all later
 /// records. A corrupt type makes it loop forever.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_flipped_header_in_a_manifest_is_refused_or_changes_no_answer() {
     let mut rig = Rig::set_up().await;
     let kinds = rig.kinds();

@@ -27,6 +27,7 @@ fn fleet(number: usize) -> Vec<v1::AgentSpec> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn suspensions_succeed_when_all_disks_are_full() {
     let mut disks = Vec::new();
     let mut cluster = Cluster::on_three_hosts(|node| {
@@ -68,6 +69,7 @@ async fn suspensions_succeed_when_all_disks_are_full() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_mint_that_needs_a_sync_is_refused_within_its_deadline_on_a_full_disk() {
     let mut cluster = Cluster::of(1).await;
     let mut disk = None;

@@ -54,6 +54,7 @@ async fn is_valid(cluster: &Cluster, position: usize, token: &str) -> bool {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn suspending_an_agent_revokes_its_instances_tokens_and_blocks_further_enrolments() {
     let cluster = Cluster::of(3).await;
     let agent = keyless_agent(&cluster, "deployment").await;

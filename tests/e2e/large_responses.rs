@@ -57,6 +57,7 @@ async fn add_large_service(client: &Client, number: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn large_registrations_are_listed_in_pages_that_fit_into_a_message() {
     let cluster = Cluster::of(1).await;
     let client = cluster.operator();
@@ -158,6 +159,7 @@ async fn revoke_tokens(client: &Client, id: &str) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_watcher_that_does_not_read_is_disconnected_and_can_resume() {
     let cluster = Cluster::of(1).await;
     let client = cluster.operator();

@@ -237,6 +237,7 @@ async fn throttling_an_often_refused_oauth_client_does_not_affect_others() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn unfinished_anonymous_posts_delay_other_clients_by_seconds_at_most() {
     /// The limit on concurrent requests from one address.
     const SLOW: usize = 128;

@@ -1,7 +1,7 @@
 //! End-to-end tests: real `chancery` processes, driven through the SDK and the command line.
 //!
-//! Modules named `upgrades`, `interop` or `console`, at any depth, need released binaries,
-//! third-party programs or Chromium. Only `make test-all` runs them (`.config/nextest.toml`).
+//! Tests that are marked `#[ignore]` are not part of `make test`: they run under load or faults, or
+//! need released binaries, third-party programs or Chromium. See `tests/harness/tiers/rust.py`.
 
 #![cfg(test)]
 

@@ -31,6 +31,7 @@ async fn round(round: u64, network: Network) -> Outcomes {
 
 /// The rounds follow one another, because two cores are too slow for two clusters.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_cluster_under_faults_violates_no_invariant() {
     let tally = round(1166, Network::partitionable()).await.tally;
     // Without any of these operations the round would show nothing.

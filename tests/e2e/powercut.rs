@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use chancery_tests::powercut::round::Rig;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn acknowledged_writes_survive_a_power_loss() {
     let out = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("powercut");
     let mut rig = Rig::set_up(out).await;

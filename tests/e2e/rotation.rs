@@ -306,6 +306,7 @@ async fn rotate_quickly(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn tokens_verify_until_they_expire_while_keys_rotate_and_leaders_are_killed() {
     let mut cluster = Cluster::of(3).await;
     rotate_quickly(&cluster).await;

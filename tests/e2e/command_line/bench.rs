@@ -18,6 +18,7 @@ const SHORT: [&str; 6] = [
 ];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn bench_runs_every_kind_of_load_and_reports_its_cost() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();

@@ -25,6 +25,7 @@ struct Scenario {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_cluster_grows_shrinks_and_is_replaced_node_by_node_under_load() {
     let mut scenario = Scenario::begin().await;
     scenario.narrator.title("From one node to three");

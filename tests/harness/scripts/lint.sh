@@ -54,6 +54,7 @@ check_python() {
     ruff format --check
     python_types "$into/python" $harness/harness $harness/mock_apis.py $clients/agents/*.py $clients/github \
         $clients/isolation $clients/story $clients/llama/charges.py $clients/daily
+    python_types "$into/python" tests/harness/tiers
     partial_types "$into/python" $clients/differential $clients/llama/model.py tests/drills/export
 
     oauth=$target/clients/oauth/python gateway=$target/interop/gateway/python

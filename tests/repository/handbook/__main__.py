@@ -1,6 +1,7 @@
 """Runs every command on pages of the docs, in order, and compares what is printed with what the pages show.
 
 usage: python3 tests/repository/handbook CHANCERY PAGE[,PAGE…]…
+       python3 tests/repository/handbook --links
 
 Pages that are joined by commas run in one shell, so that each continues with the cluster of the one before.
 Each argument has a directory of its own. Where Linux permits it, the run has its own loopback interface, so
@@ -8,7 +9,8 @@ that nodes have the ports shown, and its own tmpfs, so that `chancery doctor` fi
 page.py says what is compared. A command has to succeed unless the page shows its error. A repeatable command
 is retried for a while until its output matches. README.md describes hidden set-up blocks.
 
-REWRITE=1 writes the actual output to the pages: review the diff.
+REWRITE=1 writes the actual output to the pages: review the diff. --links runs no command: it checks the
+links and code samples of every page.
 """
 
 from __future__ import annotations
@@ -126,6 +128,10 @@ def permitted(command: list[str]) -> bool:
 
 def main() -> int:
     """Checks the pages, after re-executing itself in a new network namespace if that is permitted."""
+    if sys.argv[1:] == ["--links"]:
+        broken = broken_links(Path()) + untested_samples(Path()) + visible_scaffolding(Path())
+        print("".join(f"{link}\n" for link in broken), end="", file=sys.stderr)
+        return 1 if broken else 0
     if len(sys.argv) < 3:
         print(__doc__, file=sys.stderr)
         return 2
@@ -142,10 +148,9 @@ def main() -> int:
     # Unwind on SIGTERM, so that the page's nodes are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     sequences = [[Path(name) for name in argument.split(",")] for argument in sys.argv[2:]]
-    broken = broken_links(Path()) + untested_samples(Path()) + visible_scaffolding(Path())
-    print("".join(f"{link}\n" for link in broken), end="", file=sys.stderr)
     results = [check_pages(pages, Path(found).resolve()) for pages in sequences]
-    return 0 if all(results) and not broken else 1
+    print(f"handbook: {results.count(True)} passed, {results.count(False)} failed")
+    return 0 if all(results) else 1
 
 
 if __name__ == "__main__":

@@ -78,6 +78,7 @@ async fn answer_everything(approver: Approver) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn approved_calls_arrive_at_most_once_while_gateways_and_leaders_are_killed() {
     let approved: usize = std::env::var("APPROVED_CALLS").map_or(50, |it| it.parse().unwrap());
     let total = approved + approved / 10;

@@ -65,6 +65,7 @@ impl Load {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn concurrent_callers_at_three_gateways_get_exactly_the_budgeted_calls() {
     within_one_period(async || {
         let load = Load::start().await;
@@ -101,6 +102,7 @@ async fn concurrent_callers_at_three_gateways_get_exactly_the_budgeted_calls() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_budget_is_not_exceeded_when_gateways_and_the_leader_fail() {
     within_one_period(async || {
         let mut load = Load::start().await;

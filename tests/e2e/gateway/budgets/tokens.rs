@@ -127,6 +127,7 @@ async fn spend(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn concurrent_streams_exceed_a_budget_only_by_what_they_use_beyond_their_reservations() {
     within_one_period(async || {
         let (cluster, flags) = (Cluster::of(1).await, ["--max-streams-per-agent=256"]);

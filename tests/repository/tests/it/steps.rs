@@ -1,4 +1,4 @@
-//! `tests/harness/scripts/steps.sh`, which runs the suites of `make test`.
+//! `tests/harness/tiers/steps.py`, which runs the suites of `make test`.
 
 use std::{fs, path::Path, process::Command};
 
@@ -11,15 +11,14 @@ const MAKEFILE: &str =
 /// Returns whether the run succeeded, and each step with its result.
 fn run(name: &str, timeout: &str, steps: &str) -> (bool, Vec<String>) {
     let home = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-    fs::create_dir_all(home.join("tests/harness/scripts")).unwrap();
+    fs::create_dir_all(&home).unwrap();
     fs::write(home.join("Makefile"), MAKEFILE).unwrap();
-    let script = home.join("tests/harness/scripts/steps.sh");
-    fs::copy(root().join("tests/harness/scripts/steps.sh"), &script).unwrap();
-    let output = Command::new("sh")
-        .arg(script)
+    let output = Command::new(root().join("tests/harness/tiers/steps.py"))
+        .current_dir(home)
         .args(steps.split(' '))
         .env("STEP_TIMEOUT", timeout)
         .env_remove("MAKEFLAGS")
+        .env_remove("CHANCERY_JOURNAL")
         .output()
         .unwrap();
     let printed = String::from_utf8(output.stdout).unwrap();

@@ -1,0 +1,248 @@
+#!/usr/bin/env python3
+"""Runs the checks and tests that a change can affect, cheapest first.
+
+usage: changed.py [BASE]
+
+The change is what differs from the commit BASE, including files that Git does not track yet. Without BASE it
+is the uncommitted work, or the last commit if there is none.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+import shlex
+import subprocess
+import sys
+from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
+from functools import cache
+from pathlib import Path
+
+import steps
+from rust import PROCESS_CRATES
+
+# Every step that can be selected, cheapest first.
+ORDER = (
+    "check-format check-links check-simulator-patch check-workflows check-scripts check-protos "
+    "check-dependencies test-harness check-packages check-suites check-clippy test-unit test-docs "
+    "check-simulator test-crate go typescript python handbook test-e2e test test-load test-extended"
+)
+IN_MAKE_TEST = "test-harness test-unit test-docs test-crate go typescript python handbook test-e2e"
+# The steps for files that match a pattern, in which * matches slashes too.
+RULES = {
+    "*.rs": "check-format check-clippy",
+    "*.md": "check-links",
+    "*.sh": "check-scripts",
+    "*Cargo.toml": "check-dependencies check-clippy",
+    "Cargo.lock deny.toml": "check-dependencies check-clippy",
+    "clippy.toml": "check-clippy",
+    "*.proto buf.yaml tests/repository/protos/*": "check-protos",
+    ".ci/*": "check-scripts",
+    ".github/*": "check-workflows",
+    "crates/*.rs": "check-simulator-patch",
+    "crates/client/*": "test-docs",
+    "crates/operator/console/assets/* tests/*.py tests/clients/* tests/harness/lint/*": "check-suites",
+    "examples/*": "check-packages check-suites",
+    "go/*": "check-packages go",
+    "python/*": "check-packages python",
+    "typescript/* package.json": "check-packages typescript",
+    "tests/clients/vectors/*": "go python typescript",
+    "tests/harness/tiers/* Makefile": "test-harness",
+    "tests/repository/handbook/* tests/harness/python/*": "handbook",
+    "tests/verification/simulation/* tests/verification/mutation/*": "check-simulator",
+}
+# Files outside a crate that it compiles or tests as a whole directory. `readers` finds single files.
+OWNERS = {"proto/*": "wire", "fuzz/*": "fuzzing", "tests/releases/*": "compatibility"}
+# Files of the suites of `make test-all` and `make release-check`.
+LATER = (
+    "benches/* deploy/* examples/* tests/clients/* tests/drills/* tests/harness/python/* "
+    "tests/verification/simulation/*"
+)
+# Files that can affect every test.
+SHARED = "Cargo.toml Cargo.lock Makefile .cargo/* .config/* deploy/rocksdb.sh tests/harness/scripts/*"
+# Files that need no test, unless a test names them.
+INERT = "LICENSE .gitignore .gitattributes docs/*"
+# The directories whose modules start real processes.
+PROCESS_TESTS = ["tests/e2e", "tests/verification/internals/tests/it", "crates/workload/tests/it"]
+
+
+@dataclass
+class Crate:
+    directory: str
+    # The workspace's crates that it needs for its library, and for its tests alone.
+    needs: set[str]
+    tests_need: set[str]
+
+
+@dataclass
+class Plan:
+    steps: set[str] = field(default_factory=set)
+    # The crates whose library changed, and those of which only the tests changed.
+    libraries: set[str] = field(default_factory=set)
+    tested: set[str] = field(default_factory=lambda: {"repository"})
+    # The values that select a part of a step. An empty string selects the whole step.
+    parts: dict[str, set[str]] = field(default_factory=dict)
+    notes: list[str] = field(default_factory=list)
+
+    def add_part(self, step: str, part: str) -> None:
+        self.parts.setdefault(step, set()).add(part)
+
+
+def matches(path: str, patterns: str) -> bool:
+    return any(fnmatchcase(path, pattern) for pattern in patterns.split())
+
+
+def output_of(*command: str) -> str:
+    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, errors="surrogateescape")
+    if done.returncode != 0:
+        sys.exit(f"`{shlex.join(command)}` failed, so the change is not known: check BASE")
+    return done.stdout
+
+
+def changed_files(base: str) -> tuple[str, list[str]]:
+    """The commit that the change starts from, and its paths. A renamed file counts under both names."""
+    untracked = output_of("git", "ls-files", "-z", "--others", "--exclude-standard")
+    tracked = output_of("git", "diff", "-z", "--name-only", "--no-renames", base or "HEAD", "--")
+    files = sorted(filter(None, (tracked + untracked).split("\0")))
+    return (base or "HEAD", files) if files or base else changed_files("HEAD~")
+
+
+@cache
+def rust_literals() -> dict[str, list[str]]:
+    """For each file name that ends a string literal, the Rust files that have such a literal."""
+    found: dict[str, list[str]] = {}
+    for source in filter(None, output_of("git", "ls-files", "-z", "*.rs").split("\0")):
+        text = Path(source).read_text(errors="replace") if Path(source).is_file() else ""
+        for name in set(re.findall(r'["/]([\w.-]+\.\w+)"', text)):
+            found.setdefault(name, []).append(source)
+    return found
+
+
+def readers(path: str) -> list[str]:
+    """The Rust files that may read a file: they name it, and its directory unless that is the root."""
+    file = Path(path)
+    sources = [] if file.suffix == ".rs" else rust_literals().get(file.name, [])
+    return [each for each in sources if file.parent.name in Path(each).read_text(errors="replace")]
+
+
+def workspace() -> dict[str, Crate]:
+    metadata = json.loads(output_of("cargo", "metadata", "--no-deps", "--format-version=1"))
+    crates = {}
+    for package in metadata["packages"]:
+        directory = Path(package["manifest_path"]).parent.relative_to(metadata["workspace_root"])
+        crate = crates[package["name"].removeprefix("chancery-")] = Crate(str(directory), set(), set())
+        for dependency in (each for each in package["dependencies"] if "path" in each):
+            names = crate.tests_need if dependency["kind"] == "dev" else crate.needs
+            names.add(dependency["name"].removeprefix("chancery-"))
+    return crates
+
+
+def crate_of(path: str, crates: dict[str, Crate]) -> str | None:
+    """The innermost crate around a file. The crate in `tests` has only its own Rust files."""
+    around = [name for name, crate in crates.items() if path.startswith(f"{crate.directory}/")]
+    name = max(around, key=lambda name: len(crates[name].directory), default=None)
+    return (
+        None
+        if name == "tests" and not matches(path, "tests/Cargo.toml tests/e2e/* tests/harness/rust/*")
+        else name
+    )
+
+
+def add_process_tests(plan: Plan, path: str, directory: str) -> None:
+    """Adds the tests of a file's module, or of the nearest module around it that has tests."""
+    module = Path(path).with_suffix("")
+    module = module.parent if module.name == "mod" else module
+    while module != Path(directory):
+        files = [each for each in [module.with_suffix(".rs"), *module.rglob("*.rs")] if each.is_file()]
+        text = "".join(each.read_text(errors="replace") for each in files)
+        if marks := re.findall(r"#\[(?:tokio::)?test\b.*\s+(#\[ignore.*)?", text):
+            prefix = "".join(f"{part}::" for part in module.relative_to(directory).parts)
+            for mark in marks:
+                step = next((each for each in ("test-load", "test-extended") if each in mark), None)
+                if step or not mark:
+                    plan.add_part(step or "test-e2e", prefix)
+            return
+        module = module.parent
+    plan.add_part("test-e2e", "")
+
+
+def add_rust_file(plan: Plan, path: str, crate: str, is_library: bool) -> None:
+    directory = next((each for each in PROCESS_TESTS if path.startswith(f"{each}/")), None)
+    if directory is not None:
+        add_process_tests(plan, path, directory)
+        return
+    (plan.libraries if is_library else plan.tested).add(crate)
+    if crate in ("tests", "internals", "testing"):
+        plan.add_part("test-e2e", "")
+
+
+def add_file(plan: Plan, path: str, crates: dict[str, Crate], sequences: list[str]) -> None:
+    by_rule = {step for patterns, names in RULES.items() if matches(path, patterns) for step in names.split()}
+    plan.steps |= by_rule
+    for sequence in sequences:
+        if path in sequence.split(","):
+            plan.add_part("handbook", sequence)
+    crate = crate_of(path, crates)
+    crate = crate or next((name for pattern, name in OWNERS.items() if matches(path, pattern)), None)
+    if crate is not None:
+        add_rust_file(plan, path, crate, not path.startswith(f"{crates[crate].directory}/tests/"))
+    for reader in readers(path):
+        if (name := crate_of(reader, crates)) is not None:
+            add_rust_file(plan, reader, name, is_library=False)
+    if matches(path, "tests/releases/*"):
+        plan.add_part("test-e2e", "released")
+
+    is_known = by_rule or crate is not None or matches(path, f"{LATER} {INERT}")
+    if matches(path, SHARED) or not is_known:
+        plan.steps.add("test")
+        plan.notes.append(
+            f"{path}: {'it can affect any test' if is_known else 'no rule names it'}, so `make test` runs"
+        )
+    elif matches(path, LATER) and not path.endswith(".md"):
+        plan.notes.append(f"{path}: its own suite is in `make test-all` or `make release-check`")
+
+
+def dependents(libraries: set[str], crates: dict[str, Crate]) -> set[str]:
+    """The crates whose tests compile one of these libraries."""
+    affected = set(libraries)
+    while more := {name for name, crate in crates.items() if crate.needs & affected} - affected:
+        affected |= more
+    return affected | {name for name, crate in crates.items() if crate.tests_need & affected}
+
+
+def select(files: list[str], crates: dict[str, Crate], sequences: list[str]) -> tuple[list[str], list[str]]:
+    """The steps for a change, and notes on what they leave out."""
+    plan = Plan()
+    for path in files:
+        add_file(plan, path, crates, sequences)
+    affected = dependents(plan.libraries, crates) | plan.tested
+    plan.parts["test-unit"] = affected - {*PROCESS_CRATES, "features"}
+    if "workload" in affected:
+        plan.add_part("test-crate", "workload")
+    words = []
+    for step in ORDER.split():
+        parts = {""} if step in plan.steps else plan.parts.get(step)
+        if parts is None or ("test" in plan.steps and step in IN_MAKE_TEST.split()):
+            continue
+        variable = {"test-unit": "CRATE", "test-crate": "CRATE", "handbook": "PAGES"}.get(step, "TEST")
+        words.append(step if "" in parts else f"{step} {variable}={shlex.quote(' '.join(sorted(parts)))}")
+    if "check-clippy" in plan.steps:
+        left = "rustdoc and the live upgrade" if "test" in plan.steps else "rustdoc and the other suites"
+        plan.notes.append(f"{left} are left to `.ci/run`, and tests under load to `make test-all`")
+    return words, plan.notes
+
+
+def main() -> int:
+    base, files = changed_files(sys.argv[1] if len(sys.argv) > 1 else "")
+    print(f"files that differ from {base}: {len(files)}", flush=True)
+    if not files:
+        return 0
+    sequences = Path("tests/repository/handbook/pages.txt").read_text().splitlines()
+    words, notes = select(files, workspace(), sequences)
+    print("".join(f"note: {note}\n" for note in notes), end="", flush=True)
+    return steps.main(words)
+
+
+if __name__ == "__main__":
+    sys.exit(main())

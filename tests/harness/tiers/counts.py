@@ -1,0 +1,44 @@
+"""Counts passed and failed tests from the closing lines of test runners."""
+
+from __future__ import annotations
+
+import re
+from typing import NamedTuple
+
+COLOUR = re.compile(r"\x1b\[[0-9;]*m")
+CLOSING_LINES = [
+    # Our own scripts, and the simulator.
+    r"^(?:[\w-]+: )?\d+ passed, \d+ failed$",
+    # cargo test
+    r"^test result: .*$",
+    # pytest
+    r"^=* ?(?:\d+ \w+,? )+in \d+\.\d+s.*$",
+]
+
+
+class Count(NamedTuple):
+    passed: int
+    failed: int
+
+    def __str__(self) -> str:
+        return f"{self.passed} passed, {self.failed} failed"
+
+
+def total(pattern: str, text: str) -> int:
+    return sum(int(number) for number in re.findall(pattern, text, re.MULTILINE))
+
+
+def count(output: str) -> Count:
+    """Adds up every test run that a step's output reports."""
+    output = COLOUR.sub("", output)
+    closing = "\n".join(re.findall("|".join(CLOSING_LINES), output, re.MULTILINE))
+    passed, failed = total(r"(\d+) passed", closing), total(r"(\d+) (?:failed|errors?)", closing)
+    # node --test
+    passed += total(r"^[#ℹ] pass (\d+)$", output)
+    failed += total(r"^[#ℹ] (?:fail|cancelled) (\d+)$", output)
+    # unittest, which counts each failed subtest
+    for ran, verdict in re.findall(r"^Ran (\d+) tests? in .*\n\n(.*)$", output, re.MULTILINE):
+        failures = min(int(ran), total(r"(?:[(,] ?failures|errors)=(\d+)", verdict))
+        passed += max(0, int(ran) - failures - total(r"skipped=(\d+)", verdict))
+        failed += failures
+    return Count(passed, failed)

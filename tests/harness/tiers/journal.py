@@ -1,0 +1,76 @@
+"""What the steps of one run have done, in a directory that they and nested runs share."""
+
+from __future__ import annotations
+
+import json
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+
+def clock(seconds: float) -> str:
+    """Minutes and seconds, such as 12:05."""
+    return f"{round(seconds) // 60}:{round(seconds) % 60:02}"
+
+
+class Result(NamedTuple):
+    """A step that has ended. Times are in seconds."""
+
+    # The target, and its variables if it has any.
+    word: str
+    verdict: str
+    began: float
+    wall: float
+    cpu: float
+    passed: int
+    failed: int
+    # Whether it ran further steps, which have their own results.
+    is_group: bool
+
+
+class Journal:
+    def __init__(self, directory: Path) -> None:
+        self.directory = directory
+
+    @staticmethod
+    def join() -> Journal | None:
+        """The journal of the run whose step started this process. Marks that step as a group."""
+        directory = os.environ.get("CHANCERY_JOURNAL")
+        if not directory:
+            return None
+        journal = Journal(Path(directory))
+        journal.append("groups", os.environ["CHANCERY_STEP"])
+        return journal
+
+    def environment(self, step: str) -> dict[str, str]:
+        """The variables through which a step joins the run, and reports skipped and flaky tests."""
+        return {
+            "CHANCERY_JOURNAL": str(self.directory),
+            "CHANCERY_STEP": step,
+            "CHANCERY_SKIPS": str(self.directory / "skips"),
+            "CHANCERY_FLAKY": str(self.directory / "flaky"),
+        }
+
+    def append(self, name: str, line: str) -> None:
+        with (self.directory / name).open("a") as file:
+            file.write(f"{line}\n")
+
+    def lines(self, name: str) -> list[str]:
+        path = self.directory / name
+        return path.read_text(errors="replace").splitlines() if path.exists() else []
+
+    def add(self, result: Result) -> None:
+        self.append("results", json.dumps(result))
+
+    def results(self) -> list[Result]:
+        return [Result(*json.loads(line)) for line in self.lines("results")]
+
+    def succeeded(self) -> list[str]:
+        """The targets that have succeeded as a whole, without variables that select a part."""
+        return [each.word for each in self.results() if each.verdict == "ok" and " " not in each.word]
+
+    def has_failure(self) -> bool:
+        return any(each.failed for each in self.results())
+
+    def is_group(self, step: str) -> bool:
+        return step in self.lines("groups")

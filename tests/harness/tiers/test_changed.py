@@ -1,0 +1,103 @@
+"""changed.py: the steps for a change in this workspace, and what counts as a change."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import tempfile
+import unittest
+from pathlib import Path
+
+import changed
+
+ROOT = Path(__file__).resolve().parents[3]
+
+
+class InDirectory(unittest.TestCase):
+    def enter(self, directory: Path) -> None:
+        self.addCleanup(os.chdir, Path.cwd())
+        os.chdir(directory)
+
+
+class Selection(InDirectory):
+    def setUp(self) -> None:
+        self.enter(ROOT)
+        self.crates = changed.workspace()
+
+    def steps(self, *files: str) -> dict[str, set[str]]:
+        """Each selected step, with the parts of it that are selected."""
+        words, self.notes = changed.select(list(files), self.crates, ["docs/a.md,docs/b.md", "docs/c.md"])
+        return {word.split()[0]: set(word.partition("=")[2].strip("'").split()) for word in words}
+
+    def test_a_library_selects_the_crates_that_depend_on_it(self) -> None:
+        crates = self.steps("crates/node/authority/src/lib.rs")["test-unit"]
+        self.assertLessEqual({"authority", "consensus", "server-api", "cli"}, crates)
+        self.assertNotIn("credential", crates)
+        self.assertIn(".ci/run", self.notes[0])
+
+    def test_a_crates_integration_test_selects_only_that_crate(self) -> None:
+        crates = self.steps("crates/node/authority/tests/it/main.rs")["test-unit"]
+        self.assertEqual(crates, {"authority", "repository"})
+
+    def test_a_page_selects_its_sequence_of_the_handbook_and_compiles_no_tests_of_the_product(self) -> None:
+        expected = {"check-links": set(), "test-unit": {"repository"}, "handbook": {"docs/a.md,docs/b.md"}}
+        self.assertEqual(self.steps("docs/b.md"), expected)
+
+    def test_an_end_to_end_test_selects_its_module_and_shared_code_selects_more(self) -> None:
+        self.assertEqual(self.steps("tests/e2e/gateway/stop.rs")["test-e2e"], {"gateway::stop::"})
+        self.assertEqual(self.steps("tests/e2e/gateway/deleted.rs")["test-e2e"], {"gateway::"})
+        self.assertEqual(self.steps("tests/e2e/upgrades/mod.rs")["test-extended"], {"upgrades::"})
+        self.assertEqual(self.steps("tests/e2e/names.rs", "tests/harness/rust/cluster.rs")["test-e2e"], set())
+
+    def test_a_changed_test_runs_in_its_own_tier(self) -> None:
+        steps = self.steps("tests/e2e/nemesis.rs", "tests/harness/rust/nemesis/rig.rs")
+        self.assertEqual((steps["test-e2e"], steps["test-load"]), (set(), {"nemesis::"}))
+        steps = self.steps("tests/e2e/certificates/postgresql.rs")
+        self.assertEqual(steps["test-extended"], {"certificates::postgresql::"})
+        self.assertNotIn("test-e2e", steps)
+        self.assertEqual(self.steps("crates/workload/src/lib.rs")["test-crate"], {"workload"})
+
+    def test_a_file_selects_the_crates_whose_tests_read_it(self) -> None:
+        self.assertIn("cli", self.steps("docs/reference/cli.md")["test-unit"])
+        self.assertIn("client", self.steps("tests/clients/vectors/dpop.json")["test-unit"])
+
+    def test_a_file_that_no_rule_names_and_the_lock_file_select_every_test(self) -> None:
+        for path in "java/Client.java", "Cargo.lock":
+            self.assertIn("test", self.steps(path))
+            self.assertIn(path, self.notes[0])
+
+    def test_every_step_of_a_rule_is_ordered_and_is_a_make_target(self) -> None:
+        self.assertLessEqual(set(" ".join(changed.RULES.values()).split()), set(changed.ORDER.split()))
+        lines = (ROOT / "Makefile").read_text().splitlines()
+        targets = {name for line in lines if line[:1].islower() for name in line.partition(":")[0].split()}
+        self.assertLessEqual(set(changed.ORDER.split()), targets)
+
+
+class Change(InDirectory):
+    def git(self, arguments: str) -> None:
+        settings = "-c user.name=test -c user.email=test@example.com -c commit.gpgsign=false"
+        subprocess.run(["git", *settings.split(), *arguments.split()], check=True, capture_output=True)
+
+    def setUp(self) -> None:
+        directory = tempfile.TemporaryDirectory()
+        self.addCleanup(directory.cleanup)
+        self.enter(Path(directory.name))
+        self.git("init")
+        for name in "first", "second":
+            Path(name).write_text(name)
+            self.git("add .")
+            self.git(f"commit --no-verify --message {name}")
+
+    def test_renamed_deleted_and_untracked_files_are_changes(self) -> None:
+        self.git("mv first renamed")
+        Path("second").unlink()
+        Path("new file é").touch()
+        self.assertEqual(changed.changed_files(""), ("HEAD", ["first", "new file é", "renamed", "second"]))
+
+    def test_without_uncommitted_work_the_change_is_the_last_commit(self) -> None:
+        self.assertEqual(changed.changed_files(""), ("HEAD~", ["second"]))
+        self.assertEqual(changed.changed_files("HEAD"), ("HEAD", []))
+
+    def test_an_unknown_base_is_an_error(self) -> None:
+        with self.assertRaisesRegex(SystemExit, "check BASE"):
+            changed.changed_files("no-such-commit")
