@@ -30,11 +30,12 @@ for_speed='-C llvm-args=-pgso-cold-code-only-for-instr-pgo -C llvm-args=-profile
 
 binary=$target/package-build/$machine/release/chancery
 
+# With --workspace, the binary would get the features that tests enable.
 # With --target, build scripts and procedural macros are compiled without these flags.
 # Both builds must use the same Cargo profile. Cargo hashes its settings into every symbol name, and
 # LLVM silently ignores the counts of names that it does not find.
 build() {
-    env "$flags=$processor $*" cargo build --locked --workspace --bin chancery \
+    env "$flags=$processor $*" cargo build --locked -p chancery-cli \
         --target-dir "$target/package-build" --target "$machine" --release >&2
 }
 

@@ -7,6 +7,7 @@ mod fuzz_targets;
 mod modules;
 mod parsers;
 mod profile;
+mod release_builds;
 mod steps;
 mod targets;
 mod tree;
