@@ -1,4 +1,5 @@
 # Runs the same make targets as a contributor does: see CONTRIBUTING.md and tests/README.md.
+# A pull request runs the gate. Every other event adds the full tier and the report on dependencies.
 name: CI
 
 on:
@@ -6,79 +7,95 @@ on:
     branches: [main]
     tags: ["v*"]
   pull_request:
-  # Security advisories appear without a change in this repository.
+  # Advisories and new versions appear without a change in this repository.
   schedule:
     - cron: "17 4 * * 1"
+  workflow_dispatch:
 
 permissions:
   contents: read
 
 concurrency:
-  group: ${{ github.workflow }}-${{ github.ref }}
+  group: ${{ github.workflow }}-${{ github.event_name }}-${{ github.ref }}
   cancel-in-progress: ${{ github.event_name == 'pull_request' }}
 
 env:
   # The workspace's crates are not cached, so their incremental state would never be used.
   CARGO_INCREMENTAL: "0"
 
+# GitHub sets CI=true, which makes a skipped test a failure. The timeouts allow for two cores and no cache.
 jobs:
+  gate:
+    name: Gate
+    runs-on: ubuntu-24.04
+    timeout-minutes: 180
+    container:
+      image: rust:1.95-bookworm
+      # The tests create namespaces, mount file systems, and listen on IPv6 loopback.
+      options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
+    steps:
+      - uses: actions/checkout@v5
+        with:
+          # Released binaries are built from the history.
+          fetch-depth: 0
+          persist-credentials: false
+      - uses: ./.github/actions/prepare
+        with:
+          namespaces: "true"
+          cargo-cache: gate
+          releases: latest
+      - run: make ci
+
+  # Builds what the jobs of the full tier share: the tested binary, and the caches of RocksDB and the releases.
   build:
     name: Build
+    if: github.event_name != 'pull_request'
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 240
     container:
       image: rust:1.95-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
-          # The upgrade tests need earlier releases, which are built from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
         with:
           cargo-cache: build
+          releases: all
       - run: make binary released
       # An artifact does not keep the permissions of its files.
-      - run: tar -cf binary.tar target/debug/chancery
+      - run: tar -cf binary.tar target/optimized/debug/chancery
       - uses: actions/upload-artifact@v4
         with:
           name: binary
           path: binary.tar
-          retention-days: 1
+          if-no-files-found: error
+          retention-days: 7
 
-  sources:
+  full:
     name: ${{ matrix.name }}
+    needs: build
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180
     strategy:
       fail-fast: false
       matrix:
         include:
-          - { name: Lints, targets: check, cargo-cache: lints }
-          - { name: Simulation, targets: sim-smoke, cargo-cache: simulation }
+          - { name: Slow Rust tests, targets: full-rust, cargo-cache: full-rust, releases: all }
+          - { name: Simulation and other suites, targets: full-rest, cargo-cache: full-rest, releases: all }
+          - { name: Client suites, targets: full-clients, binary: true }
+          - { name: Packages, targets: package-quick deploy-files, binary: true }
           - { name: Oldest Rust, targets: check-sdk-rust }
-          - { name: Advisories and licences, targets: deny }
     container:
       image: rust:1.95-bookworm
-    steps:
-      - uses: actions/checkout@v5
-        with:
-          persist-credentials: false
-      - uses: ./.github/actions/prepare
-        with:
-          cargo-cache: ${{ matrix.cargo-cache }}
-      - run: make ${{ matrix.targets }}
-
-  rust:
-    name: Rust tests
-    # That job caches RocksDB and the released binaries.
-    needs: build
-    runs-on: ubuntu-24.04
-    timeout-minutes: 120
-    container:
-      image: rust:1.95-bookworm
-      # The tests create network namespaces and mount file systems.
-      options: --privileged --init
+      options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
+      volumes:
+        - /usr/local/lib/android:/unused/android
+        - /usr/share/dotnet:/unused/dotnet
     steps:
       - uses: actions/checkout@v5
         with:
@@ -86,30 +103,30 @@ jobs:
           persist-credentials: false
       - uses: ./.github/actions/prepare
         with:
-          cargo-cache: tests
-      - run: make ci-rust
+          namespaces: "true"
+          cargo-cache: ${{ matrix.cargo-cache }}
+          releases: ${{ matrix.releases }}
+      - if: matrix.binary
+        uses: actions/download-artifact@v5
+        with:
+          name: binary
+      - if: matrix.binary
+        run: |
+          tar -xf binary.tar
+          rm binary.tar
+          echo "CHANCERY_BIN=$PWD/target/optimized/debug/chancery" >>"$GITHUB_ENV"
+      - run: make ${{ matrix.targets }}
 
-  binary:
-    name: ${{ matrix.name }}
-    needs: build
+  dependencies:
+    name: Advisories and newer versions
+    if: github.event_name != 'pull_request'
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
-    strategy:
-      fail-fast: false
-      matrix:
-        include:
-          - { name: Client suites, targets: ci-clients conformance }
-          - { name: Packages, targets: package-quick deploy-files }
+    timeout-minutes: 30
     container:
       image: rust:1.95-bookworm
-      options: --privileged --init
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - uses: actions/download-artifact@v5
-        with:
-          name: binary
-      - run: tar -xf binary.tar
-      - run: CHANCERY_BIN="$PWD/target/debug/chancery" make ${{ matrix.targets }}
+      - run: make outdated

@@ -27,16 +27,12 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - uses: actions/setup-node@v5
-        with:
-          node-version: "20"
       - name: Check that the tag names the version
         run: grep --line-regexp --fixed-strings "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
-      - name: Prepare the container
-        run: |
-          git config --global --add safe.directory "$GITHUB_WORKSPACE"
-          rustup component add llvm-tools
-          tests/harness/scripts/need.sh venv:python3-venv jq:jq ip:iproute2
+      - uses: ./.github/actions/prepare
+        with:
+          namespaces: "true"
+      - run: rustup component add llvm-tools
       - run: make package package-test
         env:
           CI: "true"
