@@ -85,8 +85,7 @@ async fn a_suspension_reaches_a_federated_cluster_even_after_an_outage() {
         not_yet.is_some_and(|it| it.starts_with("abroad.example (last polled ")),
         "{stopped}"
     );
-    abroad.start(0);
-    abroad.serving(0).await;
+    abroad.start(0).await;
     until("the stop arrived", || async {
         is_suspended(&abroad).then_some(())
     })
