@@ -172,7 +172,7 @@ async fn a_read_is_retried_and_returns_the_response() {
     assert_eq!(listed.await.unwrap().audiences[0].audience, "echo");
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn each_command_uses_one_request_id_for_all_its_retries() {
     let (node, client) = LossyAudiences::losing(1);
     for _ in 0..2 {
@@ -186,7 +186,7 @@ async fn each_command_uses_one_request_id_for_all_its_retries() {
     assert_ne!(first.request_id, next.request_id);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn the_metadata_of_the_caller_is_kept_and_options_override_it() {
     let (node, client) = LossyAudiences::losing(0);
     let meta = crate::meta("in the request").unwrap();
@@ -217,7 +217,7 @@ async fn the_metadata_of_the_caller_is_kept_and_options_override_it() {
     );
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_resent_command_is_marked_as_a_retry_on_its_first_attempt() {
     let (node, client) = LossyAudiences::losing(0);
     let id = draw_request_id().unwrap();
@@ -227,7 +227,7 @@ async fn a_resent_command_is_marked_as_a_retry_on_its_first_attempt() {
     assert_eq!((meta.request_id, is_repeated), (Some(id), true));
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_command_keeps_its_request_id_until_it_is_answered() {
     let (node, client) = LossyAudiences::losing(1);
     let call = crate::Call::from(client.put_audience(Default::default()));

@@ -220,7 +220,7 @@ pub(crate) fn now_ms() -> u64 {
 mod tests {
     use super::*;
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_flush_waits_out_an_outage_only_if_calls_are_unsent() {
         let calls = Calls::default();
         let flush = |limit| tokio::time::timeout(limit, calls.flush());

@@ -114,19 +114,13 @@ async fn a_refusal_names_an_agent_only_if_the_signature_verifies() {
     assert_eq!(recorded(&fixture), expected);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
 async fn a_slow_request_is_recorded_while_it_runs() {
     let (fixture, good) = (Fixture::strict(), token(&claims()));
     let mut slow = Box::pin(call(&fixture, "/slow", Some(&good), &[]));
-    let mut lines = Vec::new();
-    for _ in 0..6_000 {
-        let _ = tokio::time::timeout(Duration::from_millis(10), &mut slow).await;
-        lines = recorded(&fixture);
-        if !lines.is_empty() {
-            break;
-        }
-    }
-    assert_eq!(lines, ["1 planner Accepted"]);
+    let waited = tokio::time::timeout(Duration::from_secs(2), &mut slow).await;
+    assert!(waited.is_err(), "the request is still running");
+    assert_eq!(recorded(&fixture), ["1 planner Accepted"]);
     drop(slow);
     assert!(recorded(&fixture).is_empty());
 }

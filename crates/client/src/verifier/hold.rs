@@ -316,7 +316,7 @@ mod tests {
         assert_eq!(acknowledge(&fixture), Acknowledge::View);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_closed_verifier_accepts_nothing_and_signs_off_after_its_holds_are_dropped() {
         let fixture = fixture(WhenStale::AcceptOutsideThePromise { at_most: BOUND });
         let (accepted, hold) = (fixture.accepted(&claims()), hold(&fixture, 1));

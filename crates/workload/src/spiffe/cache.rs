@@ -374,7 +374,7 @@ mod tests {
         assert!(stream.present().now_or_never().is_none());
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn without_an_agent_identity_a_cache_read_fails_before_envoy_times_out() {
         let (_sender, receiver) = watch::channel(None);
         let kept = Cached::<Reading>::of(receiver);
@@ -383,7 +383,7 @@ mod tests {
         assert!(why.message().contains("agent profile"), "{why}");
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_forced_refresh_returns_the_clusters_current_value() {
         let agent = Agent::new(unused_client(), v1::WhoAmIResponse::default());
         let (_sender, receiver) = watch::channel(Some(Arc::new(agent)));

@@ -302,7 +302,7 @@ mod tests {
         assert!(matches!(next, Step::Wait { is_own: true, .. }));
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn an_agent_cannot_force_one_fetch_after_another() {
         let (cache, fetches) = (Cache::default(), AtomicUsize::new(0));
         let start = || {
