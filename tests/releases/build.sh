@@ -2,14 +2,15 @@
 # Builds released commits from the history: build.sh DIRECTORY COMMIT…
 # Each becomes DIRECTORY/COMMIT/chancery, unless that exists.
 #
-# They are built with the present profiles and RocksDB library, and reuse the third-party crates of the
-# present build.
+# They are built like the binary that tests start: with the present profile, optimization and RocksDB
+# library. They reuse the third-party crates of the present build.
 set -eu
 mkdir -p "$1"
 released=$(cd "$1" && pwd)
 shift
 cd "$(dirname "$0")/../.."
 target=${CARGO_TARGET_DIR:-target}
+optimized=$PWD/.cargo/optimized.toml
 
 build() {
     commit=$1
@@ -31,7 +32,8 @@ build() {
         [ ! -d "$target/debug/$part" ] || cp -al "$target/debug/$part" "$own/debug/"
     done
     find "$own/debug" -maxdepth 2 \( -name '*chancery*' -o -name '*demo*' \) -exec rm -rf {} +
-    (cd "$source" && CARGO_TARGET_DIR=$own CARGO_INCREMENTAL=0 cargo build --quiet --locked --workspace --bin chancery)
+    (cd "$source" && CARGO_TARGET_DIR=$own CARGO_INCREMENTAL=0 \
+        cargo build --config "$optimized" --quiet --locked --workspace --bin chancery)
     mv "$own/debug/chancery" "$released/$commit/chancery"
     rm -rf "$source" "$own"
 }
