@@ -15,11 +15,6 @@ use chancery_wire::{FILE_DESCRIPTOR_SET, PEER_FILE_DESCRIPTOR_SET};
 use prost::Message;
 use prost_types::{DescriptorProto, EnumDescriptorProto, FileDescriptorSet};
 
-const COMMITS: [&str; 14] = [
-    "9d3fb3d", "12fe71e5", "4b39d5ea", "def14724", "b7da7d17", "a4ed1cda", "3c176629", "158392b8",
-    "e2800d21", "e2442ffe", "91ce9033", "6f19ecc5", "b0e5f907", "7576f812",
-];
-
 /// Maps each protobuf method, message, field and enum value to the signature that must not change.
 #[derive(Default)]
 struct Api(BTreeMap<String, String>);
@@ -87,7 +82,7 @@ fn every_released_protobuf_field_and_method_still_exists() {
     let now = Api::default()
         .read(FILE_DESCRIPTOR_SET)
         .read(PEER_FILE_DESCRIPTOR_SET);
-    for commit in COMMITS {
+    for commit in &released::commits() {
         let released = Api::default().read(&fs::read(released::file(commit, "api.binpb")).unwrap());
         assert!(released.0.len() > 400, "{}", released.0.len());
         for (name, shape) in &released.0 {
@@ -102,7 +97,7 @@ fn every_released_command_and_option_is_still_accepted() {
     let home = tempfile::tempdir().unwrap();
     // Most lines are the same in every release.
     let mut seen = HashSet::new();
-    for commit in COMMITS {
+    for commit in &released::commits() {
         let commands = fs::read_to_string(released::file(commit, "cli.txt")).unwrap();
         for line in commands.lines().filter(|it| seen.insert((*it).to_owned())) {
             let (command, options) = line.split_once(':').unwrap();
@@ -140,7 +135,7 @@ fn every_reason_metric_and_path_still_exists() {
         }
     }
     let quoted: HashSet<&str> = sources.split('"').collect();
-    for commit in COMMITS {
+    for commit in &released::commits() {
         for word in fs::read_to_string(released::file(commit, "words.txt"))
             .unwrap()
             .lines()

@@ -105,6 +105,15 @@ def pack(home: Path, archive: Path) -> None:
                 sys.exit(f"keep: {entry.name} names the directory in which it was made")
 
 
+def api_port(archive: Path) -> int:
+    """The first of the ports in a release's data."""
+    with tarfile.open(archive) as packed:
+        node = packed.extractfile("./cluster/node/node.toml")
+        assert node
+        (port,) = re.findall(rb'^api_listen = ".*:(\d+)"$', node.read(), re.MULTILINE)
+    return int(port)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawTextHelpFormatter)
     parser.add_argument("commit")
@@ -113,8 +122,7 @@ def main() -> None:
     binary = arguments.binary.resolve()
     folder = RELEASED / arguments.commit
     # Each release gets its own ports, because the tests run the nodes of all releases in parallel.
-    others = [other for other in RELEASED.glob("*/data.tar.gz") if other.parent != folder]
-    port = 18411 + 10 * len(others)
+    port = 10 + max(api_port(other) for other in RELEASED.glob("*/data.tar.gz") if other.parent != folder)
 
     folder.mkdir(exist_ok=True)
     with tempfile.TemporaryDirectory() as sources:

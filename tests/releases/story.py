@@ -33,6 +33,7 @@ connection operations api
 connection recording api
 findings --all
 grant-set list
+held --all
 history --limit 0
 operator list
 owner list
@@ -45,6 +46,7 @@ trust-domain list
 whoami
 whoami --profile eva
 whoami --profile instance
+whoami --profile person
 """
 OFFLINE_COMMANDS = """
 prove check mint.tlog-proof --keys chancery.keys
@@ -309,6 +311,32 @@ budget set --each-person api 100 calls/day
     cluster.type(f"platform people staff {trust} --key-set provider.json {rule}")
 
 
+def held_calls(cluster: Cluster, port: int) -> None:
+    """Leaves an approved, a declined and a pending call. Those of a run would end with the run."""
+    cluster.run("agent", "key", "clerk")
+    grant = "--grant 'connection:api DELETE /v1/ approval=required'"
+    cluster.type(f"agent register clerk --owner payments --public-key clerk/identity.pub {grant}")
+    token = cluster.run("token", "mint", "--audience", "connection:api", by="clerk").strip()
+    curl = ["curl", "--silent", "--insecure", "--noproxy", "*", "--request", "DELETE"]
+    curl += ["--cert", "clerk/identity.pem", "--key", "clerk/identity.key", "--oauth2-bearer", token]
+
+    def are_held() -> bool:
+        urls = [f"https://127.0.0.1:{port}/api/api.example/v1/{number}" for number in (1, 2, 3)]
+        subprocess.run([*curl, *urls], cwd=cluster.home, check=False, capture_output=True)
+        return len(cluster.listed("held")) == len(urls)
+
+    flags = f"--listen 127.0.0.1:{port} --approval-wait 0s --log error"
+    with cluster.start(f"gateway run east {flags}") as gateway:
+        try:
+            until("the calls were held", are_held)
+        finally:
+            gateway.terminate()
+    until("its token was counted", lambda: mints_of(cluster, "clerk") >= 1)
+    until("its calls were recorded", lambda: "/v1/3" in cluster.run("calls", "--each"))
+    approved, declined, _ = (call["number"] for call in cluster.listed("held"))
+    cluster.type(f"held approve {approved}\nheld decline {declined} --reason 'it is still needed'")
+
+
 def account(cluster: Cluster, provider: Provider) -> None:
     """Signs in to an OAuth account, and answers as the browser would."""
     endpoints = f"--set authorization-url={provider.url}/authorize --set token-url={provider.url}/token"
@@ -364,8 +392,9 @@ def read(cluster: Cluster, readings: str) -> None:
         answer = cluster.run(*words, "--output", "json")
         if answer.strip() in ("", "[]"):
             print(f"missing: `chancery {reading}` shows nothing")
-        # Remove remaining lifetimes, which differ between runs.
-        answer = re.sub(r'\n *"ends_in": "[^"]*",', "", answer)
+        # Remove remaining lifetimes, which differ between runs. A held call's expiry is derived from one.
+        remaining = "expires" if words[0] == "held" else "ends_in"
+        answer = re.sub(rf'\n *"{remaining}": "[^"]*",', "", answer)
         (expected / f"{reading}.json").write_text(answer)
 
 
@@ -383,6 +412,7 @@ def play(home: Path, binary: Path, port: int) -> None:
             gateways(cluster, port + 4)
             calls(cluster, port + 4)
             people(cluster, provider, port + 4)
+            held_calls(cluster, port + 4)
             account(cluster, provider)
             prove(cluster)
             second_person(cluster)

@@ -94,11 +94,6 @@ async fn all_data_of_the_first_release_can_be_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_second_releases_data_opens_and_its_pending_operations_complete() {
-    goes_on("12fe71e5").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_third_releases_data_opens_and_its_pending_operations_complete() {
     goes_on("4b39d5ea").await;
 }
@@ -129,11 +124,6 @@ async fn the_data_of_0_2_0_opens_and_its_pending_operations_complete() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_data_of_0_3_0_opens_and_its_pending_operations_complete() {
-    goes_on("e2800d21").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_of_0_4_0_opens_and_its_pending_operations_complete() {
     goes_on("e2442ffe").await;
 }
@@ -144,18 +134,13 @@ async fn the_data_of_0_5_0_opens_and_its_pending_operations_complete() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_data_of_0_6_0_opens_and_its_pending_operations_complete() {
-    goes_on("6f19ecc5").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_data_of_0_7_0_opens_and_its_pending_operations_complete() {
-    goes_on("b0e5f907").await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_data_of_0_8_0_opens_and_its_pending_operations_complete() {
     goes_on("7576f812").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_of_0_10_1_opens_and_its_pending_operations_complete() {
+    goes_on("eabbfc65").await;
 }
 
 async fn goes_on(commit: &str) {

@@ -88,7 +88,7 @@ mod upgrades {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs a released binary: make test-extended"]
     async fn a_released_gateway_does_not_serve_a_connection_that_requires_grants() {
-        let Some(released) = Release::LATEST.build() else {
+        let Some(released) = Release::V0_2_0.build() else {
             return;
         };
         let mut deployment = Deployment::on(Cluster::of(1).await, 2, &[]).await;

@@ -12,7 +12,7 @@ const GRANT: &str = "connection:api POST /refunds/ approval=required";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn released_programs_never_forward_a_call_that_needs_approval() {
-    let Some(released) = Release::LATEST.build() else {
+    let Some(released) = Release::V0_2_0.build() else {
         return;
     };
     let mut d = Deployment::on(Cluster::of(1).await, 2, &["--approval-wait=0s"]).await;

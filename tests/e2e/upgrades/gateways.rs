@@ -31,8 +31,8 @@ async fn streaming(deployment: &Deployment, name: &str) -> (Program, WebSocket) 
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn nodes_and_gateways_are_upgraded_while_agents_of_the_latest_release_keep_running() {
-    upgrade_under_agents(Release::LATEST).await;
+async fn nodes_and_gateways_are_upgraded_while_agents_of_0_2_0_keep_running() {
+    upgrade_under_agents(Release::V0_2_0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -41,7 +41,7 @@ async fn nodes_and_gateways_from_before_operations_are_upgraded_while_agents_kee
     upgrade_under_agents(Release::BEFORE_OPERATIONS).await;
 }
 
-async fn upgrade_under_agents(release: Release) {
+pub(super) async fn upgrade_under_agents(release: Release) {
     let Some(released) = release.build() else {
         return;
     };

@@ -1,11 +1,12 @@
 //! Clusters of released builds are upgraded to this build under load,
-//! node by node. `make test-all` provides the released binaries.
+//! node by node. `make released` provides the released binaries.
 
 mod advice;
 mod approvals;
 mod files;
 mod gateways;
 mod handover;
+mod latest;
 mod money;
 mod people;
 mod records;
@@ -244,14 +245,20 @@ async fn a_cluster_from_before_operations_is_upgraded_under_load_without_a_faile
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn a_cluster_of_the_latest_release_is_upgraded_under_load_without_a_failed_request() {
-    roll_followers_first(Release::LATEST).await;
+async fn a_cluster_of_0_2_0_is_upgraded_under_load_without_a_failed_request() {
+    roll_followers_first(Release::V0_2_0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn a_leader_of_the_first_release_is_upgraded_first_and_a_node_is_killed_in_between() {
     roll_leader_first_with_a_crash(Release::FIRST).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
+async fn a_leader_of_0_2_0_is_upgraded_first_and_a_node_is_killed_in_between() {
+    roll_leader_first_with_a_crash(Release::V0_2_0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -270,6 +277,12 @@ async fn the_first_release_and_this_build_replay_a_log_to_the_same_state() {
 #[ignore = "needs a released binary: make test-extended"]
 async fn the_release_before_operations_and_this_build_replay_a_log_to_the_same_state() {
     replay_both_ways(Release::BEFORE_OPERATIONS).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
+async fn release_0_2_0_and_this_build_replay_a_log_to_the_same_state() {
+    replay_both_ways(Release::V0_2_0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -307,6 +320,7 @@ async fn diff_and_apply_work_with_nodes_of_older_releases() {
     for released in [
         Release::BEFORE_GATEWAYS,
         Release::BEFORE_OPERATIONS,
+        Release::V0_2_0,
         Release::LATEST,
     ]
     .into_iter()

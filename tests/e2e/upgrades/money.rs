@@ -62,7 +62,7 @@ async fn a_released_gateway_or_cli_cannot_bypass_a_money_budget() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn a_released_gateway_or_cli_cannot_ignore_a_stated_api_kind() {
-    let Some(released) = Release::LATEST.build() else {
+    let Some(released) = Release::V0_2_0.build() else {
         return;
     };
     let mut d = Deployment::on(Cluster::of(1).await, 2, &[]).await;

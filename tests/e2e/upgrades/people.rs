@@ -8,7 +8,7 @@ use chancery_tests::{
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
 async fn doctor_and_the_upgrade_name_the_providers_whose_people_gain_access() {
-    let Some(released) = Release::LATEST.build() else {
+    let Some(released) = Release::V0_2_0.build() else {
         return;
     };
     let mut cluster =

@@ -204,7 +204,7 @@ impl Rollback {
     }
 }
 
-async fn roll_back_and_forth(release: Release) {
+pub(super) async fn roll_back_and_forth(release: Release) {
     let Some(released) = release.build() else {
         return;
     };
@@ -299,8 +299,8 @@ async fn every_kind_of_file_survives_a_rollback_to_the_release_before_operations
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn every_kind_of_file_survives_a_rollback_to_the_latest_release() {
-    roll_back_and_forth(Release::LATEST).await;
+async fn every_kind_of_file_survives_a_rollback_to_0_2_0() {
+    roll_back_and_forth(Release::V0_2_0).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

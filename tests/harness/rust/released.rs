@@ -1,6 +1,8 @@
 //! The fixtures of released builds in `tests/releases`, and their binaries.
 
 use std::{
+    collections::BTreeSet,
+    fs,
     path::{Path, PathBuf},
     process::Command,
 };
@@ -38,10 +40,16 @@ impl Release {
         commit: "b7da7d17",
         cluster_version: 13,
     };
-    /// The latest release, 0.2.0.
-    pub const LATEST: Self = Self {
+    /// Release 0.2.0, which has no API kinds, reservation rules, runs for people or held calls.
+    pub const V0_2_0: Self = Self {
         commit: "158392b8",
         cluster_version: 16,
+    };
+    /// The latest release, 0.10.1. A test that relies on what a release lacks needs a constant
+    /// that does not move.
+    pub const LATEST: Self = Self {
+        commit: "eabbfc65",
+        cluster_version: 20,
     };
 
     /// The release's binary. If it is missing, reports a skipped test and returns `None`.
@@ -53,18 +61,33 @@ impl Release {
         if binary.is_none() {
             let commit = self.commit;
             skip(&format!(
-                "there is no ${BINARIES}/{commit}/chancery: run `make test-all`"
+                "there is no ${BINARIES}/{commit}/chancery: run `make released`"
             ));
         }
         binary.map(Build::at)
     }
 }
 
+fn fixtures() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
+}
+
+/// The commits that have a fixture.
+#[must_use]
+pub fn commits() -> BTreeSet<String> {
+    let commits: BTreeSet<String> = fs::read_dir(fixtures())
+        .unwrap()
+        .map(|entry| entry.unwrap().file_name().into_string().unwrap())
+        .filter(|name| file(name, "data.tar.gz").exists())
+        .collect();
+    assert!(commits.contains(Release::LATEST.commit), "{commits:?}");
+    commits
+}
+
 /// The path of the fixture file `tests/releases/<commit>/<name>`.
 #[must_use]
 pub fn file(commit: &str, name: &str) -> PathBuf {
-    let released = Path::new(env!("CARGO_MANIFEST_DIR")).join("releases");
-    released.join(commit).join(name)
+    fixtures().join(commit).join(name)
 }
 
 /// Extracts a released commit's data fixture into a temporary directory.

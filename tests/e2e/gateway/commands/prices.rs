@@ -239,7 +239,7 @@ mod upgrades {
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs a released binary: make test-extended"]
     async fn a_released_gateway_reserves_what_is_requested_and_doctor_names_it() {
-        let Some(released) = Release::LATEST.build() else {
+        let Some(released) = Release::V0_2_0.build() else {
             return;
         };
         let mut d = deploy().await;

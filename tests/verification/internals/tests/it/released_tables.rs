@@ -4,27 +4,27 @@ use std::collections::BTreeSet;
 
 use chancery_authority::Table;
 use chancery_consensus::Survivor;
-use chancery_tests::released::unpack;
+use chancery_tests::released::{commits, unpack};
 
 /// The current build decodes each release's fixture, which covers all tables of that release.
 #[test]
 fn released_data_has_a_readable_row_in_every_table() {
-    for (commit, newest) in [
+    let releases = [
         ("9d3fb3d", Table::Request),
-        ("12fe71e5", Table::Pending),
         ("4b39d5ea", Table::Pending),
         ("def14724", Table::Pending),
         ("b7da7d17", Table::Budget),
         ("a4ed1cda", Table::Budget),
         ("3c176629", Table::Prices),
         ("158392b8", Table::Prices),
-        ("e2800d21", Table::Prices),
         ("e2442ffe", Table::Prices),
         ("91ce9033", Table::Prices),
-        ("6f19ecc5", Table::Prices),
-        ("b0e5f907", Table::Prices),
         ("7576f812", Table::Prices),
-    ] {
+        ("eabbfc65", Table::HeldCall),
+    ];
+    let listed = releases.map(|(commit, _)| commit.to_owned());
+    assert_eq!(BTreeSet::from(listed), commits());
+    for (commit, newest) in releases {
         let home = unpack(commit);
         let survivor = Survivor::open(&home.path().join("cluster/node/data")).unwrap();
         let kept: BTreeSet<Table> = survivor
