@@ -19,6 +19,7 @@ use chancery_tests::{
     seeded_activity,
     until::until,
 };
+use serde_json::Value;
 
 const NEIGHBOURS: usize = 5;
 
@@ -63,6 +64,7 @@ fn keep_minting(client: Client, stop: Arc<AtomicBool>) -> (Arc<AtomicU64>, Arc<A
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others() {
     let settings = ["--jwks-max-age", "1s"];
     let mut cluster = Cluster::create_on(Network::loopback(), &settings, remember).await;
@@ -70,15 +72,12 @@ async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others()
         let joined = cluster.join_as(remember).await;
         cluster.promote(joined).await;
     }
-    let set = [
-        "settings",
-        "set",
-        "--slow-on-alert",
-        "true",
-        "--profile",
-        "profile",
-    ];
-    succeed(&cluster.path(), &set);
+    let slow_on_alert = |value| ["settings", "set", "--slow-on-alert", value];
+    let profile = ["--profile", "profile"];
+    succeed(
+        &cluster.path(),
+        &[&slow_on_alert("true")[..], &profile].concat(),
+    );
     let wild = Agent::register(&cluster, "wild").await;
     let mut neighbours = Vec::new();
     for number in 0..NEIGHBOURS {
@@ -106,24 +105,38 @@ async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others()
     let list = ["findings", "--profile", "profile", "--endpoint", &endpoint];
     let found = until("it was found", || async {
         let findings = json(&cluster.path(), &list);
-        (!findings.as_array().unwrap().is_empty()).then_some(findings)
+        // A slow agent can cause a notice first, if its burst spans two five-minute windows.
+        let is_alert = |finding: &Value| finding["level"] == "alert";
+        let has_alert = findings.as_array().unwrap().iter().any(is_alert);
+        has_alert.then_some(findings)
     })
     .await;
     println!("found after {:?}", begun.elapsed());
     assert_eq!(found.as_array().unwrap().len(), 1, "{found}");
     assert_eq!(found[0]["agent"], wild.id, "{found}");
-    assert_eq!(found[0]["level"], "alert", "{found}");
-    until("it was slowed at both nodes", || async {
+    let is_slowed = || async {
         let slowed = others
             .iter()
             .all(|at| minting[*at].1.load(Ordering::Relaxed));
         slowed.then_some(())
-    })
-    .await;
+    };
+    until("it was slowed at both nodes", is_slowed).await;
     println!("slowed after {:?}", begun.elapsed());
     for neighbour in &neighbours {
         mint(neighbour).await.unwrap();
     }
+
+    // A closed finding is raised again once its count has doubled, and a slow agent may reach that
+    // before the check below ends. So forbid new throttles, which does not lift this one.
+    let node = ["--profile", "profile", "--endpoint", &endpoint];
+    succeed(
+        &cluster.path(),
+        &[&slow_on_alert("false")[..], &node].concat(),
+    );
+    for at in &others {
+        minting[*at].1.store(false, Ordering::Relaxed);
+    }
+    until("it was still slowed", is_slowed).await;
 
     // An operator closes the finding as expected month-end load.
     let number = found[0]["number"].to_string();
@@ -135,7 +148,6 @@ async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others()
         "--reason",
         "month end",
     ];
-    let node = ["--profile", "profile", "--endpoint", &endpoint];
     succeed(&cluster.path(), &[&close[..], &node].concat());
     let before = minting[others[0]].0.load(Ordering::Relaxed);
     until("it was slowed no more", || async {
