@@ -118,8 +118,37 @@ mutations! {
     LeasedTwice = "leased-twice",
     /// a gateway can claim a refresh token that another has claimed
     ClaimedTwice = "claimed-twice",
-/// a gateway can claim an approved call that another has claimed
-CallClaimedTwice = "call-claimed-twice",
+    /// a gateway can claim an approved call that another has claimed
+    CallClaimedTwice = "call-claimed-twice",
+    /// a vote request times out after the election timeout, even on slow disks
+    VoteTimeout = "vote-timeout",
+    /// the leadership is transferred to a node that has not caught up
+    TransferUnchecked = "transfer-unchecked",
+    /// a leader accepts no command unless most clocks agree with the median
+    ClocksMustAgree = "clocks-must-agree",
+    /// a learner is refused read leases
+    LearnerRefused = "learner-refused",
+    /// a caller that requests a new read lease is given an earlier one
+    LeaseReused = "lease-reused",
+    /// a new renewal interval takes effect only after the old one has passed
+    TickKept = "tick-kept",
+}
+
+impl Mutation {
+    /// Whether only a scripted scenario is expected to detect the mistake, and no random seed.
+    #[must_use]
+    pub const fn needs_a_scenario(self) -> bool {
+        matches!(
+            self,
+            Self::StallUnseen
+                | Self::VoteTimeout
+                | Self::TransferUnchecked
+                | Self::ClocksMustAgree
+                | Self::LearnerRefused
+                | Self::LeaseReused
+                | Self::TickKept
+        )
+    }
 }
 
 impl fmt::Display for Mutation {

@@ -12,6 +12,7 @@ use clap::{Args, Parser, Subcommand};
 use crate::{
     plan::Plan,
     process_pool::{ProcessPool, RunResult},
+    scenarios,
     world::{Report, World},
 };
 
@@ -31,6 +32,10 @@ enum Action {
     Soak(Soak),
     /// Make the cluster commit each known mistake, until the oracle notices
     Hunt(Hunt),
+    /// Run scripted scenarios, and check that each fails for the mistakes that it names
+    Scenarios(scenarios::Suite),
+    /// Run one scenario once, in this process
+    Scenario(scenarios::Single),
     /// List the mistakes that can be made
     Mutations,
     /// Simulate seeds twice each, and compare the runs
@@ -84,7 +89,7 @@ struct Soak {
 
 #[derive(Args)]
 struct Hunt {
-    /// The mistakes to make; default: all
+    /// The mistakes to make; default: all that need no scenario
     mutations: Vec<Mutation>,
     /// Give up after this many seeds
     #[arg(long, default_value_t = 2_000)]
@@ -108,6 +113,8 @@ pub fn run() -> ExitCode {
         Action::Run(run) => simulate(&run),
         Action::Soak(soak) => soak_for(&soak),
         Action::Hunt(hunt) => hunt_for(&hunt),
+        Action::Scenarios(suite) => suite.run(),
+        Action::Scenario(single) => single.run(),
         Action::Mutations => {
             for mutation in Mutation::ALL {
                 println!("{:<18} {}", mutation.name(), mutation.what());
@@ -271,16 +278,15 @@ fn soak_for(soak: &Soak) -> ExitCode {
 }
 
 fn hunt_for(hunt: &Hunt) -> ExitCode {
-    let all = if hunt.mutations.is_empty() {
-        Mutation::ALL
-    } else {
-        hunt.mutations.as_slice()
-    };
+    let mut all = hunt.mutations.clone();
+    if all.is_empty() {
+        all.extend(Mutation::ALL.iter().filter(|it| !it.needs_a_scenario()));
+    }
     let mut missed = 0;
     println!("| mutation | what is done wrong | seeds | seconds | seed | found as |");
     println!("|---|---|---|---|---|---|");
     for mutation in all {
-        let found = hunt_one(hunt, *mutation);
+        let found = hunt_one(hunt, mutation);
         missed += u8::from(!found);
     }
     ExitCode::from(missed)

@@ -62,6 +62,8 @@ mod redeeming;
 #[cfg(simulation)]
 mod responder;
 #[cfg(simulation)]
+mod scenarios;
+#[cfg(simulation)]
 mod service;
 #[cfg(simulation)]
 mod trace;

@@ -17,35 +17,7 @@ use crate::{
 
 /// Creates a cluster, works on it while faults happen, and checks that it works again afterwards.
 pub async fn work(mut client: Client, plan: Plan) {
-    let bootstrap = cluster::bootstrap(&plan);
-    loop {
-        let (bootstrap, random) = (bootstrap.clone(), client.random.u128(..));
-        let request = RequestId {
-            time_ms: SystemClock::wall_ms(),
-            random: random.to_be_bytes(),
-        };
-        let within = Duration::from_secs(5);
-        let bootstrapped = client.board.ask(1, move |consensus| async move {
-            consensus
-                .bootstrap(bootstrap, request, within)
-                .await
-                .is_ok()
-        });
-        if bootstrapped.await == Some(true) {
-            break;
-        }
-        client.rest(20..50).await;
-    }
-    let name = "payments".parse().expect("a name");
-    let description = String::new();
-    client
-        .order(Command::AddOwner { name, description }, None, 50)
-        .await;
-    let (one, fleet) = (cluster::agent_spec(0), 1..AGENTS);
-    client.order(Command::RegisterAgent(one), None, 50).await;
-    let fleet = fleet.map(cluster::agent_spec).collect();
-    client.order(Command::RegisterAgents(fleet), None, 50).await;
-    membership::make(&mut client, plan.voters).await;
+    create(&mut client, &plan).await;
     if plan.begins_upgraded {
         upgrade(&mut client).await;
         budgets::start(&mut client).await;
@@ -73,6 +45,39 @@ pub async fn work(mut client: Client, plan: Plan) {
     client.board.enter(Phase::Over);
 }
 
+/// Bootstraps a cluster, registers its agents, and adds its voters.
+pub async fn create(client: &mut Client, plan: &Plan) {
+    let bootstrap = cluster::bootstrap(plan);
+    loop {
+        let (bootstrap, random) = (bootstrap.clone(), client.random.u128(..));
+        let request = RequestId {
+            time_ms: SystemClock::wall_ms(),
+            random: random.to_be_bytes(),
+        };
+        let within = Duration::from_secs(5);
+        let bootstrapped = client.board.ask(1, move |consensus| async move {
+            consensus
+                .bootstrap(bootstrap, request, within)
+                .await
+                .is_ok()
+        });
+        if bootstrapped.await == Some(true) {
+            break;
+        }
+        client.rest(20..50).await;
+    }
+    let name = "payments".parse().expect("a name");
+    let description = String::new();
+    client
+        .order(Command::AddOwner { name, description }, None, 50)
+        .await;
+    let (one, fleet) = (cluster::agent_spec(0), 1..AGENTS);
+    client.order(Command::RegisterAgent(one), None, 50).await;
+    let fleet = fleet.map(cluster::agent_spec).collect();
+    client.order(Command::RegisterAgents(fleet), None, 50).await;
+    membership::make(client, plan.voters).await;
+}
+
 /// Raises the cluster version at some moment. There are no gateways before that.
 async fn upgrade_later(mut client: Client) {
     client.rest(0..10_000).await;
@@ -80,7 +85,7 @@ async fn upgrade_later(mut client: Client) {
     budgets::start(&mut client).await;
 }
 
-async fn upgrade(client: &mut Client) {
+pub async fn upgrade(client: &mut Client) {
     client
         .retry_until_applied(Command::RaiseVersion(CLUSTER_VERSION))
         .await;

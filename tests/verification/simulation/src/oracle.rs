@@ -139,6 +139,8 @@ pub struct Oracle {
     former_led_us: u64,
     /// When any node's process last started, in microseconds of true time.
     pub returned_us: u64,
+    /// When each node began its latest successful mint, in microseconds of true time.
+    pub minted_us: BTreeMap<u64, u64>,
     pub violations: Vec<String>,
     pub counts: Counts,
     answered: Vec<(u64, u64)>,
@@ -464,6 +466,7 @@ impl Oracle {
         Moments { boot_ns, began_us }: Moments,
     ) {
         self.counts.mints += 1;
+        self.minted_us.insert(node, began_us);
         self.check_reported_age(node, standing, boot_ns, self.bounds.serves);
         self.check_membership(node);
         // A lagging node can learn from an agent's token that the agent was resumed, so include

@@ -99,6 +99,26 @@ impl Plan {
         plan
     }
 
+    /// The plan of a scenario: a local cluster with the default durations, in which only the script
+    /// causes faults.
+    pub fn scripted(seed: u64, voters: usize) -> Self {
+        Self {
+            pace: 1,
+            voters,
+            step_us: 1_000,
+            tick_ms: Timing::default().tick_ms,
+            latency_us: 100..1_000,
+            flush_us: 100..2_000,
+            slow_sync_us: None,
+            compaction: Compaction::default(),
+            verifiers: Vec::new(),
+            has_membership: false,
+            service_pause_us: 40_000,
+            has_extreme_clocks: false,
+            ..Self::of(seed, 0)
+        }
+    }
+
     /// The write latency of a node's disk once the cluster exists, unless a fault changes it. In
     /// half of the runs with slow disks, every third disk is fast.
     pub fn flush_us_of(&self, node: u64) -> Range<u64> {

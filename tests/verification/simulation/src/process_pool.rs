@@ -1,4 +1,4 @@
-//! Runs several processes at once, each of which simulates one seed.
+//! Runs several processes at once, each of which simulates one seed or scenario.
 
 use std::{
     collections::BTreeMap,
@@ -87,11 +87,17 @@ impl ProcessPool {
     }
 
     pub fn begin(&mut self, seed: u64, seconds: u64, mutation: Option<Mutation>) {
+        let (number, seconds) = (seed.to_string(), seconds.to_string());
+        let arguments = ["run", "--seed", &number, "--seconds", &seconds];
+        self.spawn(seed, &arguments, mutation);
+    }
+
+    /// Starts this program with `arguments`. [`Self::end_one`] returns `key` with the result.
+    pub fn spawn(&mut self, key: u64, arguments: &[&str], mutation: Option<Mutation>) {
         let this = std::env::current_exe().expect("this program");
         let mut command = Command::new(this);
         command
-            .args(["run", "--seed", &seed.to_string()])
-            .args(["--seconds", &seconds.to_string()])
+            .args(arguments)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         if let Some(mutation) = mutation {
@@ -109,10 +115,10 @@ impl ProcessPool {
             // Sending fails only if the pool was stopped.
             let _ = written.send((turn, stdout, stderr));
         });
-        self.in_progress.insert(turn, (seed, child));
+        self.in_progress.insert(turn, (key, child));
     }
 
-    /// Waits for the next process to end, and returns its seed and result; none when no process is
+    /// Waits for the next process to end, and returns its seed or key, and its result; none when no process is
     /// running.
     pub fn end_one(&mut self) -> Option<(u64, RunResult)> {
         if self.in_progress.is_empty() {

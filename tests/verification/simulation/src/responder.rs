@@ -45,8 +45,9 @@ async fn stop(client: &mut Client, agent: &Subject) {
     // It is sent through several nodes at once.
     proposal.retried = true;
     let revision = loop {
-        let asked = ask_everywhere(client, &proposal);
-        match tokio::time::timeout(ROUND * client.pace as u32, asked).await {
+        let (nodes, round) = (client.board.up(), ROUND * client.pace as u32);
+        let asked = ask_through(client, &nodes, &proposal, round);
+        match tokio::time::timeout(round, asked).await {
             Ok(Some(outcome)) => match outcome.verdict {
                 Ok(_) => break outcome.revision,
                 Err(rejection) => {
@@ -64,11 +65,15 @@ async fn stop(client: &mut Client, agent: &Subject) {
     client.oracle.lock().suspension_enforced(agent);
 }
 
-/// Sends a command through all nodes, and returns the first outcome.
-async fn ask_everywhere(client: &Client, proposal: &Proposal) -> Option<Outcome> {
-    let within = ROUND * client.pace as u32;
+/// Sends a command through all of `nodes` at once, and returns the first outcome.
+pub async fn ask_through(
+    client: &Client,
+    nodes: &[u64],
+    proposal: &Proposal,
+    within: Duration,
+) -> Option<Outcome> {
     let mut asked = JoinSet::new();
-    for node in client.board.up() {
+    for node in nodes.iter().copied() {
         let (board, sent) = (client.board.clone(), proposal.clone());
         asked.spawn(async move {
             let propose = board.ask(node, move |consensus| async move {

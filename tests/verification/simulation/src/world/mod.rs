@@ -5,6 +5,7 @@ mod elections;
 mod health;
 mod inflict;
 mod observe;
+mod script;
 
 use std::{
     collections::BTreeMap,
@@ -18,6 +19,7 @@ use chancery_revocation::Freshness;
 use chancery_storage::simulated::{self, Crash, Moment};
 use parking_lot::Mutex;
 
+pub use self::script::{Checked, Script};
 use self::{elections::Elections, health::Health};
 use crate::{
     board::{Board, Phase},
@@ -130,7 +132,7 @@ impl World {
     }
 
     pub fn run(mut self) -> Report {
-        self.begin();
+        self.begin(|client, plan| drop(tokio::spawn(operators::work(client, plan))));
         let mut phase = self.board.phase();
         while phase != Phase::Over {
             self.step();
@@ -155,7 +157,8 @@ impl World {
         self.report()
     }
 
-    fn begin(&mut self) {
+    /// Starts the first node, and the clients' machine. `spawn` starts the clients' tasks.
+    fn begin(&mut self, spawn: impl FnOnce(Client, Plan)) {
         self.install(1);
         let mut clients = Machine::new(CLIENTS, 0, TRUE_RATE, self.true_us.clone());
         let client = Client {
@@ -166,7 +169,7 @@ impl World {
         };
         let plan = self.plan.clone();
         let seed = self.random.u64(..);
-        clients.start(seed, || drop(tokio::spawn(operators::work(client, plan))));
+        clients.start(seed, || spawn(client, plan));
         self.machines.insert(CLIENTS, clients);
     }
 

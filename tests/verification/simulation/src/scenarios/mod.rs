@@ -1,0 +1,82 @@
+//! Scripted scenarios: named tests of elections and read leases in simulated time, so that their
+//! deadlines do not depend on the machine's speed. Each names the mistakes that it must detect.
+
+mod command;
+mod leases;
+mod operator;
+mod slow_disks;
+mod stalled_leaders;
+mod two_regions;
+mod wrong_clocks;
+
+use std::time::Duration;
+
+use chancery_mutation::Mutation;
+
+pub use self::command::{Single, Suite};
+use crate::world::{Checked, Script};
+
+/// The time limit of a step for which the product promises no particular time.
+const EVENTUALLY: Duration = Duration::from_secs(30);
+/// The time limit for enforcing a suspension while a majority of voters runs.
+const ENFORCED_WITHIN: Duration = Duration::from_secs(10);
+/// The time within which a node without a quorum stops serving: its read lease, plus a margin for a
+/// renewal that is in progress.
+const STALE_WITHIN: Duration = Duration::from_millis(2_200);
+
+struct Scenario {
+    /// The path of the scenario's function.
+    name: &'static str,
+    voters: usize,
+    /// Runs once the cluster exists and every node mints.
+    play: fn(&mut Script) -> Checked,
+    /// Each of these mistakes must fail one of the scenario's own expectations.
+    detects: &'static [Mutation],
+}
+
+macro_rules! scenarios {
+    ($($module:ident::$play:ident, voters: $voters:literal, detects: $($mutation:ident),+;)+) => {
+        const SCENARIOS: &[Scenario] = &[$(Scenario {
+            name: concat!(stringify!($module), "::", stringify!($play)),
+            voters: $voters,
+            play: $module::$play,
+            detects: &[$(Mutation::$mutation),+],
+        },)+];
+    };
+}
+
+scenarios! {
+    wrong_clocks::suspensions_and_revocations_succeed_while_all_three_clocks_differ,
+        voters: 3, detects: ClocksMustAgree;
+    two_regions::a_partitioned_region_stops_serving_and_the_others_continue,
+        voters: 5, detects: NoQuorum;
+    slow_disks::a_failed_leader_is_replaced_on_slow_disks,
+        voters: 3, detects: VoteTimeout;
+    slow_disks::a_transfer_to_a_node_whose_disk_hangs_is_refused,
+        voters: 3, detects: TransferUnchecked;
+    stalled_leaders::a_suspension_succeeds_although_the_leaders_large_packets_are_lost,
+        voters: 3, detects: StallUnseen;
+    stalled_leaders::a_suspension_succeeds_although_the_leaders_disk_hangs,
+        voters: 3, detects: StallUnseen;
+    stalled_leaders::minting_stops_within_ten_seconds_of_a_suspension_request_on_very_slow_disks,
+        voters: 3, detects: NoQuorum;
+    leases::voters_and_learners_obtain_read_leases,
+        voters: 1, detects: LearnerRefused;
+    leases::a_node_that_is_cut_off_goes_stale_and_is_fresh_again_when_healed,
+        voters: 3, detects: ServeStale;
+    leases::a_leader_without_a_quorum_gets_no_read_lease,
+        voters: 3, detects: NoQuorum;
+    leases::a_requested_lease_starts_after_the_request,
+        voters: 3, detects: LeaseReused;
+    leases::a_node_with_a_new_lease_sees_all_acknowledged_writes,
+        voters: 3, detects: NotApplied;
+    leases::a_shortened_renewal_interval_takes_effect_immediately,
+        voters: 1, detects: TickKept;
+}
+
+fn ensure(holds: bool, what: impl std::fmt::Display) -> Checked {
+    if holds {
+        return Ok(());
+    }
+    Err(format!("expected: {what}"))
+}
