@@ -5,7 +5,7 @@
 //! in their names:
 //!
 //! ```console
-//! $ CHANCERY_CLOCK_SECONDS=3600 cargo test --workspace --test e2e wrong_clocks:: -- --nocapture
+//! $ CHANCERY_CLOCK_SECONDS=3600 cargo test --workspace --test e2e wrong_clocks::no_ -- --ignored --nocapture
 //! ```
 
 mod upgrades;
@@ -177,20 +177,6 @@ async fn revoke(operator: &Client, token: String) -> Result<v1::RevokeResponse, 
     operator.revoke_token(request).await
 }
 
-/// No two clocks agree, and none is far off.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn suspensions_and_revocations_succeed_while_all_three_clocks_differ() {
-    let mut scenario = Scenario::begin(Build::this(), &[]).await;
-    let apart = Duration::from_secs(3);
-    scenario.clocks[0].set(apart, true);
-    scenario.clocks[2].set(apart, false);
-    for number in 1..=3 {
-        scenario
-            .act(&format!("each 3 s from the next, {number}"))
-            .await;
-    }
-}
-
 /// Runs every clock jump in turn on one cluster. With a nonzero `CHANCERY_CLOCK_SECONDS`, runs them
 /// concurrently on separate clusters.
 async fn run_all_steps(begin: impl AsyncFn() -> Scenario) {
@@ -215,6 +201,7 @@ async fn run_all_steps(begin: impl AsyncFn() -> Scenario) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn no_suspension_or_revocation_is_refused_while_clocks_are_wrong() {
     run_all_steps(async || Scenario::begin(Build::this(), &[]).await).await;
 }

@@ -1,44 +1,86 @@
 //! Registers fleets of agents, faster than a cluster can take them.
 
-use tokio::task::JoinHandle;
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering},
+};
+
+use chancery_client::{Client, v1};
+use rcgen::{KeyPair, PublicKeyData as _};
+use tokio::runtime::{Builder, Runtime};
 
 use crate::{
     agent::{Agent, OWNER, register_fleet},
     cluster::Cluster,
+    until::until,
 };
 
 const FLEET: usize = 64;
 
 /// Registrations that continue until this is dropped.
-pub struct Flood(Vec<JoinHandle<()>>);
+pub struct Flood {
+    /// The writers are always busy. On the test's runtime, they would delay each of its steps, and
+    /// its requests would time out before they reached a node.
+    runtime: Option<Runtime>,
+    /// The number of fleets that the cluster has accepted.
+    registered: Arc<AtomicUsize>,
+}
 
 impl Flood {
     /// Starts `writers` tasks that register agents continuously. `name` prefixes the agents' names,
     /// and must be unique in the cluster.
     #[must_use]
     pub fn begin(cluster: &Cluster, name: &str, writers: usize) -> Self {
-        let write = |writer: usize| {
-            let operator = cluster.operator();
-            let name = name.to_owned();
-            tokio::spawn(async move {
-                for number in 0.. {
-                    let agents = (0..FLEET)
-                        .map(|agent| {
-                            let path = format!("{name}-{writer}-{number}/{agent}");
-                            Agent::unregistered(&path, OWNER).spec()
-                        })
-                        .collect();
-                    // Ignore errors: the overloaded cluster refuses some batches.
-                    let _ = register_fleet(&operator, agents).await;
-                }
+        let mut builder = Builder::new_multi_thread();
+        let runtime = builder.worker_threads(2).enable_all().build().unwrap();
+        let registered = Arc::<AtomicUsize>::default();
+        for writer in 0..writers {
+            // A client's connections run on the runtime in which it is created.
+            let _entered = runtime.enter();
+            let prefix = format!("{name}-{writer}");
+            runtime.spawn(write(cluster.operator(), prefix, registered.clone()));
+        }
+        Self {
+            runtime: Some(runtime),
+            registered,
+        }
+    }
+
+    /// Waits until the cluster has accepted this many fleets, however slowly.
+    ///
+    /// # Panics
+    /// When it accepts none for a minute.
+    pub async fn until_registered(&self, fleets: usize) {
+        for count in 1..=fleets {
+            until("the flood registered another fleet", || async {
+                (self.registered.load(Ordering::Relaxed) >= count).then_some(())
             })
+            .await;
+        }
+    }
+}
+
+async fn write(operator: Client, prefix: String, registered: Arc<AtomicUsize>) {
+    let template = Agent::unregistered(&prefix, OWNER).spec();
+    for fleet in 0.. {
+        // Only a key: a certificate for each agent would make the writers slower than the cluster.
+        let agent = |agent| v1::AgentSpec {
+            id: format!("{}-{fleet}/{agent}", template.id),
+            public_keys: vec![KeyPair::generate().unwrap().subject_public_key_info()],
+            ..template.clone()
         };
-        Self((0..writers).map(write).collect())
+        let agents = (0..FLEET).map(agent).collect();
+        // The overloaded cluster refuses some fleets.
+        if register_fleet(&operator, agents).await.is_ok() {
+            registered.fetch_add(1, Ordering::Relaxed);
+        }
     }
 }
 
 impl Drop for Flood {
     fn drop(&mut self) {
-        self.0.iter().for_each(JoinHandle::abort);
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
     }
 }

@@ -5,14 +5,24 @@ use std::time::Duration;
 use chancery_authority::{Command, SettingsChange};
 use chancery_credential::{NodeNumber, Revision};
 
-use super::{
-    cluster::{Cluster, TIMEOUT, eventually, owner},
-    freshness::tick,
-};
+use super::cluster::{Cluster, TIMEOUT, eventually, owner};
 use crate::{
     Clocks, Enforcement, EnforcementState, MembershipChange, SystemClocks, Wait,
     enforcement::{Process, Report},
 };
+
+/// A command that sets the lease renewal interval to `tick_ms`, and makes leases outlast any test.
+fn tick(tick_ms: u64) -> Command {
+    const LONG_MS: u64 = 600_000;
+    Command::SetSettings(SettingsChange {
+        tick_ms: Some(tick_ms),
+        freshness_ms: Some(3 * LONG_MS),
+        v_default_ms: Some(4 * LONG_MS),
+        v_max_ms: Some(4 * LONG_MS),
+        epoch_s: Some(100 * LONG_MS / 1_000),
+        ..SettingsChange::default()
+    })
+}
 
 /// A timeout that never elapses: the answer must arrive as soon as the change is enforced.
 const LONG: Duration = Duration::from_secs(3600);
