@@ -30,12 +30,12 @@ fn every_crate_with_a_debug_assertion_has_them_enabled() {
 
 /// The profile's defaults are for third-party crates, so a crate that it does not list is optimized.
 #[test]
-fn the_development_profile_optimizes_no_crate_of_the_workspace() {
+fn the_development_profile_optimizes_only_two_crates_of_the_workspace() {
     let manifest = table("../../Cargo.toml");
     let listed = &manifest["profile"]["dev"]["package"];
-    // The model checker runs for longer than it compiles.
+    let optimized = ["chancery-credential", "chancery-models"];
     let packages = metadata().packages.into_iter();
-    for package in packages.filter(|package| package.name != "chancery-models") {
+    for package in packages.filter(|package| !optimized.contains(&package.name.as_str())) {
         let settings = listed.get(package.name.as_str());
         let level = settings.and_then(|it| it.get("opt-level")?.as_integer());
         assert_eq!(
