@@ -254,6 +254,7 @@ impl Simulated {
 
 /// Simulates 300 normal agents, and 100 that mint an extra 30 times their mean rate from day 30 on.
 #[test]
+#[ignore = "under load or faults: make test-load"]
 fn false_positives_are_rare_and_abuse_is_detected_quickly() {
     const HONEST: usize = 300;
     let mut rng = Rng::with_seed(11);

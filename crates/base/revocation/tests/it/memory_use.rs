@@ -12,6 +12,7 @@ const REVOKED: u64 = 4_000_000;
 const BYTES_EACH: u64 = 50;
 
 #[test]
+#[ignore = "under load or faults: make test-load"]
 fn four_million_revoked_ids_use_at_most_50_resident_bytes_each() {
     if !chancery_testing::in_own_process() {
         return;

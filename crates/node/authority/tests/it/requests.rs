@@ -279,6 +279,7 @@ fn a_full_request_table_rejects_commands_until_old_entries_expire() {
 }
 
 #[test]
+#[ignore = "under load or faults: make test-load"]
 fn revoked_ids_are_capped_and_garbage_collected_in_batches() {
     let mut world = World::with_owners_and_set();
     world.must("rita", Command::RegisterAgent(agent_spec("a")));

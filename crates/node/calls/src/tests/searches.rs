@@ -1,6 +1,6 @@
 //! Searches return what a plain filter over all reports returns.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, ops::Range};
 
 use super::*;
 
@@ -73,7 +73,17 @@ fn filtered(
 
 #[tokio::test]
 async fn pages_from_three_nodes_list_each_matching_record_once() {
-    for seed in 0..3 {
+    compare_searches(0..1).await;
+}
+
+#[tokio::test]
+#[ignore = "under load or faults: make test-load"]
+async fn pages_from_three_nodes_list_each_matching_record_once_with_more_seeds() {
+    compare_searches(1..3).await;
+}
+
+async fn compare_searches(seeds: Range<u64>) {
+    for seed in seeds {
         let rng = &mut Rng::with_seed(seed);
         let homes = [(); 3].map(|()| tempfile::tempdir().unwrap());
         let mut logs = Vec::new();

@@ -76,6 +76,7 @@ async fn serves(cluster: &Cluster, number: u64, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn a_node_starts_with_all_the_agents_that_it_had() {
     const AGENTS: usize = 50_000;
     let (cluster, _) = start_with(AGENTS, Compaction::default()).await;
@@ -83,10 +84,9 @@ async fn a_node_starts_with_all_the_agents_that_it_had() {
     cluster.end().await;
 }
 
-/// To run this test alone and print its result: `cargo test --workspace million_agents -- --ignored
-/// --nocapture`.
+/// The time limit assumes an optimized build, which `make test-scale` makes.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "writes a gigabyte"]
+#[ignore = "writes a gigabyte: make test-scale"]
 async fn a_node_starts_with_a_million_agents_in_less_than_a_minute() {
     const AGENTS: usize = 1_000_000;
     let (cluster, took) = start_with(AGENTS, Compaction::default()).await;
@@ -98,6 +98,7 @@ async fn a_node_starts_with_a_million_agents_in_less_than_a_minute() {
 
 /// The progress of a joining node is visible on the node that sends and on the one that receives.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "under load or faults: make test-load"]
 async fn the_progress_of_a_joining_node_is_reported() {
     const AGENTS: usize = 50_000;
     let compaction = Compaction {

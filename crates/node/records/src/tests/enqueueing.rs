@@ -7,6 +7,7 @@ use crate::Standing;
 
 /// Four threads write a million records over several segments; a search finds all of one agent's.
 #[test]
+#[ignore = "under load or faults: make test-load"]
 fn a_million_mints_are_all_recorded_and_searchable_by_agent() {
     const EACH: u64 = 250_000;
     const AGENTS: u64 = 100;
