@@ -276,29 +276,32 @@ impl Cluster {
     }
 
     /// Waits until the nodes at `positions` serve and have finished their startup writes, and until
-    /// every other node that serves has applied those writes.
+    /// every other node that serves under the same leader has applied those writes.
     pub async fn settled(&self, positions: &[usize]) {
-        let mut revision = 0;
+        let mut latest = v1::StatusResponse::default();
         for &position in positions {
             self.serving(position).await;
-            revision = revision.max(self.offered_ca(position).await);
+            let status = self.offered_ca(position).await;
+            latest = std::cmp::max_by_key(latest, status, |it| it.revision);
         }
+        // After a restore, some nodes may still belong to the original cluster.
+        let is_behind = |status: v1::StatusResponse| {
+            status.fresh && status.leader == latest.leader && status.revision < latest.revision
+        };
         for (position, node) in self.nodes.iter().enumerate() {
             if node.pid().is_none() || node.is_paused() {
                 continue;
             }
             until(&format!("{} had caught up", node.name), || async {
-                let status = self.status(position).await;
-                let is_behind = status.is_ok_and(|it| it.fresh && it.revision < revision);
-                (!is_behind).then_some(())
+                (!self.status(position).await.is_ok_and(is_behind)).then_some(())
             })
             .await;
         }
     }
 
-    /// Waits for a node's last startup write, which submits the key of its issuing CA. Returns a
-    /// revision that includes it.
-    async fn offered_ca(&self, position: usize) -> u64 {
+    /// Waits for a node's last startup write, which submits the key of its issuing CA. Returns the
+    /// node's status after it.
+    async fn offered_ca(&self, position: usize) -> v1::StatusResponse {
         let what = format!("{} had offered its CA", self.nodes[position].name);
         let operator = self.operator_at(position);
         until(&what, || async {
@@ -306,7 +309,7 @@ impl Cluster {
             let issuing = known.await.map(|it| it.issuing).unwrap_or_default();
             let status = operator.status(v1::StatusRequest::default()).await.ok()?;
             let has_offered = issuing.iter().any(|ca| ca.node == status.node);
-            (has_offered || status.cluster_version < ISSUING_CAS_SINCE).then_some(status.revision)
+            (has_offered || status.cluster_version < ISSUING_CAS_SINCE).then_some(status)
         })
         .await
     }
