@@ -8,7 +8,7 @@
 SHELL := /bin/sh
 .DEFAULT_GOAL := help
 # All targets are phony.
-.PHONY: $(shell sed -n 's/^\([a-z][a-z -]*\):.*/\1/p' Makefile)
+.PHONY: $(shell sed -n 's/^\([a-z][a-z0-9 -]*\):.*/\1/p' Makefile)
 
 export CARGO_TARGET_DIR ?= $(CURDIR)/target
 # One C++ compiler process takes up to 1.2 GiB, so the job count is limited by cores and by memory.
@@ -37,7 +37,7 @@ RUST_TESTS := tests/harness/tiers/rust.py
 EVERYDAY := setup build demo fix check-changed check test test-crate test-all handbook clients reference stubs bench package \
 	release-check help-all
 # $(call describe,TARGETS,WIDTH) prints the description of each of these targets, or else of every target.
-describe = awk -F ':.*\#\# ' -v names='$(1)' '/^[a-z-]+:.*\#\# / { text[$$1] = $$2; all = all " " $$1 } \
+describe = awk -F ':.*\#\# ' -v names='$(1)' '/^[a-z0-9-]+:.*\#\# / { text[$$1] = $$2; all = all " " $$1 } \
 	END { count = split(names ? names : all, name, " "); \
 		for (i = 1; i <= count; i++) printf "  make %-$(2)s %s\n", name[i], text[name[i]] }' Makefile
 
@@ -45,7 +45,7 @@ help: ## List the everyday commands
 	@$(call describe,$(EVERYDAY),14)
 	@printf '\ntests/README.md says which command runs each suite.\n'
 
-help-all: ## List every command, including single suites, drills and benchmarks
+help-all: ## Also list single suites, drills and benchmarks
 	@$(call describe,,19)
 
 setup: rocksdb install-test-tools ## Install the compilers and test tools (or print how), and compile RocksDB
@@ -84,7 +84,7 @@ test: ## Test the crates, the client packages and the docs' commands, then run r
 ci:
 	@$(RUN_STEPS) check check-simulator test test-upgrade
 
-test-all: ## Run the gate, and add older releases, third-party clients, load, faults and simulation
+test-all: ## Run the steps of the gate (.ci/run), and add older releases, third-party clients, load, faults and simulation
 	@$(RUN_STEPS) ci full-rust full-clients full-rest
 
 # What test-all adds, in parts that can run on different machines.
@@ -101,7 +101,7 @@ full-rest:
 		conformance test-scale
 
 # The drills have deadlines, so they run one at a time. With CI=true, a skipped check is a failure.
-release-check: rocksdb ## Run every suite that `make test-all` does not, including the drills (needs root)
+release-check: rocksdb ## Run the drills, and the suites that are too slow for `make test-all` (needs root)
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" $(RUN_STEPS) \
 		beside:install-test-tools,install-deploy binary released wait check-sdk-rust \
 		upstream differential github operations accounts providers story agents agents-isolated daily llama \
@@ -163,7 +163,7 @@ sdk-examples:
 # Oldest first, as in tests/harness/rust/released.rs.
 RELEASES := 9d3fb3d def14724 b7da7d17 158392b8 eabbfc65
 
-released:
+released: ## Build the binaries of earlier releases, for the upgrade tests
 	@tests/releases/build.sh "$$CHANCERY_RELEASED" $(RELEASES)
 
 released-latest:
@@ -197,7 +197,7 @@ package: rocksdb-optimized ## Build a .deb, a tarball, an image and an apt repos
 
 QUICK_PACKAGES := $(TARGET)/package-quick
 
-package-quick: binary ## Build the same packages from the development binary, for tests, in target/package-quick
+package-quick: binary ## Build the same packages from the binary of `make binary`, for tests, in target/package-quick
 	@rm -rf "$(QUICK_PACKAGES)"
 	@deploy/package/build.sh "$(TESTED)" "$(QUICK_PACKAGES)" --fast
 	@deploy/package/clients.sh "$(QUICK_PACKAGES)/clients"
@@ -498,7 +498,7 @@ build-sim-smoke: rocksdb
 	@$(call on_simulator,build) $(SMOKE)
 
 # In seed 67, the log of a node with a slow disk passes the snapshot that the node is receiving.
-sim-smoke: build-sim-smoke
+sim-smoke: build-sim-smoke ## Run the simulator's scenarios and a few seeds, without optimization
 	@"$(TARGET)/debug/chancery-simulation" scenarios
 	@"$(TARGET)/debug/chancery-simulation" run --seed 67
 	@"$(TARGET)/debug/chancery-simulation" same --seconds 6 1 2 3
