@@ -144,9 +144,8 @@ test-load: binary install-test-tools ## Run the Rust tests under load and faults
 test-scale: binary ## Start a node with a million agents, and record a million mints (writes a gigabyte)
 	@$(WITH_BINARY) $(RUST_TESTS) scale --config .cargo/optimized.toml --crate consensus tests $(SELECTED)
 
-# --doc would also run rustdoc on the crates that have `doctest = false`.
 test-docs: rocksdb
-	@cargo test --quiet --workspace -- '(line'
+	@$(RUST_TESTS) docs
 
 test-harness:
 	@python3 -m unittest discover --start-directory tests/harness/tiers

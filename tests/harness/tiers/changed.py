@@ -94,9 +94,9 @@ def matches(path: str, patterns: str) -> bool:
 
 
 def output_of(*command: str) -> str:
-    done = subprocess.run(command, stdout=subprocess.PIPE, text=True, errors="surrogateescape")
+    done = subprocess.run(command, capture_output=True, text=True, errors="surrogateescape")
     if done.returncode != 0:
-        sys.exit(f"`{shlex.join(command)}` failed, so the change is not known: check BASE")
+        sys.exit(f"{done.stderr}`{shlex.join(command)}` failed: check BASE and the manifests")
     return done.stdout
 
 

@@ -1,11 +1,12 @@
 #!/usr/bin/env python3
-"""Runs one group of the Rust tests, without doctests.
+"""Runs one group of the Rust tests.
 
 usage: rust.py GROUP [--crate NAME…] [--test TEXT…] [--config FILE]
 
   unit       tests that start no `chancery` process
   e2e        tests that start real processes
   crate      both of those, for the crates that --crate names
+  docs       doctests
   upgrade    the live upgrade from the latest release
   extended   the other tests that need a released binary, a third-party program or Chromium
   scale      tests with a million agents or mints
@@ -45,9 +46,9 @@ PROGRESS_SECONDS = 20
 
 NEXTEST_START = re.compile(r" *Starting (\d+) tests? ")
 NEXTEST_RESULT = re.compile(r" *([A-Z][A-Z +-]*?) \[ *[\d.]+s\] \( *\d+/\d+\) (\S+) (\S+)$")
-NEXTEST_SUMMARY = re.compile(r" *Summary \[.*\] (\d+) tests? run: (\d+) passed")
+NEXTEST_SUMMARY = re.compile(r" *Summary \[.*\] (\d+)(?:/\d+)? tests? run: (\d+) passed")
 CARGO_EXECUTABLE = re.compile(r" *Running .*/([\w-]+)-[0-9a-f]+\)$")
-CARGO_RESULT = re.compile(r"test (\S+)(?: - should panic)? \.\.\. (ok|FAILED|ignored)")
+CARGO_RESULT = re.compile(r"test (.+?)(?: - should panic)? \.\.\. (ok|FAILED|ignored)")
 CARGO_SUMMARY = re.compile(r"test result: \w+\. (\d+) passed; (\d+) failed; (\d+) ignored")
 
 
@@ -144,6 +145,9 @@ def skip(texts: list[str]) -> list[str]:
 
 def selection(group: str, texts: list[str]) -> list[str]:
     """The options of a test executable that select a group."""
+    # Doctests are selected by their names, because --doc also builds the crates that have none.
+    if group == "docs":
+        return ["--format=pretty", "(line"]
     if group == "load":
         return ["--ignored", *skip(EXTENDED + SCALE), *texts]
     if group == "extended":
@@ -154,6 +158,8 @@ def selection(group: str, texts: list[str]) -> list[str]:
 
 
 def runner(group: str) -> list[str]:
+    if group == "docs":
+        return ["cargo", "test", "--quiet", "--no-fail-fast"]
     if subprocess.run([HERE.parent / "scripts/tool.sh", "cargo-nextest"]).returncode != 0:
         print("cargo-nextest is not installed: using cargo test, which is slower", flush=True)
         return ["cargo", "test", "--tests", "--no-fail-fast"]
@@ -182,7 +188,9 @@ def repeat(command: list[str], outcome: Outcome) -> list[str]:
 
 def main() -> int:
     parser = argparse.ArgumentParser(usage=(__doc__ or "").partition("usage: ")[2])
-    parser.add_argument("group", choices=["unit", "e2e", "crate", "upgrade", "extended", "scale", "load"])
+    parser.add_argument(
+        "group", choices=["unit", "e2e", "crate", "docs", "upgrade", "extended", "scale", "load"]
+    )
     parser.add_argument("--crate", nargs="*", default=[])
     parser.add_argument("--test", nargs="*", default=[])
     parser.add_argument("--config")

@@ -43,6 +43,7 @@ class WithNextest(unittest.TestCase):
         cls.home = Path(directory.name)
         for name, text in {
             "Cargo.toml": WORKSPACE,
+            "src/lib.rs": '//! ```\n//! assert_eq!(std::env::var("FAIL").unwrap(), "");\n//! ```\n',
             "tests/e2e.rs": SOURCE,
             "tests/other.rs": SOURCE.partition("mod names")[0] + "mod names { test!(elsewhere); }",
             ".config/nextest.toml": "[profile.heavy]\n",
@@ -87,6 +88,12 @@ class WithNextest(unittest.TestCase):
         code, _, ran = self.run_group("crate", fail="suspends anything elsewhere")
         self.assertEqual((code, ran), (1, ["anything", "elsewhere", "resolves", "suspends"]))
 
+    def test_doctests_are_counted_and_can_fail(self) -> None:
+        self.assertEqual(self.run_group("docs")[0], 0)
+        code, output, ran = self.run_group("docs", fail="doctest")
+        self.assertEqual((code, ran), (1, []))
+        self.assertRegex(output, r"FAILED: src/lib.rs .*\ndocs: 0 passed, 1 failed")
+
     def test_a_selection_of_no_test_fails(self) -> None:
         code, output, _ = self.run_group("crate", "--test", "misspelt")
         self.assertEqual(code, 1)
@@ -100,7 +107,7 @@ class WithoutNextest(WithNextest):
         # The directory of cargo-nextest may be that of Cargo, so link to every other program.
         programs = cls.home / "programs"
         programs.mkdir()
-        for name in "cargo", "rustc", "cc", "ld", "sh", "bash", "env", "basename", "dirname":
+        for name in "cargo", "rustc", "rustdoc", "cc", "ld", "sh", "bash", "env", "basename", "dirname":
             if found := shutil.which(name):
                 (programs / name).symlink_to(found)
         (programs / "python3").symlink_to(sys.executable)
