@@ -306,7 +306,7 @@ revoke-report: rocksdb ## Measure how long a revoked token is still accepted, an
 	@$(BUILD_OPTIMIZED) --bin chancery --bin revoke-report
 	@"$(OPTIMIZED)/revoke-report" --docs docs/reference
 
-handbook: binary check-links ## Run the docs' commands on real nodes; REWRITE=1 updates their output
+handbook: binary ## Run the docs' commands on real nodes; REWRITE=1 updates their output
 	@REWRITE= python3 tests/repository/handbook/test_handbook.py
 	@if go/usable.sh; then go -C go build ./examples/... || exit; omit='^#'; \
 	else tests/harness/scripts/skip.sh "the README's commands: they need Go 1.25" || exit; omit='^#|,README.md$$'; fi && \

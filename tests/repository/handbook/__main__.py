@@ -9,7 +9,7 @@ that nodes have the ports shown, and its own tmpfs, so that `chancery doctor` fi
 page.py says what is compared. A command has to succeed unless the page shows its error. A repeatable command
 is retried for a while until its output matches. README.md describes hidden set-up blocks.
 
-REWRITE=1 writes the actual output to the pages: review the diff. --links runs no command: it checks the
+REWRITE=1 writes the actual output to the pages: review the diff. --links runs no command: it checks only the
 links and code samples of every page.
 """
 
@@ -126,12 +126,17 @@ def permitted(command: list[str]) -> bool:
     )
 
 
+def check_text() -> bool:
+    """Checks the links and code samples of every page."""
+    broken = broken_links(Path()) + untested_samples(Path()) + visible_scaffolding(Path())
+    print("".join(f"{link}\n" for link in broken), end="", file=sys.stderr)
+    return not broken
+
+
 def main() -> int:
     """Checks the pages, after re-executing itself in a new network namespace if that is permitted."""
     if sys.argv[1:] == ["--links"]:
-        broken = broken_links(Path()) + untested_samples(Path()) + visible_scaffolding(Path())
-        print("".join(f"{link}\n" for link in broken), end="", file=sys.stderr)
-        return 1 if broken else 0
+        return 0 if check_text() else 1
     if len(sys.argv) < 3:
         print(__doc__, file=sys.stderr)
         return 2
@@ -148,9 +153,10 @@ def main() -> int:
     # Unwind on SIGTERM, so that the page's nodes are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     sequences = [[Path(name) for name in argument.split(",")] for argument in sys.argv[2:]]
+    is_text_right = check_text()
     results = [check_pages(pages, Path(found).resolve()) for pages in sequences]
     print(f"handbook: {results.count(True)} passed, {results.count(False)} failed")
-    return 0 if all(results) else 1
+    return 0 if all(results) and is_text_right else 1
 
 
 if __name__ == "__main__":
