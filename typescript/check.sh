@@ -43,4 +43,4 @@ if [ $# -gt 1 ]; then
     exec node --test "test/$2.ts"
 fi
 node_modules/.bin/tsc -p tsconfig.build.json
-node --test test/*.test.ts
+node --test --test-reporter=spec test/*.test.ts
