@@ -4,10 +4,10 @@ usage: python3 tests/repository/handbook CHANCERY PAGE[,PAGE…]…
        python3 tests/repository/handbook --links
 
 Pages that are joined by commas run in one shell, so that each continues with the cluster of the one before.
-Each argument has a directory of its own. Where Linux permits it, the run has its own loopback interface, so
-that nodes have the ports shown, and its own tmpfs, so that `chancery doctor` finds no slow or full disk.
-page.py says what is compared. A command has to succeed unless the page shows its error. A repeatable command
-is retried for a while until its output matches. README.md describes hidden set-up blocks.
+Each argument has a directory of its own. Where Linux permits it, each also has its own loopback interface, so
+that several can use the ports shown at once, and its own tmpfs, so that `chancery doctor` finds no slow or
+full disk. page.py says what is compared. A command has to succeed unless the page shows its error. A
+repeatable command is retried for a while until its output matches. README.md describes hidden set-up blocks.
 
 REWRITE=1 writes the actual output to the pages: review the diff. --links runs no command: it checks only the
 links and code samples of every page.
@@ -25,6 +25,7 @@ import sys
 import tempfile
 import time
 from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -39,7 +40,13 @@ REPEATABLE = re.compile(
 SETUP = Path(__file__).resolve().with_name("setup.sh")
 RETRY_SECONDS = 20
 ERROR = "chancery: "
-OWN_LOOPBACK = ["unshare", "--map-root-user", "--net", "--mount"]
+# Prefixes a command that runs in new namespaces, and is terminated when its parent exits.
+IN_NAMESPACES = [
+    *("unshare", "--map-root-user", "--net", "--mount", "setpriv", "--pdeathsig", "TERM"),
+    *("sh", "-c", 'ip link set lo up && HANDBOOK_NAMESPACES=own exec "$@"', "sh"),
+]
+# Pages mostly wait for nodes, so that more of them run at once than there are cores.
+PARALLEL = min(len(os.sched_getaffinity(0)) + 1, 8)
 
 
 def matches(step: Step, answer: Answer) -> bool:
@@ -69,7 +76,7 @@ def scratch_directory() -> Iterator[Path]:
     """An empty directory, which is a tmpfs if the run has its own mount namespace."""
     with tempfile.TemporaryDirectory() as directory:
         mount = ["mount", "-t", "tmpfs", "-o", "size=16g,mode=700", "tmpfs", directory]
-        is_mounted = "HANDBOOK_MOUNTS" in os.environ and permitted(mount)
+        is_mounted = "HANDBOOK_NAMESPACES" in os.environ and permitted(mount)
         try:
             yield Path(directory)
         finally:
@@ -77,14 +84,30 @@ def scratch_directory() -> Iterator[Path]:
                 subprocess.run(["umount", "--lazy", directory], check=True)
 
 
-def check_pages(pages: list[Path], chancery: Path) -> bool:
-    """Runs pages in one new shell and directory, until one of them is wrong."""
+def check_sequences(sequences: list[str], chancery: Path) -> list[bool]:
+    """Runs the sequences of pages: in parallel if each can have its own namespaces, or else one at a time."""
+    if not permitted([*IN_NAMESPACES, "true"]):
+        return [check_pages(sequence, chancery) for sequence in sequences]
+
+    def check_in_namespaces(sequence: str) -> bool:
+        command = [*IN_NAMESPACES, sys.executable, "-u", sys.argv[0], str(chancery), sequence]
+        return subprocess.run(command, check=False).returncode == 0
+
+    # Several sequences can contain the same page, so they must not rewrite it at once.
+    with ThreadPoolExecutor(1 if os.environ.get("REWRITE") == "1" else PARALLEL) as pool:
+        return list(pool.map(check_in_namespaces, sequences))
+
+
+def check_pages(sequence: str, chancery: Path) -> bool:
+    """Runs comma-separated pages in one new shell and directory, until one of them is wrong."""
+    # Unwind on SIGTERM, so that the page's nodes are stopped.
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     environment = {name: value for name, value in os.environ.items() if not name.startswith("CHANCERY_")}
     environment["PATH"] = f"{chancery.parent}:{environment['PATH']}"
     with scratch_directory() as directory, Shell(directory, environment) as shell:
         shell.run(f"source {shlex.quote(str(SETUP))}")
         try:
-            return all(check(page, shell) for page in pages)
+            return all(check(Path(page), shell) for page in sequence.split(","))
         finally:
             stop_detached_clusters(directory, chancery)
 
@@ -134,27 +157,21 @@ def check_text() -> bool:
 
 
 def main() -> int:
-    """Checks the pages, after re-executing itself in a new network namespace if that is permitted."""
+    """Checks the pages. In the namespaces of one sequence, it runs only that sequence."""
     if sys.argv[1:] == ["--links"]:
         return 0 if check_text() else 1
     if len(sys.argv) < 3:
         print(__doc__, file=sys.stderr)
         return 2
-    if "HANDBOOK_LOOPBACK" not in os.environ:
-        os.environ["HANDBOOK_LOOPBACK"] = "own"
-        if permitted([*OWN_LOOPBACK, "true"]):
-            os.environ["HANDBOOK_MOUNTS"] = "own"
-            up = 'ip link set lo up && exec "$@"'
-            os.execvp(OWN_LOOPBACK[0], [*OWN_LOOPBACK, "sh", "-c", up, "sh", sys.executable, *sys.argv])
     found = shutil.which(sys.argv[1])
     if found is None:
         print(f"no such program: {sys.argv[1]}", file=sys.stderr)
         return 2
-    # Unwind on SIGTERM, so that the page's nodes are stopped.
-    signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    sequences = [[Path(name) for name in argument.split(",")] for argument in sys.argv[2:]]
+    chancery = Path(found).resolve()
+    if "HANDBOOK_NAMESPACES" in os.environ:
+        return 0 if check_pages(sys.argv[2], chancery) else 1
     is_text_right = check_text()
-    results = [check_pages(pages, Path(found).resolve()) for pages in sequences]
+    results = check_sequences(sys.argv[2:], chancery)
     print(f"handbook: {results.count(True)} passed, {results.count(False)} failed")
     return 0 if all(results) and is_text_right else 1
 

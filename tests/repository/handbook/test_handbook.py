@@ -74,6 +74,14 @@ class Pages(unittest.TestCase):
         self.assertEqual(self.run_page(*refusal)[0], 0)
         self.assertEqual(self.run_page("$ export CODE=0", *refusal)[0], 1)
 
+    def test_every_sequence_is_counted_although_an_earlier_one_fails(self) -> None:
+        for name in "true", "false":
+            (self.page.parent / f"{name}.md").write_text(f"```console\n$ {name}\n```\n")
+        sequences = ["true.md,false.md", "true.md", "true.md,true.md"]
+        command = [sys.executable, str(RUNNER), str(self.chancery), *sequences]
+        ran = subprocess.run(command, cwd=self.page.parent, capture_output=True, text=True, check=False)
+        self.assertEqual((ran.returncode, ran.stdout.splitlines()[-1]), (1, "handbook: 2 passed, 1 failed"))
+
     def test_hidden_blocks_run_in_page_order_in_the_same_shell(self) -> None:
         result = self.run_markdown(
             *("```console", "$ order=a", "```"),
