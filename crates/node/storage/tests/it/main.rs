@@ -4,6 +4,7 @@
 
 mod directory;
 mod fixture;
+mod format;
 mod gaps;
 mod log;
 mod recovery;
