@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"fmt"
+	"net"
 	"os"
 	"sync"
 	"time"
@@ -29,6 +30,7 @@ type MintRequest = pb.MintRequest
 // Client calls a cluster as one agent or service. It follows the cluster's membership, and fails
 // over between nodes. It is safe for concurrent use, so a program needs only one.
 type Client struct {
+	dialer    *dialer
 	members   *membership
 	ctx       context.Context // Ends with Close.
 	cancel    context.CancelFunc
@@ -36,17 +38,24 @@ type Client struct {
 }
 
 // NewClient loads the profile directory that `chancery agent key` or `chancery service key`
-// created. It connects in the background.
+// created. It connects in the background, and follows changes to the profile's root certificates.
 func NewClient(profileDir string) (*Client, error) {
 	p, err := loadProfile(profileDir)
 	if err != nil {
 		return nil, fmt.Errorf("chancery: cannot load the profile %q: %w; "+
 			"`chancery agent key DIR` and `chancery service key DIR` create one", profileDir, err)
 	}
+	return startClient(p, net.DefaultResolver.LookupNetIP)
+}
+
+func startClient(p *profile, lookUp lookUpFunc) (_ *Client, err error) {
+	c := &Client{}
+	c.ctx, c.cancel = context.WithCancel(context.Background())
+	c.dialer = &dialer{profile: p, resolver: newResolver(c.ctx, lookUp)}
 	options := []grpc.DialOption{
-		grpc.WithTransportCredentials(credentials.NewTLS(p.tls)),
-		// `chancery agent run` sets HTTPS_PROXY for outside APIs, not for nodes.
-		grpc.WithNoProxy(),
+		// The dialer ignores HTTPS_PROXY, which `chancery agent run` sets for outside APIs.
+		grpc.WithContextDialer(c.dialer.dial),
+		grpc.WithTransportCredentials(dialerTLS{credentials.NewTLS(nil)}),
 		// By default, gRPC waits up to two minutes before it connects to a restarted node.
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           grpcbackoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 1.6, Jitter: 0.2, MaxDelay: 2 * time.Second},
@@ -64,16 +73,20 @@ func NewClient(profileDir string) (*Client, error) {
 	if p.pin != nil {
 		options = append(options, grpc.WithPerRPCCredentials(pinned(*p.pin)))
 	}
-	members, err := newMembership(p, func(address string) (*grpc.ClientConn, error) {
-		// With passthrough, each new connection resolves the name again.
+	c.members, err = newMembership(p, func(address string) (*grpc.ClientConn, error) {
+		// With passthrough, the dialer gets the name.
 		return grpc.NewClient("passthrough:///"+address, options...)
 	})
 	if err != nil {
-		return nil, fmt.Errorf("chancery: correct the endpoints in the profile %q: %w", profileDir, err)
+		c.cancel()
+		return nil, fmt.Errorf("chancery: correct the endpoints in the profile %q: %w", p.dir, err)
 	}
-	c := &Client{members: members}
-	c.ctx, c.cancel = context.WithCancel(context.Background())
-	c.following.Go(func() { members.follow(c.ctx) })
+	c.following.Go(func() { c.members.follow(c.ctx) })
+	c.following.Go(func() {
+		for sleep(c.ctx, rootInterval) {
+			c.dialer.closeUntrusted()
+		}
+	})
 	return c, nil
 }
 
@@ -94,9 +107,19 @@ func (c *Client) Close() error {
 	return nil
 }
 
+// refreshAddresses looks up the names of all nodes until ctx ends. A verifier has only seconds to
+// fail over, so it cannot wait for a slow name server then.
+func (c *Client) refreshAddresses(ctx context.Context) {
+	for more := true; more; more = sleep(ctx, jitter(pollInterval)) {
+		for _, name := range c.members.hosts() {
+			c.dialer.resolver.refresh(name)
+		}
+	}
+}
+
 // Certificate returns the profile's key and certificate. Tokens are bound to this certificate
 // unless they are bearer tokens, so present it to the services that you call.
-func (c *Client) Certificate() tls.Certificate { return c.members.profile.tls.Certificates[0] }
+func (c *Client) Certificate() tls.Certificate { return c.members.profile.identity }
 
 // Mint mints a token. It retries at other nodes until ctx ends, or for ten seconds if ctx has no
 // deadline. A refusal is an [*Error].
@@ -172,6 +195,9 @@ func (c *Client) invoke(parent context.Context, method string, request, response
 			if last = failure; failure.Reason == "" {
 				last.Code, last.Message = codes.Unavailable, n.address+": "+failure.Message
 				last.Remedy = "check that the cluster runs, and that the profile has its addresses and root certificate"
+				if c.dialer.resolver.isUnresolved(n.host()) {
+					last.Remedy = "check this machine's name servers, which have returned no address for " + n.host()
+				}
 			}
 			if failures%usable == 0 {
 				pause = backoff(20*time.Millisecond, 500*time.Millisecond, failures/usable)

@@ -3,6 +3,8 @@ package chancery
 import (
 	"bytes"
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"io"
@@ -75,8 +77,10 @@ func TestServiceConfiguration(t *testing.T) {
 	}
 	nodes := manual.NewBuilderWithScheme("nodes")
 	nodes.InitialState(state)
+	p, roots := must(loadProfile(c.Agent("billing"))), x509.NewCertPool()
+	roots.AddCert(p.roots.current()[0])
 	conn := must(grpc.NewClient("nodes:///127.0.0.1", grpc.WithResolvers(nodes),
-		grpc.WithTransportCredentials(credentials.NewTLS(must(loadProfile(c.Agent("billing"))).tls)),
+		grpc.WithTransportCredentials(credentials.NewTLS(&tls.Config{RootCAs: roots, Certificates: []tls.Certificate{p.identity}})),
 		grpc.WithDefaultServiceConfig(string(must(os.ReadFile("../examples/grpc-service-config.json"))))))
 	defer conn.Close()
 	// signingKeys mints twelve times, and counts the nodes that signed. It returns 0 after a failure.

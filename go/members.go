@@ -5,6 +5,7 @@ import (
 	"context"
 	"hash/maphash"
 	"log/slog"
+	"net"
 	"slices"
 	"sync"
 	"time"
@@ -43,6 +44,11 @@ type node struct {
 	repeats   int       // How often a successful probe was repeated.
 	version   *uint64   // The version of the members at the last contact. Older releases have none.
 	confirmed time.Time // When a stream last announced that version.
+}
+
+func (n *node) host() string {
+	name, _, _ := net.SplitHostPort(n.address)
+	return name
 }
 
 // membership tracks the cluster's nodes, and chooses the one to call (decision 0059).
@@ -93,6 +99,15 @@ func (m *membership) pick() (n *node, usable int) {
 		}
 	}
 	return m.current, max(usable, 1)
+}
+
+func (m *membership) hosts() (names []string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, n := range m.nodes {
+		names = append(names, n.host())
+	}
+	return names
 }
 
 // awaitChoice waits briefly until a node has been chosen. A subscription stays at its node, so

@@ -3,7 +3,6 @@ package chancery
 import (
 	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -18,10 +17,11 @@ import (
 
 // profile is the directory that `chancery agent key` or `chancery service key` creates.
 type profile struct {
-	dir   string
-	seeds []string
-	tls   *tls.Config
-	pin   *clusterID // Operators' profiles are pinned to one cluster ID.
+	dir      string
+	seeds    []string
+	roots    *rootFile
+	identity tls.Certificate
+	pin      *clusterID // Operators' profiles are pinned to one cluster ID.
 }
 
 func loadProfile(dir string) (*profile, error) {
@@ -55,7 +55,10 @@ func loadProfile(dir string) (*profile, error) {
 		file.Endpoints[i] = seed
 	}
 	p := &profile{dir: dir, seeds: file.Endpoints}
-	if p.tls, err = loadTLS(p.path(file.Root), p.path(file.Identity)); err != nil {
+	if p.roots, err = loadRoots(p.path(file.Root)); err != nil {
+		return nil, err
+	}
+	if p.identity, err = loadIdentity(p.path(file.Identity)); err != nil {
 		return nil, err
 	}
 
@@ -77,15 +80,7 @@ func (p *profile) path(name string) string {
 	return filepath.Join(p.dir, name)
 }
 
-func loadTLS(rootFile, keyFile string) (*tls.Config, error) {
-	root, err := os.ReadFile(rootFile)
-	if err != nil {
-		return nil, err
-	}
-	roots := x509.NewCertPool()
-	if !roots.AppendCertsFromPEM(root) {
-		return nil, fmt.Errorf("%s has no certificate", rootFile)
-	}
+func loadIdentity(keyFile string) (tls.Certificate, error) {
 	stem := strings.TrimSuffix(keyFile, filepath.Ext(keyFile))
 	certificateFile := stem + ".pem"
 	if _, err := os.Stat(stem + ".crt"); err == nil {
@@ -93,9 +88,9 @@ func loadTLS(rootFile, keyFile string) (*tls.Config, error) {
 	}
 	identity, err := tls.LoadX509KeyPair(certificateFile, keyFile)
 	if err != nil {
-		return nil, fmt.Errorf("%s and its certificate: %w", keyFile, err)
+		return identity, fmt.Errorf("%s and its certificate: %w", keyFile, err)
 	}
-	return &tls.Config{RootCAs: roots, Certificates: []tls.Certificate{identity}}, nil
+	return identity, nil
 }
 
 // memberList is the content of members.toml, a cache that the CLI and the Rust SDK share.

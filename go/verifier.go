@@ -87,6 +87,7 @@ func NewVerifier(ctx context.Context, client *Client, audience string, options .
 	running, v.cancel = context.WithCancel(client.ctx)
 	v.tasks.Go(func() { defer close(v.followed); v.follow(running) })
 	v.tasks.Go(func() { v.calls.report(running) })
+	v.tasks.Go(func() { client.refreshAddresses(running) })
 	v.tasks.Go(func() {
 		for sleep(running, monitorInterval) {
 			v.endInvalid()
