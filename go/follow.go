@@ -26,7 +26,7 @@ const (
 func (v *Verifier) follow(ctx context.Context) {
 	v.client.members.awaitChoice(ctx)
 	for failures := 0; ; failures++ {
-		n, _ := v.client.members.pick()
+		n, usable := v.client.members.pick()
 		s := &subscription{verifier: v, feed: feed{validator: &v.validator, requestedAge: v.maxAge}}
 		err := s.run(ctx, n)
 		if v.isClosed.Load() || ctx.Err() != nil {
@@ -38,6 +38,7 @@ func (v *Verifier) follow(ctx context.Context) {
 		if failures&(failures-1) == 0 { // Repeated failures are logged ever more rarely.
 			slog.Info("chancery: the revocation stream ended; switching nodes", "node", n.address, "error", err)
 		}
+		v.pauses.failed(usable)
 		v.announce(fmt.Errorf("%s: %w", n.address, err))
 		v.client.members.avoid(n)
 		if !sleep(ctx, backoff(20*time.Millisecond, 500*time.Millisecond, failures)) {

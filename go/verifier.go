@@ -38,6 +38,7 @@ type Verifier struct {
 	proofWanted atomic.Int64  // Waiting checks need a view that was complete after this uptime.
 	catchingUp  atomic.Int32
 	progress    atomic.Pointer[progress]
+	pauses      pauses
 	monitored   sync.Map // Of *monitor.
 
 	isClosed  atomic.Bool
@@ -83,6 +84,7 @@ func NewVerifier(ctx context.Context, client *Client, audience string, options .
 		return nil, fmt.Errorf("chancery: the maximum age %v is too short; use a few seconds", v.maxAge)
 	}
 
+	v.pauses.observe(uptime())
 	var running context.Context
 	running, v.cancel = context.WithCancel(client.ctx)
 	v.tasks.Go(func() { defer close(v.followed); v.follow(running) })
@@ -90,6 +92,7 @@ func NewVerifier(ctx context.Context, client *Client, audience string, options .
 	v.tasks.Go(func() { client.refreshAddresses(running) })
 	v.tasks.Go(func() {
 		for sleep(running, monitorInterval) {
+			v.pauses.observe(uptime())
 			v.endInvalid()
 		}
 		v.isClosed.Store(true)
@@ -185,6 +188,10 @@ func (v *Verifier) verify(ctx context.Context, token string, conn *tls.Connectio
 		thumbprint = &sum
 	}
 	claims, outcome := v.validate(token, thumbprint)
+	if outcome == stale || isBehind(outcome) && !v.Ready() {
+		v.awaitRefresh(ctx)
+		claims, outcome = v.validate(token, thumbprint)
+	}
 	if isBehind(outcome) {
 		claims, outcome = v.catchUp(ctx, token, thumbprint)
 	}

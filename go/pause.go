@@ -1,0 +1,69 @@
+package chancery
+
+import (
+	"context"
+	"sync"
+	"time"
+)
+
+const (
+	// minPause is the shortest gap between two observations that counts as a pause of the process.
+	minPause = 500 * time.Millisecond
+	// refreshTimeout is how long after a pause requests wait for a fresh view. It allows for one
+	// unanswered ping, because the connection may have been dropped without notice.
+	refreshTimeout = 3 * time.Second
+)
+
+// pauses notices when the process did not run, as on a platform that freezes it between requests.
+type pauses struct {
+	mu       sync.Mutex
+	seen     time.Duration // The uptime of the last observation.
+	until    time.Duration // The uptime until which requests wait.
+	failures int           // The streams that have failed since the pause.
+}
+
+// observe notes that the process is running, and returns how much longer requests may wait.
+func (p *pauses) observe(now time.Duration) time.Duration {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.seen != 0 && now-p.seen >= minPause {
+		p.until, p.failures = now+refreshTimeout, 0
+	}
+	p.seen = max(p.seen, now)
+	return p.until - now
+}
+
+// failed ends the wait once the stream from before the pause has failed, and then one to each node.
+func (p *pauses) failed(nodes int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.failures++; p.failures > nodes {
+		p.until = 0
+	}
+}
+
+// awaitRefresh waits for a stale view to become fresh, if a pause has kept the verifier from
+// refreshing it. In an outage it returns at once.
+func (v *Verifier) awaitRefresh(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
+	defer cancel()
+	defer v.catchingUp.Add(-1)
+	if v.catchingUp.Add(1) > maxCatchingUp {
+		return
+	}
+	for {
+		latest := v.progress.Load()
+		_, now := v.now()
+		left := v.pauses.observe(now)
+		if left <= 0 || v.Ready() || v.isClosed.Load() {
+			return
+		}
+		notify(v.wake) // The follower's timers stop while the machine is suspended.
+		select {
+		case <-latest.next:
+		case <-time.After(left):
+		case <-ctx.Done():
+			return
+		}
+	}
+}
