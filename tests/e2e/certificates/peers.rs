@@ -12,7 +12,7 @@ use std::{
 };
 
 use chancery_testing::Process;
-use chancery_tests::{chancery::binary, interop::tool};
+use chancery_tests::interop::{self, tool};
 use rustls::{
     ClientConfig, ClientConnection, RootCertStore, StreamOwned,
     client::WebPkiServerVerifier,
@@ -123,10 +123,7 @@ fn nginx(home: &Path, address: Ipv4Addr) -> Result<(), String> {
     );
     let file = home.join("nginx.conf");
     fs::write(&file, configuration).unwrap();
-    let installed = binary()
-        .parent()
-        .unwrap()
-        .join("../interop/nginx/usr/sbin/nginx");
+    let installed = interop::path("nginx/usr/sbin/nginx");
     let program = match installed.exists() {
         true => installed,
         false => "nginx".into(),

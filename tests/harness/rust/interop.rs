@@ -2,7 +2,19 @@
 
 use std::path::PathBuf;
 
-use crate::chancery::binary;
+use chancery_testing::profile_directory;
+
+/// Where a program or directory is installed, if it is. This does not depend on the tested binary,
+/// which may be anywhere.
+#[must_use]
+pub fn path(name: &str) -> PathBuf {
+    let mut target = profile_directory();
+    target.pop();
+    if target.ends_with("optimized") {
+        target.pop();
+    }
+    target.join("interop").join(name)
+}
 
 /// The path of an installed program or directory.
 ///
@@ -10,7 +22,7 @@ use crate::chancery::binary;
 /// When it is missing.
 #[must_use]
 pub fn tool(name: &str) -> PathBuf {
-    let path = binary().with_file_name("../interop").join(name);
+    let path = path(name);
     assert!(
         path.exists(),
         "`{}` is missing: run the tests with `make test-all`, which installs it first",

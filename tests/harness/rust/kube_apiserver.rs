@@ -12,7 +12,7 @@ use rcgen::{KeyPair, PKCS_RSA_SHA256, RsaKeySize};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use crate::{chancery::binary, until::until};
+use crate::{interop, until::until};
 
 const ADMIN_TOKEN: &str = "known-to-the-test";
 
@@ -34,9 +34,7 @@ pub struct KubeApiServer {
 }
 
 fn program(name: &str) -> PathBuf {
-    binary()
-        .with_file_name("../interop/kube-apiserver/bin")
-        .join(name)
+    interop::path("kube-apiserver/bin").join(name)
 }
 
 impl KubeApiServer {

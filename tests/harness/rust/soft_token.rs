@@ -9,7 +9,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use crate::chancery::{Build, binary};
+use crate::{chancery::Build, interop};
 
 const PIN: &str = "a PIN: 4711";
 
@@ -104,7 +104,7 @@ fn library() -> PathBuf {
 
 /// A file of SoftHSM, from Debian's package or where `tests/clients/interop/tools.sh` put it.
 fn installed(file: &str) -> PathBuf {
-    let unpacked = binary().with_file_name("../interop/softhsm/usr").join(file);
+    let unpacked = interop::path("softhsm/usr").join(file);
     let places = [Path::new("/usr").join(file), unpacked];
     let found = places.iter().find(|path| path.exists());
     let found = found.unwrap_or_else(|| panic!("there is no SoftHSM: run `make interop-tools`"));
