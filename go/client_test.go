@@ -18,6 +18,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -132,7 +134,7 @@ func TestTokenSource(t *testing.T) {
 	t.Run("a due token is used while its renewal hangs", func(t *testing.T) {
 		source := client.TokenSource(readRequest())
 		first := must(source.Token(ctx))
-		if due := source.mintAt - first.sent; due < first.lifetime/2 || due > first.lifetime*8/10 {
+		if due := source.mintAt - first.sent; due < first.lifetime*35/100 || due > first.lifetime*45/100 {
 			t.Fatalf("the renewal is due after %v of %v", due, first.lifetime)
 		}
 		source.mintAt = 0
@@ -142,6 +144,32 @@ func TestTokenSource(t *testing.T) {
 			t.Fatalf("got %v, %v", during, err)
 		}
 		eventually(t, "a renewal", func() bool { return must(source.Token(ctx)) != first })
+	})
+
+	// idle returns a source that has not been used for most of its token's lifetime.
+	idle := func(client *Client) (*TokenSource, *Token) {
+		source := client.TokenSource(readRequest())
+		old := must(source.Token(ctx))
+		old.sent -= old.lifetime * 6 / 10
+		source.mintAt, source.patience = 0, testcluster.Timeout
+		return source, old
+	}
+
+	t.Run("an old token is replaced before it is used", func(t *testing.T) {
+		if source, old := idle(client); must(source.Token(ctx)) == old {
+			t.Fatal("got the old token")
+		}
+	})
+
+	t.Run("an old token is used if its renewal fails", func(t *testing.T) {
+		closing := newClient(t, c.Path("billing"))
+		source, old := idle(closing)
+		closing.Close()
+		for range 2 {
+			if token, err := source.Token(ctx); token != old || err != nil {
+				t.Fatalf("got %v, %v", token, err)
+			}
+		}
 	})
 
 	t.Run("an expired token is not returned", func(t *testing.T) {
@@ -247,6 +275,21 @@ func TestTokenSource(t *testing.T) {
 		limited := newClient(t, c.Agent("limited", "--rate", "2"))
 		for range 6 {
 			mint(t, limited, readRequest())
+		}
+	})
+}
+
+func TestAnOldTokenIsUsedIfItsRenewalHangs(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old := &Token{sent: uptime() - 6*time.Hour, lifetime: 10 * time.Hour}
+		source := &TokenSource{token: old, minting: make(chan struct{}), began: uptime(), patience: time.Hour}
+		for timeout, limit := range map[time.Duration]time.Duration{time.Minute: time.Minute / 2, 5 * time.Hour: time.Hour} {
+			ctx, cancel := context.WithTimeout(t.Context(), timeout)
+			defer cancel()
+			began := time.Now()
+			if token, err := source.Token(ctx); token != old || time.Since(began) > limit {
+				t.Errorf("with a timeout of %v: got %v, %v after %v", timeout, token, err, time.Since(began))
+			}
 		}
 	})
 }

@@ -8,6 +8,9 @@ import (
 	"time"
 )
 
+// renewalTimeout is how long callers wait for a renewal while they could use an old token.
+const renewalTimeout = time.Second
+
 // Token is a minted token. Printing or logging it shows only its ID.
 type Token struct {
 	// ID is the jti claim, by which an operator can revoke the token.
@@ -36,8 +39,11 @@ type TokenSource struct {
 	client  *Client
 	request *MintRequest
 
+	patience time.Duration // renewalTimeout, except in tests.
+
 	mu       sync.Mutex
 	token    *Token
+	began    time.Duration // When the last mint began.
 	mintAt   time.Duration // The uptime from which to mint again.
 	minting  chan struct{} // Closed when the mint in flight ends; nil without one.
 	err      error         // The outcome of the last mint.
@@ -47,12 +53,15 @@ type TokenSource struct {
 
 // TokenSource returns a source of tokens for the request. It mints on first use.
 func (c *Client) TokenSource(request *MintRequest) *TokenSource {
-	return &TokenSource{client: c, request: withLimits(request)}
+	return &TokenSource{client: c, request: withLimits(request), patience: renewalTimeout}
 }
 
-// Token returns a token that has not expired. After 50 to 80% of the token's lifetime, a call
-// starts a renewal in the background. After a failed mint, the source backs off for up to 15
-// seconds, and returns the same error if it has no token.
+// Token returns a token with more than half of its lifetime left, so that a new stream is not cut
+// short. After 35 to 45% of the lifetime, a call starts a renewal in the background. If a renewal
+// fails or takes over a second, the old token is returned until it expires.
+//
+// After a failed mint, the source backs off for up to 15 seconds, and returns the same error if it
+// has no token.
 func (s *TokenSource) Token(ctx context.Context) (*Token, error) {
 	s.mu.Lock()
 	// iat is rounded down, so a token expires up to a second before its lifetime has passed.
@@ -60,18 +69,28 @@ func (s *TokenSource) Token(ctx context.Context) (*Token, error) {
 		s.token = nil
 	}
 	if s.minting == nil && (uptime() >= s.mintAt || s.token == nil && s.err == nil) {
-		s.minting = make(chan struct{})
+		s.minting, s.began = make(chan struct{}), uptime()
 		go s.mint()
 	}
 	token, minting, err := s.token, s.minting, s.err
+	wait := s.began + s.patience - uptime()
 	s.mu.Unlock()
-	if token != nil {
-		return token, nil
-	}
-	if minting == nil {
+	var tooSlow <-chan time.Time
+	switch {
+	case token == nil && minting == nil:
 		return nil, err
+	case token == nil:
+	case token.ExpiresIn() > token.lifetime/2, minting == nil, err != nil:
+		return token, nil
+	default:
+		if deadline, ok := ctx.Deadline(); ok { // Leave time for the call itself.
+			wait = min(wait, time.Until(deadline)/2)
+		}
+		tooSlow = time.After(wait)
 	}
 	select {
+	case <-tooSlow:
+		return token, nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("chancery: no token was minted in time: %w", ctx.Err())
 	case <-minting:
@@ -79,10 +98,13 @@ func (s *TokenSource) Token(ctx context.Context) (*Token, error) {
 	s.mu.Lock()
 	token, err = s.token, s.err
 	s.mu.Unlock()
-	if token == nil && err == nil { // Another caller has already discarded it.
-		return s.Token(ctx)
+	switch {
+	case token != nil:
+		return token, nil
+	case err != nil:
+		return nil, err
 	}
-	return token, err
+	return s.Token(ctx) // Another caller has already discarded the new token.
 }
 
 // mint uses the client's context, because other callers wait for it if the first one gives up.
@@ -95,7 +117,7 @@ func (s *TokenSource) mint() {
 		s.failures++
 	} else {
 		s.token, s.failures = token, 0
-		s.mintAt = token.sent + token.lifetime/100*time.Duration(50+rand.N(30))
+		s.mintAt = token.sent + token.lifetime/100*time.Duration(35+rand.N(10))
 	}
 	close(s.minting)
 	s.minting = nil
