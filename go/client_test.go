@@ -294,6 +294,20 @@ func TestAnOldTokenIsUsedIfItsRenewalHangs(t *testing.T) {
 	})
 }
 
+type closingTransport struct {
+	http.RoundTripper
+	closes int
+}
+
+func (c *closingTransport) CloseIdleConnections() { c.closes++ }
+
+func TestTransportClosesIdleConnections(t *testing.T) {
+	base := &closingTransport{}
+	if (&http.Client{Transport: new(TokenSource).Transport(base)}).CloseIdleConnections(); base.closes != 1 {
+		t.Fatal("the call did not reach the base transport")
+	}
+}
+
 func TestRestrictedRequestsAreRefusedByOlderNodes(t *testing.T) {
 	for _, request := range []*MintRequest{{MayAct: billingID}, {ToolCalls: []*pb.ToolCalls{{}}}, {DpopProof: "p"}, {Transaction: &pb.Transaction{}}, {Svid: true}} {
 		request.Audience = audience

@@ -52,6 +52,9 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, err
 }
 
+// CloseIdleConnections passes on the call of [http.Client.CloseIdleConnections].
+func (t *transport) CloseIdleConnections() { (&http.Client{Transport: t.base}).CloseIdleConnections() }
+
 // send adds the token to r. It closes the body on every path, as a round tripper must.
 func (t *transport) send(r *http.Request) (response *http.Response, token *Token, err error) {
 	address, _ := netip.ParseAddr(r.URL.Hostname())
