@@ -64,12 +64,7 @@ func bearerToken(values []string) (token, outcome string) {
 }
 
 // publicText is what the caller of a service learns about a refusal.
-func (e *Error) publicText() string {
-	if e.Code == codes.Unauthenticated && e.Reason != noToken {
-		return e.Message + ": mint a new one"
-	}
-	return e.Message + ": " + e.Remedy
-}
+func (e *Error) publicText() string { return e.Message + ": " + e.Remedy }
 
 // knownMethods are the HTTP methods that are reported, so that a caller cannot fill the buffer.
 var knownMethods = []string{"GET", "POST", "PUT", "PATCH", "DELETE", "HEAD", "OPTIONS", "CONNECT", "TRACE"}

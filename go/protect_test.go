@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"chancery/internal/testcluster"
+	pb "chancery/v1"
 )
 
 // loggedCalls counts the call log's calls by "outcome reason method tool agent".
@@ -95,6 +96,42 @@ func TestProtectThrottlesAndReports(t *testing.T) {
 	var got map[string]int
 	defer func() { t.Log(got) }()
 	eventually(t, "the calls in the call log", func() bool { got = loggedCalls(c); return maps.Equal(got, want) })
+}
+
+func TestARefusedCallerLearnsTheRemedy(t *testing.T) {
+	t.Parallel()
+	c, other := testcluster.Start(t, 1), testcluster.Start(t, 1)
+	verifier, client := newVerifier(t, c.Service()), newClient(t, c.Agent("billing", "--grant", "https://other.example ledger:read bearer"))
+	server := httptest.NewServer(verifier.Protect(whoAmI))
+	defer server.Close()
+	service := dialLedger(t, serveLedger(t, verifier.ServerOptions()...))
+	with := func(change func(*MintRequest)) *Token {
+		request := readRequest()
+		change(request)
+		return mint(t, client, request)
+	}
+	revoked := mint(t, client, readRequest())
+	c.Enforce("token", "revoke", "--id="+revoked.ID)
+	for remedy, token := range map[string]string{
+		"ask an operator":           revoked.Value(),
+		"exactly one":               "a.b.c",
+		"at the cluster":            mint(t, newClient(t, other.Agent("billing")), readRequest()).Value(),
+		"this service's audience":   with(func(r *MintRequest) { r.Audience = "https://other.example" }).Value(),
+		"present the TLS client":    with(func(r *MintRequest) { r.Bearer = false }).Value(),
+		"a request or tool limits,": with(func(r *MintRequest) { r.ToolCalls = []*pb.ToolCalls{{Tool: "pay.send"}} }).Value(),
+	} {
+		if _, body := get(t, server.URL, token); !strings.Contains(body, remedy) {
+			t.Errorf("HTTP: got %q, want %q", body, remedy)
+		}
+		var err error
+		eventually(t, "a fresh view", func() bool {
+			_, err = service.UnaryCall(testContext(t), &echo.SimpleRequest{}, bearer{&Token{value: &token}}.option())
+			return status.Code(err) != codes.Unavailable
+		})
+		if !strings.Contains(fmt.Sprint(err), remedy) {
+			t.Errorf("gRPC: got %v, want %q", err, remedy)
+		}
+	}
 }
 
 func TestCallsSurviveAnOutageAndAreCountedOnce(t *testing.T) {

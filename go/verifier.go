@@ -293,10 +293,10 @@ const (
 	throttled         = "AGENT_THROTTLED"
 )
 
-// refusal describes a reason code. Callers of a service see only the code and the message, which
-// do not tell a thief why a token failed.
+// refusal describes a reason code. Callers of a service see all but the reason. Every revocation
+// reads like an expiry, so that a thief does not learn what an operator has done.
 func refusal(reason string) *Error {
-	e := &Error{Code: codes.Unauthenticated, Reason: reason, Message: "the token is not accepted", Remedy: "mint a new one"}
+	e := &Error{Code: codes.Unauthenticated, Reason: reason, Message: "the token is not accepted"}
 	switch reason {
 	case noToken:
 		e.Message, e.Remedy = "the request has no token", "send one as `Authorization: Bearer TOKEN`"
@@ -307,12 +307,22 @@ func refusal(reason string) *Error {
 	case stale:
 		e.Code, e.Message, e.RetryAfter = codes.Unavailable, "this service cannot verify tokens at the moment", time.Second
 		e.Remedy = "try again, and check that the service can reach a node"
+	case "MALFORMED":
+		e.Remedy = "send exactly one Chancery token, unchanged, as `Authorization: Bearer TOKEN`"
+	case "WRONG_ISSUER", "BAD_SIGNATURE", "WRONG_TOKEN_ID", keyUnknown:
+		e.Remedy = "mint one at the cluster that this service uses"
+	case "WRONG_AUDIENCE":
+		e.Remedy = "mint one for this service's audience"
 	case "PROOF_MISSING", "PROOF_MISMATCH":
 		e.Remedy = "present the TLS client certificate that the token is bound to, or mint a bearer token"
 	case "KEY_PROOF_MISSING", "FOR_ONE_REQUEST", "TOOL_CALL_NOT_ALLOWED":
-		e.Remedy = "mint one without a DPoP key, a request or tool limits, which the Go verifier does not enforce"
-	case "WRONG_AUDIENCE":
-		e.Remedy = "mint one for this service's audience"
+		e.Remedy = "mint one without a DPoP key, a request or tool limits, which this service does not enforce"
+	case "OTHER_KIND":
+		e.Remedy = "send an access token, not a JWT-SVID"
+	case "NOT_YET_VALID":
+		e.Remedy = "it was issued in the future, so check the clocks of this service and of the nodes"
+	default:
+		e.Remedy = "mint a new one, or ask an operator if that is refused"
 	}
 	return e
 }
