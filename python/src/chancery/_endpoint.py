@@ -6,6 +6,7 @@ event loops or a restarted workload agent. The frequent requests, to verify toke
 
 from __future__ import annotations
 
+import math
 import os
 import socket
 import time
@@ -82,12 +83,12 @@ class Endpoint:
     def at(cls, path: str | os.PathLike[str] | None) -> Endpoint:
         return cls(os.fspath(path or os.environ.get("CHANCERY_SOCKET") or DEFAULT_SOCKET))
 
-    def call(self, request: Request, *, retry_for: float) -> Answer:
+    def call(self, request: Request, *, retry_for: float, within: float = math.inf) -> Answer:
         """Send a blocking request. Retries while the workload agent restarts."""
-        pauses = self._pauses(retry_for)
+        pauses = self._pauses(min(retry_for, within))
         while True:
             try:
-                with self.connect(ANSWER_SECONDS) as connection:
+                with self.connect(min(ANSWER_SECONDS, max(within, 0.001))) as connection:
                     return self.exchange(connection, request)
             except OSError as error:
                 time.sleep(self._pause(error, pauses))
@@ -165,7 +166,7 @@ class Endpoint:
                 "allow the user with `chancery workload --user NAME`"
             )
         if isinstance(error, TimeoutError):
-            return f"the workload agent at {self.path} did not answer in {ANSWER_SECONDS:.0f} s"
+            return f"the workload agent at {self.path} did not answer in time"
         if isinstance(error, (FileNotFoundError, ConnectionRefusedError)):
             return (
                 f"no workload agent is listening at {self.path}: start this program with "

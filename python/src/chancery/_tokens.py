@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import time
 from collections.abc import AsyncIterator, Callable, Iterable
@@ -139,15 +140,23 @@ class TokenSource:
             return []
         return [_field("subject_token", source() if callable(source) else source)]
 
-    def _retries(self) -> Retries:
+    def _retries(self, within: float = math.inf) -> Retries:
         # A throttle may be on an agent in the subject token, and must not delay other subjects.
         key = (Endpoint.at(self._socket).path, self.url, hash(tuple(self._subject())))
-        return Retries(key, self._max_wait)
+        return Retries(key, min(self._max_wait, within))
 
-    def _mint(self, retries: Retries, target: Target | None, refused: str | None = None) -> str:
-        request, end = self._request(target, refused), time.monotonic() + RETRY_SECONDS
+    def _mint(
+        self,
+        retries: Retries,
+        target: Target | None,
+        refused: str | None = None,
+        deadline: float = math.inf,
+    ) -> str:
+        request = self._request(target, refused)
+        end = min(time.monotonic() + RETRY_SECONDS, deadline)
         while True:
-            answer = Endpoint.at(self._socket).call(request, retry_for=RETRY_SECONDS)
+            within = deadline - time.monotonic()
+            answer = Endpoint.at(self._socket).call(request, retry_for=RETRY_SECONDS, within=within)
             if (pause := _pause(answer, end, retries)) is None:
                 return self._read(answer)
             time.sleep(pause)

@@ -1,0 +1,208 @@
+"""Admits the calls of a gRPC server, and notices when their tokens end."""
+
+from __future__ import annotations
+
+import logging
+import math
+import os
+import ssl
+import time
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from typing import Any
+
+import anyio
+import grpc
+
+from .._caller import STALE, Caller
+from .._endpoint import Endpoint
+from .._errors import Unavailable
+from .._evidence import LONGEST_TOKEN
+from .._following import Following
+from .._http import Answer
+from .._reporter import NOT_ALLOWED, Report, reporter_for
+from .._request_binding import sha256
+from .._tokens import words
+from ._tasks import spawn
+
+log = logging.getLogger("chancery")
+Behavior = Callable[[Any, Any], Any]
+EXPIRED = "EXPIRED"
+UNKNOWN = "tokens cannot be checked at the moment: try again"
+CODES = {
+    400: grpc.StatusCode.UNAUTHENTICATED,
+    401: grpc.StatusCode.UNAUTHENTICATED,
+    403: grpc.StatusCode.PERMISSION_DENIED,
+    429: grpc.StatusCode.RESOURCE_EXHAUSTED,
+}
+
+
+@dataclass(eq=False)
+class Refused(Exception):
+    """The status with which a call ends."""
+
+    code: grpc.StatusCode
+    details: str
+    retry_after: str = ""
+
+    @property
+    def trailers(self) -> tuple[tuple[str, str], ...]:
+        return (("retry-after", self.retry_after),) if self.retry_after else ()
+
+    @classmethod
+    def ended(cls, reason: str) -> Refused:
+        if reason == STALE:
+            return cls(grpc.StatusCode.UNAVAILABLE, UNKNOWN, "1")
+        why = "the token is no longer valid: get a new one, or ask an operator if that is refused"
+        return cls(grpc.StatusCode.UNAUTHENTICATED, why)
+
+    @classmethod
+    def unknown(cls, why: object) -> Refused:
+        log.error("a call was refused, since its token cannot be checked: %s", why)
+        return cls.ended(STALE)
+
+    @classmethod
+    def answered(cls, answer: Answer) -> Refused:
+        status = f"the workload agent returned {answer.status}"
+        why = str(answer.json().get("error_description") or status)
+        if answer.status not in CODES:
+            return cls.unknown(why)
+        return cls(CODES[answer.status], why, answer.headers.get("retry-after", ""))
+
+
+@dataclass(frozen=True)
+class Method:
+    """A protected method."""
+
+    guard: Guard
+    name: str
+    streams_requests: bool
+    streams_responses: bool
+
+    @property
+    def is_stream(self) -> bool:
+        return self.streams_requests or self.streams_responses
+
+
+class Guard:
+    """What the calls to one service need."""
+
+    def __init__(
+        self,
+        url: str,
+        scopes: str | Iterable[str],
+        public: Iterable[str],
+        socket: str | os.PathLike[str] | None,
+    ) -> None:
+        self._url = url
+        self._scopes = words(scopes)
+        self._public = {it.strip("/") for it in ([public] if isinstance(public, str) else public)}
+        self._endpoint = Endpoint.at(socket)
+        self._reporter = reporter_for(self._endpoint)
+
+    def wrap(self, handler: Any, path: str, protect: Callable[[Method, Behavior], Behavior]) -> Any:
+        """The handler with its behavior protected, unless the method is unknown or public."""
+        name = path.strip("/")
+        if handler is None or name in self._public or name.partition("/")[0] in self._public:
+            return handler
+        method = Method(self, name, handler.request_streaming, handler.response_streaming)
+        streams = (method.streams_requests, method.streams_responses)
+        kind = "_".join("stream" if it else "unary" for it in streams)
+        return getattr(grpc, f"{kind}_rpc_method_handler")(
+            protect(method, getattr(handler, kind)),
+            request_deserializer=handler.request_deserializer,
+            response_serializer=handler.response_serializer,
+        )
+
+    def question(self, context: Any) -> dict[str, Any]:
+        """The request to `/verify`. Raises `Refused`."""
+        question = {"method": "POST", "resource": self._url, "scope": self._scopes}
+        metadata = context.invocation_metadata() or ()
+        values = [value for key, value in metadata if key == "authorization"]
+        scheme, _, token = (values[0] if values else "").partition(" ")
+        if len(values) > 1 or len(token) > LONGEST_TOKEN:
+            why = "the token cannot be read: send one as `authorization: Bearer TOKEN`"
+            raise Refused(grpc.StatusCode.UNAUTHENTICATED, why)
+        if scheme.lower() == "bearer":
+            question["token"] = token.lstrip(" ")
+        if chain := context.auth_context().get("x509_pem_cert"):
+            certificate = ssl.PEM_cert_to_DER_cert(next(iter(chain)).decode())
+            question["certificate_sha256"] = sha256(certificate)
+        return question
+
+    async def admit(
+        self, method: Method, question: dict[str, Any], on_end: Callable[[Refused], object]
+    ) -> AdmittedCall:
+        """Verify, throttle and report a call, or raise `Refused`. The caller must `close` it."""
+        following = Following(self._endpoint, question)
+        try:
+            claims = following.known() or await following.verify()
+            if isinstance(claims, Answer):
+                raise Refused.answered(claims)
+            report = Report(self._reporter, self._url, question["token"], "POST")
+            report.name([("POST", method.name)])
+            # The event loop may have been blocked since the token was verified.
+            if following.verdict and (ended := following.verdict.ended):
+                report.refuse(ended)
+                raise Refused.ended(ended)
+            if claims.get("tool_calls"):
+                report.refuse(NOT_ALLOWED)
+                why = "get a token without tool limits, which this service does not enforce"
+                raise Refused(grpc.StatusCode.UNAUTHENTICATED, why)
+        except BaseException as error:
+            _release(following)
+            if isinstance(error, Unavailable):
+                raise Refused.unknown(error) from None
+            raise
+        expires = claims["exp"] if method.is_stream else math.inf
+        return AdmittedCall(following, Caller(claims, question["token"], report), expires, on_end)
+
+
+class AdmittedCall:
+    """A call in progress. `on_end` is called in the event loop when its token ends."""
+
+    def __init__(
+        self,
+        following: Following,
+        caller: Caller,
+        expires: float,
+        on_end: Callable[[Refused], object],
+    ) -> None:
+        self.caller = caller
+        self._following = following
+        self._expires = expires
+        following.show(caller)
+        self._watcher = spawn(self._watch(on_end))
+
+    def check(self) -> None:
+        """Raise `Stopped` if no further message may pass. It may be called in any thread."""
+        if time.time() >= self._expires:
+            self._note_expiry()
+        self.caller.check()
+
+    def refusal(self) -> Refused | None:
+        """The call's status, if its token has ended. It may be called in any thread."""
+        return Refused.ended(self.caller._reason) if self.caller._must_stop() else None
+
+    def close(self) -> None:
+        self._watcher.cancel()
+        if self.caller._must_stop():
+            self.caller.stopped.set()
+        self.caller._end()
+        _release(self._following)
+
+    def _note_expiry(self) -> None:
+        self.caller._note_stop(EXPIRED, "its token has expired")
+
+    async def _watch(self, on_end: Callable[[Refused], object]) -> None:
+        with anyio.move_on_after(self._expires - time.time()):
+            self.caller._note_stop(await self._following.until_stopped(self.caller))
+            log.warning("work for %s was stopped: %s", self.caller.subject, self.caller._why)
+        self._note_expiry()  # This changes nothing after a revocation.
+        self.caller.stopped.set()
+        on_end(Refused.ended(self.caller._reason))
+
+
+def _release(following: Following) -> None:
+    if not following.leave():
+        spawn(following.aclose())
