@@ -161,6 +161,27 @@ func TestTokenSource(t *testing.T) {
 		}
 	})
 
+	t.Run("an old failure does not keep an old token in use", func(t *testing.T) {
+		source, old := idle(client)
+		if source.err, source.mintAt = ErrClosed, uptime()-time.Hour; must(source.Token(ctx)) == old {
+			t.Fatal("got the old token")
+		}
+	})
+
+	t.Run("a token that expired during a freeze is not returned", func(t *testing.T) {
+		source, old := idle(client)
+		minting := make(chan struct{})
+		source.token, source.minting = nil, minting
+		waiting := &onDone{ctx, sync.OnceFunc(func() {
+			old.sent -= old.lifetime
+			source.token, source.minting = old, nil
+			close(minting)
+		})}
+		if must(source.Token(waiting)) == old {
+			t.Fatal("got the expired token")
+		}
+	})
+
 	t.Run("an old token is used if its renewal fails", func(t *testing.T) {
 		closing := newClient(t, c.Path("billing"))
 		source, old := idle(closing)
@@ -278,6 +299,14 @@ func TestTokenSource(t *testing.T) {
 		}
 	})
 }
+
+// onDone calls a function when its user begins to wait.
+type onDone struct {
+	context.Context
+	call func()
+}
+
+func (c *onDone) Done() <-chan struct{} { c.call(); return c.Context.Done() }
 
 func TestAnOldTokenIsUsedIfItsRenewalHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -70,6 +70,11 @@ func (d *dialer) dial(ctx context.Context, address string) (net.Conn, error) {
 			}
 			failures = append(failures, result.err)
 		case <-time.After(attemptDelay):
+			for _, found := range d.resolver.latest(name) { // A slow lookup may have ended.
+				if !slices.Contains(addresses, found) {
+					addresses = append(slices.Clip(addresses), found)
+				}
+			}
 		case <-ctx.Done():
 			return nil, errors.Join(append(failures, ctx.Err())...)
 		}

@@ -103,6 +103,19 @@ func TestDialer(t *testing.T) {
 		must(new(bytes.Buffer).ReadFrom(abandoned)) // Returns once the dialer has closed it.
 	})
 
+	t.Run("a slow lookup overtakes a frozen address from before", func(t *testing.T) {
+		frozen := must(net.Listen("tcp", "127.0.0.4:"+port))
+		defer frozen.Close()
+		d := &dialer{profile: p, resolver: newResolver(t.Context(), func(context.Context, string, string) ([]netip.Addr, error) {
+			if conn, err := frozen.Accept(); err == nil {
+				context.AfterFunc(t.Context(), func() { conn.Close() })
+			}
+			return addresses("127.0.0.1"), nil
+		})}
+		d.resolver.hosts["n1.test"] = &host{addresses: addresses("127.0.0.4")}
+		must(d.dial(testContext(t), p.seeds[0])).Close()
+	})
+
 	t.Run("a certificate for another name is refused", func(t *testing.T) {
 		d := &dialer{profile: p, resolver: newResolver(t.Context(), func(context.Context, string, string) ([]netip.Addr, error) {
 			return addresses("127.0.0.1"), nil

@@ -95,6 +95,16 @@ func (r *hostResolver) run(name string, h *host) {
 	h.running = nil
 }
 
+// latest returns the last good addresses of a name, without a lookup.
+func (r *hostResolver) latest(name string) []netip.Addr {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if h := r.hosts[name]; h != nil {
+		return h.addresses
+	}
+	return nil
+}
+
 // isUnresolved reports whether a name has been asked for, and has no address yet.
 func (r *hostResolver) isUnresolved(name string) bool {
 	r.mu.Lock()

@@ -74,13 +74,14 @@ func (s *TokenSource) Token(ctx context.Context) (*Token, error) {
 	}
 	token, minting, err := s.token, s.minting, s.err
 	wait := s.began + s.patience - uptime()
+	isFailing := err != nil && s.began-s.mintAt < s.patience // A failure before an idle period does not count.
 	s.mu.Unlock()
 	var tooSlow <-chan time.Time
 	switch {
 	case token == nil && minting == nil:
 		return nil, err
 	case token == nil:
-	case token.ExpiresIn() > token.lifetime/2, minting == nil, err != nil:
+	case token.ExpiresIn() > token.lifetime/2, minting == nil, isFailing:
 		return token, nil
 	default:
 		if deadline, ok := ctx.Deadline(); ok { // Leave time for the call itself.
@@ -90,7 +91,6 @@ func (s *TokenSource) Token(ctx context.Context) (*Token, error) {
 	}
 	select {
 	case <-tooSlow:
-		return token, nil
 	case <-ctx.Done():
 		return nil, fmt.Errorf("chancery: no token was minted in time: %w", ctx.Err())
 	case <-minting:
@@ -99,12 +99,12 @@ func (s *TokenSource) Token(ctx context.Context) (*Token, error) {
 	token, err = s.token, s.err
 	s.mu.Unlock()
 	switch {
-	case token != nil:
+	case token != nil && (token.ExpiresIn() > 0 || token.lifetime <= 0):
 		return token, nil
-	case err != nil:
+	case token == nil && err != nil:
 		return nil, err
 	}
-	return s.Token(ctx) // Another caller has already discarded the new token.
+	return s.Token(ctx) // The process was frozen, or another caller has already discarded the token.
 }
 
 // mint uses the client's context, because other callers wait for it if the first one gives up.
