@@ -128,9 +128,8 @@ def threaded_server(ledger: Ledger, url: str, credentials: Any = None) -> Iterat
 
 @contextmanager
 def asyncio_server(ledger: Ledger, url: str, credentials: Any = None) -> Iterator[str]:
-    public = ["/grpc.health.v1.Health/Check"]
-
     async def start() -> tuple[grpc.aio.Server, str]:
+        public = ["/grpc.health.v1.Health/Check"]
         protect = chancery.grpc.aio_server_interceptor(url, "ledger:read", public=public)
         server = grpc.aio.server(interceptors=[protect])
         server.add_generic_rpc_handlers(handlers(ledger))

@@ -6,7 +6,7 @@ import asyncio
 import gc
 import itertools
 import socket
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
 from pathlib import Path
@@ -44,7 +44,9 @@ class Service:
         return Auth(self.url, scopes, socket=self.agent.endpoint.path, **options)
 
     def channel(self, scopes: str = "", **options: Any) -> Any:
-        return chancery.grpc.channel(self.target, self.auth(scopes, **options))
+        target, auth = self.target, self.auth(scopes, **options)
+        channel = chancery.grpc.channel(target, auth)
+        return channel
 
     @property
     def subject(self) -> bytes:
@@ -160,7 +162,7 @@ def test_a_suspension_ends_every_open_call(service: Service) -> None:
     for call in (lambda: next(watch), lambda: next(echo), upload.result):
         assert outcome(call)[0] == Code.UNAUTHENTICATED
     ledger.release.set()
-    assert outcome(waiting.result)[0] == Code.UNAUTHENTICATED
+    assert outcome(waiting.result)[0] == Code.ABORTED  # No client repeats the call.
     wait_for(lambda: ledger.events.count("closed") == 2, "the end of the handlers")
     assert "committed" not in ledger.events
     to_echo.put(None)
@@ -243,6 +245,12 @@ def test_an_asyncio_client(service: Service) -> None:
         await upload.write(b"a")
         await upload.done_writing()
         assert await upload == service.subject
+
+        async def interrupted() -> AsyncIterator[bytes]:
+            yield b"a"
+            raise asyncio.CancelledError
+
+        assert await channel.stream_unary("/bank.Ledger/Upload")(interrupted()).code() != Code.OK
 
         for _ in range(2):
             echo = channel.stream_stream("/bank.Ledger/Echo")()
@@ -329,7 +337,13 @@ def test_a_silent_workload_agent_does_not_outlast_the_timeout(
 
 @pytest.mark.parametrize("open_channel", [chancery.grpc.channel, chancery.grpc.aio_channel])
 def test_no_token_is_sent_to_another_machine_without_tls(open_channel: Any) -> None:
-    for target in ("ledger.example:443", "dns:///192.0.2.1:80", "ipv4:127.0.0.1:1,192.0.2.1:1", ""):
+    for target in (
+        "ledger.example:443",
+        "dns:///192.0.2.1:80",
+        "ipv4:127.0.0.1:1,192.0.2.1:1",
+        "ipv4:192.0.2.1:1@localhost",
+        "",
+    ):
         with pytest.raises(ValueError, match="without TLS"):
             open_channel(target, Auth("https://ledger.example"))
     with pytest.raises(ValueError, match="per_request"):

@@ -154,8 +154,7 @@ class Guard:
             if isinstance(error, Unavailable):
                 raise Refused.unknown(error) from None
             raise
-        expires = claims["exp"] if method.is_stream else math.inf
-        return AdmittedCall(following, Caller(claims, question["token"], report), expires, on_end)
+        return AdmittedCall(method, following, Caller(claims, question["token"], report), on_end)
 
 
 class AdmittedCall:
@@ -163,14 +162,15 @@ class AdmittedCall:
 
     def __init__(
         self,
+        method: Method,
         following: Following,
         caller: Caller,
-        expires: float,
         on_end: Callable[[Refused], object],
     ) -> None:
         self.caller = caller
         self._following = following
-        self._expires = expires
+        self._is_stream = method.is_stream
+        self._expires = caller.claims["exp"] if method.is_stream else math.inf
         following.show(caller)
         self._watcher = spawn(self._watch(on_end))
 
@@ -182,7 +182,7 @@ class AdmittedCall:
 
     def refusal(self) -> Refused | None:
         """The call's status, if its token has ended. It may be called in any thread."""
-        return Refused.ended(self.caller._reason) if self.caller._must_stop() else None
+        return self._status() if self.caller._must_stop() else None
 
     def close(self) -> None:
         self._watcher.cancel()
@@ -190,6 +190,13 @@ class AdmittedCall:
             self.caller.stopped.set()
         self.caller._end()
         _release(self._following)
+
+    def _status(self) -> Refused:
+        ended = Refused.ended(self.caller._reason)
+        if self._is_stream:
+            return ended
+        # Clients repeat a unary call after UNAUTHENTICATED, but this one may have had an effect.
+        return Refused(grpc.StatusCode.ABORTED, f"the call was stopped, because {ended.details}")
 
     def _note_expiry(self) -> None:
         self.caller._note_stop(EXPIRED, "its token has expired")
@@ -200,7 +207,7 @@ class AdmittedCall:
             log.warning("work for %s was stopped: %s", self.caller.subject, self.caller._why)
         self._note_expiry()  # This changes nothing after a revocation.
         self.caller.stopped.set()
-        on_end(Refused.ended(self.caller._reason))
+        on_end(self._status())
 
 
 def _release(following: Following) -> None:

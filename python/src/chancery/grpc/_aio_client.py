@@ -50,22 +50,37 @@ def _failure(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
     return grpc.aio.AioRpcError(code, grpc.aio.Metadata(), grpc.aio.Metadata(), details)
 
 
-async def _cancellable(
-    requests: AsyncIterable[Any], readers: list[asyncio.Task[Any]]
-) -> AsyncIterator[Any]:
-    """Add the reading task to `readers` while it waits for a request.
+class _Requests:
+    """A stream of requests that ends with its call.
 
-    When the server ends an intercepted call, gRPC leaves that task waiting, and asyncio complains.
+    When the server ends an intercepted call, gRPC leaves the reading task waiting, and asyncio
+    complains when that task is collected.
     """
-    task = asyncio.current_task()
-    assert task is not None
-    with suppress(asyncio.CancelledError):
-        readers.append(task)
-        async for request in requests:
-            readers.clear()
-            yield request
-            readers.append(task)
-    readers.clear()
+
+    def __init__(self, source: AsyncIterable[Any]) -> None:
+        self._source = aiter(source)
+        self._reader: asyncio.Task[Any] | None = None
+        self._is_stopped = False
+
+    def stop(self, _call: object) -> None:
+        self._is_stopped = True
+        if self._reader:
+            self._reader.cancel()
+
+    def __aiter__(self) -> _Requests:
+        return self
+
+    async def __anext__(self) -> Any:
+        self._reader = asyncio.current_task()
+        try:
+            if not self._is_stopped:
+                return await anext(self._source)
+        except asyncio.CancelledError:
+            if not self._is_stopped:
+                raise
+        finally:
+            self._reader = None
+        raise StopAsyncIteration
 
 
 class _Interceptor:
@@ -84,11 +99,10 @@ class _Interceptor:
             raise _failure(code_of(error, time_left(details, began)), str(error)) from error
         fields = authorized(details, token, began)
         fields["metadata"] = grpc.aio.Metadata(*fields["metadata"])
-        readers: list[asyncio.Task[Any]] = []
-        if isinstance(request, AsyncIterable):
-            request = _cancellable(request, readers)
-        call = await proceed(grpc.aio.ClientCallDetails(**fields), request)
-        call.add_done_callback(lambda _: readers and readers[0].cancel())
+        requests = _Requests(request) if isinstance(request, AsyncIterable) else None
+        call = await proceed(grpc.aio.ClientCallDetails(**fields), requests or request)
+        if requests:
+            call.add_done_callback(requests.stop)
         return call, token
 
     async def _is_refused(self, call: Any, token: str) -> bool:

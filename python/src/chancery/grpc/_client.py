@@ -54,7 +54,8 @@ def local_options(target: str, options: Options) -> Options:
     with suppress(ValueError):
         parts = urlsplit("//" + target.removeprefix("dns:///"))
         host, _ = parts.hostname or "", parts.port  # A scheme is not a valid port.
-        is_local = is_local or host == "localhost" or ipaddress.ip_address(host).is_loopback
+        is_loopback = host == "localhost" or ipaddress.ip_address(host).is_loopback
+        is_local = is_local or (is_loopback and parts.username is None)
     if not is_local:
         raise ValueError(
             f"refusing to send tokens to {target} without TLS: "
