@@ -146,6 +146,17 @@ def test_a_refused_caller_learns_why(service: Service, authority: Authority) -> 
     assert int(dict(trailers)["retry-after"]) > 0
 
 
+@with_one_server
+def test_a_call_with_two_tokens_is_recorded(service: Service, authority: Authority) -> None:
+    def malformed() -> int:
+        return sum(it["count"] for it in authority.calls() if it.get("reason") == "MALFORMED")
+
+    before, bare = malformed(), grpc.insecure_channel(service.target)
+    for _ in range(10):
+        outcome(who(bare, metadata=[("authorization", "Bearer a")] * 2))
+    wait_for(lambda: malformed() >= before + 10, "the refusals in the call log")
+
+
 def test_a_suspension_ends_every_open_call(service: Service) -> None:
     channel, ledger = service.channel(), service.ledger
     token = f"Bearer {service.auth().token()}"

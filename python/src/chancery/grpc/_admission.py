@@ -115,15 +115,14 @@ class Guard:
         )
 
     def question(self, context: Any) -> dict[str, Any]:
-        """The request to `/verify`. Raises `Refused`."""
+        """The request to `/verify`."""
         question = {"method": "POST", "resource": self._url, "scope": self._scopes}
         metadata = context.invocation_metadata() or ()
         values = [value for key, value in metadata if key == "authorization"]
         scheme, _, token = (values[0] if values else "").partition(" ")
         if len(values) > 1 or len(token) > LONGEST_TOKEN:
-            why = "the token cannot be read: send one as `authorization: Bearer TOKEN`"
-            raise Refused(grpc.StatusCode.UNAUTHENTICATED, why)
-        if scheme.lower() == "bearer":
+            question["token"] = "?"  # The workload agent refuses it as malformed, and records that.
+        elif scheme.lower() == "bearer":
             question["token"] = token.lstrip(" ")
         if chain := context.auth_context().get("x509_pem_cert"):
             certificate = ssl.PEM_cert_to_DER_cert(next(iter(chain)).decode())
