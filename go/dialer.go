@@ -26,7 +26,7 @@ type dialer struct {
 }
 
 // dial tries the addresses of a host with staggered starts, and returns the first connection that
-// completes its TLS handshake. An address that accepts TCP and then freezes therefore loses.
+// completes its TLS handshake. An address that accepts TCP and then freezes does not hold it up.
 func (d *dialer) dial(ctx context.Context, address string) (net.Conn, error) {
 	name, port, err := net.SplitHostPort(address)
 	if err != nil {

@@ -33,7 +33,8 @@ func (p *pauses) observe(now time.Duration) time.Duration {
 	return p.until - now
 }
 
-// failed ends the wait once the stream from before the pause has failed, and then one to each node.
+// failed counts a failed stream. Requests stop waiting once every node has failed since the pause.
+// The first failure does not count, because it may be that of the stream from before the pause.
 func (p *pauses) failed(nodes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -293,8 +293,8 @@ const (
 	throttled         = "AGENT_THROTTLED"
 )
 
-// refusal describes a reason code. Callers of a service see all but the reason. Every revocation
-// reads like an expiry, so that a thief does not learn what an operator has done.
+// refusal describes a reason code. A service's callers see the message and the remedy, which are the
+// same for revoked and expired tokens, so that a thief does not learn what an operator has done.
 func refusal(reason string) *Error {
 	e := &Error{Code: codes.Unauthenticated, Reason: reason, Message: "the token is not accepted"}
 	switch reason {
