@@ -3,8 +3,14 @@
 
 #![forbid(unsafe_code)]
 
+mod current_roots;
+
+use std::sync::Arc;
+
 use reqwest::{Client, ClientBuilder, redirect::Policy};
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, crypto::aws_lc_rs};
+
+use crate::current_roots::CurrentRoots;
 
 const USER_AGENT: &str = concat!("chancery/", env!("CARGO_PKG_VERSION"));
 
@@ -31,6 +37,30 @@ pub fn system_roots() -> RootCertStore {
 /// As [`tls`].
 pub fn trusting(roots: RootCertStore) -> Result<ClientConfig, String> {
     Ok(tls()?.with_root_certificates(roots).with_no_client_auth())
+}
+
+/// A TLS configuration that trusts `roots`, and later what `reload` returns. It reloads them before a
+/// handshake once a minute, and when a certificate is not trusted. `None` changes nothing.
+///
+/// # Errors
+/// As [`tls`].
+pub fn trusting_current(
+    roots: RootCertStore,
+    reload: impl Fn() -> Option<RootCertStore> + Send + Sync + 'static,
+) -> Result<ClientConfig, String> {
+    let verifier = Arc::new(CurrentRoots::new(roots, Box::new(reload)));
+    let builder = tls()?
+        .dangerous()
+        .with_custom_certificate_verifier(verifier);
+    Ok(builder.with_no_client_auth())
+}
+
+/// As [`trusting_current`], for the [`system_roots`] that the caller has just read.
+///
+/// # Errors
+/// As [`tls`].
+pub fn trusting_system(roots: RootCertStore) -> Result<ClientConfig, String> {
+    trusting_current(roots, || Some(system_roots()).filter(|it| !it.is_empty()))
 }
 
 /// The TLS versions and algorithms, for a caller that supplies its own certificate verifier.

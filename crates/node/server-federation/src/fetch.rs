@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use chancery_outbound::{causes, system_roots, tls, trusting};
+use chancery_outbound::{causes, system_roots, tls, trusting, trusting_system};
 use http::{Method, Request, Response, StatusCode, Uri, header};
 use reqwest::Client;
 use rustls::{ClientConfig, RootCertStore, client::danger::ServerCertVerifier};
@@ -42,7 +42,7 @@ impl Fetcher {
                     .to_owned(),
             );
         }
-        Self::with(trusting(system)?)
+        Self::with(trusting_system(system)?)
     }
 
     /// Trusts these roots (PEM) in addition to the system's, of which there may be none.
