@@ -67,17 +67,13 @@ pub fn client(thumbprints: &[String], identity: Option<&Identity>) -> Result<Cli
 /// Connects to a gateway at `host:port`, with a configuration from [`client`].
 ///
 /// # Errors
-/// The gateway is unreachable, takes over two seconds, or has another key.
+/// The gateway is unreachable, takes over two seconds at each address, or has another key.
 pub async fn connect(address: &str, config: Arc<ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
-    let connect = async {
-        let tcp = TcpStream::connect(address).await?;
-        tcp.set_nodelay(true)?;
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-        let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
-        let name = name.map_err(io::Error::other)?;
-        TlsConnector::from(config).connect(name, tcp).await
-    };
-    tokio::time::timeout(CONNECT_TIMEOUT, connect).await?
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+    let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());
+    let (name, connector) = (name.map_err(io::Error::other)?, TlsConnector::from(config));
+    let handshake = |tcp| connector.connect(name.clone(), tcp);
+    chancery_dial::dial_once(address, CONNECT_TIMEOUT, handshake).await
 }
 
 type CertifiedKey = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);

@@ -40,7 +40,7 @@ use crate::{
     peer_service::{serve::serve, service::Peers},
     peers::{
         book::PeerBook,
-        copy_detection::{has_run_elsewhere, runs_elsewhere},
+        copy_detection::{has_run_elsewhere, resolve_members, runs_elsewhere},
         dialer::Dialer,
         introduction::Introduction,
         voters::VoterConnections,
@@ -81,6 +81,8 @@ impl Consensus {
             let membership = opened.published.position.read().membership.clone();
             check_own_key(&options, &membership)?;
 
+            let members = Vec::from_iter(membership.nodes().map(|(_, record)| record));
+            resolve_members(&*options.transport, &members).await;
             if let Some(record) = membership.get_node(&node.0) {
                 let address = &record.peer_address;
                 if runs_elsewhere(&options.peer, &*options.transport, address).await {

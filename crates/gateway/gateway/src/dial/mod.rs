@@ -2,20 +2,20 @@
 
 mod address;
 mod exchange;
-mod resolver;
 mod socket;
 
 use std::{
     collections::HashMap,
     io,
     net::{IpAddr, SocketAddr},
+    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
 
 use chancery_connection::{Authority, Refusal};
 use chancery_outbound::causes;
-use futures::future::{BoxFuture, TryFutureExt, select_ok};
+use futures::future::{BoxFuture, TryFutureExt};
 use http::Uri;
 use hyper_util::{
     client::{
@@ -25,13 +25,13 @@ use hyper_util::{
     rt::TokioIo,
 };
 use ipnet::IpNet;
-use rustls::pki_types::ServerName;
+use rustls::{RootCertStore, pki_types::ServerName};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tokio_util::task::TaskTracker;
 use tower::ServiceExt;
 
-use self::{address::is_allowed, resolver::Resolver};
+use self::address::is_allowed;
 pub(crate) use self::{
     exchange::exchange,
     socket::{Permission, Socket, SocketHandle},
@@ -42,8 +42,8 @@ use crate::{
 };
 
 const MAX_ROOTS_BYTES: usize = 4 << 20;
-/// The delay before the next address of a host is tried as well (RFC 8305 §5).
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
+/// The limit for one address. Callers have shorter ones for the whole connection.
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
 /// What to do about the TLS errors that rustls only names.
 const TLS_REMEDIES: [(&str, &str); 3] = [
     (
@@ -67,7 +67,6 @@ pub(crate) struct Dialer {
     any_http: TlsConnector,
     only_http1: TlsConnector,
     proxies: Matcher,
-    resolver: Resolver,
     fixed: HashMap<Authority, SocketAddr>,
     allowed: Arc<[IpNet]>,
     /// One task for each open socket.
@@ -88,19 +87,19 @@ enum Hop {
 
 impl Dialer {
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
-        let mut roots = chancery_outbound::system_roots();
-        for path in &config.extra_roots {
-            let text = chancery_files::read(path, MAX_ROOTS_BYTES).map_err(Error::unreadable)?;
-            for root in chancery_files::certificates(&text).map_err(|it| Error::file(path, it))? {
-                roots.add(root).map_err(|error| Error::file(path, error))?;
-            }
-        }
+        let (paths, roots) = (config.extra_roots.clone(), read_roots(&config.extra_roots)?);
         if roots.is_empty() {
             tracing::warn!(
                 "no root certificate is trusted: install `ca-certificates`, or pass `--upstream-ca`"
             );
         }
-        let tls = chancery_outbound::trusting(roots).map_err(Error::Setup)?;
+        let reload = move || {
+            let roots = read_roots(&paths);
+            roots
+                .inspect_err(|error| tracing::warn!(%error, "cannot reload `--upstream-ca`"))
+                .ok()
+        };
+        let tls = chancery_outbound::trusting_current(roots, reload).map_err(Error::Setup)?;
         let connector = |protocols: &[&str]| {
             let mut tls = tls.clone();
             tls.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();
@@ -110,7 +109,6 @@ impl Dialer {
             any_http: connector(&["h2", "http/1.1"]),
             only_http1: connector(&["http/1.1"]),
             proxies: Matcher::from_env(),
-            resolver: Resolver::default(),
             fixed: config.resolve.iter().cloned().collect(),
             allowed: config.allow_networks.as_slice().into(),
             guards: TaskTracker::new(),
@@ -171,8 +169,8 @@ impl Dialer {
         let addresses = match self.fixed.get(&**server) {
             Some(address) => vec![*address],
             None => {
-                let resolved = self.resolver.resolve(server.host(), server.port()).await;
-                resolved.map_err(|error| unreachable(server, &io::Error::other(error)))?
+                let resolved = look_up(server.host(), server.port()).await;
+                resolved.map_err(|error| unreachable(server, &error))?
             }
         };
         let addresses = check_plain(server, &addresses, &self.allowed)?;
@@ -222,7 +220,7 @@ impl Dialer {
             }
             Hop::Direct => ((server.host(), server.port()), Some(self.allowed.clone())),
         };
-        let lookup = self.resolver.resolve(host, port);
+        let lookup = look_up(host, port);
         Box::pin(async move {
             let failed = |error: io::Error| match allowed {
                 Some(_) => unreachable(&server, &error),
@@ -231,13 +229,34 @@ impl Dialer {
                     &io::Error::other(format!("the outbound proxy: {error}")),
                 ),
             };
-            let addresses = lookup.await.map_err(io::Error::other).map_err(failed)?;
+            let addresses = lookup.await.map_err(failed)?;
             if let Some(allowed) = &allowed {
                 check(&server, addresses.iter().map(SocketAddr::ip), allowed)?;
             }
             connect_to_any(addresses).await.map_err(failed)
         })
     }
+}
+
+/// The system's roots, and those in these files.
+fn read_roots(paths: &[PathBuf]) -> Result<RootCertStore, Error> {
+    let mut roots = chancery_outbound::system_roots();
+    for path in paths {
+        let text = chancery_files::read(path, MAX_ROOTS_BYTES).map_err(Error::unreadable)?;
+        for root in chancery_files::certificates(&text).map_err(|it| Error::file(path, it))? {
+            roots.add(root).map_err(|error| Error::file(path, error))?;
+        }
+    }
+    Ok(roots)
+}
+
+/// Never returns earlier addresses: a cloud may have given them to another customer.
+fn look_up(host: &str, port: u16) -> impl Future<Output = io::Result<Vec<SocketAddr>>> + use<> {
+    let address = match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    };
+    async move { chancery_dial::look_up(&address).await }
 }
 
 fn check(
@@ -277,21 +296,7 @@ fn check_plain(
 }
 
 async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    if addresses.is_empty() {
-        return Err(io::Error::other("the host has no address"));
-    }
-    let attempts = addresses
-        .into_iter()
-        .zip(0..)
-        .map(|(address, earlier): (_, u32)| {
-            Box::pin(async move {
-                if earlier > 0 {
-                    tokio::time::sleep(ATTEMPT_DELAY * earlier).await;
-                }
-                TcpStream::connect(address).await
-            })
-        });
-    Ok(select_ok(attempts).await?.0)
+    chancery_dial::race(addresses, ATTEMPT_TIMEOUT, TcpStream::connect).await
 }
 
 /// Sends `CONNECT` on a socket to the proxy.

@@ -23,12 +23,15 @@ const TIMEOUT: Duration = Duration::from_secs(4);
 /// # Errors
 /// The node is unreachable, or something else listens at `address`.
 pub async fn contact_joining_node(address: &str, answer: Option<&str>) -> io::Result<String> {
-    with_timeout(async {
-        let mut stream = TcpStream::connect(address).await?;
+    let greet = |mut stream: TcpStream| async move {
         let mut greeting = [0; GREETING.len()];
         if stream.read_exact(&mut greeting).await.is_err() || greeting != GREETING {
             return Err(io::Error::other("another program listens at this address"));
         }
+        Ok(stream)
+    };
+    let mut stream = chancery_dial::dial_once(address, TIMEOUT, greet).await?;
+    with_timeout(async {
         let request = read_message(&mut stream).await?;
         let Some(answer) = answer else {
             return Ok(request);

@@ -6,7 +6,7 @@ use std::{sync::Arc, time::Duration};
 
 use chancery_credential::NodeNumber;
 use chancery_wire::peer as pb;
-use futures::{StreamExt as _, stream::FuturesUnordered};
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use rustls::pki_types::ServerName;
 use tokio_rustls::TlsConnector;
 
@@ -17,6 +17,8 @@ use super::{
 };
 use crate::{enforcement::Process, peer_record::PeerRecord};
 
+/// How long a slow name server may delay startup.
+const LOOKUP_LIMIT: Duration = Duration::from_secs(12);
 /// The timeout for probing this node's own peer address for another process with the same key.
 const ANSWER_LIMIT: Duration = Duration::from_millis(750);
 /// How long peers have to report this node's last known progress. Unreachable peers delay startup
@@ -24,6 +26,15 @@ const ANSWER_LIMIT: Duration = Duration::from_millis(750);
 const RECALL_LIMIT: Duration = Duration::from_secs(1);
 /// A server name, which rustls requires. It is neither sent (as SNI) nor compared.
 const ANY_NAME: &str = "peer.chancery.invalid";
+
+/// Waits until the members' names are resolved. With a slow name server, the checks below would
+/// otherwise time out and find nothing.
+pub(crate) async fn resolve_members(transport: &dyn Transport, members: &[&PeerRecord]) {
+    let lookups = members
+        .iter()
+        .map(|it| transport.resolve(&it.peer_address, LOOKUP_LIMIT));
+    join_all(Vec::from_iter(lookups)).await;
+}
 
 /// Whether another process proves this node's own key at `address`, where its peers reach it.
 pub(crate) async fn runs_elsewhere(
@@ -37,18 +48,21 @@ pub(crate) async fn runs_elsewhere(
     ) else {
         return false;
     };
+    let (connector, name) = (&TlsConnector::from(Arc::new(tls)), &name);
+    let attempt = |address: String| async move {
+        let connection = transport.dial(&address).await?;
+        connector.connect(name.clone(), connection).await
+    };
     let proved = async {
-        let connection = transport.dial(address).await?;
-        TlsConnector::from(Arc::new(tls))
-            .connect(name, connection)
-            .await
+        let addresses = transport.resolve(address, Duration::ZERO).await?;
+        chancery_dial::race(addresses, ANSWER_LIMIT, attempt).await
     };
     tokio::select! {
         biased;
         // The address reaches this process. The connection is either this probe or a peer, which
         // will retry.
         _ = transport.accept() => false,
-        proved = tokio::time::timeout(ANSWER_LIMIT, proved) => matches!(proved, Ok(Ok(_))),
+        proved = proved => proved.is_ok(),
     }
 }
 

@@ -19,7 +19,9 @@ use super::{
 };
 use crate::peer_record::PeerRecord;
 
-/// The time limit for TCP and TLS together. A peer that takes longer counts as unreachable.
+/// How long a connection waits for the first lookup of a peer's name, which then continues.
+const LOOKUP_LIMIT: Duration = Duration::from_millis(250);
+/// The time limit for TCP and TLS at one address. A peer that takes longer counts as unreachable.
 const CONNECT_LIMIT: Duration = Duration::from_millis(750);
 /// The interval between HTTP/2 pings. A connection closes if a ping gets no reply within
 /// `KEEPALIVE_LIMIT`, so that reconnecting after a partition does not wait for TCP's backoff.
@@ -119,10 +121,15 @@ impl Dialer {
             let (address, name) = (address.clone(), name.clone());
             let removal_reports = removal_reports.clone();
             async move {
-                let connection = transport.dial(&address).await?;
-                let connected = connector.connect(name, connection).await;
-                let stream =
-                    connected.inspect_err(|error| removal_reports.observe(number, error))?;
+                let (transport, connector) = (&transport, &connector);
+                let (name, reports) = (&name, &removal_reports);
+                let attempt = |address: String| async move {
+                    let connection = transport.dial(&address).await?;
+                    let connected = connector.connect(name.clone(), connection).await;
+                    connected.inspect_err(|error| reports.observe(number, error))
+                };
+                let addresses = transport.resolve(&address, LOOKUP_LIMIT).await?;
+                let stream = chancery_dial::race(addresses, CONNECT_LIMIT, attempt).await?;
                 std::io::Result::Ok(TokioIo::new(ObservedStream {
                     stream,
                     peer: number,
@@ -132,7 +139,6 @@ impl Dialer {
         });
         let endpoint = Endpoint::from_shared(format!("http://{}", record.peer_address))
             .map_err(|error| unusable(error.to_string()))?
-            .connect_timeout(CONNECT_LIMIT)
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
             .keep_alive_timeout(KEEPALIVE_LIMIT)
             .keep_alive_while_idle(true)

@@ -8,12 +8,10 @@ use std::{
     time::Duration,
 };
 
-use hyper_util::client::legacy::connect::HttpConnector;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::TcpListener,
+    net::{TcpListener, TcpStream},
 };
-use tower::Service as _;
 
 /// A boxed future.
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -25,27 +23,28 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 
 /// The network as one node sees it.
 pub trait Transport: Send + Sync + 'static {
-    /// Connects to the `host:port` that a peer's record states.
+    /// The addresses of the `host:port` that a peer's record states. Waits at most `wait` for a
+    /// name that was never resolved.
+    fn resolve<'a>(
+        &'a self,
+        address: &'a str,
+        _wait: Duration,
+    ) -> Later<'a, io::Result<Vec<String>>> {
+        Box::pin(async move { Ok(vec![address.to_owned()]) })
+    }
+
+    /// Connects to an address from [`Self::resolve`].
     fn dial<'a>(&'a self, address: &'a str) -> Later<'a, io::Result<Box<dyn Connection>>>;
 
     /// The next connection to this node's listener for peers, and the address that it comes from.
     fn accept(&self) -> Later<'_, io::Result<(Box<dyn Connection>, IpAddr)>>;
 }
 
-/// TCP, without Nagle's delay: a heartbeat does not wait for more bytes. When a name has several
-/// addresses, a silent one does not keep the others from being tried (RFC 8305).
+/// TCP, without Nagle's delay: a heartbeat does not wait for more bytes.
 #[derive(Debug)]
 pub struct TcpTransport {
     listener: TcpListener,
-    connector: HttpConnector,
 }
-
-/// The time limit for connecting to any address of a name. It is less than the total limit of
-/// [`dialer`](super::dialer).
-const CONNECT_LIMIT: Duration = Duration::from_millis(600);
-/// How long only the addresses of one family (IPv6 or IPv4) are tried before those of the other,
-/// too.
-const FALLBACK_AFTER: Duration = Duration::from_millis(200);
 
 impl TcpTransport {
     /// Opens the listener for peers at `host:port`.
@@ -53,13 +52,8 @@ impl TcpTransport {
     /// # Errors
     /// The address cannot be resolved, or is taken.
     pub async fn bind(address: &str) -> io::Result<Self> {
-        let mut connector = HttpConnector::new();
-        connector.set_nodelay(true);
-        connector.set_connect_timeout(Some(CONNECT_LIMIT));
-        connector.set_happy_eyeballs_timeout(Some(FALLBACK_AFTER));
         Ok(Self {
             listener: TcpListener::bind(address).await?,
-            connector,
         })
     }
 
@@ -73,12 +67,21 @@ impl TcpTransport {
 }
 
 impl Transport for TcpTransport {
+    fn resolve<'a>(
+        &'a self,
+        address: &'a str,
+        wait: Duration,
+    ) -> Later<'a, io::Result<Vec<String>>> {
+        Box::pin(async move {
+            let addresses = chancery_dial::resolve(address, wait).await?;
+            Ok(addresses.iter().map(ToString::to_string).collect())
+        })
+    }
+
     fn dial<'a>(&'a self, address: &'a str) -> Later<'a, io::Result<Box<dyn Connection>>> {
         Box::pin(async move {
-            let address = format!("http://{address}").parse();
-            let address = address.map_err(io::Error::other)?;
-            let connected = self.connector.clone().call(address).await;
-            let stream = connected.map_err(io::Error::other)?.into_inner();
+            let stream = TcpStream::connect(address).await?;
+            stream.set_nodelay(true)?;
             Ok(Box::new(stream) as Box<dyn Connection>)
         })
     }
