@@ -6,10 +6,12 @@ use std::{
     process::{Command, Stdio},
 };
 
+use chancery_client::{Verifier, VerifierConfig};
 use chancery_tests::{
     agent::{Agent, mint},
     chancery::succeed,
-    cluster::Cluster,
+    cluster::{Cluster, short_retries},
+    service::Service,
     until::until,
 };
 
@@ -46,6 +48,7 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
     let [old, both, new] =
         ["old.pem", "profile/root.pem", "ca/root.pem"].map(|name| home.join(name));
     fs::copy(&both, &old).unwrap();
+    let following = agent.at(&cluster, &[0]).following_root(&both);
     // Each row: the roots that a client has, and whether it trusts a node.
     let expect = |step: &'static str, trust: [(&Path, bool); 3]| {
         let apis = apis.clone();
@@ -88,4 +91,32 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
         [(&old, false), (&both, true), (&new, true)],
     )
     .await;
+    // This client was created with the previous root, and connects only now.
+    mint(&following).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_open_connection_ends_with_its_root_and_no_session_is_resumed() {
+    let cluster = Cluster::of(1).await;
+    let (service, file) = (
+        Service::register(&cluster, "shop").await,
+        cluster.path().join("own.pem"),
+    );
+    let client = cluster.client(&[0], Some(service.identity()), short_retries());
+    let client = client.following_root(&file);
+    let config = VerifierConfig {
+        max_age: Some(std::time::Duration::from_secs(2)),
+        ..VerifierConfig::default()
+    };
+    let verifier = Verifier::follow(&client, config);
+    let is_fresh = || std::future::ready(verifier.age());
+    until("it connected although the file is missing", is_fresh).await;
+    fs::write(&file, service.identity().certificate_pem()).unwrap();
+    until("it had lost the node", || async {
+        let refused = client.who_am_i(Default::default()).await.err()?;
+        (refused.to_string().contains("certificate") && verifier.age().is_none()).then_some(())
+    })
+    .await;
+    fs::write(&file, cluster.root()).unwrap();
+    until("it was back", is_fresh).await;
 }

@@ -42,7 +42,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
             Some(&read("identity.pem")?),
         )?),
         retry: RetryPolicy::default(),
-    })?;
+    })?
+    .following_root(profile.join("root.pem"));
     let verifier = Verifier::follow(&client, VerifierConfig::default());
     verifier.ready(Duration::from_secs(10)).await?;
     let listener = tokio::net::TcpListener::bind(listen).await?;

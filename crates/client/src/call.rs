@@ -149,6 +149,9 @@ impl Tries {
                     continue 'rounds;
                 }
                 endpoints.avoid(&node, SystemClock::boot());
+                if number == 0 && reason_of(&status).is_none() {
+                    endpoints.prefetch_addresses();
+                }
                 if failure == Failure::Unknown && idempotence == Idempotence::Once {
                     return Err(self.deadline_error());
                 }

@@ -33,7 +33,8 @@ pub struct Config {
     /// The nodes to call first, as `host:port`. With several endpoints, the client
     /// [follows the membership](Client::following_membership). With one, it calls only that node.
     pub endpoints: Vec<String>,
-    /// The cluster's root certificate, in PEM.
+    /// The cluster's root certificate, in PEM. To outlast its replacement, also call
+    /// [`Client::following_root`].
     pub root: String,
     /// The caller's key and certificate. Without them, the client can only read the nodes' health
     /// and the published keys.

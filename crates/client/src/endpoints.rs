@@ -8,11 +8,9 @@ use std::{
     time::Duration,
 };
 
-use chancery_files::pem_lines;
 use chancery_revocation::BootTime;
 use chancery_wire::{reasons, v1};
 use parking_lot::{Mutex, RwLock};
-use rustls::ClientConfig;
 use thiserror::Error;
 use tonic::{Status, transport::Channel};
 
@@ -26,6 +24,7 @@ use crate::{
     membership::{Announcements, Membership},
     mint_limit::MintLimit,
     preference::{Preference, Problem},
+    roots::Roots,
     seen::{NewestState, with_limits},
     statistics::Counters,
     trace::Traceparent,
@@ -88,9 +87,8 @@ impl Nodes {
 /// node costs the client one failed attempt, and not one for each call.
 pub(crate) struct Endpoints {
     nodes: RwLock<Nodes>,
-    /// The TLS settings for new connections. `None` in tests and simulations, which supply
-    /// channels.
-    tls: Option<Arc<ClientConfig>>,
+    /// `None` in tests and simulations, which supply channels.
+    pub(crate) roots: Option<Arc<Roots>>,
     pub(crate) membership: Membership,
     pub(crate) mint_limit: MintLimit,
     pub(crate) identity: SharedIdentity,
@@ -108,18 +106,18 @@ impl Endpoints {
         if addresses.is_empty() {
             return Err(InvalidEndpoint::None);
         }
-        let tls = connection::tls(&pem_lines(roots), identity)?;
+        let roots = Roots::new(roots, identity)?;
         let seeds = normalized(addresses)?;
         let nodes = (seeds.iter())
             .map(|it| {
                 Ok(Node::new(
                     it,
-                    connection::channel(it, tls.clone(), identity)?,
+                    connection::channel(it, roots.clone(), identity)?,
                 ))
             })
             .collect::<Result<_, InvalidEndpoint>>()?;
         Ok(Self {
-            tls: Some(tls),
+            roots: Some(roots),
             membership: Membership::new(seeds),
             identity: identity.clone(),
             ..Self::fixed(nodes)
@@ -137,7 +135,7 @@ impl Endpoints {
         let preference = Preference::over(list.len());
         Self {
             nodes: RwLock::new(Nodes { list, preference }),
-            tls: None,
+            roots: None,
             membership: Membership::new(Vec::new()),
             mint_limit: MintLimit::default(),
             identity: None,
@@ -178,6 +176,13 @@ impl Endpoints {
         }
     }
 
+    /// Starts to look up every node's name, so that a slow name server delays a failover only once.
+    pub(crate) fn prefetch_addresses(&self) {
+        if self.roots.is_some() {
+            (self.addresses().iter()).for_each(|address| chancery_dial::prefetch(address));
+        }
+    }
+
     pub(crate) fn has_problem(&self, address: &str) -> bool {
         let nodes = self.nodes.read();
         let problem = |position| nodes.preference.problem(position, SystemClock::boot());
@@ -186,7 +191,7 @@ impl Endpoints {
 
     /// A node with a new connection, which opens at its first call. `None` for an invalid address.
     fn connect(&self, address: &str) -> Option<Arc<Node>> {
-        let channel = connection::channel(address, self.tls.clone()?, &self.identity).ok()?;
+        let channel = connection::channel(address, self.roots.clone()?, &self.identity).ok()?;
         Some(Node::new(address, channel))
     }
 

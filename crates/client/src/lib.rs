@@ -75,6 +75,7 @@ mod preference;
 mod profile;
 mod protect;
 mod retry;
+mod roots;
 mod samples;
 mod seen;
 mod shared_stream;

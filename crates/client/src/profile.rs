@@ -120,7 +120,8 @@ impl Client {
     /// Creates a client from a profile directory, which provides the endpoints, the root
     /// certificate and the key. If the profile has a cluster ID, the client is
     /// [pinned](Self::pinned_to) to it. The client
-    /// [follows the membership](Self::following_membership), and saves it in the directory.
+    /// [follows the membership](Self::following_membership), and saves it in the directory. It also
+    /// [follows the file of the root certificate](Self::following_root).
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -164,7 +165,7 @@ impl Client {
             path: directory.join(CLIENT_FILE),
             why,
         })?;
-        let client = client.following_membership(Some(directory));
+        let client = (client.following_root(&profile.root)).following_membership(Some(directory));
         Ok(match ClusterPin::read(directory)? {
             Some(pin) => client.pinned_to(pin.cluster_id),
             None => client,

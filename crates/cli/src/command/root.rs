@@ -89,10 +89,11 @@ fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
     output.note(&format!(
         "The cluster has a new root CA. `{}` contains the new and the previous root \
          certificate.\n\n\
-         next:\n  1. give that file to Go programs, and to other clients that limit the length \
-         of a certificate chain; all other clients keep working unchanged\n  2. chancery node \
-         renew --all --ca {ca}\n  3. give the file to all remaining clients, at any time\n  4. \
-         chancery root retire --ca {ca}",
+         next:\n  1. copy that file over `root.pem` in every profile and gateway directory, and \
+         create the files of `chancery platform access` again. Running programs need no restart. Go \
+         programs must have it before step 2, and need a restart if they were built with 0.10.1 or \
+         earlier\n  2. chancery node \
+         renew --all --ca {ca}\n  3. chancery root retire --ca {ca}",
         trusted.display(),
         ca = args.ca.display()
     ));
@@ -141,8 +142,13 @@ async fn retire(args: &RetireArgs, output: Output) -> Result<(), Failure> {
     replace_public(&trusted, root.trusted_pem().as_bytes())?;
     output.note(&format!(
         "`{}` now contains only the new root certificate.\n\n\
-         next: run `chancery node renew --all --ca {}`; after that, clients that trust only the \
-         previous root can no longer connect",
+         next:\n  1. restart the programs that have read the previous `root.pem` only once:\n     \
+         - gateways, workload agents, runs, exporters and SDK users of 0.10.1 or earlier\n     \
+         - isolated runs that may write to the directory of their profile, secret or access file\n     \
+         - your own gRPC and OAuth clients\n  \
+         2. chancery node renew --all --ca {}\n     After that, clients that trust only the \
+         previous root can no longer connect.\n  \
+         3. copy the file to all clients again, so that they stop trusting the previous root",
         trusted.display(),
         args.ca.display()
     ));

@@ -16,6 +16,9 @@ use crate::{
 /// The default of `--timeout`.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
 
+/// How long a command waits for names before it calls each node. It allows for two silent name servers.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
+
 /// Which cluster to call, and with which identity. It creates the clients.
 #[derive(Debug, Clone)]
 pub struct ClusterAccess {
@@ -110,10 +113,27 @@ impl ClusterAccess {
     /// A copy with the cluster's current endpoints, for commands that call each node separately.
     pub async fn refreshed(&self) -> Result<Self, Failure> {
         let mut refreshed = self.clone();
+        let known = self.endpoints()?;
+        resolve_all(&known).await;
         if self.profile_of_endpoints().is_some() {
             refreshed.reached = self.client()?.current_endpoints().await;
+            let mut learned = refreshed.reached.clone();
+            learned.retain(|address| !known.contains(address));
+            resolve_all(&learned).await;
         }
         Ok(refreshed)
+    }
+
+    /// The endpoint whose name takes longest to resolve on this machine, and how long it takes.
+    pub async fn slowest_lookup(&self) -> Option<(Duration, String)> {
+        let time = |endpoint: String| async move {
+            (
+                chancery_dial::refresh(address_of(&endpoint)).await,
+                endpoint,
+            )
+        };
+        let lookups = Vec::from_iter(self.endpoints().ok()?.into_iter().map(time));
+        futures::future::join_all(lookups).await.into_iter().max()
     }
 
     /// A client for one node, which need not be in the profile.
@@ -332,7 +352,8 @@ impl ClusterAccess {
         timeout: DurationArg,
     ) -> Result<Client, Failure> {
         let identity = profile.identity.as_deref().map(read_identity).transpose()?;
-        self.client_with(profile, identity, endpoints, within(timeout))
+        let client = self.client_with(profile, identity, endpoints, within(timeout))?;
+        Ok(client.following_root(&profile.root))
     }
 
     fn client_with(
@@ -357,6 +378,19 @@ impl ClusterAccess {
             None => client,
         })
     }
+}
+
+/// The `host:port` of an endpoint, which a profile may give as a URL.
+fn address_of(endpoint: &str) -> &str {
+    let address = endpoint.split_once("://").map_or(endpoint, |it| it.1);
+    address.trim().trim_end_matches('/')
+}
+
+/// Waits for a slow name server, which would otherwise use up the short timeouts of later calls.
+pub(crate) async fn resolve_all(endpoints: &[String]) {
+    let lookups =
+        (endpoints.iter()).map(|it| chancery_dial::resolve(address_of(it), LOOKUP_TIMEOUT));
+    futures::future::join_all(Vec::from_iter(lookups)).await;
 }
 
 /// A retry policy that gives up after `timeout`.

@@ -198,7 +198,8 @@ fn no_answer(last: &str) -> Failure {
         (
             Kind::Local,
             "the node's certificate was not signed by the trusted root (the profile's \
-             `root.pem`, or --root); check that the node belongs to this cluster",
+             `root.pem`, or --root); check that the node belongs to this cluster, or copy the new \
+             `root.pem` if the root CA was replaced",
         )
     } else if mentions(&[
         "certificate expired",

@@ -35,6 +35,8 @@ async fn probe_until(
     gateways: &[api::Gateway],
     is_final: impl Fn(&GatewayStatus) -> bool,
 ) -> Vec<Probe<'_>> {
+    let addresses = Vec::from_iter(gateways.iter().flat_map(|it| it.addresses.clone()));
+    crate::cluster::resolve_all(&addresses).await;
     let (deadline, is_final) = (Instant::now() + TIMEOUT, &is_final);
     let mut probes = Vec::new();
     for gateway in gateways {
