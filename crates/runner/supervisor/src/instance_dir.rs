@@ -158,6 +158,8 @@ pub struct Instance {
     pub home: PathBuf,
     /// The secret that identifies this run to the cluster. Set only for exclusive use of the key.
     pub(crate) run: Option<Arc<Zeroizing<String>>>,
+    /// The paths that an isolated program may write to. Nothing is reloaded from them.
+    pub(crate) writable: Vec<PathBuf>,
 }
 
 /// The profile's file name when its key is for exclusive use. Other commands and SDKs do not look
@@ -192,6 +194,7 @@ impl Instance {
         Ok(Self {
             home: home.to_owned(),
             run: is_exclusive.then(secret),
+            writable: Vec::new(),
         })
     }
 
@@ -206,16 +209,21 @@ impl Instance {
         let profile = Profile::parse(&text).map_err(Failure::local)?;
         let identity =
             Identity::from_file(&self.home.join(IDENTITY_FILE)).map_err(Failure::local)?;
+        let root = self.home.join(profile.root);
         Client::new(Config {
             endpoints: profile.endpoints,
-            root: chancery_files::managed::read(&self.home.join(profile.root))?,
+            root: chancery_files::managed::read(&root)?,
             identity: Some(match run {
                 Some(secret) => identity.of_run(secret),
                 None => identity,
             }),
             retry: RetryPolicy::default(),
         })
-        .map(|client| client.following_membership(Some(&self.home)))
+        .map(|client| {
+            client
+                .following_root(root)
+                .following_membership(Some(&self.home))
+        })
         .map_err(Failure::local)
     }
 

@@ -33,6 +33,9 @@ const INHERITED: &str = "HOME LOGNAME PATH PWD SHELL USER \
     CONDA_PREFIX GOROOT JAVA_HOME LD_LIBRARY_PATH NVM_DIR PYENV_ROOT PYENV_VERSION PYTHONPATH \
     PYTHONUNBUFFERED RUSTUP_HOME RUSTUP_TOOLCHAIN VIRTUAL_ENV VOLTA_HOME";
 
+/// The directory of the agents' private home directories, in the state directory.
+const HOMES: &str = "homes";
+
 /// The entries that mark a profile, a key pair, a CA, a node and a gateway.
 const SECRET_DIRECTORIES: [&[&str]; 9] = [
     &[CLIENT_FILE, ROOT_FILE],
@@ -102,6 +105,13 @@ impl IsolationOptions {
         command.envs(env::home_dir().map(|home| ("HOME", home)));
     }
 
+    /// The host's paths that the program may write to.
+    pub(crate) fn writable_paths(&self) -> Vec<PathBuf> {
+        let homes = directories::state().map(|it| it.join(HOMES));
+        let others = homes.into_iter().chain(env::current_dir());
+        others.chain(self.writable.clone()).collect()
+    }
+
     /// Plans the file system. Creates the agent's home directory at its first run.
     pub(crate) fn plan(
         &self,
@@ -121,7 +131,7 @@ impl IsolationOptions {
             Failure::usage("isolation needs a home directory")
                 .next("set HOME to a directory that you own")
         })?;
-        let homes = state.join("homes");
+        let homes = state.join(HOMES);
         // A SPIFFE ID has no `+`.
         let private = homes.join(
             principal

@@ -28,6 +28,7 @@ mod recovery;
 mod renewer;
 mod replaced_keys;
 mod retries;
+mod root_copy;
 mod run;
 mod run_record;
 mod session;

@@ -108,7 +108,7 @@ async fn remove_keys(run: &RunDirectory, description: &Description) {
 
 /// The program may have copied the key. If this fails, the instance expires later.
 async fn remove_instance(home: PathBuf) -> Result<(), Failure> {
-    let client = Instance { home, run: None }.client()?;
+    let client = Instance::in_home(&home, false)?.client()?;
     let number = who_am_i(&client).await?.instance;
     client.end_instance(number, "the run was killed").await?;
     Ok(())

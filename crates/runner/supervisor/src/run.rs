@@ -135,7 +135,13 @@ async fn run_recorded(
         .exclusive
         .then(|| home.lock_exclusive())
         .transpose()?;
-    let instance = Instance::in_home(&home.path, options.exclusive)?;
+    let mut instance = Instance::in_home(&home.path, options.exclusive)?;
+    instance.writable.extend(
+        options
+            .isolation
+            .iter()
+            .flat_map(IsolationOptions::writable_paths),
+    );
     let number = Arc::new(AtomicU64::new(0));
     let ended = run_in(options, record, &home, &instance, &number, signals, notes).await;
     if home.is_temporary {

@@ -8,12 +8,14 @@ use chancery_client::{
 };
 use chancery_workload::Agent;
 use tokio::sync::watch;
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     identity::{EnrolmentOptions, UNKNOWN_KEY, identity},
     instance_dir::Instance,
     last_run::LastRun,
     person::Confirmer,
+    root_copy::RootCopy,
 };
 
 /// The instance of an operator's run cannot have expired sooner after its last call. It lasts 45
@@ -41,6 +43,7 @@ pub struct InstanceSession {
     /// The cluster in which an operator's run has enrolled.
     cluster: Option<ClusterId>,
     confirmer: Option<Confirmer>,
+    _following_root: Option<AbortOnDropHandle<()>>,
 }
 
 impl InstanceSession {
@@ -53,6 +56,7 @@ impl InstanceSession {
     ) -> Result<(Self, api::WhoAmIResponse), Failure> {
         let mut run = LastRun::of(options, instance);
         let is_saved = instance.has_saved_profile();
+        let root = RootCopy::begin(options, instance);
         let who = identity(options, instance, &mut run, notes).await?;
         let client = instance.client()?;
         let confirmer = match options.login().cloned().zip(who.person.clone()) {
@@ -65,6 +69,7 @@ impl InstanceSession {
             recognized_at: SystemClock::boot(),
             cluster: cluster_of(options, &client).await,
             confirmer,
+            _following_root: root.map(|it| AbortOnDropHandle::new(tokio::spawn(it.follow()))),
             options: options.clone(),
             instance: instance.clone(),
             run,
