@@ -69,6 +69,10 @@ impl ReplacementKeyArgs {
     }
 }
 
+/// What a command says after it has registered another key.
+pub const RESTART_WITH_KEY: &str =
+    "a running program keeps the key that it started with: restart it with the new key";
+
 /// Keys to add to, and to remove from, an operator or a service.
 #[derive(Debug, Clone, Args)]
 pub struct KeyChangeArgs {
@@ -93,6 +97,13 @@ impl KeyChangeArgs {
 
     pub fn removed(&self) -> Vec<String> {
         self.removed.clone()
+    }
+
+    /// Says that running programs do not switch to an added key by themselves.
+    pub fn note_restart(&self, output: Output) {
+        if !self.added.is_empty() {
+            output.note(RESTART_WITH_KEY);
+        }
     }
 }
 

@@ -135,7 +135,9 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         ..Default::default()
     };
     let updated = write.send(args.cluster.client()?.send(request)).await?;
-    output.committed(&args.name, write.committed(updated.committed).await?)
+    output.committed(&args.name, write.committed(updated.committed).await?)?;
+    args.keys.note_restart(output);
+    Ok(())
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {

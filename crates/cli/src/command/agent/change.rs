@@ -142,6 +142,7 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     if (&next.grants, &next.grant_sets) != (&spec.grants, &spec.grant_sets) {
         bypassed_approvals::warn_across_sets(&client, &[&next], &[], output.notes()).await;
     }
+    let has_new_key = (next.public_keys.iter()).any(|key| !spec.public_keys.contains(key));
     let request = api::UpdateRequest {
         meta: write.meta(),
         agent: Some(next),
@@ -149,7 +150,11 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         changed_at: former.changed_at,
         ..Default::default()
     };
-    replace(&client, &write, request, output).await
+    replace(&client, &write, request, output).await?;
+    if has_new_key {
+        output.note(crate::key_files::RESTART_WITH_KEY);
+    }
+    Ok(())
 }
 
 /// Replaces a registration, and shows the result.
