@@ -168,6 +168,24 @@ async fn a_token_source_reports_a_suspension_and_recovers_after_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_idle_token_source_replaces_a_token_with_less_than_half_of_its_life_left() {
+    let cluster = Cluster::of(1).await;
+    let client = Agent::register(&cluster, "idle").await.at(&cluster, &[0]);
+    let request = v1::MintRequest {
+        ttl_seconds: 6,
+        ..mint_request()
+    };
+    // A busy machine may miss the second for which callers wait, so this is repeated.
+    until("a caller got the next token", || async {
+        let source = TokenSource::new(client.clone(), request.clone(), TokenPolicy::default());
+        let old = source.token().await.unwrap();
+        tokio::time::sleep(old.lasts / 2).await;
+        (source.token().await.unwrap().token_id != old.token_id).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_fleet_that_is_registered_in_one_message_mints_at_any_node() {
     let cluster = Cluster::of(3).await;
     let operator = cluster.client(&[1], Some(cluster.operator_identity()), long_retries());

@@ -30,6 +30,9 @@ use crate::{
 /// suspended, so the time must be checked again.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
+/// How long after a renewal has begun callers wait for it, instead of using an old token.
+const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// Caches and renews one token for one audience and one set of scopes. Create one source for each
 /// such pair, and clone it into every task. The source mints only on demand, and tasks that wait at
 /// the same time share one mint.
@@ -61,6 +64,8 @@ struct Inner {
     schedule: Mutex<Schedule>,
     /// Locked by the task that mints.
     minting: Arc<AsyncMutex<MintAttempts>>,
+    /// When the last renewal began.
+    refreshed: Mutex<Elapsed>,
 }
 
 /// Counts the mints that were tried, with the error of the last if it failed.
@@ -81,6 +86,7 @@ impl TokenSource {
             began: SystemClock::boot(),
             schedule: Mutex::new(Schedule::new(policy)),
             minting: Arc::default(),
+            refreshed: Mutex::default(),
         }))
     }
 
@@ -101,7 +107,8 @@ impl TokenSource {
         }
     }
 
-    /// Returns an unexpired token, usually from the cache without waiting. After a token was
+    /// Returns an unexpired token, usually from the cache without waiting. By default it has more
+    /// than half of its lifetime left, unless the renewal fails or takes over a second. After a token was
     /// [refused](Self::refused), this waits for a random delay before minting the next one.
     /// [`TokenPolicy`] limits the delay.
     ///
@@ -116,6 +123,17 @@ impl TokenSource {
                 Next::Refresh(token) => {
                     self.refresh();
                     return Ok(token);
+                }
+                Next::Replace(_) => {
+                    self.refresh();
+                    let until = *self.0.refreshed.lock() + RENEWAL_TIMEOUT;
+                    let left = until.saturating_sub(self.0.now());
+                    drop(tokio::time::timeout(left, self.0.minting.lock()).await);
+                    if let Next::Use(token) | Next::Refresh(token) | Next::Replace(token) =
+                        self.0.next()
+                    {
+                        return Ok(token);
+                    }
                 }
                 Next::Refuse(refusal) => return Err(Error::Refused(refusal)),
                 Next::Wait(until) => {
@@ -156,12 +174,17 @@ impl TokenSource {
 
     /// Mints in the background, unless another task is minting.
     fn refresh(&self) {
+        let mut refreshed = self.0.refreshed.lock();
         let Ok(mut attempts) = self.0.minting.clone().try_lock_owned() else {
             return;
         };
+        *refreshed = self.0.now();
         let inner = self.0.clone();
         tokio::spawn(async move {
-            if matches!(inner.next(), Next::Refresh(_) | Next::Mint) {
+            if matches!(
+                inner.next(),
+                Next::Refresh(_) | Next::Replace(_) | Next::Mint
+            ) {
                 // The schedule records the outcome, and a task without a valid token gets the error
                 // of its own mint.
                 let _ = inner.mint(&mut attempts).await;

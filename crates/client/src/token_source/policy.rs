@@ -10,7 +10,8 @@ pub struct TokenPolicy {
     /// The earliest time to renew a token, in percent of its lifetime.
     pub refresh_from: u8,
     /// The latest time to renew a token, in percent of its lifetime. At most 100; no less than
-    /// `refresh_from`.
+    /// `refresh_from`. Once a token is past this and past half of its lifetime, callers wait up to
+    /// a second for its renewal.
     pub refresh_to: u8,
     /// The initial backoff after a refusal that may affect many agents. The next mint happens at a
     /// random time within the backoff, which doubles with each further refusal.
@@ -22,8 +23,8 @@ pub struct TokenPolicy {
 impl Default for TokenPolicy {
     fn default() -> Self {
         Self {
-            refresh_from: 50,
-            refresh_to: 80,
+            refresh_from: 35,
+            refresh_to: 45,
             first_pause: Duration::from_secs(5),
             longest_pause: Duration::from_secs(60),
         }
@@ -37,6 +38,11 @@ impl TokenPolicy {
         let to = u32::from(self.refresh_to.min(100)).max(from);
         let earliest = lifetime * from / 100;
         earliest + random_part(lifetime * (to - from) / 100, entropy)
+    }
+
+    /// The age at which callers wait for a token's renewal.
+    pub(super) fn overdue_after(&self, lifetime: Duration) -> Duration {
+        lifetime * u32::from(self.refresh_to.max(self.refresh_from).clamp(50, 100)) / 100
     }
 
     /// A random exponential backoff for this many consecutive failures, counted from 1.
@@ -61,9 +67,9 @@ mod tests {
     fn the_refresh_time_is_within_the_policys_bounds() {
         let policy = TokenPolicy::default();
         let lifetime = Duration::from_secs(300);
-        assert_eq!(policy.refresh_after(lifetime, 0), Duration::from_secs(150));
+        assert_eq!(policy.refresh_after(lifetime, 0), Duration::from_secs(105));
         let latest = policy.refresh_after(lifetime, u64::MAX);
-        assert!(latest < Duration::from_secs(240) && latest > Duration::from_secs(239));
+        assert!(latest < Duration::from_secs(135) && latest > Duration::from_secs(134));
         // Invalid bounds cause neither a panic nor a refresh after expiry.
         let odd = TokenPolicy {
             refresh_from: 255,

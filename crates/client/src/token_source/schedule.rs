@@ -22,6 +22,8 @@ pub(super) enum Next {
     Use(Arc<Minted>),
     /// Return this token, and mint another in the background.
     Refresh(Arc<Minted>),
+    /// Wait briefly for a new token, because this one has less than half of its lifetime left.
+    Replace(Arc<Minted>),
     /// Mint a token.
     Mint,
     /// Wait until then, and ask again.
@@ -46,6 +48,7 @@ struct CurrentToken {
     token: Arc<Minted>,
     since: Elapsed,
     refresh_at: Elapsed,
+    overdue_at: Elapsed,
     ends_at: Elapsed,
 }
 
@@ -84,7 +87,10 @@ impl Schedule {
         match (current, pause) {
             (Some(current), Some(_)) => Next::Use(current.token.clone()),
             (Some(current), None) if now < current.refresh_at => Next::Use(current.token.clone()),
-            (Some(current), None) => Next::Refresh(current.token.clone()),
+            (Some(current), None) if now < current.overdue_at => {
+                Next::Refresh(current.token.clone())
+            }
+            (Some(current), None) => Next::Replace(current.token.clone()),
             (None, None) => Next::Mint,
             (None, Some(pause)) => match &pause.reason {
                 PauseReason::TokenRefused => Next::Wait(pause.until),
@@ -112,6 +118,7 @@ impl Schedule {
             token,
             since: now,
             refresh_at: now + self.policy.refresh_after(lifetime, entropy),
+            overdue_at: now + self.policy.overdue_after(lifetime),
             ends_at: now + lifetime,
         });
     }
@@ -207,6 +214,7 @@ mod tests {
         match next {
             Next::Use(token) => format!("use {}", token.token_id),
             Next::Refresh(token) => format!("refresh {}", token.token_id),
+            Next::Replace(token) => format!("replace {}", token.token_id),
             Next::Mint => "mint".to_owned(),
             Next::Wait(until) => format!("wait until {}", until.as_secs()),
             Next::Refuse(refusal) => format!("refuse {}", refusal.reason),
@@ -222,9 +230,11 @@ mod tests {
         let mut schedule = Schedule::new(TokenPolicy::default());
         assert_eq!(at(&schedule, 0), "mint");
         schedule.minted(token("a"), seconds(0), 0);
-        assert_eq!(at(&schedule, 149), "use a");
-        assert_eq!(at(&schedule, 150), "refresh a");
-        assert_eq!(at(&schedule, 298), "refresh a");
+        assert_eq!(at(&schedule, 104), "use a");
+        assert_eq!(at(&schedule, 105), "refresh a");
+        assert_eq!(at(&schedule, 149), "refresh a");
+        assert_eq!(at(&schedule, 150), "replace a");
+        assert_eq!(at(&schedule, 298), "replace a");
         assert_eq!(at(&schedule, 299), "mint", "it may have ended by now");
         schedule.minted(token("b"), seconds(200), 0);
         assert_eq!(at(&schedule, 300), "use b");
@@ -236,7 +246,7 @@ mod tests {
         schedule.minted(token("a"), seconds(0), 0);
         schedule.mint_failed(seconds(150), u64::MAX);
         assert_eq!(at(&schedule, 154), "use a");
-        assert_eq!(at(&schedule, 155), "refresh a");
+        assert_eq!(at(&schedule, 155), "replace a");
         schedule.mint_failed(seconds(299), u64::MAX);
         assert_eq!(at(&schedule, 300), "mint", "there is nothing to lose");
         schedule.mint_failed(seconds(300), u64::MAX);

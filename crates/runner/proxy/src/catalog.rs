@@ -315,8 +315,11 @@ impl Grant {
         }
         .to_released();
         // No backoff after a failed mint: a call is waiting, and the first call after `resume` must
-        // succeed. The program's request rate bounds the rate of mints.
+        // succeed. The program's request rate bounds the rate of mints. A gateway lets streams
+        // outlive their tokens, so renewals can be late.
         let policy = TokenPolicy {
+            refresh_from: 50,
+            refresh_to: 80,
             first_pause: Duration::ZERO,
             ..TokenPolicy::default()
         };

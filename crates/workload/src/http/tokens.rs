@@ -26,10 +26,11 @@ const LONGEST_WAIT: Duration = Duration::from_secs(15);
 /// Grants that were read within this time are not read again.
 const GRANTS_TTL: Duration = Duration::from_secs(1);
 
-/// When to refresh tokens, and how long to back off after a refusal: briefly, as programs wait.
+/// Tokens are renewed early, because any request may open a stream. The backoff after a refusal is
+/// short, because programs wait.
 const POLICY: TokenPolicy = TokenPolicy {
-    refresh_from: 50,
-    refresh_to: 80,
+    refresh_from: 35,
+    refresh_to: 45,
     first_pause: Duration::from_secs(2),
     longest_pause: Duration::from_secs(5),
 };
