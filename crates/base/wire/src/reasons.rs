@@ -58,5 +58,7 @@ pub const SETTINGS_UNSOUND: &str = "SETTINGS_UNSOUND";
 pub const STALE: &str = "STALE";
 /// The caller has too many requests in flight.
 pub const TOO_MANY_IN_FLIGHT: &str = "TOO_MANY_IN_FLIGHT";
+/// The caller has as many connections open as the node allows it.
+pub const TOO_MANY_CONNECTIONS: &str = "TOO_MANY_CONNECTIONS";
 /// Too many requests of the caller were rejected.
 pub const TOO_MANY_REJECTIONS: &str = "TOO_MANY_REJECTIONS";

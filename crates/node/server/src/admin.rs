@@ -85,6 +85,8 @@ async fn ready(State(admin): State<Admin>) -> Response {
 
 async fn metrics(State(admin): State<Admin>) -> Response {
     admin.gauges.read();
-    let text = admin.prometheus.render() + &budgets::render(&admin.gauges.consensus);
+    let text = admin.prometheus.render()
+        + &budgets::render(&admin.gauges.consensus)
+        + &crate::metrics::quotas::render(&admin.gauges.callers);
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }

@@ -132,6 +132,9 @@ pub struct Config {
     /// How long a stopping node lets calls in progress finish, in seconds, up to 300.
     #[serde(default = "default_drain_seconds")]
     pub drain_seconds: u64,
+    /// The share of this node's connections that the replicas of one service may use, 1 to 80.
+    #[serde(default = "default_service_share_percent")]
+    pub service_share_percent: u32,
     /// The Kubernetes API server to which this node authenticates, to have the tokens of pods reviewed
     /// and to read the server's public keys. It sends its token to no other.
     #[serde(default = "default_kubernetes_server")]
@@ -197,6 +200,10 @@ const fn default_history_mib() -> u64 {
 
 const fn default_history_days() -> u64 {
     90
+}
+
+const fn default_service_share_percent() -> u32 {
+    25
 }
 
 const fn default_drain_seconds() -> u64 {
@@ -302,6 +309,14 @@ impl Config {
         within("history_mib", self.history_mib, 1, 65_536, "1 to 65536")?;
         within("history_days", self.history_days, 1, 3_660, "1 to 3660")?;
         within("drain_seconds", self.drain_seconds, 0, 300, "at most 300")?;
+        // The table of verifiers holds 16,384 of one principal.
+        within(
+            "service_share_percent",
+            self.service_share_percent.into(),
+            1,
+            80,
+            "1 to 80",
+        )?;
         let bounds = self.records.bounds().into_iter().chain(self.calls.bounds());
         for (key, value, least, most, expected) in bounds {
             within(key, value, least, most, expected)?;
@@ -404,7 +419,7 @@ mod tests {
         let settings = all.lines().filter(|line| is_setting(line)).count();
         assert_eq!(
             settings,
-            15 + 7 + 3 + 2,
+            16 + 7 + 3 + 2,
             "a setting is missing in the example or in this test"
         );
     }

@@ -35,6 +35,24 @@ pub struct Quotas {
     /// The allowed number of refusals per second that are the caller's fault, including those of
     /// stream messages. A caller over this rate is briefly blocked.
     pub rejections: Quota,
+    /// How many times a principal's connections, requests and streams a service may have, because it
+    /// is one principal with many replicas.
+    pub service_factor: u32,
+    /// The connections of all callers but operators, who must always be able to suspend.
+    pub node_connections: u32,
+}
+
+impl Quotas {
+    /// The quota `share` as it applies to `principal`.
+    pub(super) const fn scaled(&self, share: Quota, principal: Option<&QuotaKey>) -> Quota {
+        match principal {
+            Some(QuotaKey::Service(_)) => Quota {
+                principal: share.principal.saturating_mul(self.service_factor),
+                ..share
+            },
+            _ => share,
+        }
+    }
 }
 
 /// The quota of one resource.
@@ -81,16 +99,26 @@ impl Default for Quotas {
                 address: 200,
                 unauthenticated: 2048,
             },
+            service_factor: 1,
+            node_connections: 20_000,
+        }
+    }
+}
+
+impl Quota {
+    /// The limit for `holder`.
+    pub(super) const fn of(self, holder: &QuotaKey) -> u32 {
+        match holder {
+            QuotaKey::UnknownKeys => self.unauthenticated,
+            QuotaKey::Address(_) => self.address,
+            _ => self.principal,
         }
     }
 }
 
 /// A caller has used up its quota.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
-#[error(
-    "this node's built-in limit of {bound} concurrent connections, requests or streams has been \
-     reached for {holder}"
-)]
+#[error("this node's limit of {bound} has been reached for {holder}")]
 pub struct QuotaExceeded {
     pub holder: QuotaKey,
     pub bound: u32,
@@ -99,6 +127,8 @@ pub struct QuotaExceeded {
 /// The caller or callers that a quota is counted for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum QuotaKey {
+    /// All callers but operators.
+    Node,
     UnknownKeys,
     Address(IpAddr),
     Agent(chancery_credential::SpiffeId),
@@ -139,6 +169,7 @@ impl QuotaKey {
 impl fmt::Display for QuotaKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            Self::Node => f.write_str("all callers"),
             Self::UnknownKeys => f.write_str("unauthenticated callers"),
             Self::Address(address) => write!(f, "unauthenticated callers at {address}"),
             Self::Agent(id) => write!(f, "agent:{id}"),
@@ -230,6 +261,18 @@ impl QuotaCounter {
         with_another * holders * FAR_LESS < u64::from(self.held.load(Ordering::Relaxed))
     }
 
+    /// The holders that use at least half of their `bound`, each with the share that it uses.
+    pub(super) fn busiest(&self, bound: impl Fn(&QuotaKey) -> u32) -> Vec<(QuotaKey, f64)> {
+        let mut busiest = Vec::new();
+        for shard in &self.shards {
+            for (holder, count) in shard.lock().iter() {
+                let used = f64::from(*count) / f64::from(bound(holder).max(1));
+                busiest.extend((used >= 0.5).then(|| (holder.clone(), used)));
+            }
+        }
+        busiest
+    }
+
     fn shard(&self, holder: &QuotaKey) -> Option<&Mutex<HashMap<QuotaKey, u32, RandomState>>> {
         let index = self.sharding.hash_one(holder) % SHARDS;
         self.shards.get(usize::try_from(index).unwrap_or(0))
@@ -310,8 +353,7 @@ mod tests {
         let first = take(1).unwrap();
         assert_eq!(
             take(1).unwrap_err().to_string(),
-            "this node's built-in limit of 1 concurrent connections, requests or streams has been \
-             reached for unauthenticated callers at 192.0.2.1"
+            "this node's limit of 1 has been reached for unauthenticated callers at 192.0.2.1"
         );
         let _second = take(2).unwrap();
         assert_eq!(take(3).unwrap_err().holder, QuotaKey::UnknownKeys);

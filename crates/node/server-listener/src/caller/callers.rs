@@ -1,5 +1,6 @@
 //! The state that the caller layer and the listener share.
 
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,12 +12,12 @@ use chancery_credential::KeyThumbprint;
 use chancery_revocation::Clock;
 use chancery_wire::reasons;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tonic::Code;
 
 use super::{
     Connection,
-    bounds::{QuotaCounter, QuotaExceeded, QuotaKey, QuotaSlots, Quotas},
+    bounds::{Quota, QuotaCounter, QuotaExceeded, QuotaKey, QuotaSlot, QuotaSlots, Quotas},
     connected::ConnectedClients,
     identity::Identity,
     layer::CallerLayer,
@@ -32,6 +33,17 @@ use super::{
 /// quota. At the limit the oldest is closed, so that the operator can always connect.
 const URGENT_ONLY_OF_ONE: usize = 8;
 const URGENT_ONLY: usize = 256;
+/// The connections of other callers over their quota that stay open to be told so. Further ones are
+/// closed at once.
+const REFUSED: Quota = Quota {
+    principal: 128,
+    address: 16,
+    unauthenticated: 64,
+};
+/// All of them together add at most one to this many of the node's connections.
+const CONNECTIONS_PER_REFUSED: u32 = 40;
+/// How long such a connection waits for the request that it refuses.
+const REFUSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// See [`Callers::revalidation_pause`].
 const PAUSE_PER_STREAM: Duration = Duration::from_micros(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
@@ -47,6 +59,7 @@ pub(super) struct Shared {
     clock: Arc<dyn Clock + Send + Sync>,
     bounds: Quotas,
     connections: Arc<QuotaCounter>,
+    refused_connections: Arc<QuotaCounter>,
     pub(super) connected: ConnectedClients,
     urgent_connections: Arc<EvictingSlots<QuotaKey>>,
     requests: Arc<QuotaCounter>,
@@ -69,28 +82,34 @@ pub(super) struct Shared {
 pub struct Admitted {
     /// Whether the client had no registered key when the connection was admitted.
     pub unauthenticated: bool,
+    /// The quota that the connection exceeds. An operator's then carries only urgent requests, and
+    /// any other caller's only the refusal that names the quota.
+    pub over_quota: Option<Arc<QuotaExceeded>>,
     slots: ConnectionSlots,
+    /// Its slot among all connections. Operators need none.
+    _of_node: Option<QuotaSlot>,
 }
 
 #[derive(Debug)]
 enum ConnectionSlots {
     WithinQuota(Mutex<QuotaSlots>),
     UrgentOnly(EvictingSlot<QuotaKey>),
+    Refused {
+        _slots: QuotaSlots,
+        answered: Notify,
+    },
 }
 
 impl Admitted {
-    /// Whether it is beyond its operator's quota, and so only carries urgent requests.
-    #[must_use]
-    pub const fn is_urgent_only(&self) -> bool {
-        matches!(self.slots, ConnectionSlots::UrgentOnly(_))
-    }
-
-    /// Resolves when this urgent-only connection is evicted for a newer one. Never resolves for a
-    /// connection within its quota.
+    /// Resolves when a connection over its quota must close: an operator's when it is evicted for a
+    /// newer one, and any other after its refusal. Never resolves for a connection within its quota.
     pub async fn given_up(&self) {
         match &self.slots {
             ConnectionSlots::WithinQuota(_) => std::future::pending().await,
             ConnectionSlots::UrgentOnly(slot) => slot.given_up().await,
+            ConnectionSlots::Refused { answered, .. } => {
+                let _ = tokio::time::timeout(REFUSED_TIMEOUT, answered.notified()).await;
+            }
         }
     }
 }
@@ -112,6 +131,7 @@ impl Callers {
             clock,
             bounds,
             connections: QuotaCounter::new(),
+            refused_connections: QuotaCounter::new(),
             connected: ConnectedClients::default(),
             urgent_connections: EvictingSlots::within(URGENT_ONLY, URGENT_ONLY_OF_ONE),
             requests: QuotaCounter::new(),
@@ -170,7 +190,7 @@ impl Callers {
     ///
     /// # Errors
     ///
-    /// When the caller has used up its quota of connections.
+    /// When the caller has used up its quota of connections, and too many are being told so.
     pub fn admit(
         &self,
         proved: Option<KeyThumbprint>,
@@ -178,25 +198,94 @@ impl Callers {
     ) -> Result<Admitted, QuotaExceeded> {
         let principal = self.0.principal(proved);
         let unauthenticated = principal.is_none();
-        let share = self.0.bounds.connections;
-        let shared = (self.0.connections).take_within(share, principal.clone(), address);
-        let slots = match (shared, principal) {
-            (Ok(slots), _) => ConnectionSlots::WithinQuota(Mutex::new(slots)),
-            (Err(_), Some(operator @ QuotaKey::Operator(_))) => {
-                ConnectionSlots::UrgentOnly(self.0.urgent_connections.take(operator))
+        let Shared {
+            bounds,
+            connections,
+            refused_connections,
+            ..
+        } = &*self.0;
+        let share = bounds.scaled(bounds.connections, principal.as_ref());
+        let operator = (principal.clone()).filter(|it| matches!(it, QuotaKey::Operator(_)));
+        let within_quota = connections
+            .take_within(share, principal.clone(), address)
+            .and_then(|slots| {
+                let of_node = || connections.take(QuotaKey::Node, bounds.node_connections);
+                Ok((slots, operator.is_none().then(of_node).transpose()?))
+            });
+        let (slots, of_node, over_quota) = match (within_quota, operator) {
+            (Ok((slots, of_node)), _) => (
+                ConnectionSlots::WithinQuota(Mutex::new(slots)),
+                of_node,
+                None,
+            ),
+            (Err(exceeded), Some(operator)) => {
+                let slot = self.0.urgent_connections.take(operator);
+                (ConnectionSlots::UrgentOnly(slot), None, Some(exceeded))
             }
-            (Err(exceeded), _) => return Err(exceeded),
+            (Err(exceeded), None) => {
+                let of_all = bounds.node_connections.div_ceil(CONNECTIONS_PER_REFUSED);
+                let own = refused_connections.take_within(REFUSED, principal, address);
+                let (Ok(_slots), Ok(of_node)) =
+                    (own, refused_connections.take(QuotaKey::Node, of_all))
+                else {
+                    return Err(exceeded);
+                };
+                let answered = Notify::new();
+                (
+                    ConnectionSlots::Refused { _slots, answered },
+                    Some(of_node),
+                    Some(exceeded),
+                )
+            }
         };
         Ok(Admitted {
             unauthenticated,
+            over_quota: over_quota.map(Arc::new),
             slots,
+            _of_node: of_node,
         })
+    }
+
+    /// The share of its quota of connections or streams that each caller uses, if that is at least half.
+    #[must_use]
+    pub fn busiest(&self) -> BTreeMap<String, f64> {
+        let Shared {
+            bounds,
+            connections,
+            streams,
+            batches,
+            ..
+        } = &*self.0;
+        let mut busiest = BTreeMap::<String, f64>::new();
+        for (counter, share) in [
+            (connections, bounds.connections),
+            (streams, bounds.streams),
+            (batches, bounds.batches),
+        ] {
+            let bound = |holder: &QuotaKey| match holder {
+                QuotaKey::Node => bounds.node_connections,
+                _ => bounds.scaled(share, Some(holder)).of(holder),
+            };
+            for (holder, used) in counter.busiest(bound) {
+                let most = busiest.entry(holder.to_string()).or_default();
+                *most = most.max(used);
+            }
+        }
+        busiest
+    }
+
+    /// Notes that a request on the connection was answered.
+    pub fn answered(&self, admitted: &Admitted, key: Option<KeyThumbprint>) {
+        match &admitted.slots {
+            ConnectionSlots::Refused { answered, .. } => answered.notify_one(),
+            _ => self.recount(admitted, key),
+        }
     }
 
     /// Moves an unauthenticated connection to the quota of the principal that now owns its key,
     /// because a process keeps using the connection on which it enrolled. The connection is not
     /// moved while that quota is exhausted.
-    pub fn recount(&self, admitted: &Admitted, key: Option<KeyThumbprint>) {
+    fn recount(&self, admitted: &Admitted, key: Option<KeyThumbprint>) {
         let (true, ConnectionSlots::WithinQuota(slots)) =
             (admitted.unauthenticated, &admitted.slots)
         else {
@@ -208,7 +297,10 @@ impl Callers {
             return;
         }
         if let Some(principal) = self.0.principal(key) {
-            let bound = self.0.bounds.connections.principal;
+            let bounds = &self.0.bounds;
+            let bound = bounds
+                .scaled(bounds.connections, Some(&principal))
+                .principal;
             if let Ok(slot) = self.0.connections.take(principal, bound) {
                 *slots = (slot, None);
             }
@@ -250,28 +342,6 @@ impl Shared {
         self.requests.has_few(&self.quota_key(connection))
     }
 
-    /// Refuses a request that is not urgent on a connection beyond its operator's quota.
-    pub(super) fn check_urgent_only(
-        &self,
-        connection: &Connection,
-        route: &Route,
-    ) -> Result<(), Refusal> {
-        if !connection.urgent_only || route.shape == Shape::Urgent || route.who.is_anyone() {
-            return Ok(());
-        }
-        let caller = self.quota_key(connection);
-        let bound = self.bounds.connections.principal;
-        Err(Refusal::new(
-            Code::Unavailable,
-            "TOO_MANY_CONNECTIONS",
-            format!(
-                "{caller} has reached this node's limit of {bound} open connections; additional \
-                 connections accept only urgent requests, such as suspensions and revocations"
-            ),
-            "close unused connections, share one connection among many calls, or use another node",
-        ))
-    }
-
     /// Takes the slots of a request of `identity`. A request to a route that is open to anyone
     /// counts for the principal that sends it, if there is one, so that principals do not compete
     /// with unauthenticated callers.
@@ -299,6 +369,11 @@ impl Shared {
             Identity::Anyone => self.principal(connection.account()),
             known => Some(QuotaKey::of_process(known)),
         };
+        // Pages are brief, and each may be large.
+        let share = match shape {
+            Shape::Pages | Shape::HttpPages => share,
+            _ => self.bounds.scaled(share, principal.as_ref()),
+        };
         tally
             .take_within(share, principal, connection.remote.ip())
             .map_err(|QuotaExceeded { holder, bound }| {
@@ -306,11 +381,40 @@ impl Shared {
                     Code::ResourceExhausted,
                     reasons::TOO_MANY_IN_FLIGHT,
                     format!(
-                        "this node's built-in limit of {bound} {what} in progress has been \
-                         reached for {holder}"
+                        "this node's limit of {bound} {what} in progress has been reached for \
+                         {holder}"
                     ),
                     "wait for responses before sending more requests, or use another node",
                 )
             })
     }
+}
+
+/// Refuses a request on a connection over its quota, unless it is an operator's and urgent.
+pub(super) fn check_connection_quota(
+    connection: &Connection,
+    route: &Route,
+) -> Result<(), Refusal> {
+    let Some(QuotaExceeded { holder, bound }) = connection.over_quota.as_deref() else {
+        return Ok(());
+    };
+    let remedy = match holder {
+        QuotaKey::Operator(_) if route.shape == Shape::Urgent || route.who.is_anyone() => {
+            return Ok(());
+        }
+        QuotaKey::Operator(_) => {
+            "close unused connections, or use another node; suspensions and revocations still work"
+        }
+        QuotaKey::Service(_) => {
+            "raise `service_share_percent` in the node's `node.toml`, or add read replicas"
+        }
+        QuotaKey::Node => "add read replicas, or raise the node's limit on open files",
+        _ => "close unused connections, share one connection among many calls, or use another node",
+    };
+    Err(Refusal::new(
+        Code::Unavailable,
+        reasons::TOO_MANY_CONNECTIONS,
+        format!("this node's limit of {bound} open connections has been reached for {holder}"),
+        remedy,
+    ))
 }

@@ -270,7 +270,7 @@ async fn admit(
     let answer_by = SystemClock::boot().plus(limit);
     // Read before the look-up: the caller is authorized at this revision or a later one.
     let authorised_at = shared.registry.revision();
-    shared.check_urgent_only(connection, route)?;
+    super::callers::check_connection_quota(connection, route)?;
     let run = run_of(request.headers());
     let authorization = authorize(shared, route, connection, run)
         .await

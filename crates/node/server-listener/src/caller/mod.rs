@@ -87,8 +87,8 @@ pub struct Connection {
     /// The registered key that this request proved with an assertion. It overrides the connection's
     /// key.
     pub asserted: Option<KeyThumbprint>,
-    /// Whether it is beyond its operator's quota: see [`Admitted::is_urgent_only`].
-    pub urgent_only: bool,
+    /// See [`Admitted::over_quota`].
+    pub over_quota: Option<Arc<QuotaExceeded>>,
 }
 
 impl Connection {

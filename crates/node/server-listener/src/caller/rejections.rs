@@ -83,7 +83,7 @@ impl Rejections {
         else {
             return refusal;
         };
-        let slot = |holder: &QuotaKey| self.delayed.take(holder.clone(), share_of(DELAYED, holder));
+        let slot = |holder: &QuotaKey| self.delayed.take(holder.clone(), DELAYED.of(holder));
         let (Ok(_slot), Ok(_of_all)) = (slot(caller), all_of(caller).map(slot).transpose()) else {
             return refusal;
         };
@@ -96,19 +96,7 @@ impl Rejections {
     }
 
     fn bound(&self, holder: &QuotaKey) -> u32 {
-        share_of(self.share, holder)
-    }
-}
-
-const fn share_of(share: Quota, holder: &QuotaKey) -> u32 {
-    match holder {
-        QuotaKey::UnknownKeys => share.unauthenticated,
-        QuotaKey::Address(_) => share.address,
-        QuotaKey::Agent(_)
-        | QuotaKey::Instance(_)
-        | QuotaKey::Operator(_)
-        | QuotaKey::Person(_)
-        | QuotaKey::Service(_) => share.principal,
+        self.share.of(holder)
     }
 }
 

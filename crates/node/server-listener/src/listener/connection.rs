@@ -94,11 +94,13 @@ pub(super) async fn serve<S>(
             return debug!(%remote, %failure, "handshake failed");
         }
     };
-    let admitted = match (context.callers).admit(proved.map(|it| it.key), remote.ip()) {
+    let admitted = (context.callers).admit(proved.map(|it| it.key), remote.ip());
+    if !admitted.as_ref().is_ok_and(|it| it.over_quota.is_none()) {
+        metrics::counter!("chancery_connections_refused_total", "reason" => "crowded").increment(1);
+    }
+    let admitted = match admitted {
         Ok(admitted) => Arc::new(admitted),
         Err(crowded) => {
-            metrics::counter!("chancery_connections_refused_total", "reason" => "crowded")
-                .increment(1);
             debug!(%remote, %crowded, "connection refused");
             drop(tokio::time::timeout(context.limits.linger, tls.shutdown()).await);
             return;
@@ -116,7 +118,7 @@ pub(super) async fn serve<S>(
     let is_unauthenticated = admitted.unauthenticated && !certified.as_ref().is_some_and(is_proved);
     // An operator's over-quota connection also gets the short idle timeout, because it has others
     // to use.
-    let idle = if is_unauthenticated || admitted.is_urgent_only() {
+    let idle = if is_unauthenticated || admitted.over_quota.is_some() {
         context.limits.unauthenticated_idle
     } else {
         context.limits.idle
@@ -126,7 +128,7 @@ pub(super) async fn serve<S>(
         proved,
         certified,
         asserted: None,
-        urgent_only: admitted.is_urgent_only(),
+        over_quota: admitted.over_quota.clone(),
     };
     let account = connection.account();
     let given_up = admitted.given_up();
@@ -134,7 +136,7 @@ pub(super) async fn serve<S>(
         let (callers, admitted) = (context.callers.clone(), admitted.clone());
         // The request may have enrolled the key, or waited until this node knew it.
         service.map_response(move |response| {
-            callers.recount(&admitted, account);
+            callers.answered(&admitted, account);
             response
         })
     };

@@ -76,7 +76,7 @@ impl Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            connections: 20_000,
+            connections: 22_000,
             handshakes: 1024,
             handshakes_per_address: 256,
             handshake_time: Duration::from_secs(5),

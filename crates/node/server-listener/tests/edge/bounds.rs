@@ -230,6 +230,49 @@ async fn authenticated_and_unauthenticated_connections_have_separate_quotas() {
     assert_eq!(stranger.call(HEALTH).await.code, 200);
 }
 
+#[tokio::test]
+async fn a_service_has_a_larger_quota_and_is_told_which_one_it_exceeds() {
+    const SUSPEND: &str = "/chancery.v1.AgentService/Suspend";
+    let node = bounded(Quotas {
+        connections: NARROW,
+        streams: NARROW,
+        service_factor: 2,
+        node_connections: 3,
+        ..Quotas::default()
+    })
+    .await;
+    let [shop, bank] = ["shop", "bank"].map(|name| node.registry.register_service(name));
+    let mut replicas = Vec::new();
+    for (service, holder) in [
+        (&shop, None),
+        (&shop, None),
+        (&shop, Some("service:shop")),
+        (&bank, None),
+        (&bank, Some("all callers")),
+    ] {
+        let mut replica = node.connect(service).await;
+        let mut watching = replica.call(HEALTH_WATCH).await;
+        let Some(holder) = holder else {
+            watching.next().await.unwrap();
+            replicas.push((replica, watching));
+            continue;
+        };
+        let refused = watching.status().await;
+        assert_eq!(call::reason(&refused), "TOO_MANY_CONNECTIONS");
+        assert!(refused.message().contains(holder), "{refused}");
+        replica.closed().await;
+    }
+    let guard = node.registry.register_operator("guard", &[Role::Responder]);
+    let suspended = node
+        .connect(&guard)
+        .await
+        .call(SUSPEND)
+        .await
+        .status()
+        .await;
+    assert_eq!(suspended.code(), Code::Ok, "although the node is full");
+}
+
 /// A process enrols on a connection that was opened with an unknown key, and goes on using it.
 #[tokio::test]
 async fn enrolling_frees_the_connections_unauthenticated_slot() {

@@ -3,7 +3,7 @@
 use chancery_server_api::{IN_FORCE, REFUSED};
 use metrics::{Unit, counter, describe_counter, describe_gauge, describe_histogram};
 
-use super::budgets;
+use super::{budgets, quotas};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kind {
@@ -370,6 +370,12 @@ const CONNECTIONS: &[Metric] = &[
         "chancery_connections",
         "Number of open client connections.",
     ),
+    metric(Gauge, quotas::USED.0, quotas::USED.1).by("caller", &[]),
+    metric(
+        Gauge,
+        "chancery_dns_lookup_seconds",
+        "How long the slowest of the latest lookups of the voters' names took, in seconds.",
+    ),
     metric(
         Gauge,
         "chancery_handshakes",
@@ -379,8 +385,8 @@ const CONNECTIONS: &[Metric] = &[
         Counter,
         "chancery_connections_refused_total",
         "Number of client connections refused because of a limit. The `reason` label is `crowded` \
-         (the caller's connection quota is used up), `full` (the node's connection limit is \
-         reached), or `system` (the operating system could not accept a connection, as at the \
+         (a quota of connections is used up), `full` (the connections that are reserved for \
+         operators are in use too), or `system` (the operating system could not accept a connection, as at the \
          open-file limit).",
     )
     .by("reason", &["crowded", "full", "system"]),

@@ -1,8 +1,9 @@
 //! The node's metrics: in base units, with a bounded number of labels, and without the id of
-//! any principal except the subjects of [`budgets`].
+//! any principal except in [`budgets`] and [`quotas`].
 
 pub(crate) mod budgets;
 mod descriptions;
+pub(crate) mod quotas;
 mod roots;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
@@ -13,6 +14,7 @@ use chancery_credential::Subject;
 use chancery_machine::SystemClock;
 use chancery_revocation::Clock;
 use chancery_server_api::health::NodeStatus;
+use chancery_server_listener::caller::Callers;
 use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
 use metrics::{counter, gauge};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
@@ -73,6 +75,7 @@ pub(crate) struct Gauges {
     pub(crate) status: NodeStatus,
     pub(crate) recent: Arc<Recent>,
     pub(crate) subscriptions: Arc<Subscriptions>,
+    pub(crate) callers: Callers,
 }
 
 impl Gauges {

@@ -7,7 +7,8 @@
 //!      ─► signing key wiped and retired ─► consensus
 //! ```
 
-pub(crate) mod running;
+pub(crate) mod peer_names;
+mod running;
 pub(crate) mod serve_error;
 pub(crate) mod start;
 
@@ -198,6 +199,7 @@ mod tests {
             history_mib: 1,
             history_days: 1,
             drain_seconds: 0,
+            service_share_percent: 25,
             kubernetes_server: "https://kubernetes.invalid".to_owned(),
             assertions_for_endpoints: true,
             kubernetes_token: "/nonexistent".into(),

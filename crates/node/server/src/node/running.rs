@@ -47,7 +47,7 @@ use crate::{
     config::Config,
     metrics::{self, Gauges},
     node::{
-        Threads,
+        Threads, peer_names,
         serve_error::ServeError,
         start::{self, Followers},
     },
@@ -164,7 +164,7 @@ impl Running {
             established_issuers: EstablishedIssuers::default(),
         };
         let identity = tls::ServerIdentity::load(installed.server_identity_files())?;
-        let (limits, bounds) = open_files::bounds();
+        let (limits, bounds) = open_files::bounds(config.service_share_percent);
         let public = bind_public(config, &identity, limits).await?;
         let callers = Callers::new(
             Arc::new(Principals(
@@ -222,6 +222,7 @@ impl Running {
         };
         let prometheus = metrics::install()?;
         running.spawn(api, metrics::run_upkeep(prometheus.clone()));
+        running.spawn(api, peer_names::keep_resolved(consensus.clone()));
         if let Some(exporter) = traces::install(&config.traces, name.as_str()) {
             let sending = exporter.run(running.stop_rest.clone());
             running.rest.spawn_on(sending, api.handle());
@@ -235,6 +236,7 @@ impl Running {
                 status: status.clone(),
                 recent,
                 subscriptions,
+                callers: callers.clone(),
             },
         };
         running

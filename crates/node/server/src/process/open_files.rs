@@ -1,5 +1,5 @@
 //! The limit of open files, and the number of connections that it allows: some files are
-//! reserved for the databases, and some connections for callers that are registered.
+//! reserved for the databases, and some connections for registered callers and operators.
 
 use chancery_server_listener::{
     caller::{Quota, Quotas},
@@ -12,9 +12,12 @@ use tracing::warn;
 /// tables and logs, records, the peers, a snapshot in transfer.
 const RESERVED: u64 = 1024;
 
+/// The most connections that are kept free for handshakes, refusals and operators.
+const RESERVED_CONNECTIONS: usize = 2_000;
+
 /// The bounds of the public listener and of its callers. Raises the limit of open
 /// files as far as this process may.
-pub(crate) fn bounds() -> (Limits, Quotas) {
+pub(crate) fn bounds(service_percent: u32) -> (Limits, Quotas) {
     let most = Limits::default().connections;
     let room = room_within(raise_open_files(), most);
     if room < most {
@@ -24,7 +27,7 @@ pub(crate) fn bounds() -> (Limits, Quotas) {
              limit (LimitNOFILE)"
         );
     }
-    bounds_within(room)
+    bounds_within(room, service_percent)
 }
 
 /// Raises the limit of open files as far as this process may, and returns it; `None` when there
@@ -51,8 +54,8 @@ fn room_within(limit: Option<u64>, most: usize) -> usize {
 }
 
 /// The limits for `room` connections: at most a quarter may be in the handshake, and at most half
-/// may be unauthenticated.
-fn bounds_within(room: usize) -> (Limits, Quotas) {
+/// may be unauthenticated. A service's share is rounded up to a multiple of a principal's quota.
+fn bounds_within(room: usize, service_percent: u32) -> (Limits, Quotas) {
     let limits = Limits::default();
     let bounds = Quotas::default();
     let half = u32::try_from(room / 2).unwrap_or(u32::MAX);
@@ -65,8 +68,13 @@ fn bounds_within(room: usize) -> (Limits, Quotas) {
         unauthenticated: bounds.connections.unauthenticated.min(half),
         ..bounds.connections
     };
+    let reserved = (room / 4 + room / 16).min(RESERVED_CONNECTIONS);
+    let node_connections = u32::try_from(room - reserved).unwrap_or(u32::MAX);
+    let of_service = node_connections.saturating_mul(service_percent) / 100;
     let bounds = Quotas {
         connections,
+        node_connections,
+        service_factor: of_service.div_ceil(connections.principal).max(1),
         ..bounds
     };
     (limits, bounds)
@@ -88,7 +96,7 @@ mod tests {
     #[test]
     fn unauthenticated_callers_cannot_use_all_connections() {
         for room in [0, 1, 16, 350, 3_072, 20_000] {
-            let (limits, bounds) = bounds_within(room);
+            let (limits, bounds) = bounds_within(room, 25);
             let unauthenticated =
                 usize::try_from(bounds.connections.unauthenticated).unwrap_or(usize::MAX);
             assert_eq!(limits.connections, room);
@@ -97,10 +105,24 @@ mod tests {
                 "{limits:?}"
             );
         }
-        assert_eq!(
-            bounds_within(20_000),
-            (Limits::default(), Quotas::default())
-        );
+    }
+
+    #[test]
+    fn a_service_gets_its_share_and_operators_keep_room() {
+        for (room, percent, of_all, of_service) in [
+            (22_000, 25, 20_000, 5_120),
+            (22_000, 80, 20_000, 16_128),
+            (512, 1, 352, 256),
+        ] {
+            let (limits, bounds) = bounds_within(room, percent);
+            assert_eq!(bounds.node_connections, of_all);
+            assert_eq!(
+                bounds.service_factor * bounds.connections.principal,
+                of_service
+            );
+            let others = of_all + of_all.div_ceil(40);
+            assert!(others as usize + limits.handshakes + 16 <= room);
+        }
     }
 
     #[test]
