@@ -75,7 +75,7 @@ export class Admission {
       const further = (found?.length ?? UNREADABLE_CALLS) - 1;
       if (further > 0) await this.#throttle(token, further);
       // A client can delay its body until after a revocation.
-      if (caller.stopReason) throw invalidToken("the token is not accepted: get a new token");
+      if (caller.stopReason) throw invalidToken("the token is not accepted: mint a new one, or ask an operator if that is refused");
       this.#checkTools(caller, messages);
     } catch (error) {
       const reason = error instanceof NotAllowed ? error.reason : caller.stopReason;
@@ -96,7 +96,7 @@ export class Admission {
     const missing = scopes.split(" ").find((scope) => scope && !caller.scopes.has(scope));
     if (caller.stopReason) {
       report.refuses(caller.stopReason);
-      throw invalidToken("the token is not accepted: get a new token");
+      throw invalidToken("the token is not accepted: mint a new one, or ask an operator if that is refused");
     }
     if (missing) {
       report.refuses("INSUFFICIENT_SCOPE");

@@ -8,7 +8,8 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{Client, Error, Verifier, VerifierConfig, v1};
+use chancery_client::{Client, Error, Refusal, Verifier, VerifierConfig, v1};
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::Code;
 
@@ -39,6 +40,8 @@ struct State {
     unknown: AtomicUsize,
     /// Whether the verifier has reached a node.
     has_started: AtomicBool,
+    /// Why the nodes could not say whom a profile belongs to.
+    refusal: Mutex<Option<Refusal>>,
 }
 
 impl VerifierSlot {
@@ -82,6 +85,19 @@ impl VerifierSlot {
     /// Sets the verifier, unless one is set already.
     pub fn begin(&self, verifier: Verifier) {
         let _ = self.0.verifier.set(verifier);
+    }
+
+    /// Records why a profile could not be identified, for the programs that wait for a verifier.
+    pub fn record_error(&self, error: &Error) {
+        *self.0.refusal.lock() = match error {
+            Error::Unavailable { refusal, .. } => refusal.as_deref().cloned(),
+            _ => None,
+        };
+    }
+
+    /// The refusal for which the verifier is still awaited.
+    pub(crate) fn refusal(&self) -> Option<Refusal> {
+        self.0.refusal.lock().clone().filter(|_| self.is_awaited())
     }
 
     /// Records that one profile belongs to an agent, and so will not provide a verifier.

@@ -240,6 +240,8 @@ async fn follow_profile(
             Err(error) => {
                 if is_agent {
                     Agent::publish(&agent, &client, Err(&error));
+                } else {
+                    checking.record_error(&error);
                 }
                 let is_answer = is_agent && matches!(error, Error::Refused(_));
                 let text = Failure::from(error).to_text();

@@ -1,5 +1,5 @@
-//! The response to a rejected request. It only says what to do next. The reason why a token was
-//! refused appears only in the service's logs.
+//! The response to a rejected request. It only says what to do next. Whether a token was
+//! revoked appears only in the service's logs.
 
 use http::{
     HeaderMap, HeaderValue, Response, StatusCode,
@@ -24,8 +24,7 @@ impl Denied {
     /// parameters for a client that needs another token.
     pub(super) fn answer<B: Default>(&self, is_grpc: bool, hint: Option<&str>) -> Response<B> {
         let mut answer = if is_grpc {
-            let (code, message) = self.grpc();
-            Status::new(code, message).into_http()
+            self.grpc().into_http()
         } else {
             let mut answer = Response::new(B::default());
             *answer.status_mut() = self.http();
@@ -64,8 +63,8 @@ impl Denied {
         }
     }
 
-    const fn grpc(&self) -> (Code, &'static str) {
-        match self {
+    fn grpc(&self) -> Status {
+        let (code, message) = match self {
             Self::NoToken => (
                 Code::Unauthenticated,
                 "no token: send one as `authorization: Bearer TOKEN`",
@@ -75,14 +74,11 @@ impl Denied {
                 "the `authorization` header is malformed: send one bearer token",
             ),
             Self::Rejected(
-                Rejected::Refused(_)
+                rejected @ (Rejected::Refused(_)
                 | Rejected::Untrusted(_)
                 | Rejected::NotSingleUse
-                | Rejected::NotRedeemed(_),
-            ) => (
-                Code::Unauthenticated,
-                "the token is not accepted: mint a new one",
-            ),
+                | Rejected::NotRedeemed(_)),
+            ) => return Status::unauthenticated(rejected.text_for_caller()),
             Self::Rejected(Rejected::InvalidProof(_)) => (
                 Code::Unauthenticated,
                 "the proof in the `dpop` header is not accepted: create a new proof for each \
@@ -104,7 +100,8 @@ impl Denied {
                 Code::Unavailable,
                 "this service cannot verify tokens at the moment: try again",
             ),
-        }
+        };
+        Status::new(code, message)
     }
 
     fn challenge(&self, hint: Option<&str>) -> Option<HeaderValue> {

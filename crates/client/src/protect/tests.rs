@@ -149,6 +149,38 @@ async fn grpc_rejections_use_grpc_status_codes() {
 }
 
 #[tokio::test]
+async fn a_grpc_caller_learns_the_remedy_but_not_that_its_token_was_revoked() {
+    let fixture = Fixture::strict();
+    let aud = "https://other.example".parse().unwrap();
+    fixture.publish(
+        21,
+        &[chancery_revocation::Change::TokenRevoked(claims().jti)],
+    );
+    for (claims, remedy) in [
+        (
+            claims(),
+            "mint a new one, or ask an operator if that is refused",
+        ),
+        (
+            chancery_credential::Claims { aud, ..claims() },
+            "mint one for this service's audience",
+        ),
+    ] {
+        let token = bearer(&token(&claims));
+        let headers = [
+            ("content-type", "application/grpc"),
+            ("authorization", &token),
+        ];
+        let (.., headers) = answered(&fixture, "ledger:read", &headers, None).await;
+        let status = tonic::Status::from_header_map(&headers).unwrap();
+        assert_eq!(
+            status.message(),
+            format!("the token is not accepted: {remedy}")
+        );
+    }
+}
+
+#[tokio::test]
 async fn a_bound_token_needs_the_certificate_of_the_connection() {
     let fixture = Fixture::strict();
     let bound = bearer(&token(&bound_to(b"mine")));

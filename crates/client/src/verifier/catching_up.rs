@@ -30,7 +30,13 @@ impl Inner {
         &self,
         judge: impl Fn(&CurrentView) -> CheckResult<T>,
     ) -> Result<T, Rejected> {
-        let mut behind = match self.by_present_view(&judge) {
+        let mut result = self.by_present_view(&judge);
+        if let CheckResult::Done(Err(Rejected::Stale)) | CheckResult::Behind(_) = result {
+            // Boxed, because few calls need this future.
+            Box::pin(self.await_refresh()).await;
+            result = self.by_present_view(&judge);
+        }
+        let mut behind = match result {
             CheckResult::Done(outcome) => return outcome,
             CheckResult::Behind(behind) => behind,
         };

@@ -12,15 +12,19 @@ use std::{
 use arc_swap::ArcSwapOption;
 use chancery_credential::Revision;
 use chancery_revocation::{BootTime, Clock, Limits, View};
-use chancery_wire::api::{self, revocation_service_client::RevocationServiceClient};
+use chancery_wire::{
+    api::{self, revocation_service_client::RevocationServiceClient},
+    reasons,
+};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::Streaming;
+use tonic::{Status, Streaming};
 
 use super::{
     followed::MonitoredTokens,
     follower::{FeedError, Follower, GOODBYE},
+    pauses::Pauses,
 };
 use crate::{
     call::jitter,
@@ -59,6 +63,9 @@ pub(super) struct Shared {
     proof_requested: Notify,
     /// Why the last stream ended.
     pub(super) last_error: Mutex<String>,
+    /// The last refusal of a node, until a node answers a ping.
+    pub(super) refusal: Mutex<Option<Refusal>>,
+    pub(super) pauses: Pauses,
     /// How many streams ended because of something that no correct node sends.
     pub(super) broken_feeds: AtomicU64,
     /// The accepted tokens that are monitored for revocation.
@@ -79,6 +86,8 @@ impl Shared {
             proof_wanted: Mutex::new(None),
             proof_requested: Notify::new(),
             last_error: Mutex::new("no node was asked yet".to_owned()),
+            refusal: Mutex::new(None),
+            pauses: Pauses::default(),
             broken_feeds: AtomicU64::new(0),
             followed: MonitoredTokens::default(),
             calls: Arc::default(),
@@ -96,6 +105,25 @@ impl Shared {
             view.withdraw();
         }
         self.followed.close();
+    }
+
+    pub(super) fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    /// Describes the status that ended a stream, and keeps it if it is a node's refusal.
+    fn record_status(&self, status: &Status) -> String {
+        let refusal = Refusal::of(status);
+        let why = refusal.to_string();
+        if !refusal.reason.is_empty() {
+            let previous = self.refusal.lock().replace(refusal.clone());
+            let is_quota = [reasons::TOO_MANY_CONNECTIONS, reasons::TOO_MANY_IN_FLIGHT]
+                .contains(&&*refusal.reason);
+            if is_quota && previous.is_none_or(|it| it.reason != refusal.reason) {
+                tracing::warn!(why, "a node refuses this verifier because of a quota");
+            }
+        }
+        why
     }
 
     pub(super) fn view(&self) -> Option<Arc<View>> {
@@ -149,10 +177,18 @@ impl Shared {
                 issuer: terms.issuer.clone(),
                 limits: terms.limits,
             })));
-            if self.is_closed.load(Ordering::SeqCst) {
+            if self.is_closed() {
                 view.withdraw();
             }
         }
+    }
+}
+
+/// Looks up the nodes' names in advance, because a failover cannot wait for a slow name server.
+pub(super) async fn keep_addresses_current(endpoints: &Endpoints) {
+    loop {
+        endpoints.prefetch_addresses();
+        tokio::time::sleep(chancery_dial::REFRESH_INTERVAL).await;
     }
 }
 
@@ -184,6 +220,7 @@ pub(super) async fn follow(
             tracing::info!(node = node.address, %why, "the revocation stream ended; switching to another node");
         }
         *shared.last_error.lock() = format!("{}: {why}", node.address);
+        shared.pauses.record_failure(endpoints.len());
         endpoints.avoid(&node, clock.now().boot);
         if *shared.answered.borrow() == before {
             rounds += 1;
@@ -202,7 +239,7 @@ async fn stream(
     retry: RetryPolicy,
     clock: &SharedClock,
 ) -> String {
-    let (sender, mut feed) = match open(follower.begin(), node, retry).await {
+    let (sender, mut feed) = match open(shared, follower.begin(), node, retry).await {
         Ok(opened) => opened,
         Err(why) => return why,
     };
@@ -238,7 +275,7 @@ async fn stream(
                 let api::WatchResponse { event, policy, members_version } = match message {
                     Ok(Some(message)) => message,
                     Ok(None) => return "the node closed the revocation stream".to_owned(),
-                    Err(status) => return Refusal::of(&status).to_string(),
+                    Err(status) => return shared.record_status(&status),
                 };
                 node.announcements.receive(members_version);
                 if !shared.has_policies(policy).await {
@@ -256,6 +293,7 @@ async fn stream(
                             shared.followed.examine(&view, &follower.take_affected());
                         }
                         if let Some(answered) = answered {
+                            *shared.refusal.lock() = None;
                             shared.answered.send_replace(Some(answered.sent));
                             shared.said_goodbye.send_replace(is_goodbye);
                         }
@@ -284,6 +322,7 @@ type OpenFeed = (
 );
 
 async fn open(
+    shared: &Shared,
     first: api::WatchRequest,
     node: &Node,
     retry: RetryPolicy,
@@ -297,7 +336,7 @@ async fn open(
     let opening = client.watch(ReceiverStream::new(requests));
     match tokio::time::timeout(retry.try_timeout, opening).await {
         Ok(Ok(feed)) => Ok((sender, feed.into_inner())),
-        Ok(Err(status)) => Err(Refusal::of(&status).to_string()),
+        Ok(Err(status)) => Err(shared.record_status(&status)),
         Err(_) => Err(format!("no answer within {:?}", retry.try_timeout)),
     }
 }

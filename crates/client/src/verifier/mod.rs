@@ -12,6 +12,7 @@ mod follower;
 mod following;
 mod hold;
 mod outcome;
+mod pauses;
 mod presented;
 mod reuse;
 mod svid;
@@ -40,12 +41,14 @@ pub use certificates::{CertifiedAgent, InvalidRoots, WorkloadRoots};
 pub(crate) use changes::decode_changes;
 pub use ended::Ended;
 use ended::end_when_stale;
-use following::{CurrentView, Shared, SharedClock, follow};
+use following::{CurrentView, Shared, SharedClock, follow, keep_addresses_current};
 pub use hold::Hold;
 pub use outcome::{Accepted, Expectations, NotReady, Rejected};
 pub use presented::{KeyProof, Presented};
 
-use crate::{client::Client, clock::SystemClock, endpoints::Endpoints, retry::RetryPolicy};
+use crate::{
+    client::Client, clock::SystemClock, endpoints::Endpoints, error::Refusal, retry::RetryPolicy,
+};
 
 /// The maximum number of calls that wait at once for the view to catch up; any more get
 /// [`Rejected::Unsure`].
@@ -184,6 +187,7 @@ impl Verifier {
             .map_or(0, |max_age| max_age.as_millis().max(1));
         let (watched, when_stale, clock) =
             (shared.clone(), config.when_stale, config.clock.clone());
+        let resolving = endpoints.clone();
         let follow = follow(
             shared.clone(),
             endpoints,
@@ -192,7 +196,12 @@ impl Verifier {
             config.clock.clone(),
         );
         let following = tokio::spawn(async move {
-            tokio::join!(follow, end_when_stale(&watched, when_stale, clock));
+            tokio::join!(
+                follow,
+                watched.pauses.watch(clock.clone()),
+                end_when_stale(&watched, when_stale, clock),
+                keep_addresses_current(&resolving),
+            );
         });
         Self(Arc::new(Inner {
             shared,
@@ -209,8 +218,9 @@ impl Verifier {
 
     /// Verifies a token, given the client's proof of possession. This returns immediately unless
     /// the token may be newer than the view. In that case it waits for a node to confirm the
-    /// current state, and concurrent calls share that wait. It neither throttles nor records the
-    /// call; [`admit`](Self::admit) does both.
+    /// current state, and concurrent calls share that wait. After the process was frozen, it waits
+    /// up to three seconds for a fresh view. It neither throttles nor records the call;
+    /// [`admit`](Self::admit) does both.
     ///
     /// # Errors
     /// [`Rejected`]: do not serve the request.
@@ -263,9 +273,22 @@ impl Verifier {
             Ok(Ok(_)) => Ok(()),
             _ => Err(NotReady {
                 within,
-                last: self.0.shared.last_error.lock().clone(),
+                last: match (self.0.shared.last_error.lock().clone(), self.refusal()) {
+                    // A node that is down must not hide the refusal of another.
+                    (last, Some(refusal)) if !last.contains(&refusal.reason) => {
+                        format!("{last}; before that: {refusal}")
+                    }
+                    (last, _) => last,
+                },
             }),
         }
+    }
+
+    /// Why a node has last refused this verifier, for example because of a quota. `None` if a node
+    /// has answered it since.
+    #[must_use]
+    pub fn refusal(&self) -> Option<Refusal> {
+        self.0.shared.refusal.lock().clone()
     }
 
     /// An upper bound on the view's staleness, for health checks. `None` if the view cannot be

@@ -165,6 +165,39 @@ impl Rejected {
             Self::NotRedeemed(code) => code,
         }
     }
+
+    /// What to tell a caller whose token is not accepted. Every revocation reads like an expiry, so
+    /// that a thief does not learn what an operator has done.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn text_for_caller(&self) -> String {
+        let remedy = match self.code() {
+            "MALFORMED" => "send exactly one Chancery token, unchanged",
+            "WRONG_ISSUER" | "BAD_SIGNATURE" | "WRONG_TOKEN_ID" | "ISSUER_UNKNOWN" => {
+                "mint one at the cluster that this service uses"
+            }
+            "WRONG_AUDIENCE" => "mint one for this service's audience",
+            "PROOF_MISSING" | "PROOF_MISMATCH" => {
+                "present the TLS client certificate that the token is bound to, or mint a bearer token"
+            }
+            "KEY_PROOF_MISSING" | "KEY_PROOF_MISMATCH" => {
+                "send a DPoP proof of the key that the token is bound to"
+            }
+            "FOR_ONE_REQUEST" | "FOR_ONE_USE" => {
+                "mint one that is not bound to a request, because this service does not check that"
+            }
+            "OTHER_REQUEST" | "NOT_FOR_ONE_REQUEST" => {
+                "mint one for each request, bound to its method, URL and body"
+            }
+            "NOT_SINGLE_USE" => "mint a single-use token for each request",
+            "OTHER_KIND" => "send an access token, not a JWT-SVID",
+            "NOT_YET_VALID" => {
+                "it was issued in the future, so check the clocks of this service and of the nodes"
+            }
+            _ => "mint a new one, or ask an operator if that is refused",
+        };
+        format!("the token is not accepted: {remedy}")
+    }
 }
 
 /// The verifier's view did not become fresh within the given time.

@@ -7,7 +7,8 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use chancery_client::{
-    Accepted, Expectations, IncomingCall, Presented, Reason, RecordCall, Rejected, Verifier,
+    Accepted, Expectations, IncomingCall, Presented, Reason, RecordCall, Refusal, Rejected,
+    Verifier, reasons,
 };
 use http::{HeaderMap, HeaderValue, StatusCode, header::WWW_AUTHENTICATE};
 
@@ -71,6 +72,9 @@ pub(super) async fn verifier(identities: &Identities) -> Result<&Verifier, Probl
     let checking = &identities.verifier;
     checking.started(RETRY_AFTER).await;
     checking.get().ok_or_else(|| {
+        if let Some(problem) = checking.refusal().as_ref().and_then(over_quota) {
+            return problem;
+        }
         if checking.is_awaited() {
             let description = "the workload agent is still waiting for the cluster to say which identity its \
                  profile belongs to: try again";
@@ -89,8 +93,23 @@ pub(super) async fn verifier(identities: &Identities) -> Result<&Verifier, Probl
 pub(super) async fn ready_verifier(identities: &Identities) -> Result<&Verifier, Problem> {
     let verifier = verifier(identities).await?;
     let why = "the workload agent has not reached a node yet: try again";
-    (verifier.ready(Duration::ZERO).await).map_err(|_| Problem::unavailable(RETRY_AFTER, why))?;
+    (verifier.ready(Duration::ZERO).await).map_err(|_| {
+        let quota = verifier.refusal().as_ref().and_then(over_quota);
+        quota.unwrap_or_else(|| Problem::unavailable(RETRY_AFTER, why))
+    })?;
     Ok(verifier)
+}
+
+/// The error for a node's refusal of the service itself, if a quota is the cause.
+fn over_quota(refusal: &Refusal) -> Option<Problem> {
+    let reason = refusal.reason.as_str();
+    [reasons::TOO_MANY_CONNECTIONS, reasons::TOO_MANY_IN_FLIGHT].contains(&reason).then(|| {
+        let why = format!(
+            "this service cannot verify tokens, because it has used up its quota at the cluster \
+             ({reason}): its operator should run `chancery doctor`"
+        );
+        Problem::unavailable(RETRY_AFTER, why)
+    })
 }
 
 /// Validates a request's token. On failure, returns the response that the service should send to
@@ -117,7 +136,11 @@ pub(super) async fn validate(
     let judged = verifier.admit(token, expected, presented, call).await;
     judged.map_err(|rejected| {
         tracing::debug!(resource = %expected.audience, why = %rejected, "a token was not accepted");
-        problem(&rejected)
+        let refusal = verifier.refusal().filter(|_| rejected == Rejected::Stale);
+        match refusal.as_ref().and_then(over_quota) {
+            Some(problem) => problem.about_token(None),
+            None => problem(&rejected),
+        }
     })
 }
 
@@ -169,11 +192,7 @@ pub(super) fn problem(rejected: &Rejected) -> Problem {
             std::time::Duration::from_secs(1),
             "the token cannot be verified at the moment: try again",
         ),
-        _ => Problem::new(
-            answer.status(),
-            "invalid_token",
-            "the token is not accepted: get a new token",
-        ),
+        _ => Problem::new(answer.status(), "invalid_token", rejected.text_for_caller()),
     };
     problem.about_token(challenge)
 }

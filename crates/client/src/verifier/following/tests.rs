@@ -197,10 +197,15 @@ fn channel(node: &Arc<MockFeed>) -> tonic::transport::Channel {
 }
 
 fn verifier(nodes: &[Arc<MockFeed>]) -> Verifier {
+    verifier_with(nodes, Arc::new(SystemClock))
+}
+
+fn verifier_with(nodes: &[Arc<MockFeed>], clock: SharedClock) -> Verifier {
     let channels = nodes.iter().map(channel).collect();
     let endpoints = Arc::new(Endpoints::over(channels));
     let config = VerifierConfig {
         catch_up: WAIT_TIMEOUT,
+        clock,
         ..VerifierConfig::default()
     };
     Verifier::follow_over(endpoints, RetryPolicy::default(), config, None)
@@ -353,4 +358,44 @@ async fn a_verifier_that_lacks_a_policy_does_not_acknowledge_it_and_goes_stale()
     assert_eq!(reported(), 20);
     gate.set_applied(node.state().1.parse().ok());
     until("it acknowledged the change", || reported() == 25).await;
+}
+
+/// Tokio's paused time, and the seconds for which the process was frozen.
+struct PausingClock(tokio::time::Instant, AtomicU64);
+
+impl Clock for PausingClock {
+    fn now(&self) -> Now {
+        let frozen = Duration::from_secs(100 + self.1.load(Ordering::SeqCst));
+        Now {
+            boot: crate::BootTime(0).plus(self.0.elapsed() + frozen),
+            wall: SystemClock.now().wall,
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+#[expect(clippy::disallowed_methods, reason = "the test's time is Tokio's")]
+async fn a_request_waits_for_the_refresh_after_a_pause_but_not_in_an_outage() {
+    let clock = Arc::new(PausingClock(tokio::time::Instant::now(), AtomicU64::new(0)));
+    let node = MockFeed::at(20);
+    let verifier = verifier_with(std::slice::from_ref(&node), clock.clone());
+    verifier.ready(WAIT_TIMEOUT).await.unwrap();
+    let (token, ledger) = (minted_at(20), Expectations::of(AUDIENCE.parse().unwrap()));
+    let verify = async || {
+        let began = clock.0.elapsed();
+        let outcome = verifier.verify(&token, &ledger, &Proof::default()).await;
+        let revision = outcome.map(|accepted| accepted.standing().revision.0);
+        (revision, (clock.0.elapsed() - began).as_secs())
+    };
+    node.revision.store(30, Ordering::SeqCst);
+    clock.1.fetch_add(10, Ordering::SeqCst);
+    assert_eq!(verify().await, (Ok(30), 0), "not by the stale view");
+
+    node.is_silent.store(true, Ordering::SeqCst);
+    tokio::time::sleep(Duration::from_secs(10)).await;
+    assert_eq!(verify().await, (Err(Rejected::Stale), 0));
+    clock.1.fetch_add(10, Ordering::SeqCst);
+    let (outcome, waited) = verify().await;
+    assert!(outcome.is_err() && (1..=3).contains(&waited), "{waited}");
+    assert_eq!(verify().await, (Err(Rejected::Stale), 0));
 }

@@ -1,0 +1,88 @@
+//! Notices when the process did not run, as on a platform that freezes it between requests.
+//!
+//! After a pause the view is stale although no node has failed, so requests wait for the refresh.
+
+use std::time::Duration;
+
+use chancery_revocation::BootTime;
+use parking_lot::Mutex;
+
+use super::{Inner, following::SharedClock};
+
+/// How often a running process is observed.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// The shortest gap between two observations that counts as a pause.
+const MIN_PAUSE: Duration = Duration::from_millis(750);
+/// How long after a pause requests wait. It allows for one unanswered ping, because the connection
+/// may have been dropped without notice.
+const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[derive(Default)]
+pub(super) struct Pauses(Mutex<State>);
+
+#[derive(Default)]
+struct State {
+    /// When the process was last seen running.
+    seen: Option<BootTime>,
+    /// Until when requests wait.
+    until: BootTime,
+    /// The streams that have failed since the pause.
+    failures: usize,
+}
+
+impl Pauses {
+    /// Observes the process until the future is dropped.
+    pub(super) async fn watch(&self, clock: SharedClock) {
+        self.0.lock().seen = Some(clock.now().boot);
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            self.observe(clock.now().boot);
+        }
+    }
+
+    /// Notes that the process is running, and returns how much longer requests may wait.
+    fn observe(&self, now: BootTime) -> Duration {
+        let mut state = self.0.lock();
+        if state.seen.is_some_and(|seen| seen.plus(MIN_PAUSE) <= now) {
+            (state.until, state.failures) = (now.plus(REFRESH_TIMEOUT), 0);
+        }
+        state.seen = state.seen.map(|seen| seen.max(now));
+        state.until.since(now).unwrap_or_default()
+    }
+
+    /// Counts a failed stream. Requests stop waiting once every node has failed since the pause. The
+    /// first failure does not count, because it may be that of the stream from before the pause.
+    pub(super) fn record_failure(&self, nodes: usize) {
+        let mut state = self.0.lock();
+        state.failures = state.failures.saturating_add(1);
+        if state.failures > nodes {
+            state.until = BootTime::default();
+        }
+    }
+}
+
+impl Inner {
+    /// Waits for a stale view to become fresh, if a pause has kept the verifier from refreshing it.
+    /// In an outage it returns at once.
+    pub(super) async fn await_refresh(&self) {
+        let Ok(_slot) = self.waiting.try_acquire() else {
+            return;
+        };
+        let (shared, mut answered) = (&self.shared, self.shared.answered.subscribe());
+        let refreshing = async {
+            loop {
+                let now = self.clock.now().boot;
+                let left = shared.pauses.observe(now);
+                let proof = shared.view().and_then(|view| view.freshness());
+                let is_fresh = proof.is_some_and(|proof| proof.age(now).is_ok());
+                if left.is_zero() || is_fresh || shared.is_closed() {
+                    return;
+                }
+                // The subscription's own timers stop while the machine is suspended.
+                shared.request_proof(now);
+                let _ = tokio::time::timeout(left.min(INTERVAL), answered.changed()).await;
+            }
+        };
+        let _ = tokio::time::timeout(REFRESH_TIMEOUT, refreshing).await;
+    }
+}
