@@ -37,6 +37,14 @@ impl Metrics {
             .sum()
     }
 
+    /// The samples of a metric that has one label, each with the label's value.
+    pub fn by_label<'a>(&'a self, name: &'a str) -> impl Iterator<Item = (&'a str, f64)> {
+        self.0.iter().filter_map(move |(key, value)| {
+            let labels = key.strip_prefix(name)?.strip_prefix('{')?;
+            Some((labels.split('"').nth(1)?, *value))
+        })
+    }
+
     /// The mean of a histogram, unless it is empty.
     #[must_use]
     pub fn mean(&self, name: &str) -> Option<f64> {
@@ -60,6 +68,7 @@ mod tests {
         assert_eq!(metrics.get("a"), Some(3.0));
         assert_eq!(metrics.get("d"), None);
         assert!((metrics.sum("b") - 3.0).abs() < f64::EPSILON);
+        assert!(metrics.by_label("b").eq([("x y", 1.0), ("z", 2.0)]));
         assert_eq!(metrics.mean("h"), Some(1.5));
         assert_eq!(metrics.mean("a"), None);
     }

@@ -14,6 +14,7 @@ use chancery_client::{Client, api};
 use chancery_connection::digest;
 
 use super::finding::Finding;
+use crate::output::Output;
 
 /// The most exhausted budgets that the report lists by name.
 const MAX_NAMED: usize = 10;
@@ -25,6 +26,7 @@ pub(super) async fn check(
     client: &Client,
     registry: &Registry,
     probes: &[Probe<'_>],
+    output: Output,
 ) -> Vec<Finding> {
     let budgets = match list_budgets(client, api::ListBudgetsRequest::default()).await {
         Ok(budgets) => budgets,
@@ -35,7 +37,7 @@ pub(super) async fn check(
     };
     let mut findings = exhausted(&budgets);
     findings.extend(old_gateways(&budgets, probes));
-    findings.extend(prices(client, registry, &budgets).await);
+    findings.extend(prices(client, registry, &budgets, output).await);
     findings
 }
 
@@ -69,6 +71,7 @@ async fn prices(
     client: &Client,
     registry: &Registry,
     budgets: &[api::BudgetStatus],
+    output: Output,
 ) -> Vec<Finding> {
     let keys = budgets
         .iter()
@@ -98,7 +101,11 @@ async fn prices(
                     )
                 }
                 None if supports_details && list.models.iter().any(|it| !it.is_manual) => {
-                    format!("the prices of {name} have no date, and may be old")
+                    // Not a finding, because an upgrade must not make a healthy cluster fail the check.
+                    output.note(&format!(
+                        "the prices of {name} have no date: `chancery price import` renews them"
+                    ));
+                    continue;
                 }
                 _ => continue,
             },

@@ -10,11 +10,15 @@ use chancery_admin::connection::{
 use chancery_client::Client;
 
 use super::{accounts, budgets, discovery, finding::Finding, upgrades};
-use crate::command::discovery::Destination;
+use crate::{command::discovery::Destination, output::Output};
 
 /// Asks a serving node for the gateways, and each gateway for its status. Also checks the budgets
 /// and the published documents, if connections depend on them.
-pub(super) async fn check(client: &Client, published: Option<&Destination>) -> Vec<Finding> {
+pub(super) async fn check(
+    client: &Client,
+    published: Option<&Destination>,
+    output: Output,
+) -> Vec<Finding> {
     let registry = match Registry::read_if_supported(client, String::new()).await {
         Ok(registry) => registry.unwrap_or_default(),
         Err(failure) => {
@@ -28,7 +32,7 @@ pub(super) async fn check(client: &Client, published: Option<&Destination>) -> V
     found.extend(route_files(&registry, &probes));
     found.extend(registry.accounts.iter().filter_map(accounts::finding));
     if !registry.connections.is_empty() {
-        found.extend(budgets::check(client, &registry, &probes).await);
+        found.extend(budgets::check(client, &registry, &probes, output).await);
     }
     if published.is_some() || registry.specs().any(uses_assertions) {
         found.extend(discovery::check(client, published).await);

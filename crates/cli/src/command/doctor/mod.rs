@@ -3,6 +3,7 @@
 mod accounts;
 mod budgets;
 mod clients;
+mod connections;
 mod discovery;
 mod examination;
 mod exporters;
@@ -47,8 +48,8 @@ others. Requires an operator's profile, with any role. After a restore or a reco
 also checks the addresses of the previous cluster's nodes. It asks each gateway whether it is ready
 and can open every connection's secret, and reports exhausted budgets and old prices. If a connection uses workload
 identity federation, it compares the documents at the issuer URL with the current signing keys.
-It also names the clients that would not find another node if theirs were removed, and exporters
-that have stopped or fallen behind. While the cluster has no quorum, it leaves out the problems that
+It also names slow DNS, callers that are close to their quota, clients that would not find another
+node if theirs were removed, and exporters that have stopped or fallen behind. While the cluster has no quorum, it leaves out the problems that
 cannot be fixed without one.
 
 For monitoring: the exit code is 0 if there are no problems, 6 if a problem needs attention, and
@@ -86,7 +87,11 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
             false => Ok(()),
         };
     }
-    let clients = args.cluster.refreshed().await?.client_per_node(TIMEOUT)?;
+    let (slow_dns, refreshed) = tokio::join!(
+        connections::check_own_lookups(&args.cluster),
+        args.cluster.refreshed()
+    );
+    let clients = refreshed?.client_per_node(TIMEOUT)?;
     let asked = clients
         .iter()
         .map(|(endpoint, client)| NodeReport::ask(endpoint, client));
@@ -118,7 +123,7 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     findings.extend(only_reachable_by_peers);
     if let Some((_, client)) = serving {
         findings.extend(exporters::check(reachable.into_iter()).await);
-        findings.extend(gateways::check(client, args.published.as_ref()).await);
+        findings.extend(gateways::check(client, args.published.as_ref(), output).await);
         findings.extend(clients::check(client, &nodes, output).await);
         let mut versions = nodes
             .iter()
@@ -133,7 +138,7 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
             output.note(&note);
         }
     }
-    findings.extend(others.iter().map(of_other_cluster));
+    findings.extend(others.iter().map(of_other_cluster).chain(slow_dns));
     let cluster = quorum::Cluster::of(&nodes);
     if let Some(leader) = cluster.leader() {
         // Not a finding, because an operator may wait so that a rollback stays possible.

@@ -190,6 +190,41 @@ fn leadership_transfer_is_advised_only_if_the_leaders_disk_is_slow_and_most_are_
 }
 
 #[test]
+fn slow_dns_and_nearly_full_quotas_are_named() {
+    let used = |share| format!("chancery_quota_used_ratio{{caller=\"service:ledger\"}} {share}");
+    for (line, severity, what, next) in [
+        (
+            "chancery_dns_lookup_seconds 5.01".to_owned(),
+            Severity::Warning,
+            "DNS is slow",
+            "resolv.conf",
+        ),
+        (
+            used(0.8),
+            Severity::Warning,
+            "80 %",
+            "service_share_percent",
+        ),
+        (
+            used(1.0),
+            Severity::Fault,
+            "service:ledger",
+            "service_share_percent",
+        ),
+    ] {
+        let finding = found(|node, _| node.metrics = with(&line));
+        assert_eq!(finding.severity, severity);
+        assert!(
+            finding.what.contains(what) && finding.next.contains(next),
+            "{finding:?}"
+        );
+    }
+    let mut nodes = cluster();
+    nodes[1].metrics = with(&format!("{}\nchancery_dns_lookup_seconds 0.2", used(0.79)));
+    assert_eq!(examine(&nodes), []);
+}
+
+#[test]
 fn a_disk_that_is_no_longer_slow_is_not_reported() {
     let mut nodes = cluster();
     nodes[1].metrics =

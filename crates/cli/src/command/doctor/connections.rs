@@ -1,0 +1,53 @@
+//! Finds what keeps connections from being opened: slow name servers, and quotas that are nearly used up.
+
+use chancery_admin::ClusterAccess;
+
+use super::{examination::NodeReport, finding::Finding};
+
+/// The duration of a lookup, in seconds, from which it is reported. A silent name server costs five.
+const SLOW_LOOKUP_S: f64 = 1.0;
+/// The share of a quota from which its use is reported.
+const NEARLY_FULL: f64 = 0.8;
+const FIX_DNS: &str = "check that the first name server in that machine's /etc/resolv.conf answers";
+
+/// Reports slow lookups of the nodes' names on this machine.
+pub(super) async fn check_own_lookups(cluster: &ClusterAccess) -> Option<Finding> {
+    let (time, endpoint) = cluster.slowest_lookup().await?;
+    let seconds = time.as_secs_f64();
+    let what = format!("DNS is slow on this machine: looking up `{endpoint}` takes {seconds:.0} s");
+    (seconds >= SLOW_LOOKUP_S).then(|| Finding::warning(None, what, FIX_DNS))
+}
+
+pub(super) fn findings(node: &NodeReport) -> Vec<Finding> {
+    let (name, mut findings) = (Some(node.name()), Vec::new());
+    let lookup = node.metrics.get("chancery_dns_lookup_seconds");
+    if let Some(seconds) = lookup.filter(|it| *it >= SLOW_LOOKUP_S) {
+        let what = format!("DNS is slow on the node: looking up a voter takes {seconds:.0} s");
+        findings.push(Finding::warning(name, what, FIX_DNS));
+    }
+    for (caller, used) in node.metrics.by_label("chancery_quota_used_ratio") {
+        let percent = (used * 100.0).floor();
+        let what =
+            format!("{percent} % of the quota of connections or streams is in use by {caller}");
+        let next = match caller.split_once(':').map_or(caller, |(kind, _)| kind) {
+            "service" => {
+                "raise `service_share_percent` in the node's `node.toml` and restart it, or add read replicas"
+            }
+            "all callers" => "add read replicas, or raise the node's limit on open files",
+            "agent" => {
+                "enrol each process as an instance of its own, or share one client among tasks"
+            }
+            _ => "have that caller share one connection among its calls",
+        };
+        if used >= 1.0 {
+            findings.push(Finding::fault(
+                name,
+                what + ", so further ones are refused",
+                next,
+            ));
+        } else if used >= NEARLY_FULL {
+            findings.push(Finding::warning(name, what, next));
+        }
+    }
+    findings
+}
