@@ -231,6 +231,28 @@ async fn restore(cluster: &mut Cluster, backup: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_restore_reports_the_nodes_that_it_lost_but_not_one_that_had_handed_over() {
+    let mut cluster = Cluster::of(1).await;
+    cluster.join().await;
+    succeed(&cluster, "node remove 2 --profile profile");
+    export_mints(&cluster, &[]).await;
+    succeed(&cluster, "backup key");
+    succeed(
+        &cluster,
+        "backup create last --for backup.pub --profile profile",
+    );
+    restore(&mut cluster, "last").await;
+    let gaps = || column(&cluster.path().join("out/gaps"), "cause").join("\n");
+    until("the loss of node 1 was exported", || async {
+        export_mints(&cluster, &[]).await;
+        gaps().contains("node 1 was removed").then_some(())
+    })
+    .await;
+    assert!(!gaps().contains("node 2"), "{}", gaps());
+    assert!(!column(&cluster.path().join("out/gaps"), "origin").contains(&"node:2".to_owned()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_record_is_exported_once_although_restores_reuse_revisions_and_node_numbers() {
     let mut cluster = Cluster::of(1).await;
     let out = cluster.path().join("out");

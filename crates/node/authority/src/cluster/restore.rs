@@ -68,6 +68,13 @@ impl State {
         self.tables.meta.map_or(1, |meta| meta.next_node)
     }
 
+    /// Whether the node was removed before the latest restore, and not by it. Only a restore advances
+    /// the revision this far.
+    #[must_use]
+    pub fn was_removed_before_restore(&self, node: &NodeRecord) -> bool {
+        (node.removed_at).is_some_and(|at| self.revision().0.saturating_sub(at.0) >= REVISIONS)
+    }
+
     /// Turns the inherited rows into a restored cluster with a new cluster ID. Only the `survivor`
     /// node remains a member, as a voter.
     ///

@@ -15,7 +15,7 @@ use chancery_wire::{
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tonic::{Code, Request, Response, Status};
 
-use super::{Exporters, Handover, has_served, key_of};
+use super::{Exporters, Handover, has_logs, key_of};
 use crate::{
     audit::history::{self, Readers},
     split,
@@ -61,7 +61,7 @@ impl ExportService for Exports {
         replica.read(|| ())?;
         let mut nodes = BTreeSet::from_iter(self.handover.store.receipts().into_keys());
         replica.consensus.read_state(|state| {
-            let writers = state.nodes().filter(|record| has_served(record));
+            let writers = state.nodes().filter(|record| has_logs(state, record));
             nodes.extend(writers.map(|record| record.number));
         });
         let lineage = replica
@@ -189,7 +189,7 @@ impl Handover {
                 }
             }
         }
-        match record.as_deref().is_some_and(has_served) {
+        match record.is_some_and(|it| consensus.read_state(|state| has_logs(state, &it))) {
             true => Err(io::Error::other("no voter has its logs yet")),
             false => Ok((self.store.own, LogState::Lost)),
         }

@@ -129,9 +129,13 @@ impl Handover {
     }
 
     /// Records that a removed node's logs are missing, unless this node has a handover receipt for
-    /// them or the removed node never served.
+    /// them or the cluster never had them.
     pub(crate) async fn record_gap(&self, record: &NodeRecord) {
-        if !has_served(record) || self.receipt_of(record).is_some() {
+        let is_expected = self
+            .replica
+            .consensus
+            .read_state(|state| has_logs(state, record));
+        if !is_expected || self.receipt_of(record).is_some() {
             return;
         }
         let (node, mut receipt) = (record.number, receipt_for(record, false));
@@ -182,8 +186,11 @@ fn receipt_for(record: &NodeRecord, complete: bool) -> Receipt {
     }
 }
 
-fn has_served(record: &NodeRecord) -> bool {
-    record.newest_issuer.is_some() || record.check_only
+/// Whether this cluster should have logs of the node. The logs of one that was removed before a restore
+/// were lost with the voters that held them, and those voters have their own gaps.
+fn has_logs(state: &State, record: &NodeRecord) -> bool {
+    let has_served = record.newest_issuer.is_some() || record.check_only;
+    has_served && !state.was_removed_before_restore(record)
 }
 
 fn key_of(record: &NodeRecord) -> String {
