@@ -24,6 +24,8 @@ pub struct Source {
     catalog: Catalog,
     /// When they were current, in seconds since the Unix epoch.
     pub as_of: u64,
+    /// Whether they come from a user's file.
+    is_file: bool,
 }
 
 impl Source {
@@ -32,10 +34,12 @@ impl Source {
         Ok(Self {
             catalog: snapshot::catalog().map_err(Failure::local)?,
             as_of: snapshot::AS_OF,
+            is_file: false,
         })
     }
 
-    /// A file of genai-prices. The format has no date, so that of the file is used.
+    /// A file of genai-prices. Its date is its latest `prices_checked`, and no later than its
+    /// modification time, which a copy or a checkout renews.
     pub fn file(path: &Path) -> Result<Self, Failure> {
         let text = chancery_files::read(path, MAX_FILE_BYTES).map_err(Failure::local)?;
         let catalog = Catalog::parse(&text).map_err(|why| {
@@ -47,9 +51,11 @@ impl Source {
         })?;
         let modified = path.metadata().and_then(|it| it.modified()).ok();
         let modified = modified.and_then(|it| it.duration_since(UNIX_EPOCH).ok());
+        let bounds = [modified.map(|it| it.as_secs()), catalog.last_checked()];
         Ok(Self {
+            as_of: bounds.into_iter().flatten().fold(now(), u64::min),
+            is_file: true,
             catalog,
-            as_of: modified.map_or(u64::MAX, |it| it.as_secs()).min(now()),
         })
     }
 
@@ -67,6 +73,7 @@ impl Source {
         &self,
         provider: &str,
         list: &mut api::PriceList,
+        notes: Notes,
     ) -> Result<Vec<(String, String)>, Failure> {
         // With a fixed time, the same source always gives the same list.
         let imported = self
@@ -82,6 +89,15 @@ impl Source {
                 "the file has no usable prices of `{provider}`"
             )));
         }
+        if self.is_file && !imported.incomplete.is_empty() {
+            let names = some_of(&Vec::from_iter(
+                imported.incomplete.iter().map(String::as_str),
+            ));
+            notes.note_always(&format!(
+                "warning: at {}, the output or the input of these models is free, because the file has no price for it: {names}",
+                list.connection
+            ));
+        }
         (list.models, list.as_of) = (edit::merge(&list.models, imported.models), Some(self.as_of));
         Ok(imported.skipped)
     }
@@ -94,7 +110,7 @@ pub fn reference(spec: &api::ConnectionSpec) -> Result<Prices, Failure> {
         .provider_of(spec)
         .filter(|_| api_kind(spec).is_model_api())
     {
-        source.import(provider, &mut list)?;
+        source.import(provider, &mut list, &crate::Silent)?;
     }
     Prices::new(&list.models).map_err(Failure::local)
 }
@@ -301,7 +317,7 @@ async fn import_if_missing(
         notes.note(&format!("at {}, a money budget admits only {names}: `chancery price import` prices the other models", spec.name));
         return Ok(true);
     }
-    source.import(provider, &mut next)?;
+    source.import(provider, &mut next, notes)?;
     let (count, write) = (
         next.models.len(),
         WriteRequest::step("a money budget needs prices")?,

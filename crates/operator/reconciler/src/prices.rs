@@ -115,7 +115,12 @@ fn manual_price(members: &BTreeMap<String, toml::Value>) -> Result<(String, Over
 }
 
 impl DesiredPrices {
-    fn list(&self, spec: &api::ConnectionSpec, stored: &Stored) -> Result<api::PriceList, Failure> {
+    fn list(
+        &self,
+        spec: &api::ConnectionSpec,
+        stored: &Stored,
+        notes: Notes,
+    ) -> Result<api::PriceList, Failure> {
         let name = &spec.name;
         let mut list = api::PriceList {
             connection: name.clone(),
@@ -133,7 +138,7 @@ impl DesiredPrices {
                     ))
                     .next(format_args!("add `provider = \"ID\"` to [prices.{name}]"))
                 })?;
-            source.import(provider, &mut list)?;
+            source.import(provider, &mut list, notes)?;
         }
         let reference = price::reference(spec)?;
         // A tier builds on the standard price, wherever the file has that.
@@ -169,7 +174,7 @@ pub async fn extend(
             None => registry.spec(name)?,
         };
         let stored = Stored::read(client, name, String::new()).await?;
-        let Some(request) = stored.request(prices.list(spec, &stored)?, notes)? else {
+        let Some(request) = stored.request(prices.list(spec, &stored, notes)?, notes)? else {
             continue;
         };
         let (old, new) = (

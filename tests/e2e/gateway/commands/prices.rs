@@ -197,6 +197,41 @@ async fn apply_manages_prices_and_doctor_says_when_they_are_old() {
         UNWELL,
         "the prices of openai are from 1970-01-01",
     );
+
+    let checked = CATALOG.replace(
+        r#""prices":"#,
+        r#""prices_checked": "2025-01-05", "prices":"#,
+    );
+    write(
+        "copy.json",
+        &checked.replace(r#""output_mtok": 10"#, r#""output_mtok": null"#),
+    );
+    expect(
+        &d,
+        "price import copy.json --connection openai",
+        0,
+        "has no price for it: big",
+    );
+    expect(
+        &d,
+        "doctor",
+        UNWELL,
+        "the prices of openai are from 2025-01-05",
+    );
+    write("undated.json", CATALOG);
+    expect(
+        &d,
+        "price import undated.json --connection openai",
+        0,
+        "openai",
+    );
+    expect(
+        &d,
+        "price import --connection openai --replace",
+        0,
+        "openai",
+    );
+    expect(&d, "price list --model gpt-5", 0, "gpt-5");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

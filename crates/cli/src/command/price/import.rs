@@ -32,6 +32,9 @@ pub struct ImportArgs {
     /// Use the prices of the provider with this id, whatever the connection's host is
     #[arg(long, value_name = "ID", requires = "connection")]
     provider: Option<String>,
+    /// Import the prices that ship with Chancery even if the stored ones have a later date
+    #[arg(long, conflicts_with = "file")]
+    replace: bool,
     #[command(flatten)]
     write: WriteArgs,
     #[command(flatten)]
@@ -99,13 +102,13 @@ impl ImportArgs {
     ) -> Result<ChangeView, Failure> {
         let stored = Stored::read(client, connection, String::new()).await?;
         let (mut next, as_of) = (stored.list.clone(), stored.list.as_of());
-        if self.file.is_none() && as_of > source.as_of + 86_400 {
+        if self.file.is_none() && !self.replace && as_of > source.as_of + 86_400 {
             output.note_always(&format!(
-                "{connection}: its prices of {} are newer than those of this release, and are kept",
+                "{connection}: its prices of {} are newer than those of this release, and are kept; add --replace if they are only a recent copy of old prices",
                 date(as_of)
             ));
         } else {
-            let skipped = source.import(provider, &mut next)?;
+            let skipped = source.import(provider, &mut next, output.notes())?;
             if self.file.is_some() {
                 for (model, why) in &skipped {
                     output.note_always(&format!("{connection}: skipped {model}: {why}"));

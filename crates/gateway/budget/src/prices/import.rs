@@ -76,6 +76,9 @@ pub struct Imported {
     pub models: Vec<ModelPrice>,
     /// The models that stay unpriced, each with the reason.
     pub skipped: Vec<(String, String)>,
+    /// The models with a price for only one of input and output. The other costs nothing, which is
+    /// right for embeddings.
+    pub incomplete: Vec<String>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -196,6 +199,15 @@ impl Catalog {
         self.0.iter().map(|it| it.id.as_str())
     }
 
+    /// The last day on which the file says that a price was checked, in seconds since the Unix epoch.
+    #[must_use]
+    pub fn last_checked(&self) -> Option<u64> {
+        let models = self.0.iter().flat_map(|provider| &provider.models);
+        let days = models.filter_map(|model| model.get("prices_checked")?.as_str());
+        let times = days.filter_map(|day| format!("{day}T00:00Z").parse::<Timestamp>().ok());
+        times.max()?.as_second().try_into().ok()
+    }
+
     /// The id of the first provider whose API is at this URL.
     #[must_use]
     pub fn provider_at(&self, url: &str) -> Option<&str> {
@@ -227,7 +239,10 @@ impl Catalog {
                 // Azure has OpenAI's.
                 let with_variants = provider.id == id || [id, &provider.id] == ["azure", "openai"];
                 match convert(value, with_variants, now) {
-                    Ok(mut model) => {
+                    Ok((mut model, is_complete)) => {
+                        imported
+                            .incomplete
+                            .extend((!is_complete).then(|| model.name.clone()));
                         exclude(&mut model, &imported.skipped);
                         if !names.insert(model.name.clone()) {
                             model.name = format!("{}:{}", provider.id, model.name);
@@ -267,7 +282,8 @@ fn exclude(model: &mut ModelPrice, skipped: &[(String, String)]) {
     }
 }
 
-fn convert(value: &Value, with_variants: bool, now: u64) -> Result<ModelPrice, String> {
+/// Also returns whether the prices of input and output are both stated, or neither is.
+fn convert(value: &Value, with_variants: bool, now: u64) -> Result<(ModelPrice, bool), String> {
     let mut members = value.as_object().into_iter().flatten();
     if let Some((name, _)) =
         members.find(|(name, it)| !it.is_null() && !MEMBERS.contains(&name.as_str()))
@@ -294,7 +310,9 @@ fn convert(value: &Value, with_variants: bool, now: u64) -> Result<ModelPrice, S
         rates: rates(&standard, &variants, now)?,
         ..Default::default()
     };
-    Ok(converted)
+    let has = |it: &Conditional, key| it.prices.get(key).is_some_and(Option::is_some);
+    let is_complete = (standard.iter()).all(|it| has(it, "input_mtok") == has(it, "output_mtok"));
+    Ok((converted, is_complete))
 }
 
 /// Returns the rates in ascending order of their conditions, so that the last one met is the closest.
