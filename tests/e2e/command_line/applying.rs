@@ -339,5 +339,11 @@ async fn applying_an_unchanged_file_neither_extends_nor_revives_access() {
     assert!(refusal.contains("write `expires = \"20"), "{refusal}");
 
     write("2100-01-01T00:00:00Z");
-    assert_eq!(json(&home, &command(&diff))[0]["action"], "add");
+    let quoted = json(&home, &command(&diff));
+    assert_eq!(quoted[0]["action"], "add");
+    let text = fs::read_to_string(home.join("r.toml")).unwrap();
+    let unquoted = text.replace("'2100", "2100").replace("Z'", "Z");
+    fs::write(home.join("r.toml"), unquoted).unwrap();
+    let shown = json(&home, &command(&diff)).to_string();
+    assert!(shown.contains("2100-01-01T00:00:00Z"), "{shown}");
 }

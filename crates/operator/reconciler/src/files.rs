@@ -16,7 +16,7 @@ use chancery_admin::{
     time::Ending,
 };
 use chancery_client::api;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de::Error as _};
 
 use crate::{
     budgets::{self, DesiredBudget},
@@ -186,9 +186,21 @@ struct Agent {
     #[serde(default)]
     people_only: bool,
     budgets: Option<Vec<String>>,
+    #[serde(default, deserialize_with = "text_or_timestamp")]
     expires: Option<String>,
     #[serde(default)]
     description: String,
+}
+
+/// A string, or a TOML timestamp without quotation marks.
+fn text_or_timestamp<'de, D: Deserializer<'de>>(source: D) -> Result<Option<String>, D::Error> {
+    match toml::Value::deserialize(source)? {
+        toml::Value::String(text) => Ok(Some(text)),
+        toml::Value::Datetime(time) => Ok(Some(time.to_string())),
+        _ => Err(D::Error::custom(
+            "expected a timestamp such as 2030-01-31T00:00:00Z, or a duration such as \"90d\"",
+        )),
+    }
 }
 
 /// Reads one file, or all `.toml` files under a directory.
