@@ -85,6 +85,30 @@ async fn a_change_under_a_path_rule_has_its_operation_and_only_the_chosen_detail
     );
 }
 
+#[tokio::test]
+async fn an_unknown_slack_method_counts_as_a_change_even_by_get() {
+    let deployment = Deployment::start(&[]).await;
+    deployment
+        .add_connection("slack", SECRET, &["--preset=slack"])
+        .await;
+    let agent = deployment.agent("a", &["connection:slack GET /"]).await;
+    let caller = deployment
+        .caller(0, &agent, "slack")
+        .await
+        .with_prefix("/slack/slack.com");
+    for method in ["auth.test", "conversations.archive?channel=C1"] {
+        caller.get(&format!("/api/{method}")).await.assert_ok();
+    }
+    eventually(&deployment, "calls --each", |it| it[1].is_object()).await;
+    assert_eq!(
+        run(&deployment, "calls --changes")
+            .as_array()
+            .unwrap()
+            .len(),
+        1
+    );
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn spending_without_a_budget_outlives_the_records() {
     let answer = || async {

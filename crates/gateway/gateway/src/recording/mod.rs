@@ -79,6 +79,8 @@ impl OpenRecord {
                     .operations
                     .extend(details.is_change.then_some(operation));
             } else {
+                // Slack accepts every method by GET, so only a known operation is a read.
+                details.is_change |= connection.kind == ApiKind::Slack;
                 resources::add_operations(&mut details, connection, issued, summary);
             }
         }
