@@ -192,6 +192,12 @@ class OtherProviders(unittest.TestCase):
         sign_in("login brief")
         assert provider.asked["scope"] == "write offline_access"
 
+    def test_an_mcp_server_without_scopes_gets_a_refresh_token(self) -> None:
+        provider = self.serve(hosted.NeedsOfflineAccess, scopes_supported=["offline_access"])
+        provider.resource = {}
+        assert "no refresh token" not in add("unscoped", provider, self.MCP)
+        assert provider.asked["scope"] == "offline_access"
+
     def test_a_401_ends_the_wait_after_a_failed_refresh(self) -> None:
         class Brief(Provider):
             def token_response(self, request: Request, tokens: dict[str, Any]) -> Reply:

@@ -113,6 +113,10 @@ pub async fn complete(
         }
         if !is_scope_given && has(metadata.scopes_supported.as_deref(), scopes::OFFLINE) {
             provider.extra_scopes.push(scopes::OFFLINE.to_owned());
+            // An MCP server that lists no scopes needs none. Another API may depend on the default ones.
+            if server.is_some() && provider.default_scope.is_empty() {
+                provider.default_scope = scopes::OFFLINE.to_owned();
+            }
         }
         add_endpoints(settings, metadata, has_client_secret);
     }
