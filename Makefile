@@ -106,7 +106,7 @@ release-check: rocksdb ## Run the drills, and the suites that are too slow for `
 		beside:install-test-tools,install-deploy binary released wait check-sdk-rust \
 		upstream differential github operations accounts providers story agents agents-isolated daily llama \
 		package-quick package-test deploy-check attacks nemesis powercut \
-		drill-expiry drill-replace drill-go drill-records drill-refresh-kills drill-keycloak \
+		drill-expiry drill-replace drill-surroundings drill-go drill-records drill-refresh-kills drill-keycloak \
 		drill-people drill-approvals drill-isolation-kills kubernetes
 
 # Set these on the command line. Environment variables of the same names must not deselect tests.
@@ -235,6 +235,12 @@ drill-approvals: binary ## Kill gateways and leaders during 1,000 calls that are
 drill-replace: rocksdb ## Replace every node, restart every gateway and rotate all keys and certificates under load
 	@$(BUILD_OPTIMIZED) --bin chancery --bin drill-replace
 	@"$(OPTIMIZED)/drill-replace"
+
+drill-surroundings: binary ## Replace the root CA, silence DNS, move nodes and pause services under four SDKs; then run 2,000 verifiers
+	@tests/clients/surroundings/install.sh "$(TARGET)/surroundings"
+	@cargo build --workspace --bin drill-program
+	@ln -sf "$(TARGET)/debug/drill-program" "$(TARGET)/surroundings/rust"
+	@for part in $(or $(PART),changes replicas); do TIMEOUT=90 $(IN_NAMESPACES) surroundings $$part || exit; done
 
 drill-export: rocksdb binary ## Export 10 million calls while the exporter and nodes are killed, query them with DuckDB and ClickHouse, and measure the exporter
 	@$(BUILD_OPTIMIZED) --bin drill-export

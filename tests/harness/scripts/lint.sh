@@ -62,6 +62,7 @@ check_python() {
     python_types "$oauth" $clients/oauth/python $clients/examples $clients/conformance/ocsf*.py \
         tests/repository/handbook tests/releases examples/python-authlib examples/python-verifier
     partial_types "$oauth" $clients/operations
+    partial_types "$oauth" $clients/surroundings
     partial_types "$oauth" $clients/upstream
     "$install" pip "$gateway" -r $clients/gateway/requirements.txt
     python_types "$gateway" $clients/gateway $clients/accounts

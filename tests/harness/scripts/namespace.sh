@@ -105,6 +105,12 @@ story)
     programs "$tools/codex/node_modules/.bin" codex
     set -- NODE_PATH="$target/github/js/node_modules" "$system_python" -W ignore "$here/story.py" "$@"
     ;;
+surroundings)
+    echo 'hosts: files dns' >"$work/nsswitch.conf"
+    : >"$work/resolv.conf"
+    prepare='mount --bind resolv.conf /etc/resolv.conf; mount --bind nsswitch.conf /etc/nsswitch.conf'
+    set -- "$python" -W ignore::ResourceWarning -m unittest "$@"
+    ;;
 *) echo "namespace.sh: no such suite: $suite" >&2 && exit 2 ;;
 esac
 
