@@ -159,28 +159,3 @@ async fn shutdown_lets_streams_finish_and_cuts_them_at_the_drain_timeout() {
     assert_eq!(deployment.gateways[0].stop().await, Some(0));
     assert!(read_to_end(events).await.is_err());
 }
-
-#[tokio::test]
-async fn a_gateway_trusts_an_upstream_ca_that_was_added_while_it_runs() {
-    let mut deployment = Deployment::start(&[]).await;
-    let (flags, file) = (
-        deployment.flags(),
-        deployment.cluster.path().join("upstream-ca.pem"),
-    );
-    let ca = std::fs::read(&file).unwrap();
-    std::fs::write(&file, deployment.cluster.root()).unwrap();
-    deployment.gateways[0].stop().await;
-    deployment.gateways[0].start(&flags).await;
-    deployment.gateways[0].ready().await;
-    let agent = deployment.agent("a", &["connection:api ANY /"]).await;
-    let caller = deployment.caller(0, &agent, "api").await;
-    caller
-        .get("/")
-        .await
-        .assert_refused(502, "UPSTREAM_UNREACHABLE");
-    std::fs::write(&file, ca).unwrap();
-    until("the call succeeded", || async {
-        caller.get("/").await.reason().is_none().then_some(())
-    })
-    .await;
-}

@@ -24,38 +24,44 @@ const MAX_AGE: Duration = Duration::from_secs(60);
 /// How often a server with an untrusted certificate may cause a reload, which takes milliseconds.
 const MIN_AGE: Duration = Duration::from_secs(1);
 
-type Reload = Box<dyn Fn() -> Option<RootCertStore> + Send + Sync>;
+/// Returns the system's roots and whether all of their files could be read, unless they are fixed.
+type Reload = Box<dyn Fn() -> Option<(RootCertStore, bool)> + Send + Sync>;
 
 pub(crate) struct CurrentRoots {
-    /// The roots, and when the last reload began.
-    loaded: Mutex<(Arc<RootCertStore>, Instant)>,
+    /// The system's roots, and when the last reload began.
+    system: Mutex<(Arc<RootCertStore>, Instant)>,
+    extra: RootCertStore,
     reload: Reload,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
 impl CurrentRoots {
-    pub(crate) fn new(roots: RootCertStore, reload: Reload) -> Self {
+    pub(crate) fn new(system: RootCertStore, extra: RootCertStore, reload: Reload) -> Self {
         Self {
-            loaded: Mutex::new((Arc::new(roots), Instant::now())),
+            system: Mutex::new((Arc::new(system), Instant::now())),
+            extra,
             reload,
             algorithms: aws_lc_rs::default_provider().signature_verification_algorithms,
         }
     }
 
     fn newer_than(&self, age: Duration) -> Arc<RootCertStore> {
-        let lock = || self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut loaded = lock();
-        if loaded.1.elapsed() >= age {
-            loaded.1 = Instant::now();
+        let lock = || self.system.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut system = lock();
+        if system.1.elapsed() >= age {
+            system.1 = Instant::now();
             // Other handshakes do not wait for the disk.
-            drop(loaded);
-            let roots = (self.reload)();
-            loaded = lock();
-            if let Some(roots) = roots {
-                loaded.0 = Arc::new(roots);
+            drop(system);
+            let loaded = (self.reload)();
+            system = lock();
+            // A bundle that is being written has lost roots. Other errors may be permanent.
+            if let Some((roots, is_whole)) = loaded
+                && (roots.len() >= system.0.len() || is_whole && !roots.is_empty())
+            {
+                system.0 = Arc::new(roots);
             }
         }
-        loaded.0.clone()
+        system.0.clone()
     }
 }
 
@@ -75,11 +81,12 @@ impl ServerCertVerifier for CurrentRoots {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         let certificate = ParsedCertificate::try_from(certificate)?;
-        let verify = |age| {
-            let (roots, algorithms) = (self.newer_than(age), self.algorithms.all);
+        let verify = |system: Arc<RootCertStore>| {
+            let (mut roots, algorithms) = (self.extra.clone(), self.algorithms.all);
+            roots.roots.extend_from_slice(&system.roots);
             verify_server_cert_signed_by_trust_anchor(&certificate, &roots, chain, now, algorithms)
         };
-        verify(MAX_AGE).or_else(|_| verify(MIN_AGE))?;
+        verify(self.newer_than(MAX_AGE)).or_else(|_| verify(self.newer_than(MIN_AGE)))?;
         verify_server_name(&certificate, name)?;
         Ok(ServerCertVerified::assertion())
     }
@@ -104,5 +111,42 @@ impl ServerCertVerifier for CurrentRoots {
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.algorithms.supported_schemes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn roots_are_added_at_a_failure_and_removed_with_age_unless_the_bundle_is_damaged() {
+        let [old, new, extra] = [(); 3].map(|()| {
+            let generated = rcgen::generate_simple_self_signed(["api.test".to_owned()]);
+            generated.unwrap().cert.der().clone()
+        });
+        let store = |certificates: &[&CertificateDer<'static>]| {
+            let mut store = RootCertStore::empty();
+            store.add_parsable_certificates(certificates.iter().map(|it| (*it).clone()));
+            store
+        };
+        let bundle = Arc::new(Mutex::new(None));
+        let source = bundle.clone();
+        let reload = Box::new(move || source.lock().unwrap().clone());
+        let roots = CurrentRoots::new(store(&[&old]), store(&[&extra]), reload);
+        let trusts = |certificate, name| {
+            let name = ServerName::try_from(name).unwrap();
+            (roots.verify_server_cert(certificate, &[], &name, &[], UnixTime::now())).is_ok()
+        };
+        for (written, is_whole, age, expected) in [
+            (&[&old, &new][..], true, MIN_AGE, [true, true]),
+            (&[], true, MAX_AGE, [true, true]),
+            (&[&new], false, MAX_AGE, [true, true]),
+            (&[&new], true, MAX_AGE, [false, true]),
+        ] {
+            *bundle.lock().unwrap() = Some((store(written), is_whole));
+            roots.system.lock().unwrap().1 = Instant::now() - age;
+            assert_eq!([&old, &new].map(|it| trusts(it, "api.test")), expected);
+            assert!(trusts(&extra, "api.test") && !trusts(&extra, "other.test"));
+        }
     }
 }

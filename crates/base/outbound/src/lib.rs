@@ -8,7 +8,10 @@ mod current_roots;
 use std::sync::Arc;
 
 use reqwest::{Client, ClientBuilder, redirect::Policy};
-use rustls::{ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, crypto::aws_lc_rs};
+use rustls::{
+    ClientConfig, ConfigBuilder, RootCertStore, WantsVerifier, client::Resumption,
+    crypto::aws_lc_rs,
+};
 
 use crate::current_roots::CurrentRoots;
 
@@ -26,9 +29,17 @@ pub fn client(tls: ClientConfig) -> ClientBuilder {
 /// The system's root certificates, or those in `SSL_CERT_FILE`. There may be none.
 #[must_use]
 pub fn system_roots() -> RootCertStore {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);
-    roots
+    load().0
+}
+
+/// The system's roots, and whether all of their files could be read.
+fn load() -> (RootCertStore, bool) {
+    let (mut roots, loaded) = (
+        RootCertStore::empty(),
+        rustls_native_certs::load_native_certs(),
+    );
+    roots.add_parsable_certificates(loaded.certs);
+    (roots, loaded.errors.is_empty())
 }
 
 /// A TLS configuration that trusts these roots.
@@ -39,28 +50,31 @@ pub fn trusting(roots: RootCertStore) -> Result<ClientConfig, String> {
     Ok(tls()?.with_root_certificates(roots).with_no_client_auth())
 }
 
-/// A TLS configuration that trusts `roots`, and later what `reload` returns. It reloads them before a
-/// handshake once a minute, and when a certificate is not trusted. `None` changes nothing.
+/// A TLS configuration that trusts the [`system_roots`] that the caller has just read, and `extra`.
+///
+/// It reloads the system's roots before a handshake once a minute, and when a certificate is not
+/// trusted. Files that a user names are not reloaded, because an isolated program may be able to
+/// write to them. That includes `SSL_CERT_FILE` and `SSL_CERT_DIR`.
 ///
 /// # Errors
 /// As [`tls`].
-pub fn trusting_current(
-    roots: RootCertStore,
-    reload: impl Fn() -> Option<RootCertStore> + Send + Sync + 'static,
+pub fn trusting_system(
+    system: RootCertStore,
+    extra: Option<RootCertStore>,
 ) -> Result<ClientConfig, String> {
-    let verifier = Arc::new(CurrentRoots::new(roots, Box::new(reload)));
+    let is_named = ["SSL_CERT_FILE", "SSL_CERT_DIR"]
+        .iter()
+        .any(|it| std::env::var_os(it).is_some());
+    let reload = Box::new(move || (!is_named).then(load));
+    let extra = extra.unwrap_or_else(RootCertStore::empty);
+    let verifier = Arc::new(CurrentRoots::new(system, extra, reload));
     let builder = tls()?
         .dangerous()
         .with_custom_certificate_verifier(verifier);
-    Ok(builder.with_no_client_auth())
-}
-
-/// As [`trusting_current`], for the [`system_roots`] that the caller has just read.
-///
-/// # Errors
-/// As [`tls`].
-pub fn trusting_system(roots: RootCertStore) -> Result<ClientConfig, String> {
-    trusting_current(roots, || Some(system_roots()).filter(|it| !it.is_empty()))
+    let mut config = builder.with_no_client_auth();
+    // A resumed session is not verified again, and would outlast its root.
+    config.resumption = Resumption::disabled();
+    Ok(config)
 }
 
 /// The TLS versions and algorithms, for a caller that supplies its own certificate verifier.

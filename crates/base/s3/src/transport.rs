@@ -34,7 +34,7 @@ pub(super) struct Transport {
 impl Transport {
     pub(super) fn new(store: Uri) -> Result<Self, String> {
         // An empty root store is fine for an object store without TLS.
-        let tls = chancery_outbound::trusting_system(chancery_outbound::system_roots())?;
+        let tls = chancery_outbound::trusting_system(chancery_outbound::system_roots(), None)?;
         let client = || {
             chancery_outbound::client(tls.clone())
                 .connect_timeout(CONNECT_TIMEOUT)

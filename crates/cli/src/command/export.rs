@@ -165,7 +165,7 @@ pub async fn run(args: &ExportArgs) -> Result<(), Failure> {
     let cluster = ClusterAccess::clone(&args.cluster);
     tokio::spawn(send_heartbeats(cluster, options.clone(), status.clone()));
     let stopped = signals::until_stopped_with(
-        "the exporter reloads root certificates automatically, and reads its other files only at startup",
+        "the exporter finds a new root.pem automatically, and reads its other files only at startup",
     );
     let stopped = stopped.map_err(Failure::local)?;
     let (running, stop) = mpsc::channel();

@@ -42,7 +42,7 @@ impl Fetcher {
                     .to_owned(),
             );
         }
-        Self::with(trusting_system(system)?)
+        Self::with(trusting_system(system, None)?)
     }
 
     /// Trusts these roots (PEM) in addition to the system's, of which there may be none.

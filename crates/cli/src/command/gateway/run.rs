@@ -140,8 +140,8 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
     serve::harden()?;
     args.log.start()?;
     let stopped = signals::until_stopped_with(
-        "the gateway finds new sealing keys and root certificates automatically, and reads its \
-         other files only at startup",
+        "the gateway finds new sealing keys and a new root.pem automatically, and reads its \
+         other files, such as those of --upstream-ca, only at startup",
     );
     let stopped = stopped.map_err(Failure::local)?;
     if args.parent.is_some() && !signals::follow_parent(args.parent).map_err(Failure::local)? {

@@ -8,7 +8,6 @@ use std::{
     collections::HashMap,
     io,
     net::{IpAddr, SocketAddr},
-    path::PathBuf,
     sync::Arc,
     time::Duration,
 };
@@ -54,7 +53,7 @@ const TLS_REMEDIES: [(&str, &str); 3] = [
     (
         "UnknownIssuer",
         "The server's certificate is self-signed, is from a private CA, or lacks an intermediate. \
-         Pass it or its CA to the gateway's `--upstream-ca`",
+         Pass it or its CA to the gateway's `--upstream-ca`, and restart the gateway",
     ),
     (
         "InvalidContentType",
@@ -87,19 +86,19 @@ enum Hop {
 
 impl Dialer {
     pub(crate) fn new(config: &Config) -> Result<Self, Error> {
-        let (paths, roots) = (config.extra_roots.clone(), read_roots(&config.extra_roots)?);
-        if roots.is_empty() {
+        let (system, mut extra) = (chancery_outbound::system_roots(), RootCertStore::empty());
+        for path in &config.extra_roots {
+            let text = chancery_files::read(path, MAX_ROOTS_BYTES).map_err(Error::unreadable)?;
+            for root in chancery_files::certificates(&text).map_err(|it| Error::file(path, it))? {
+                extra.add(root).map_err(|error| Error::file(path, error))?;
+            }
+        }
+        if system.is_empty() && extra.is_empty() {
             tracing::warn!(
                 "no root certificate is trusted: install `ca-certificates`, or pass `--upstream-ca`"
             );
         }
-        let reload = move || {
-            let roots = read_roots(&paths);
-            roots
-                .inspect_err(|error| tracing::warn!(%error, "cannot reload `--upstream-ca`"))
-                .ok()
-        };
-        let tls = chancery_outbound::trusting_current(roots, reload).map_err(Error::Setup)?;
+        let tls = chancery_outbound::trusting_system(system, Some(extra)).map_err(Error::Setup)?;
         let connector = |protocols: &[&str]| {
             let mut tls = tls.clone();
             tls.alpn_protocols = protocols.iter().map(|it| it.as_bytes().to_vec()).collect();
@@ -236,18 +235,6 @@ impl Dialer {
             connect_to_any(addresses).await.map_err(failed)
         })
     }
-}
-
-/// The system's roots, and those in these files.
-fn read_roots(paths: &[PathBuf]) -> Result<RootCertStore, Error> {
-    let mut roots = chancery_outbound::system_roots();
-    for path in paths {
-        let text = chancery_files::read(path, MAX_ROOTS_BYTES).map_err(Error::unreadable)?;
-        for root in chancery_files::certificates(&text).map_err(|it| Error::file(path, it))? {
-            roots.add(root).map_err(|error| Error::file(path, error))?;
-        }
-    }
-    Ok(roots)
 }
 
 /// Never returns earlier addresses: a cloud may have given them to another customer.

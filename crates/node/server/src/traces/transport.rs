@@ -25,7 +25,7 @@ impl Transport {
                     .to_owned(),
             );
         }
-        let mut tls = chancery_outbound::trusting_system(roots)?;
+        let mut tls = chancery_outbound::trusting_system(roots, None)?;
         tls.alpn_protocols = vec![b"h2".to_vec()];
         let client = chancery_outbound::client(tls)
             .http2_prior_knowledge()
