@@ -14,6 +14,8 @@ use chancery_files::{certificates, managed};
 
 use crate::{identity::EnrolmentOptions, instance_dir::Instance};
 
+/// The file that keeps [`RootCopy::previous`] for a saved instance.
+const PREVIOUS_FILE: &str = "root.pem.source";
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How many symbolic links are followed, as in Linux.
 const MAX_LINKS: usize = 40;
@@ -26,10 +28,11 @@ pub(crate) struct RootCopy {
     extract: fn(String) -> Option<String>,
     /// The certificates that the source had last.
     previous: String,
+    previous_file: Option<PathBuf>,
 }
 
 impl RootCopy {
-    /// Finds the source, and updates a saved copy that is older. `None` if the source cannot be read,
+    /// Finds the source, and copies a change since the last run. `None` if the source cannot be read,
     /// or an isolated program could change it.
     pub(crate) fn begin(options: &EnrolmentOptions, instance: &Instance) -> Option<Self> {
         let (source, extract): (_, fn(String) -> _) = match (&options.platform, &options.secret) {
@@ -39,7 +42,7 @@ impl RootCopy {
             (None, Some(file)) => (file.clone(), |it| Some(Enrolment::parse(&it).ok()?.root)),
             (None, None) => (options.cluster.root_file().ok()?, Some),
         };
-        let source = std::path::absolute(source).ok()?;
+        let source = absolute(std::env::current_dir().ok()?, &source);
         let writable = instance
             .writable
             .iter()
@@ -47,22 +50,43 @@ impl RootCopy {
         if leads_through(&source, &Vec::from_iter(writable), MAX_LINKS) {
             return None;
         }
-        Self::of(instance.home.join(ROOT_FILE), source, extract)
+        let previous_file = options.is_saved.then(|| instance.home.join(PREVIOUS_FILE));
+        Self::of(
+            instance.home.join(ROOT_FILE),
+            source,
+            extract,
+            previous_file,
+        )
     }
 
-    fn of(copy: PathBuf, source: PathBuf, extract: fn(String) -> Option<String>) -> Option<Self> {
+    fn of(
+        copy: PathBuf,
+        source: PathBuf,
+        extract: fn(String) -> Option<String>,
+        previous_file: Option<PathBuf>,
+    ) -> Option<Self> {
+        let saved = previous_file.as_ref().and_then(|it| managed::read(it).ok());
         let mut root = Self {
             copy,
             source,
             extract,
-            previous: String::new(),
+            previous: saved.clone().unwrap_or_default(),
+            previous_file,
         };
-        root.previous = root.read_source()?;
-        let modified = |file: &Path| file.metadata().and_then(|it| it.modified()).ok();
-        if modified(&root.source) > modified(&root.copy) {
-            root.replace_copy(&root.previous);
+        let roots = root.read_source()?;
+        // Only a change is copied: the copy may have been updated by hand, and be the newer one.
+        match saved {
+            Some(_) => root.update(),
+            None => root.remember(roots),
         }
         Some(root)
+    }
+
+    fn remember(&mut self, roots: String) {
+        if let Some(file) = &self.previous_file {
+            let _ = managed::replace_public(file, roots.as_bytes());
+        }
+        self.previous = roots;
     }
 
     /// Copies each change of the source, until the future is dropped.
@@ -81,7 +105,7 @@ impl RootCopy {
     fn update(&mut self) {
         let changed = self.read_source().filter(|roots| *roots != self.previous);
         if let Some(roots) = changed.filter(|roots| self.replace_copy(roots)) {
-            self.previous = roots;
+            self.remember(roots);
         }
     }
 
@@ -103,6 +127,15 @@ impl RootCopy {
     }
 }
 
+/// Joins `path` to the working directory. A leading `..` does not pass through that directory.
+fn absolute(mut directory: PathBuf, mut path: &Path) -> PathBuf {
+    while let Ok(rest) = path.strip_prefix("..") {
+        directory.pop();
+        path = rest;
+    }
+    directory.join(path)
+}
+
 /// Whether resolving `path` enters one of `directories`, also by way of a symbolic link.
 fn leads_through(path: &Path, directories: &[PathBuf], links: usize) -> bool {
     path.ancestors().any(|step| match step.read_link() {
@@ -117,7 +150,7 @@ fn leads_through(path: &Path, directories: &[PathBuf], links: usize) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::{fs, os::unix::fs::symlink, time::UNIX_EPOCH};
+    use std::{fs, os::unix::fs::symlink};
 
     use chancery_client::Identity;
 
@@ -127,27 +160,36 @@ mod tests {
     fn a_copy_follows_whole_changes_of_its_own_clusters_file() {
         let [old, new, other] = [(); 3].map(|()| Identity::generate().unwrap().certificate_pem());
         let (both, home) = (format!("{new}{old}"), tempfile::tempdir().unwrap());
-        let [copy, source] = ["copy", "source"].map(|name| home.path().join(name));
-        // Each row: the saved copy, the versions of the source, whether the first is the older file,
-        // and the resulting copy.
-        for (saved, versions, is_older, expected) in [
-            (&old, vec![&*old, &both, &new], false, &new),
-            (&old, vec![&*old, &new], false, &new),
-            (&old, vec![&old, "", &both[..both.len() - 99]], false, &old),
-            (&old, vec![&*both], false, &both),
-            (&both, vec![&*old], true, &both),
-            (&old, vec![&other, &new], false, &old),
+        let [copy, source, previous] =
+            ["copy", "source", "previous"].map(|name| home.path().join(name));
+        // Each row: the saved copy, the versions of the source, and the resulting copy.
+        for (saved, versions, expected) in [
+            (&old, vec![&*old, &both, &new], &new),
+            (&old, vec![&*old, &new], &new),
+            (&old, vec![&*old, "", &both[..both.len() - 99]], &old),
+            (&both, vec![&*old, &old], &both),
+            (&old, vec![&*other, &new], &old),
         ] {
-            fs::write(&copy, saved).unwrap();
-            fs::write(&source, versions[0]).unwrap();
-            let older = fs::File::open(if is_older { &source } else { &copy });
-            older.unwrap().set_modified(UNIX_EPOCH).unwrap();
-            let mut root = RootCopy::of(copy.clone(), source.clone(), Some).unwrap();
-            for version in &versions[1..] {
-                fs::write(&source, version).unwrap();
-                root.update();
+            for is_restarted in [false, true] {
+                let _ = fs::remove_file(&previous);
+                fs::write(&copy, saved).unwrap();
+                let mut running: Option<RootCopy> = None;
+                for version in &versions {
+                    fs::write(&source, version).unwrap();
+                    match running.as_mut().filter(|_| !is_restarted) {
+                        Some(root) => root.update(),
+                        None => {
+                            running = RootCopy::of(
+                                copy.clone(),
+                                source.clone(),
+                                Some,
+                                Some(previous.clone()),
+                            )
+                        }
+                    }
+                }
+                assert_eq!(fs::read_to_string(&copy).unwrap(), *expected);
             }
-            assert_eq!(fs::read_to_string(&copy).unwrap(), *expected);
         }
     }
 
@@ -167,15 +209,19 @@ mod tests {
             symlink(target, at(link)).unwrap();
         }
         for (path, expected) in [
-            ("profile/root.pem", false),
-            ("direct/root.pem", false),
-            ("project/root.pem", true),
-            ("project/out/root.pem", true),
-            ("detour/root.pem", true),
-            ("loop/root.pem", true),
+            ("../profile/root.pem", false),
+            ("../direct/root.pem", false),
+            ("root.pem", true),
+            ("out/root.pem", true),
+            ("../detour/root.pem", true),
+            ("../loop/root.pem", true),
         ] {
             assert_eq!(
-                leads_through(&at(path), &[at("project")], MAX_LINKS),
+                leads_through(
+                    &absolute(at("project"), path.as_ref()),
+                    &[at("project")],
+                    MAX_LINKS
+                ),
                 expected,
                 "{path}"
             );
