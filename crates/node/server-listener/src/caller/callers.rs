@@ -42,7 +42,7 @@ const REFUSED: Quota = Quota {
 };
 /// All of them together add at most one to this many of the node's connections.
 const CONNECTIONS_PER_REFUSED: u32 = 40;
-/// How long such a connection waits for the request that it refuses.
+/// How long such a connection waits for its one request.
 const REFUSED_TIMEOUT: Duration = Duration::from_secs(2);
 /// See [`Callers::revalidation_pause`].
 const PAUSE_PER_STREAM: Duration = Duration::from_micros(200);
@@ -94,7 +94,7 @@ pub struct Admitted {
 enum ConnectionSlots {
     WithinQuota(Mutex<QuotaSlots>),
     UrgentOnly(EvictingSlot<QuotaKey>),
-    Refused {
+    OneRequest {
         _slots: QuotaSlots,
         answered: Notify,
     },
@@ -102,12 +102,12 @@ enum ConnectionSlots {
 
 impl Admitted {
     /// Resolves when a connection over its quota must close: an operator's when it is evicted for a
-    /// newer one, and any other after its refusal. Never resolves for a connection within its quota.
+    /// newer one, and any other after one request. Never resolves for a connection within its quota.
     pub async fn given_up(&self) {
         match &self.slots {
             ConnectionSlots::WithinQuota(_) => std::future::pending().await,
             ConnectionSlots::UrgentOnly(slot) => slot.given_up().await,
-            ConnectionSlots::Refused { answered, .. } => {
+            ConnectionSlots::OneRequest { answered, .. } => {
                 let _ = tokio::time::timeout(REFUSED_TIMEOUT, answered.notified()).await;
             }
         }
@@ -230,11 +230,13 @@ impl Callers {
                 else {
                     return Err(exceeded);
                 };
+                // An operator who has yet to sign in is unauthenticated, so a full node serves that request.
+                let is_served = unauthenticated && exceeded.holder == QuotaKey::Node;
                 let answered = Notify::new();
                 (
-                    ConnectionSlots::Refused { _slots, answered },
+                    ConnectionSlots::OneRequest { _slots, answered },
                     Some(of_node),
-                    Some(exceeded),
+                    (!is_served).then_some(exceeded),
                 )
             }
         };
@@ -277,7 +279,7 @@ impl Callers {
     /// Notes that a request on the connection was answered.
     pub fn answered(&self, admitted: &Admitted, key: Option<KeyThumbprint>) {
         match &admitted.slots {
-            ConnectionSlots::Refused { answered, .. } => answered.notify_one(),
+            ConnectionSlots::OneRequest { answered, .. } => answered.notify_one(),
             _ => self.recount(admitted, key),
         }
     }

@@ -271,6 +271,12 @@ async fn a_service_has_a_larger_quota_and_is_told_which_one_it_exceeds() {
         .status()
         .await;
     assert_eq!(suspended.code(), Code::Ok, "although the node is full");
+    let mut signing_in = node.connect_as_nobody().await;
+    assert_eq!(
+        signing_in.call(HEALTH).await.status().await.code(),
+        Code::Ok
+    );
+    signing_in.closed().await;
 }
 
 /// A process enrols on a connection that was opened with an unknown key, and goes on using it.
