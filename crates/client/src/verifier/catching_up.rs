@@ -2,7 +2,7 @@
 
 use chancery_revocation::{Behind, View};
 
-use super::{Inner, Rejected, following::CurrentView};
+use super::{Inner, Rejected, WhenStale, following::CurrentView};
 
 /// The result of checking a credential against one view.
 pub(super) enum CheckResult<T> {
@@ -31,7 +31,12 @@ impl Inner {
         judge: impl Fn(&CurrentView) -> CheckResult<T>,
     ) -> Result<T, Rejected> {
         let mut result = self.by_present_view(&judge);
-        if let CheckResult::Done(Err(Rejected::Stale)) | CheckResult::Behind(_) = result {
+        let is_undecided = matches!(
+            result,
+            CheckResult::Done(Err(Rejected::Stale)) | CheckResult::Behind(_)
+        );
+        // A verifier that may use a stale view does so in an outage, but not after a pause.
+        if is_undecided || self.when_stale != WhenStale::Refuse && !self.is_fresh() {
             // Boxed, because few calls need this future.
             Box::pin(self.await_refresh()).await;
             result = self.by_present_view(&judge);

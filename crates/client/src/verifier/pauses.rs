@@ -62,6 +62,11 @@ impl Pauses {
 }
 
 impl Inner {
+    pub(super) fn is_fresh(&self) -> bool {
+        let proof = self.shared.view().and_then(|view| view.freshness());
+        proof.is_some_and(|proof| proof.age(self.clock.now().boot).is_ok())
+    }
+
     /// Waits for a stale view to become fresh, if a pause has kept the verifier from refreshing it.
     /// In an outage it returns at once.
     pub(super) async fn await_refresh(&self) {
@@ -73,9 +78,7 @@ impl Inner {
             loop {
                 let now = self.clock.now().boot;
                 let left = shared.pauses.observe(now);
-                let proof = shared.view().and_then(|view| view.freshness());
-                let is_fresh = proof.is_some_and(|proof| proof.age(now).is_ok());
-                if left.is_zero() || is_fresh || shared.is_closed() {
+                if left.is_zero() || self.is_fresh() || shared.is_closed() {
                     return;
                 }
                 // The subscription's own timers stop while the machine is suspended.
