@@ -1,4 +1,4 @@
-"""Changes the root CA, the name servers and the nodes' addresses under running programs, and pauses services."""
+"""Changes the root CA, DNS and the nodes' addresses under running programs, and pauses services."""
 
 import os
 import shutil
@@ -14,7 +14,8 @@ from harness.processes import process_parents, run, serve, servers, until
 from harness.web import Handler, Server
 from programs import PYTHON, URLS, command, mint, register, response, start_service
 
-CALLERS = [*(f"{language}-client" for language in URLS), "run"]
+CALLERS = [*(f"{language}-client" for language in URLS), "run", "run-with-secret"]
+API = "http://web.test:8000/"
 NUMBERS = [1, 2, 3]
 PAUSE_SECONDS = 10
 
@@ -54,7 +55,10 @@ class Changes(unittest.TestCase):
         Server(Api, 8000, has_tls=False)
         chancery("connection add api --host http://web.test:8000 --no-secret")
         chancery("agent register coder --owner payments --grant 'connection:api GET / ttl=30s'")
-        serve("run", f"chancery agent run coder -- {PYTHON} caller http://web.test:8000/", "call:")
+        serve("run", f"chancery agent run coder -- {PYTHON} caller {API}", "call:")
+        chancery("agent secret coder --out coder.secret")
+        run_with_secret = f"chancery agent run coder --secret coder.secret -- {PYTHON} caller {API}"
+        serve("run-with-secret", f"env -u CHANCERY_PROFILE {run_with_secret}", "call:")
         serve("exporter", "chancery export out --format jsonl --interval 1s", "")
         for language, url in URLS.items():
             start_service(language)
@@ -84,6 +88,7 @@ class Changes(unittest.TestCase):
             chancery(f"{step} --ca chancery-ca")
             for profile in ["gateway", "ledger", "billing", "victim"]:
                 shutil.copy("chancery-profile/root.pem", profile)
+            chancery("agent secret coder --out new.secret && mv new.secret coder.secret")
             self.check(step)
 
     def pause(self, language: str) -> None:

@@ -5,9 +5,8 @@ import time
 
 import httpx
 import uvicorn
-from starlette.responses import Response
-
 from chancery import Auth, protect
+from starlette.responses import Response
 
 mode, url = sys.argv[1:]
 if mode == "service":

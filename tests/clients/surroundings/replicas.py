@@ -43,7 +43,7 @@ class Replicas(unittest.TestCase):
         stack = self.enterContext(ExitStack())
         for language in ["rust", "go", "rust", "go"]:
             arguments = shlex.split(command(language, "replicas", "ledger", URL))
-            with open(f"{language}-replicas.log", "a") as log:
+            with Path(f"{language}-replicas.log").open("a") as log:
                 process = subprocess.Popen(
                     arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=log, text=True, bufsize=1
                 )

@@ -89,11 +89,11 @@ fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
     output.note(&format!(
         "The cluster has a new root CA. `{}` contains the new and the previous root \
          certificate.\n\n\
-         next:\n  1. copy that file over `root.pem` in every profile and gateway directory, and \
-         create the files of `chancery platform access` again. Running programs need no restart. Go \
-         programs must have it before step 2, and need a restart if they were built with 0.10.1 or \
-         earlier\n  2. chancery node \
-         renew --all --ca {ca}\n  3. chancery root retire --ca {ca}",
+         next:\n  1. give that file to all clients, which need no restart:\n     \
+         - copy it over `root.pem` in every profile, gateway directory and instance's --dir\n     \
+         - replace each file of `agent secret` or `platform access` that is in use with a new one\n     \
+         Go programs must have it before step 2. Restart those that were built with 0.10.1 or \
+         earlier.\n  2. chancery node renew --all --ca {ca}\n  3. chancery root retire --ca {ca}",
         trusted.display(),
         ca = args.ca.display()
     ));

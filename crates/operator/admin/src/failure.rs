@@ -199,7 +199,8 @@ fn no_answer(last: &str) -> Failure {
             Kind::Local,
             "the node's certificate was not signed by the trusted root (the profile's \
              `root.pem`, or --root); check that the node belongs to this cluster, or copy the new \
-             `root.pem` if the root CA was replaced",
+             `root.pem` if the root CA was replaced. An enrolment secret or an access file has its \
+             own copy of the root, so replace that file",
         )
     } else if mentions(&[
         "certificate expired",
