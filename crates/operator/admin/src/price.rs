@@ -94,7 +94,7 @@ impl Source {
                 imported.incomplete.iter().map(String::as_str),
             ));
             notes.note_always(&format!(
-                "warning: at {}, the output or the input of these models is free, because the file has no price for it: {names}",
+                "warning: at {}, the output or the input of these models is free, because the file has no price for it: {names}. If that is wrong, run `chancery price set`",
                 list.connection
             ));
         }
