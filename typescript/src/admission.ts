@@ -15,6 +15,9 @@ import { RequestReport } from "./request-report.ts";
 import { invalidToken, Refusal, unavailable } from "./responses.ts";
 import { hasLimits } from "./tool-limits.ts";
 
+const NOT_ACCEPTED =
+  "the token is not accepted: mint a new one, or ask an operator if that is refused";
+
 export interface Policy {
   resource: string;
   scopes: string;
@@ -75,7 +78,7 @@ export class Admission {
       const further = (found?.length ?? UNREADABLE_CALLS) - 1;
       if (further > 0) await this.#throttle(token, further);
       // A client can delay its body until after a revocation.
-      if (caller.stopReason) throw invalidToken("the token is not accepted: mint a new one, or ask an operator if that is refused");
+      if (caller.stopReason) throw invalidToken(NOT_ACCEPTED);
       this.#checkTools(caller, messages);
     } catch (error) {
       const reason = error instanceof NotAllowed ? error.reason : caller.stopReason;
@@ -96,7 +99,7 @@ export class Admission {
     const missing = scopes.split(" ").find((scope) => scope && !caller.scopes.has(scope));
     if (caller.stopReason) {
       report.refuses(caller.stopReason);
-      throw invalidToken("the token is not accepted: mint a new one, or ask an operator if that is refused");
+      throw invalidToken(NOT_ACCEPTED);
     }
     if (missing) {
       report.refuses("INSUFFICIENT_SCOPE");
