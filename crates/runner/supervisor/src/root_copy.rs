@@ -158,7 +158,10 @@ mod tests {
 
     #[test]
     fn a_copy_follows_whole_changes_of_its_own_clusters_file() {
-        let [old, new, other] = [(); 3].map(|()| Identity::generate().unwrap().certificate_pem());
+        let [old, new, other] = [(); 3].map(|()| {
+            let pem = Identity::generate().unwrap().certificate_pem();
+            pem.replace('\r', "")
+        });
         let (both, home) = (format!("{new}{old}"), tempfile::tempdir().unwrap());
         let [copy, source, previous] =
             ["copy", "source", "previous"].map(|name| home.path().join(name));
