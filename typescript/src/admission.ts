@@ -15,8 +15,7 @@ import { RequestReport } from "./request-report.ts";
 import { invalidToken, Refusal, unavailable } from "./responses.ts";
 import { hasLimits } from "./tool-limits.ts";
 
-const NOT_ACCEPTED =
-  "the token is not accepted: mint a new one, or ask an operator if that is refused";
+const NOT_ACCEPTED = "the token is not accepted: mint a new one, or ask an operator if that is refused";
 
 export interface Policy {
   resource: string;
