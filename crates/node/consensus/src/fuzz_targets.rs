@@ -133,9 +133,8 @@ pub fn appended(input: &[u8]) -> bool {
 /// Checks that a vote request round-trips.
 pub fn vote_request(input: &[u8]) -> bool {
     let from = pb::VoteRequest::decode(input).map_or(0, |request| request.from);
-    message_round_trips(input, peer::read_vote_request, |request| {
-        peer::vote_request(from, &request)
-    })
+    let read = |request| peer::read_vote_request(request, crate::raft::Vote::new_committed(1, 1));
+    message_round_trips(input, read, |request| peer::vote_request(from, &request))
 }
 
 /// Checks that a vote response round-trips.

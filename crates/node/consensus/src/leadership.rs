@@ -36,7 +36,7 @@ use openraft::{
     LinearizerOption,
     async_runtime::watch::WatchReceiver as _,
     network::{RPCOption, RaftNetworkV2 as _},
-    raft::{AppendEntriesRequest, AppendEntriesResponse},
+    raft::{AppendEntriesRequest, AppendError},
 };
 use tokio::{
     sync::{Mutex, mpsc},
@@ -374,9 +374,7 @@ async fn accepts_append(network: &mut Network, vote: Vote) -> Option<bool> {
     let answer = network.append_entries(nothing, RPCOption::new(ROUND_LIMIT));
     Some(matches!(
         answer.await.ok()?,
-        AppendEntriesResponse::Success
-            | AppendEntriesResponse::PartialSuccess(_)
-            | AppendEntriesResponse::Conflict
+        Ok(_) | Err(AppendError::Conflict { .. })
     ))
 }
 

@@ -17,7 +17,7 @@
 //!   in which readers see it;
 //! - `peers`, `replication`, `peer_service`: connections with pinned keys, what Raft sends over
 //!   them, and what a node answers;
-//! - `runtime`, `election_backoff`: elections on slow disks;
+//! - `election_backoff`: elections on slow disks;
 //! - `history`: the audit log of every command, with its caller and its outcome;
 //! - `transparency_log`: the Merkle tree over the heads of the nodes' issuance logs;
 //! - `comparison`: whether the nodes' states are the same;
@@ -79,7 +79,6 @@ mod renewal_pause;
 mod replication;
 mod reply;
 mod restoration;
-mod runtime;
 mod skew;
 mod spans;
 mod start;

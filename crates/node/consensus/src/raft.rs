@@ -10,7 +10,6 @@ openraft::declare_raft_types!(
         R = Reply,
         NodeId = u64,
         Node = PeerRecord,
-        AsyncRuntime = crate::runtime::Runtime,
 );
 
 pub(crate) type CommittedLeaderId = openraft::alias::CommittedLeaderIdOf<Types>;

@@ -16,7 +16,6 @@ const RESTRICTED_LIBRARIES: &[(&str, &str)] = &[
     ("parquet", "export"),
     ("rocksdb", "storage"),
     ("openraft", "consensus"),
-    ("openraft-rt", "consensus"),
     ("ed25519-dalek", "credential"),
     ("aws-lc-sys", "credential"),
     ("p256", "credential"),

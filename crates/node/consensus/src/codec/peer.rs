@@ -3,8 +3,8 @@
 use chancery_credential::Revision;
 use chancery_wire::peer as pb;
 use openraft::raft::{
-    AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
-    TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
+    AppendEntriesRequest, AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest,
+    TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 
 use super::{
@@ -55,14 +55,18 @@ pub(crate) fn read_append(
     })
 }
 
-pub(crate) fn appended(result: &StreamAppendResult<Types>) -> pb::AppendResponse {
+pub(crate) fn appended(result: &AppendResult<Types>) -> pb::AppendResponse {
     use pb::append_response::Outcome;
     let outcome = match result {
         Ok(matching) => Outcome::Matching(pb::Matching {
             log_id: matching.as_ref().map(log_id),
         }),
-        Err(StreamAppendError::Conflict(at)) => Outcome::Conflict(log_id(at)),
-        Err(StreamAppendError::HigherVote(higher)) => Outcome::HigherVote(vote(higher)),
+        // Without the hint, the leader finds the last matching entry by binary search.
+        Err(AppendError::Conflict {
+            log_id: at,
+            hint: _,
+        }) => Outcome::Conflict(log_id(at)),
+        Err(AppendError::HigherVote(higher)) => Outcome::HigherVote(vote(higher)),
     };
     pb::AppendResponse {
         outcome: Some(outcome),
@@ -71,15 +75,18 @@ pub(crate) fn appended(result: &StreamAppendResult<Types>) -> pb::AppendResponse
 
 pub(crate) fn read_appended(
     response: pb::AppendResponse,
-) -> Result<StreamAppendResult<Types>, Undecodable> {
+) -> Result<AppendResult<Types>, Undecodable> {
     use pb::append_response::Outcome;
     let outcome = response
         .outcome
         .ok_or(Undecodable::Unknown("an append response"))?;
     Ok(match outcome {
         Outcome::Matching(matching) => Ok(read_log_id_option(matching.log_id)?),
-        Outcome::Conflict(at) => Err(StreamAppendError::Conflict(read_log_id(at)?)),
-        Outcome::HigherVote(higher) => Err(StreamAppendError::HigherVote(read_vote(Some(higher))?)),
+        Outcome::Conflict(at) => Err(AppendError::Conflict {
+            log_id: read_log_id(at)?,
+            hint: None,
+        }),
+        Outcome::HigherVote(higher) => Err(AppendError::HigherVote(read_vote(Some(higher))?)),
     })
 }
 
@@ -88,18 +95,21 @@ pub(crate) fn vote_request(from: u64, request: &VoteRequest<Types>) -> pb::VoteR
         from,
         vote: Some(vote(&request.vote)),
         last_log_id: request.last_log_id.as_ref().map(log_id),
-        leadership_transfer: request.leadership_transfer,
+        leadership_transfer: request.leadership_transfer_from.is_some(),
     }
 }
 
+/// `own` is the receiver's vote. A request does not say which leader asked for a transfer, so it counts
+/// as that leader's. This is safe, because nothing relies on Raft's leader lease (decision 0025).
 pub(crate) fn read_vote_request(
     request: pb::VoteRequest,
+    own: Vote,
 ) -> Result<VoteRequest<Types>, Undecodable> {
     let mut read = VoteRequest::new(
         read_vote(request.vote)?,
         read_log_id_option(request.last_log_id)?,
     );
-    read.leadership_transfer = request.leadership_transfer;
+    read.leadership_transfer_from = request.leadership_transfer.then_some(own);
     Ok(read)
 }
 

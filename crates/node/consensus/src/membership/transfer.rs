@@ -1,5 +1,5 @@
-//! Transfers the leadership. openraft cannot cancel a transfer: the leader serves nothing from then
-//! on. So the successor is checked first, and a transfer that does not finish ends the term.
+//! Transfers the leadership. A transfer cannot be cancelled: the leader serves nothing until the next
+//! election. So the successor is checked first, and a transfer that does not finish ends the term.
 
 use std::time::Duration;
 
@@ -80,7 +80,8 @@ impl Members {
 }
 
 /// Makes this node a follower if no election has begun in time. It can then be elected again, and
-/// may be the only voter that can.
+/// may be the only voter that can. openraft's own election after a transfer needs a majority of
+/// pre-votes, which voters with slow disks withhold.
 ///
 /// It resigns by voting for the successor in the next term. That is safe, because the response is
 /// discarded: a real request from the successor is checked like any other.

@@ -233,7 +233,8 @@ impl PeerService for Peers {
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let from = sender(&self.book, &request, request.get_ref().from)?;
-        let request = peer_codec::read_vote_request(request.into_inner()).map_err(invalid)?;
+        let own = metrics_of(&self.raft).vote;
+        let request = peer_codec::read_vote_request(request.into_inner(), own).map_err(invalid)?;
         check_vote_sender(&self.book, from, &request.vote)?;
         let response = self.raft.vote(request).await.map_err(stopped)?;
         Ok(Response::new(peer_codec::voted(&response)))
@@ -244,7 +245,8 @@ impl PeerService for Peers {
         request: Request<pb::VoteRequest>,
     ) -> Result<Response<pb::VoteResponse>, Status> {
         let from = sender(&self.book, &request, request.get_ref().from)?;
-        let request = peer_codec::read_vote_request(request.into_inner()).map_err(invalid)?;
+        let own = metrics_of(&self.raft).vote;
+        let request = peer_codec::read_vote_request(request.into_inner(), own).map_err(invalid)?;
         check_vote_sender(&self.book, from, &request.vote)?;
         let mut response = self.raft.pre_vote(request).await.map_err(stopped)?;
         // Checked last, because the request may have waited for the sync that starts a backoff.

@@ -6,7 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::StreamExt as _;
-use openraft::errors::ClientWriteError;
+use openraft::{errors::ClientWriteError, raft::WriteOption};
 use tokio::sync::{mpsc, oneshot};
 
 use super::{AttemptError, groups::in_groups, unknown};
@@ -77,7 +77,10 @@ impl Appender {
 /// remaining waiters are dropped.
 async fn write(raft: Raft, group: Vec<(EncodedCommand, Waiter)>) {
     let (commands, waiters): (Vec<_>, Vec<_>) = group.into_iter().unzip();
-    let Ok(mut results) = raft.client_write_many(commands).await else {
+    let Ok(mut results) = raft
+        .client_write_many(commands, WriteOption::default())
+        .await
+    else {
         return;
     };
     for Waiter { guards, answer } in waiters {

@@ -1,7 +1,6 @@
 //! Sends and receives Raft's traffic between nodes: log entries, heartbeats, votes and snapshots.
 
 pub(crate) mod acceptances;
-mod learner_heartbeats;
 pub(crate) mod network;
 pub(crate) mod receive_appends;
 pub(crate) mod receive_snapshot;

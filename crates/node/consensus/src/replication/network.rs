@@ -17,17 +17,14 @@ use openraft::{
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, StreamAppendError,
-        StreamAppendResult, TransferLeaderError, TransferLeaderRequest, TransferLeaderResponse,
-        VoteRequest, VoteResponse,
+        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+        TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
 use parking_lot::Mutex;
 use tonic::Status;
 
-use super::{
-    acceptances::Acceptances, learner_heartbeats, reused_stream::ReusedStream, send_snapshot,
-};
+use super::{acceptances::Acceptances, reused_stream::ReusedStream, send_snapshot};
 use crate::{
     codec::{Undecodable, peer as codec},
     election_backoff::ElectionBackoff,
@@ -39,7 +36,6 @@ use crate::{
         dialer::{Dialer, Lane, PeerClient},
     },
     raft::{Snapshot, Types, Vote},
-    runtime::disable_timeout,
     state_machine::SnapshotSource,
     transfers::Transfers,
 };
@@ -55,6 +51,9 @@ const ELECTION_LIMIT: Duration = Duration::from_secs(8);
 /// The maximum number of leadership transfer requests. At each, the successor waits up to an
 /// election timeout for its log to be flushed.
 const TRANSFER_ATTEMPTS: usize = 8;
+/// The longest delay of a heartbeat to a learner. It keeps a learner well within the time after which
+/// it counts as silent.
+const LEARNER_DELAY: Duration = Duration::from_millis(250);
 /// The initial backoff after a peer could not be reached. It doubles up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
@@ -193,7 +192,7 @@ impl Network {
         &mut self,
         input: impl Stream<Item = AppendEntriesRequest<Types>> + Send + 'static,
         option: &RPCOption,
-    ) -> Rpc<BoxStream<'static, Rpc<StreamAppendResult<Types>>>> {
+    ) -> Rpc<BoxStream<'static, Rpc<AppendResult<Types>>>> {
         // A new stream can begin with an empty append, which restarts the peer's election timer.
         if self.lane == Lane::Entries && self.is_silent.load(Ordering::Acquire) {
             let silent = Status::unavailable("this node is stepping down");
@@ -231,18 +230,21 @@ impl Network {
         Ok(Box::pin(answers.chain(end)))
     }
 
-    /// Sends one of openraft's heartbeats.
+    /// Sends one of openraft's heartbeats. openraft sends no other to this peer meanwhile, so one that
+    /// waits for the peer's disk must time out.
     async fn heartbeat(
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: &RPCOption,
-    ) -> Rpc<StreamAppendResult<Types>> {
-        if self.book.may_lead(self.target) {
-            return self.append_one(request, option).await;
+    ) -> Rpc<AppendResult<Types>> {
+        let limit = option.hard_ttl();
+        // A learner starts no election and counts for no quorum, so a voter's rate would only cost CPU
+        // time. The delay stays below the election timeout of a learner that is promoted meanwhile.
+        if !self.book.may_lead(self.target) {
+            tokio::time::sleep(limit.min(LEARNER_DELAY)).await;
         }
-        let sending = self.append_one(request, option);
-        let answer = learner_heartbeats::delayed(option.hard_ttl(), sending).await;
-        answer.unwrap_or_else(|| Err(late()))
+        let answer = tokio::time::timeout(limit, self.append_one(request, option)).await;
+        answer.unwrap_or_else(|_| Err(late()))
     }
 
     /// Sends one append, and notes whether the peer has accepted it.
@@ -250,10 +252,10 @@ impl Network {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: &RPCOption,
-    ) -> Rpc<StreamAppendResult<Types>> {
+    ) -> Rpc<AppendResult<Types>> {
         let (vote, sent_after) = (request.vote, self.acceptances.last_moment());
         let answer = self.append_in_turn(request, option).await?;
-        if !matches!(answer, Err(StreamAppendError::HigherVote(_))) {
+        if !matches!(answer, Err(AppendError::HigherVote(_))) {
             self.acceptances.note(self.target.0, vote, sent_after);
         }
         Ok(answer)
@@ -264,7 +266,7 @@ impl Network {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: &RPCOption,
-    ) -> Rpc<StreamAppendResult<Types>> {
+    ) -> Rpc<AppendResult<Types>> {
         let record = self.current_record();
         // Take the stream out, so that it is dropped with this call unless the response arrives.
         let kept = self.conversation.get_mut().take();
@@ -276,7 +278,7 @@ impl Network {
         }
         let (requests, input) = mpsc::unbounded();
         // Send the append with the call that opens the stream. Waiting for the stream first would
-        // cost a second round trip, and openraft's heartbeat timeout allows only one.
+        // cost a second round trip, and a heartbeat's timeout allows only one.
         let _ = requests.unbounded_send(request);
         let answers = self.open(input, option).await?;
         let mut conversation = ReusedStream {
@@ -334,16 +336,15 @@ impl RaftNetworkV2<Types> for Network {
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: RPCOption,
-    ) -> Rpc<AppendEntriesResponse<Types>> {
-        let answer = self.append_one(request, &option).await?;
-        Ok(AppendEntriesResponse::from(answer))
+    ) -> Rpc<AppendResult<Types>> {
+        self.append_one(request, &option).await
     }
 
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         option: RPCOption,
-    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<StreamAppendResult<Types>>>>>
+    ) -> BoxFuture<'s, Rpc<BoxStream<'s, Rpc<AppendResult<Types>>>>>
     where
         S: Stream<Item = AppendEntriesRequest<Types>> + OptionalSend + Unpin + 'static,
     {
@@ -389,7 +390,7 @@ impl RaftNetworkV2<Types> for Network {
         }
         let mut client = self.client(Lane::Control)?;
         let call = client.pre_vote(codec::vote_request(self.own.0, &request));
-        let response = self.call(RPCTypes::Vote, &option, call).await?;
+        let response = self.call(RPCTypes::PreVote, &option, call).await?;
         codec::read_voted(response).map_err(undecodable)
     }
 
@@ -444,14 +445,13 @@ fn longer(pause: Duration) -> Duration {
     (pause * 2).min(LONGEST_PAUSE)
 }
 
-/// Replaces openraft's timeout of the current request with one that allows for slow disks.
+/// Replaces the timeout that openraft suggests with one that allows for slow disks.
 fn extend_timeout(option: &RPCOption) -> RPCOption {
-    disable_timeout();
     RPCOption::new(option.hard_ttl().max(ELECTION_LIMIT))
 }
 
 /// The time limit for opening a stream. This can include connecting, for which a heartbeat's limit
-/// is too short; openraft's heartbeat worker still enforces that limit itself.
+/// is too short. [`Network::heartbeat`] still enforces that limit.
 fn setup(option: &RPCOption) -> RPCOption {
     RPCOption::new(option.hard_ttl().max(ANSWER_LIMIT))
 }

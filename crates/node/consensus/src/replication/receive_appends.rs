@@ -8,7 +8,7 @@ use std::{sync::Arc, time::Duration};
 use futures::{Stream, StreamExt as _, stream};
 use openraft::{
     errors::{Fatal, RaftError},
-    raft::{AppendEntriesRequest, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendResult},
 };
 
 use crate::{
@@ -20,7 +20,7 @@ use crate::{
 const GRACE: Duration = Duration::from_millis(20);
 
 type Request = AppendEntriesRequest<Types>;
-type Response = Result<StreamAppendResult<Types>, Fatal<Types>>;
+type Response = Result<AppendResult<Types>, Fatal<Types>>;
 
 /// Passes appends to Raft and yields the responses in order, up to the first failure. Heartbeats
 /// are handled one by one; from the first append with entries, openraft pipelines the rest.
@@ -64,10 +64,7 @@ async fn heartbeat(raft: &Raft, backoff: &ElectionBackoff, request: Request) -> 
     };
     tokio::select! {
         biased;
-        response = raft.append_entries(request) => match response {
-            Ok(response) => Ok(response.into_stream_result(previous, previous)),
-            Err(RaftError::Fatal(fatal)) => Err(fatal),
-        },
+        response = raft.append_entries(request) => response.map_err(|RaftError::Fatal(fatal)| fatal),
         true = is_acceptable => Ok(Ok(previous)),
     }
 }

@@ -4,7 +4,7 @@ use futures::{StreamExt as _, channel::mpsc};
 use openraft::{
     base::BoxStream,
     errors::RPCError,
-    raft::{AppendEntriesRequest, StreamAppendResult},
+    raft::{AppendEntriesRequest, AppendResult},
 };
 
 use crate::{peer_record::PeerRecord, raft::Types};
@@ -16,7 +16,7 @@ pub(super) struct ReusedStream {
     /// The peer's addresses and key at the time when this stream was opened.
     pub(super) record: PeerRecord,
     pub(super) requests: mpsc::UnboundedSender<AppendEntriesRequest<Types>>,
-    pub(super) answers: BoxStream<'static, Result<StreamAppendResult<Types>, RPCError<Types>>>,
+    pub(super) answers: BoxStream<'static, Result<AppendResult<Types>, RPCError<Types>>>,
 }
 
 impl ReusedStream {
@@ -24,15 +24,13 @@ impl ReusedStream {
     pub(super) async fn append(
         &mut self,
         request: AppendEntriesRequest<Types>,
-    ) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+    ) -> Option<Result<AppendResult<Types>, RPCError<Types>>> {
         self.requests.unbounded_send(request).ok()?;
         self.answer().await
     }
 
     /// The answer to the append that was sent last; `None` if the stream has ended.
-    pub(super) async fn answer(
-        &mut self,
-    ) -> Option<Result<StreamAppendResult<Types>, RPCError<Types>>> {
+    pub(super) async fn answer(&mut self) -> Option<Result<AppendResult<Types>, RPCError<Types>>> {
         self.answers.next().await
     }
 }
