@@ -60,6 +60,11 @@ pub(crate) enum LeaseDenied {
     Copy(Process),
     #[error("{0} has released its read leases")]
     Ended(Process),
+    #[error(
+        "it has not applied revision {0} within the duration of a read lease: check that the leader \
+         can connect to its peer address, and check its disk"
+    )]
+    Behind(Revision),
 }
 
 /// The parameters with which a leader starts the ledger of its term.
@@ -101,6 +106,9 @@ struct LeaseRow {
     /// The leases that this leader gave to the node's newest process, and to those before it, which
     /// have ended.
     newest: Option<NewestProcess>,
+    /// A revision that the leader had applied when it recorded a lease, and when that lease expires.
+    /// It is replaced once the node has reported it.
+    due: Option<(Revision, BootTime)>,
 }
 
 #[derive(Clone, Debug)]
@@ -118,7 +126,24 @@ impl LeaseRow {
             earlier_leaders_until,
             former_key,
             newest: None,
+            due: None,
         }
+    }
+
+    /// Refuses a node that is more than one lease behind. It could not use the new lease, but every
+    /// change would wait for that lease to expire.
+    fn check_keeps_up(
+        &mut self,
+        reported: Option<Revision>,
+        lease: &PendingLease,
+    ) -> Result<(), LeaseDenied> {
+        let is_missing = |(due, _): &(Revision, BootTime)| reported.is_some_and(|it| it < *due);
+        match self.due.filter(is_missing) {
+            Some((due, until)) if until <= lease.now => return Err(LeaseDenied::Behind(due)),
+            Some(_) => {}
+            None => self.due = Some((lease.applied, lease.until)),
+        }
+        Ok(())
     }
 
     /// Until when the node may have answered verifiers from a state without the revision.
@@ -191,6 +216,7 @@ impl LeaseLedger {
         // A node without a row was admitted after this ledger began.
         let row = self.rows.entry(node);
         let row = row.or_insert_with(|| LeaseRow::until(NEVER, Leases::default()));
+        row.check_keeps_up(self.reports.get(&node).map(|it| it.report.applied), lease)?;
         let newest = row.newest.get_or_insert_with(|| NewestProcess {
             process,
             leases: Leases::default(),

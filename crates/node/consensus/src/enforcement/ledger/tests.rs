@@ -456,3 +456,26 @@ fn a_node_with_one_unexpired_lease_is_not_listed_as_expired() {
         (vec![3], vec![1, 2])
     );
 }
+
+#[test]
+fn a_node_that_stays_behind_gets_no_lease_and_delays_no_later_change() {
+    let mut ledger = led_since(at(0));
+    let ask = |ledger: &mut LeaseLedger, reported, applied, ms| {
+        ledger.record_report(node(2), report(1, reported));
+        let lease = given(Revision(applied), at(ms), at(ms).plus(W));
+        ledger.record(node(2), process(1), &lease)
+    };
+    // A node that is always one change behind keeps its leases.
+    for step in 1..=9 {
+        ask(&mut ledger, step - 1, step, step * 1_000).unwrap();
+    }
+    ask(&mut ledger, 8, 9, 11_444).unwrap();
+    for ms in [11_445, 60_000] {
+        let refused = Err(LeaseDenied::Behind(Revision(9)));
+        assert_eq!(ask(&mut ledger, 8, 9, ms), refused);
+    }
+    let outstanding = ledger.outstanding(R, R, at(60_001), VERIFIER_EXPIRY);
+    let progress = ledger.progress(&outstanding, at(60_001));
+    assert_eq!(progress, EnforcementProgress::default());
+    ask(&mut ledger, 9, 10, 60_002).unwrap();
+}
