@@ -100,7 +100,8 @@ impl Stop {
         }
     }
 
-    /// Converts the response for display without waiting. Warns if the audit reason was truncated.
+    /// Converts the response for display without waiting. Warns if the audit reason was truncated,
+    /// and names the nodes that delayed the response.
     pub fn view(&self, committed: Option<api::Committed>) -> Result<CommittedView, Failure> {
         if committed
             .as_ref()
@@ -108,7 +109,14 @@ impl Stop {
         {
             self.report("the reason is too long, so the audit log keeps only its beginning");
         }
-        CommittedView::of(committed)
+        let view = CommittedView::of(committed)?;
+        for node in &view.waited_out {
+            self.report(&format!(
+                "node {node} did not confirm the change, so the command waited for its read lease to \
+                 expire: `chancery doctor` shows what is wrong with it"
+            ));
+        }
+        Ok(view)
     }
 
     /// Waits for the change to be enforced. Unless the command line sets a limit, the wait for
