@@ -3,7 +3,7 @@
 use std::{
     fmt,
     fs::{self, File},
-    io::{self, BufReader, Read},
+    io::{self, BufReader, Read, Seek as _, SeekFrom},
     os::unix::fs::OpenOptionsExt as _,
     path::Path,
 };
@@ -24,6 +24,19 @@ const FRAME_HEADER: usize = 18;
 pub(super) enum Contents {
     Plain(BufReader<File>),
     Compressed(Box<Decoder<'static, BufReader<File>>>),
+    /// The file was closed, and reads as empty.
+    Closed,
+}
+
+impl Contents {
+    /// Moves a new reader to `offset`, or to the end of a shorter segment.
+    pub(super) fn skip_to(&mut self, offset: u64) -> io::Result<()> {
+        match self {
+            Self::Plain(file) => file.seek(SeekFrom::Start(offset)),
+            _ => io::copy(&mut self.take(offset), &mut io::sink()),
+        }
+        .map(drop)
+    }
 }
 
 impl fmt::Debug for Contents {
@@ -31,6 +44,7 @@ impl fmt::Debug for Contents {
         f.write_str(match self {
             Self::Plain(_) => "Plain",
             Self::Compressed(_) => "Sealed",
+            Self::Closed => "Closed",
         })
     }
 }
@@ -45,6 +59,7 @@ impl Read for Contents {
                 Err(error) if error.raw_os_error().is_none() => Ok(0),
                 read => read,
             },
+            Self::Closed => Ok(0),
         }
     }
 }

@@ -77,7 +77,7 @@ pub use inherited::{InheritedLog, LogFile, Receipt, inherited_directory, inherit
 pub use issued::{GrantUsed, Issued};
 pub use limits::{Bound, RecordLimits};
 pub use network::Network;
-pub use proving::{next_head, prove};
+pub use proving::{HeadPosition, next_head, prove};
 pub use recorder::{RecordError, Recorder};
 pub use refusals::Refused;
 pub use rollups::{HourlyRollupKey, ROLLUPS_KEEP_MS, sums};

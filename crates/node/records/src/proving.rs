@@ -18,6 +18,11 @@ use super::{
     walk::segments,
 };
 
+/// Where [`next_head`] stopped reading, so that the next call hashes only newer records. Changes to
+/// older ones are found by comparing them with their committed heads.
+#[derive(Debug, Default)]
+pub struct HeadPosition(Option<SegmentReader>);
+
 /// Computes the next head to commit: that of the first segment with records after `noted`, the
 /// segment and record count of the last committed head. `present` is the end of the synced records.
 /// Returns `None` if everything up to `present` is committed.
@@ -30,6 +35,7 @@ pub fn next_head(
     directory: &Path,
     noted: Option<(u64, u64)>,
     present: &RecordsHead,
+    position: &mut HeadPosition,
     is_wanted: &dyn Fn() -> bool,
 ) -> io::Result<Option<RecordsHead>> {
     let from = noted.map_or(0, |(segment, _)| segment);
@@ -52,12 +58,23 @@ pub fn next_head(
         }
         let mut tree = TreeBuilder::default();
         let first = noted.map_or(0, |(_, records)| records);
-        let read = read(directory, &end, is_wanted, &mut |number, record, names| {
-            if number >= first {
-                tree.add(number, record, names);
-            }
-            ControlFlow::Continue(())
-        })?;
+        // The previous head may not have been committed.
+        position.0.take_if(|it| {
+            let next = it.header().records_before + it.records_read();
+            noted != Some((it.header().segment, next))
+        });
+        let read = read_from(
+            position,
+            directory,
+            &end,
+            is_wanted,
+            &mut |number, record, names| {
+                if number >= first {
+                    tree.add(number, record, names);
+                }
+                ControlFlow::Continue(())
+            },
+        )?;
         let is_present = *segment == present.segment;
         if (read == Read::Gone && !is_present) || (read == Read::Whole && tree.first.is_none()) {
             continue;
@@ -161,7 +178,28 @@ fn read(
     is_wanted: &dyn Fn() -> bool,
     each: &mut dyn FnMut(u64, &Record, &Names) -> ControlFlow<()>,
 ) -> io::Result<Read> {
-    let mut reader = match SegmentReader::open(directory, end.segment, end.length) {
+    read_from(
+        &mut HeadPosition::default(),
+        directory,
+        end,
+        is_wanted,
+        each,
+    )
+}
+
+/// Like [`read`], but begins at `position`, and moves it to `end` if the segment matches.
+fn read_from(
+    position: &mut HeadPosition,
+    directory: &Path,
+    end: &RecordsHead,
+    is_wanted: &dyn Fn() -> bool,
+    each: &mut dyn FnMut(u64, &Record, &Names) -> ControlFlow<()>,
+) -> io::Result<Read> {
+    let opened = match position.0.take() {
+        Some(reader) => reader.resume(directory, end.length),
+        None => SegmentReader::open(directory, end.segment, end.length),
+    };
+    let mut reader = match opened {
         Ok(reader) => reader,
         Err(OpenError::Damaged(_)) => return Ok(Read::Changed),
         Err(OpenError::Io(error)) if error.kind() == io::ErrorKind::NotFound => {
@@ -183,7 +221,10 @@ fn read(
                     }
                 }
             }
-            Step::End if reader.end().hash == end.hash => return Ok(Read::Whole),
+            Step::End if reader.end().hash == end.hash => {
+                position.0 = Some(reader.suspend());
+                return Ok(Read::Whole);
+            }
             Step::End | Step::Torn | Step::Damaged(_) => return Ok(Read::Changed),
             Step::Refusals | Step::Gap(_) | Step::Deleted(_) | Step::Passed => {}
         }

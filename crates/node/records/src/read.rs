@@ -76,6 +76,25 @@ impl SegmentReader<Contents> {
         let (contents, bytes) = files::open(directory, segment).map_err(OpenError::Io)?;
         Self::begin(contents, bytes, segment, length)
     }
+
+    /// Closes the file, and keeps what [`Self::resume`] needs.
+    pub(super) fn suspend(mut self) -> Self {
+        (*self.input.get_mut(), self.payload) = (Contents::Closed, Vec::new());
+        self
+    }
+
+    /// Opens the segment again, to read from the next frame up to its first `length` bytes.
+    ///
+    /// # Errors
+    /// [`OpenError`].
+    pub(super) fn resume(mut self, directory: &Path, length: u64) -> Result<Self, OpenError> {
+        let opened = files::open(directory, self.header.segment);
+        let (mut contents, file_bytes) = opened.map_err(OpenError::Io)?;
+        contents.skip_to(self.offset).map_err(OpenError::Io)?;
+        self.input = contents.take(length.saturating_sub(self.offset));
+        self.file_bytes = file_bytes;
+        Ok(self)
+    }
 }
 
 impl<R: Read> SegmentReader<R> {

@@ -12,7 +12,7 @@ use std::{
 
 use chancery_authority::{Actor, Command, Evidence, ISSUANCE_LOG_HEADS_SINCE, RecordsHead, State};
 use chancery_consensus::{Consensus, Proposal};
-use chancery_records::{Recorder, next_head};
+use chancery_records::{HeadPosition, Recorder, next_head};
 use tokio::{
     sync::{Mutex, oneshot},
     time::MissedTickBehavior,
@@ -40,6 +40,7 @@ pub struct LogHeads {
     directory: PathBuf,
     /// The segment and record count of the last committed head; `None` if unknown.
     noted: Mutex<Option<(u64, u64)>>,
+    position: Arc<parking_lot::Mutex<HeadPosition>>,
 }
 
 impl LogHeads {
@@ -49,6 +50,7 @@ impl LogHeads {
             recorder,
             directory,
             noted: Mutex::new(None),
+            position: Arc::default(),
         }
     }
 
@@ -133,14 +135,14 @@ impl LogHeads {
         present: RecordsHead,
         urgency: Urgency,
     ) -> io::Result<Option<RecordsHead>> {
-        let directory = self.directory.clone();
+        let (directory, position) = (self.directory.clone(), self.position.clone());
         let (answer, answered) = oneshot::channel();
         let reading = move || {
             if urgency == Urgency::None {
                 chancery_machine::lower_thread_priority();
             }
             let is_wanted = || !answer.is_closed();
-            let read = next_head(&directory, last, &present, &is_wanted);
+            let read = next_head(&directory, last, &present, &mut position.lock(), &is_wanted);
             let _ = answer.send(read);
         };
         thread::Builder::new()

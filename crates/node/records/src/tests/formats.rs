@@ -124,7 +124,13 @@ fn a_segment_that_a_downgraded_build_could_not_read_is_still_searched_and_verifi
     assert_eq!((report.damage, report.records), (Vec::new(), 6));
     assert_eq!(report.gaps[0].1.cause, Cause::Rollback);
     assert_eq!(node.find(&Filter::default()).len(), 6);
-    let head = next_head(node.path(), None, &recorder.head().unwrap(), &|| true);
+    let head = next_head(
+        node.path(),
+        None,
+        &recorder.head().unwrap(),
+        &mut Default::default(),
+        &|| true,
+    );
     let head = head.unwrap().unwrap();
     assert_eq!((head.segment, head.records), (1, 5));
     assert!(head.tree.is_some(), "its mints can be proved");

@@ -3,7 +3,7 @@
 use chancery_transparency::{Head, MintProof, TlogProof, TreeHead, leaf_hash};
 
 use super::*;
-use crate::{RecordsHead, next_head, prove};
+use crate::{HeadPosition, RecordsHead, next_head, prove};
 
 const WANTED: &dyn Fn() -> bool = &|| true;
 
@@ -22,9 +22,14 @@ fn noted(head: &RecordsHead) -> Head {
 }
 
 /// Collects all heads up to `present`, as a node does every minute.
-fn note(node: &TestNode, present: &RecordsHead, heads: &mut Vec<Head>) {
+fn note(
+    node: &TestNode,
+    present: &RecordsHead,
+    position: &mut HeadPosition,
+    heads: &mut Vec<Head>,
+) {
     let last = |heads: &[Head]| heads.last().map(|last| (last.segment, last.records));
-    while let Some(head) = next_head(node.path(), last(heads), present, WANTED).unwrap() {
+    while let Some(head) = next_head(node.path(), last(heads), present, position, WANTED).unwrap() {
         heads.push(noted(&head));
     }
 }
@@ -38,7 +43,7 @@ fn minted(limits: RecordLimits) -> (TestNode, Vec<TokenId>, Vec<Head>) {
     let (mut tokens, mut heads) = (Vec::new(), Vec::new());
     for process in 1..=2 {
         let records = node.start(process, 1);
-        let recorder = records.recorder().clone();
+        let (recorder, mut position) = (records.recorder().clone(), HeadPosition::default());
         for _ in 0..5 {
             for agent in 0..3 {
                 tokens.extend(mint(&recorder, agent, 17));
@@ -49,10 +54,10 @@ fn minted(limits: RecordLimits) -> (TestNode, Vec<TokenId>, Vec<Head>) {
             until("its records were synced", || {
                 recorder.head().is_some_and(synced)
             });
-            note(&node, &recorder.head().unwrap(), &mut heads);
+            note(&node, &recorder.head().unwrap(), &mut position, &mut heads);
         }
         close(records);
-        note(&node, &recorder.head().unwrap(), &mut heads);
+        note(&node, &recorder.head().unwrap(), &mut position, &mut heads);
     }
     assert!(heads.last().unwrap().segment > 4, "{heads:?}");
     (node, tokens, heads)
@@ -117,20 +122,39 @@ fn rewritten_records_yield_no_proof() {
     }
     // A validly rewritten segment still gets a Merkle root; a damaged or missing one gets none.
     let last = noted_end(&heads);
-    let head = next_head(node.path(), None, &last, WANTED)
-        .unwrap()
-        .unwrap();
+    let head = next_head(
+        node.path(),
+        None,
+        &last,
+        &mut HeadPosition::default(),
+        WANTED,
+    )
+    .unwrap()
+    .unwrap();
     assert!(
         head.tree.is_some(),
         "the first segment is whole, though another"
     );
     fs::write(node.segment(1), b"").unwrap();
-    let damaged = next_head(node.path(), None, &last, WANTED)
-        .unwrap()
-        .unwrap();
+    let damaged = next_head(
+        node.path(),
+        None,
+        &last,
+        &mut HeadPosition::default(),
+        WANTED,
+    )
+    .unwrap()
+    .unwrap();
     assert_eq!((damaged.segment, damaged.tree), (1, None));
     fs::remove_dir_all(node.path()).unwrap();
-    let gone = next_head(node.path(), None, &last, WANTED).unwrap();
+    let gone = next_head(
+        node.path(),
+        None,
+        &last,
+        &mut HeadPosition::default(),
+        WANTED,
+    )
+    .unwrap();
     assert_eq!(gone, Some(last));
 }
 
@@ -162,9 +186,52 @@ fn a_leaf_is_the_json_of_its_mint() {
 }
 
 #[test]
+fn a_head_continues_where_the_last_committed_one_ended() {
+    let node = TestNode::with(plain());
+    let records = node.start(1, 1);
+    let recorder = records.recorder().clone();
+    let [first, second] = [50, 100].map(|all| {
+        mint(&recorder, 1, 50);
+        until("its records were synced", || {
+            recorder.head().is_some_and(|it| it.records == all)
+        });
+        recorder.head().unwrap()
+    });
+    close(records);
+    let noted = Some((first.segment, first.records));
+    let tree = |noted, present, position: &mut HeadPosition| {
+        let head = next_head(node.path(), noted, present, position, WANTED);
+        head.unwrap().unwrap().tree
+    };
+    let expected = [(None, &second), (noted, &second)]
+        .map(|(noted, present)| tree(noted, present, &mut HeadPosition::default()));
+    assert!(expected.iter().all(Option::is_some));
+    let [mut uncommitted, mut in_plain, mut in_sealed] = [(); 3].map(|()| {
+        let mut position = HeadPosition::default();
+        tree(None, &first, &mut position).unwrap();
+        position
+    });
+    assert_eq!(tree(None, &second, &mut uncommitted), expected[0]);
+
+    // Reading the earlier records again would fail.
+    let mut bytes = fs::read(node.segment(first.segment)).unwrap();
+    bytes[..first.length as usize].fill(0);
+    fs::write(node.segment(first.segment), bytes).unwrap();
+    assert_eq!(tree(noted, &second, &mut in_plain), expected[1]);
+    crate::files::seal(node.path(), first.segment).unwrap();
+    assert_eq!(tree(noted, &second, &mut in_sealed), expected[1]);
+}
+
+#[test]
 fn cancelling_next_head_returns_an_interrupted_error() {
     let (node, _, heads) = minted(plain());
-    let ended = next_head(node.path(), None, &noted_end(&heads), &|| false);
+    let ended = next_head(
+        node.path(),
+        None,
+        &noted_end(&heads),
+        &mut HeadPosition::default(),
+        &|| false,
+    );
     assert_eq!(ended.unwrap_err().kind(), std::io::ErrorKind::Interrupted);
 }
 
