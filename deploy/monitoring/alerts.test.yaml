@@ -468,6 +468,23 @@ tests:
               action: >-
                 The node's log has the error. Check its disk.
 
+  - name: a higher rate of calls shortens their retention
+    interval: 1m
+    input_series:
+      - series: 'chancery_call_log_retention_seconds{instance="n1"}'
+        values: '86400x5 4200x10'
+    alert_rule_test:
+      - { eval_time: 8m, alertname: ChanceryCallRetentionShort }
+      - eval_time: 12m
+        alertname: ChanceryCallRetentionShort
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: n1 }
+            exp_annotations:
+              summary: >-
+                n1 keeps calls for less than two hours, and then deletes them even if they were not exported.
+              action: >-
+                Raise `calls.keep_bytes` in `node.toml`. The call log also uses at most a quarter of the disk.
+
   - name: one gateway has no egress, and another rarely fails
     interval: 1m
     input_series:

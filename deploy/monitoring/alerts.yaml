@@ -194,6 +194,18 @@ groups:
           action: >-
             The node's log has the error. Check its disk.
 
+      # Above this retention, ChanceryExportDown and ChanceryExportBehind fire long before records are deleted.
+      - alert: ChanceryCallRetentionShort
+        expr: chancery_call_log_retention_seconds < 7200
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: >-
+            {{ $labels.instance }} keeps calls for less than two hours, and then deletes them even if they were not exported.
+          action: >-
+            Raise `calls.keep_bytes` in `node.toml`. The call log also uses at most a quarter of the disk.
+
       - alert: ChanceryTokenForged
         expr: increase(chancery_tokens_beyond_total[15m]) > 0
         labels:

@@ -32,6 +32,9 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENT_AGE: Duration = Duration::from_secs(3_600);
 /// The free space that the call log leaves: twice the level at which a node warns about its disk.
 const SPARE_BYTES: u64 = 1 << 30;
+/// The period whose write rate predicts the retention, and the least of it that is needed.
+const RATE_WINDOW_MS: u64 = 600_000;
+const MIN_RATE_WINDOW_MS: u64 = 60_000;
 /// How long the writer refuses batches after an I/O error.
 const RETRY_AFTER: Duration = Duration::from_secs(10);
 
@@ -284,7 +287,18 @@ impl Writer {
         {
             self.begin_segment(now_ms)?;
         }
+        self.report_retention(now_ms);
         self.delete_old(expired_ms)
+    }
+
+    fn report_retention(&self, now_ms: u64) {
+        let catalog = self.catalog.read();
+        let open = catalog.open.iter().map(|(_, index)| &index.summary);
+        let newest_first = open.chain(catalog.closed.values().rev());
+        let segments = newest_first.map(|it| (it.created_ms, it.disk_bytes()));
+        let seconds = retention_seconds(segments, self.keep_bytes, now_ms);
+        gauge!("chancery_call_log_retention_seconds")
+            .set(seconds.min(self.limits.keep_seconds) as f64);
     }
 
     /// Deletes the oldest segments while they exceed the quota, or ended before `expired_ms`.
@@ -311,6 +325,34 @@ impl Writer {
             files::remove(&self.directory, number)?;
         }
     }
+}
+
+/// How long it takes to write `keep_bytes` at the recent rate. `segments` are the creation times and
+/// sizes, newest first.
+fn retention_seconds(
+    segments: impl Iterator<Item = (u64, u64)>,
+    keep_bytes: u64,
+    now_ms: u64,
+) -> u64 {
+    let (mut bytes, mut period_ms) = (0_u64, 0);
+    for (created_ms, size) in segments {
+        (bytes, period_ms) = (
+            bytes.saturating_add(size),
+            now_ms.saturating_sub(created_ms),
+        );
+        if period_ms >= RATE_WINDOW_MS {
+            break;
+        }
+    }
+    // A short burst counts as spread over a minute, unless it has filled the quota already.
+    if bytes < keep_bytes / 2 {
+        period_ms = period_ms.max(MIN_RATE_WINDOW_MS);
+    }
+    let scaled = u128::from(keep_bytes) * u128::from(period_ms) / 1_000;
+    let seconds = scaled.checked_div(bytes.into());
+    seconds
+        .and_then(|it| it.try_into().ok())
+        .unwrap_or(u64::MAX)
 }
 
 /// The summary of a closed segment, whose index is rebuilt if necessary.
@@ -376,6 +418,24 @@ fn allowance(disk: Disk, keep_bytes: u64) -> (u64, bool) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn retention_follows_the_recent_rate_and_not_the_age_of_the_oldest_call() {
+        const NOW_S: u64 = 1_000_000;
+        // Each segment's age in seconds and its size, with a quota of 6,000 bytes.
+        for (segments, expected) in [
+            (&[][..], u64::MAX),
+            (&[(1, 10)], 36_000),
+            (&[(300, 500), (600, 500), (900_000, 10)], 3_600),
+            (&[(3_000, 1), (3_010, 5_000)], 18_000_000),
+            (&[(5, 3_000), (10, 3_000)], 10),
+        ] {
+            let dated = segments
+                .iter()
+                .map(|(age, size)| ((NOW_S - age) * 1_000, *size));
+            assert_eq!(retention_seconds(dated, 6_000, NOW_S * 1_000), expected);
+        }
+    }
 
     #[test]
     fn the_call_log_leaves_spare_space_and_uses_at_most_a_quarter_of_the_disk() {

@@ -1,18 +1,36 @@
-//! Finds exporters that have stopped or fallen behind.
+//! Finds exporters that have stopped or fallen behind, and those that retention is about to overtake.
 
-use std::{collections::BTreeMap, path::Path};
+use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use chancery_client::{Client, api};
 use futures::future::join_all;
 
-use super::{examination::duration, finding::Finding};
+use super::{
+    examination::{NodeReport, duration},
+    finding::Finding,
+};
 use crate::shell::shell_word;
 
 /// An exporter reports every 15 s.
 const SILENT_MS: u64 = 60_000;
 const DELAYED_MS: u64 = 300_000;
+/// The shortest retention that leaves time to repair an exporter.
+const SHORT_RETENTION_S: u64 = 7_200;
+const KEEP_MORE: &str = "raise `calls.keep_bytes` in the node's `node.toml`; the call log also uses at \
+    most a quarter of the disk";
 
-pub(super) async fn check(clients: impl Iterator<Item = &Client>) -> Vec<Finding> {
+pub(super) async fn check(
+    clients: impl Iterator<Item = &Client>,
+    nodes: &[NodeReport],
+) -> Vec<Finding> {
+    let retention = nodes.iter().filter_map(|node| {
+        let seconds = node.metrics.get("chancery_call_log_retention_seconds")?;
+        Some((
+            Duration::try_from_secs_f64(seconds).ok()?.as_secs(),
+            node.name(),
+        ))
+    });
+    let shortest = retention.min();
     let request = api::ListExportersRequest::default;
     let lists = join_all(clients.map(|it| it.send(request()).into_future())).await;
     // A node of an older release does not have the method.
@@ -22,17 +40,30 @@ pub(super) async fn check(clients: impl Iterator<Item = &Client>) -> Vec<Finding
             .flatten()
             .flat_map(|it| it.exporters)
             .collect(),
+        shortest,
     )
 }
 
-/// Checks the newest report of each exporter, because it may not reach every node.
-fn findings(mut reports: Vec<api::ExporterStatus>) -> Vec<Finding> {
+/// Checks the newest report of each exporter, because it may not reach every node. `shortest` is the
+/// shortest retention of calls in seconds, with its node.
+fn findings(mut reports: Vec<api::ExporterStatus>, shortest: Option<(u64, &str)>) -> Vec<Finding> {
     reports.sort_by_key(|it| std::cmp::Reverse(it.age_ms));
     let newest = BTreeMap::from_iter(reports.iter().map(|it| ((&it.destination, &it.state), it)));
-    newest.into_values().filter_map(finding).collect()
+    let mut findings = Vec::from_iter(newest.values().filter_map(|it| finding(it, shortest)));
+    if let Some((seconds, node)) = shortest
+        && seconds < SHORT_RETENTION_S
+        && !newest.is_empty()
+    {
+        let what = format!(
+            "at the present rate, the node keeps calls for only {}, so a longer outage of an exporter loses records",
+            duration(seconds)
+        );
+        findings.push(Finding::warning(Some(node), what, KEEP_MORE));
+    }
+    findings
 }
 
-fn finding(report: &api::ExporterStatus) -> Option<Finding> {
+fn finding(report: &api::ExporterStatus, shortest: Option<(u64, &str)>) -> Option<Finding> {
     let mut destination = shell_word(Path::new(&report.destination));
     if !report.state.is_empty() {
         destination += &format!(" --state {}", shell_word(Path::new(&report.state)));
@@ -53,11 +84,21 @@ fn finding(report: &api::ExporterStatus) -> Option<Finding> {
     } else {
         return None;
     };
-    Some(Finding::warning(
-        None,
-        format!("the exporter to {destination} {what}"),
-        next,
-    ))
+    let what = format!("the exporter to {destination} {what}");
+    let behind_s = report.age_ms.saturating_add(report.delay_ms) / 1_000;
+    Some(
+        match shortest.filter(|(seconds, _)| behind_s >= seconds / 2) {
+            Some((seconds, node)) => {
+                let kept = duration(seconds);
+                Finding::fault(
+                    None,
+                    format!("{what}, and {node} deletes calls after {kept}"),
+                    next,
+                )
+            }
+            None => Finding::warning(None, what, next),
+        },
+    )
 }
 
 #[cfg(test)]
@@ -72,11 +113,31 @@ mod tests {
             report.age_ms = age_ms;
             report
         });
-        let [found] = <[Finding; 1]>::try_from(findings(reports.into())).unwrap();
+        let [found] = <[Finding; 1]>::try_from(findings(reports.into(), None)).unwrap();
         assert!(
             found.next.contains("export - --state /a --retire"),
             "{found:?}"
         );
+    }
+
+    #[test]
+    fn retention_is_reported_before_it_overtakes_an_exporter() {
+        use super::super::finding::Severity::{Fault, Warning};
+        for (delay_s, retention_s, expected) in [
+            (None, 60, &[][..]),
+            (Some(10), 7_200, &[]),
+            (Some(10), 4_200, &[Warning]),
+            (Some(3_599), 7_200, &[Warning]),
+            (Some(3_600), 7_200, &[Fault]),
+        ] {
+            let reports = delay_s.map(|delay_s: u64| {
+                let mut report = api::ExporterStatus::default();
+                (report.destination, report.delay_ms) = ("/history".to_owned(), delay_s * 1_000);
+                report
+            });
+            let found = findings(Vec::from_iter(reports), Some((retention_s, "n1")));
+            assert_eq!(Vec::from_iter(found.iter().map(|it| it.severity)), expected);
+        }
     }
 
     #[test]
@@ -87,7 +148,7 @@ mod tests {
                 (report.destination, report.age_ms) = ("/my history".to_owned(), *age_ms);
                 report
             };
-            findings(ages.iter().map(report).collect())
+            findings(ages.iter().map(report).collect(), None)
         };
         assert_eq!(found(&[900_000, 10_000, 900_000]), []);
         let found = found(&[900_000, 120_000]);

@@ -122,7 +122,7 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     let mut findings = examine(&nodes);
     findings.extend(only_reachable_by_peers);
     if let Some((_, client)) = serving {
-        findings.extend(exporters::check(reachable.into_iter()).await);
+        findings.extend(exporters::check(reachable.into_iter(), &nodes).await);
         findings.extend(gateways::check(client, args.published.as_ref(), output).await);
         findings.extend(clients::check(client, &nodes, output).await);
         let mut versions = nodes

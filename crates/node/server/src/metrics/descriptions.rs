@@ -362,6 +362,12 @@ const CALLS: &[Metric] = &[
         "chancery_call_log_bytes",
         "Size of this node's call log on disk.",
     ),
+    metric(
+        Gauge,
+        "chancery_call_log_retention_seconds",
+        "How long this node will keep a call if calls keep arriving at the rate of the last ten \
+         minutes, in seconds.",
+    ),
 ];
 
 const CONNECTIONS: &[Metric] = &[
