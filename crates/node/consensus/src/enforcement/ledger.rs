@@ -61,10 +61,10 @@ pub(crate) enum LeaseDenied {
     #[error("{0} has released its read leases")]
     Ended(Process),
     #[error(
-        "it has not applied revision {0} within the duration of a read lease: check that the leader \
-         can connect to its peer address, and check its disk"
+        "it is too far behind the leader: check that the leader can connect to its peer address, and \
+         check its disk"
     )]
-    Behind(Revision),
+    Behind,
 }
 
 /// The parameters with which a leader starts the ledger of its term.
@@ -106,9 +106,11 @@ struct LeaseRow {
     /// The leases that this leader gave to the node's newest process, and to those before it, which
     /// have ended.
     newest: Option<NewestProcess>,
-    /// A revision that the leader had applied when it recorded a lease, and when that lease expires.
-    /// It is replaced once the node has reported it.
-    due: Option<(Revision, BootTime)>,
+    /// A revision that the leader has applied, and by when the node must report it. It is replaced
+    /// once the node has.
+    due: (Revision, BootTime),
+    /// Whether the node has missed such a deadline, and has met none since.
+    is_behind: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -117,6 +119,10 @@ struct NewestProcess {
     leases: Leases,
 }
 
+/// How long a node may take to report a revision. It exceeds the timeout of a lease request, within
+/// which the node must apply the revision to use its lease.
+const MAX_LAG: Duration =
+    crate::renewal_pause::LEASE_TIMEOUT.saturating_add(Duration::from_millis(500));
 /// Earlier than any lease.
 const NEVER: BootTime = BootTime(0);
 
@@ -126,24 +132,32 @@ impl LeaseRow {
             earlier_leaders_until,
             former_key,
             newest: None,
-            due: None,
+            due: (Revision(0), NEVER),
+            is_behind: false,
         }
     }
 
-    /// Refuses a node that is more than one lease behind. It could not use the new lease, but every
-    /// change would wait for that lease to expire.
+    /// Refuses a node that applies changes too late. It could not use the new lease, but every change
+    /// would wait for that lease to expire.
     fn check_keeps_up(
         &mut self,
         reported: Option<Revision>,
         lease: &PendingLease,
     ) -> Result<(), LeaseDenied> {
-        let is_missing = |(due, _): &(Revision, BootTime)| reported.is_some_and(|it| it < *due);
-        match self.due.filter(is_missing) {
-            Some((due, until)) if until <= lease.now => return Err(LeaseDenied::Behind(due)),
-            Some(_) => {}
-            None => self.due = Some((lease.applied, lease.until)),
+        let lacks = |revision| reported.is_some_and(|it| it < revision);
+        let (due, deadline) = self.due;
+        let is_overdue = deadline <= lease.now;
+        if lacks(due) {
+            self.is_behind |= is_overdue;
+        } else {
+            // An overdue revision does not show that the node has caught up.
+            self.is_behind &= is_overdue && lacks(lease.applied);
+            self.due = (lease.applied, lease.now.plus(MAX_LAG));
         }
-        Ok(())
+        match self.is_behind {
+            true => Err(LeaseDenied::Behind),
+            false => Ok(()),
+        }
     }
 
     /// Until when the node may have answered verifiers from a state without the revision.

@@ -469,13 +469,19 @@ fn a_node_that_stays_behind_gets_no_lease_and_delays_no_later_change() {
     for step in 1..=9 {
         ask(&mut ledger, step - 1, step, step * 1_000).unwrap();
     }
-    ask(&mut ledger, 8, 9, 11_444).unwrap();
-    for ms in [11_445, 60_000] {
-        let refused = Err(LeaseDenied::Behind(Revision(9)));
-        assert_eq!(ask(&mut ledger, 8, 9, ms), refused);
+    ask(&mut ledger, 8, 9, 10_499).unwrap();
+    // It stands still, and then advances but stays behind.
+    for (reported, applied, ms) in [
+        (8, 9, 10_500),
+        (8, 9, 50_000),
+        (9, 10, 55_000),
+        (10, 11, 60_000),
+    ] {
+        let refused = Err(LeaseDenied::Behind);
+        assert_eq!(ask(&mut ledger, reported, applied, ms), refused, "{ms}");
     }
-    let outstanding = ledger.outstanding(R, R, at(60_001), VERIFIER_EXPIRY);
+    let outstanding = ledger.outstanding(Revision(12), Revision(12), at(60_001), VERIFIER_EXPIRY);
     let progress = ledger.progress(&outstanding, at(60_001));
     assert_eq!(progress, EnforcementProgress::default());
-    ask(&mut ledger, 9, 10, 60_002).unwrap();
+    ask(&mut ledger, 11, 12, 60_002).unwrap();
 }
