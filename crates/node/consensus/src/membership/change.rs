@@ -401,6 +401,10 @@ fn read_error(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {
         RaftError::APIError(ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_),
         )) => in_progress(),
+        // A new leader must first commit an entry of its own, so the request is retried.
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::UncommittedLeaderLog(_),
+        )) => ChangeError::NotLeader(None),
         RaftError::APIError(ClientWriteError::ChangeMembershipError(error)) => {
             ChangeError::Refused(format!(
                 "the membership cannot be changed at the moment ({error}): try again"
