@@ -43,16 +43,19 @@ impl Members {
             )));
         }
         tracing::info!(to = %node, "transferring the leadership");
+        let vote = metrics_of(&self.raft).vote;
         self.start_transfer(node).await?;
-        let is_elected =
-            |metrics: &Metrics| metrics.current_leader.is_some_and(|it| it != self.own.0);
+        // This node is elected again if the successor is too slow.
+        let is_elected = |metrics: &Metrics| {
+            (metrics.current_leader).is_some_and(|it| it != self.own.0 || metrics.vote != vote)
+        };
         let wait = self.raft.wait(Some(ELECTION_LIMIT));
-        wait.metrics(is_elected, "the next leader")
-            .await
-            .map(drop)
-            .map_err(|_| {
-                ChangeError::Unknown(format!("node {node} did not become the leader in time"))
-            })
+        match wait.metrics(is_elected, "the next leader").await {
+            Ok(metrics) if metrics.current_leader != Some(self.own.0) => Ok(()),
+            _ => Err(ChangeError::Unknown(format!(
+                "node {node} did not become the leader in time"
+            ))),
+        }
     }
 
     /// Whether this leader is handing over, or has not yet applied an entry of its own term. Voters
