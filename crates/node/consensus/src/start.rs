@@ -112,6 +112,7 @@ impl Consensus {
             let awaited = Arc::new(EnforcementWaits::default());
             let first_held = Arc::new(FirstHeld::of(&opened.log));
             let election_backoff = ElectionBackoff::new(options.clocks.clone());
+            let stopping = watch::Sender::new(false);
             let networks = Networks {
                 own: node,
                 first_held: first_held.clone(),
@@ -121,6 +122,7 @@ impl Consensus {
                 awaited: awaited.clone(),
                 acceptances: Arc::default(),
                 is_silent: Arc::default(),
+                stopping: stopping.clone(),
                 election_backoff: election_backoff.clone(),
             };
             let is_silent = networks.is_silent.clone();
@@ -253,7 +255,6 @@ impl Consensus {
                 proved: read_leases.proved.subscribe(),
             };
             let history = Mutex::new(Some((store.clone(), hold.clone())));
-            let stopping = watch::Sender::new(false);
             let peers = Peers {
                 raft: raft.clone(),
                 book,

@@ -22,6 +22,7 @@ use openraft::{
     },
 };
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tonic::Status;
 
 use super::{acceptances::Acceptances, reused_stream::ReusedStream, send_snapshot};
@@ -71,6 +72,8 @@ pub(crate) struct Networks {
     pub(crate) acceptances: Arc<Acceptances>,
     /// Set while this node is stepping down as the leader.
     pub(crate) is_silent: Arc<AtomicBool>,
+    /// Set when this node shuts down.
+    pub(crate) stopping: watch::Sender<bool>,
     pub(crate) election_backoff: Arc<ElectionBackoff>,
 }
 
@@ -109,6 +112,7 @@ impl Networks {
             acceptances: self.acceptances.clone(),
             first_held: self.first_held.clone(),
             is_silent: self.is_silent.clone(),
+            stopping: self.stopping.clone(),
             election_backoff: self.election_backoff.clone(),
             pause: FIRST_PAUSE,
             conversation: Mutex::new(None),
@@ -130,6 +134,7 @@ pub(crate) struct Network {
     acceptances: Arc<Acceptances>,
     first_held: Arc<FirstHeld>,
     is_silent: Arc<AtomicBool>,
+    stopping: watch::Sender<bool>,
     election_backoff: Arc<ElectionBackoff>,
     /// The pause if the next stream cannot be opened.
     pause: Duration,
@@ -187,6 +192,15 @@ impl Network {
         opened
     }
 
+    /// Resolves when this node shuts down. openraft keeps the log open until each stream has ended,
+    /// so a frozen peer would otherwise delay the shutdown.
+    fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut stopping = self.stopping.subscribe();
+        async move {
+            let _ = stopping.wait_for(|is_stopping| *is_stopping).await;
+        }
+    }
+
     /// Opens a stream of appends.
     async fn open(
         &mut self,
@@ -209,9 +223,12 @@ impl Network {
             codec::append(own, request, awaited.is_awaited())
         });
         let call = client.append(requests);
-        let opened = self
-            .call(RPCTypes::AppendEntries, &setup(option), call)
-            .await;
+        let option = setup(option);
+        let opened = tokio::select! {
+            biased;
+            () = self.stopped() => Err(unreachable(&Status::unavailable("this node is stopping"))),
+            opened = self.call(RPCTypes::AppendEntries, &option, call) => opened,
+        };
         let answers = self.paced(opened).await?;
         let answers = answers.map(|answer| match answer {
             Ok(answer) => codec::read_appended(answer).map_err(undecodable),
@@ -227,7 +244,7 @@ impl Network {
             (is_lost.load(Ordering::Acquire)).then(|| Err(unreachable(&lost)))
         });
         let end = end.filter_map(std::future::ready);
-        Ok(Box::pin(answers.chain(end)))
+        Ok(Box::pin(answers.chain(end).take_until(self.stopped())))
     }
 
     /// Sends one of openraft's heartbeats. openraft sends no other to this peer meanwhile, so one that

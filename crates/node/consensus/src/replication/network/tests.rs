@@ -41,6 +41,7 @@ impl Networks {
             awaited: Arc::default(),
             acceptances: Arc::default(),
             is_silent: Arc::default(),
+            stopping: watch::Sender::default(),
             election_backoff: ElectionBackoff::new(Arc::new(crate::SystemClocks)),
             first_held: Arc::new(first_held),
         }
