@@ -473,6 +473,8 @@ tests:
     input_series:
       - series: 'chancery_call_log_retention_seconds{instance="n1"}'
         values: '86400x5 4200x10'
+      - series: 'up{job="export-chancery", instance="e1"}'
+        values: '1x16'
     alert_rule_test:
       - { eval_time: 8m, alertname: ChanceryCallRetentionShort }
       - eval_time: 12m
@@ -483,7 +485,7 @@ tests:
               summary: >-
                 n1 keeps calls for less than two hours, and then deletes them even if they were not exported.
               action: >-
-                Raise `calls.keep_bytes` in `node.toml`. The call log also uses at most a quarter of the disk.
+                Raise `calls.keep_bytes` or `calls.keep_seconds` in `node.toml`. The call log also uses at most a quarter of the disk.
 
   - name: one gateway has no egress, and another rarely fails
     interval: 1m

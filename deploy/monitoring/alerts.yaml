@@ -196,7 +196,7 @@ groups:
 
       # Above this retention, ChanceryExportDown and ChanceryExportBehind fire long before records are deleted.
       - alert: ChanceryCallRetentionShort
-        expr: chancery_call_log_retention_seconds < 7200
+        expr: chancery_call_log_retention_seconds < 7200 and on () up{job=~"export-chancery.*"}
         for: 5m
         labels:
           severity: warning
@@ -204,7 +204,7 @@ groups:
           summary: >-
             {{ $labels.instance }} keeps calls for less than two hours, and then deletes them even if they were not exported.
           action: >-
-            Raise `calls.keep_bytes` in `node.toml`. The call log also uses at most a quarter of the disk.
+            Raise `calls.keep_bytes` or `calls.keep_seconds` in `node.toml`. The call log also uses at most a quarter of the disk.
 
       - alert: ChanceryTokenForged
         expr: increase(chancery_tokens_beyond_total[15m]) > 0

@@ -16,8 +16,8 @@ const SILENT_MS: u64 = 60_000;
 const DELAYED_MS: u64 = 300_000;
 /// The shortest retention that leaves time to repair an exporter.
 const SHORT_RETENTION_S: u64 = 7_200;
-const KEEP_MORE: &str = "raise `calls.keep_bytes` in the node's `node.toml`; the call log also uses at \
-    most a quarter of the disk";
+const KEEP_MORE: &str = "raise `calls.keep_bytes` or `calls.keep_seconds` in the node's `node.toml`; \
+    the call log also uses at most a quarter of the disk";
 
 pub(super) async fn check(
     clients: impl Iterator<Item = &Client>,
@@ -85,20 +85,20 @@ fn finding(report: &api::ExporterStatus, shortest: Option<(u64, &str)>) -> Optio
         return None;
     };
     let what = format!("the exporter to {destination} {what}");
-    let behind_s = report.age_ms.saturating_add(report.delay_ms) / 1_000;
-    Some(
-        match shortest.filter(|(seconds, _)| behind_s >= seconds / 2) {
-            Some((seconds, node)) => {
-                let kept = duration(seconds);
-                Finding::fault(
-                    None,
-                    format!("{what}, and {node} deletes calls after {kept}"),
-                    next,
-                )
-            }
-            None => Finding::warning(None, what, next),
-        },
-    )
+    let Some((seconds, node)) = shortest.filter(|(seconds, _)| {
+        report.age_ms.saturating_add(report.delay_ms) / 1_000 >= seconds / 2
+    }) else {
+        return Some(Finding::warning(None, what, next));
+    };
+    let what = format!(
+        "{what}, and {node} deletes calls after {}",
+        duration(seconds)
+    );
+    // A running exporter reports its longest delay, which may be that of a stopped node's mints.
+    Some(match report.age_ms > SILENT_MS {
+        true => Finding::fault(None, what, next),
+        false => Finding::warning(None, what, next),
+    })
 }
 
 #[cfg(test)]
@@ -123,16 +123,16 @@ mod tests {
     #[test]
     fn retention_is_reported_before_it_overtakes_an_exporter() {
         use super::super::finding::Severity::{Fault, Warning};
-        for (delay_s, retention_s, expected) in [
+        for (age_s, retention_s, expected) in [
             (None, 60, &[][..]),
             (Some(10), 7_200, &[]),
             (Some(10), 4_200, &[Warning]),
             (Some(3_599), 7_200, &[Warning]),
             (Some(3_600), 7_200, &[Fault]),
         ] {
-            let reports = delay_s.map(|delay_s: u64| {
+            let reports = age_s.map(|age_s: u64| {
                 let mut report = api::ExporterStatus::default();
-                (report.destination, report.delay_ms) = ("/history".to_owned(), delay_s * 1_000);
+                (report.destination, report.age_ms) = ("/history".to_owned(), age_s * 1_000);
                 report
             });
             let found = findings(Vec::from_iter(reports), Some((retention_s, "n1")));
