@@ -1,6 +1,7 @@
-//! A change of the voters takes two entries: first the old and the new set of voters decide
-//! together (joint consensus), then the new set alone. If the leader is lost in between, each
-//! decision needs a majority of both sets, until the next leader completes the change.
+//! A change of several voters takes two entries, as does every change by a leader of 0.10.1 or earlier:
+//! first the old and the new set of voters decide together (joint consensus), then the new set alone.
+//! If the leader is lost in between, each decision needs a majority of both sets, until the next
+//! leader completes the change.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

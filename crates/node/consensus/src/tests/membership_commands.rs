@@ -122,14 +122,16 @@ async fn a_transfer_command_authorizes_only_one_transfer() {
 async fn the_next_leader_completes_an_interrupted_membership_change() {
     let mut cluster = Cluster::of_three().await;
     cluster.join(4).await;
+    cluster.join(5).await;
     let old = cluster.leader().await;
     let leader = cluster.nodes[&old].clone();
     // The lock keeps the leader from completing the change by itself.
     let turn = leader.inner.members.turn.lock().await;
-    let four = std::collections::BTreeSet::from([4]);
+    // Adding one voter would take only one step.
+    let two = std::collections::BTreeSet::from([4, 5]);
     let changing = leader
         .raft()
-        .change_membership(ChangeMembers::AddVoterIds(four), true);
+        .change_membership(ChangeMembers::AddVoterIds(two), true);
     let mut changing = Box::pin(changing);
     let survivor = if old == 1 { 2 } else { 1 };
     // The first poll requests the first step of the change; the second step is never requested.
@@ -156,10 +158,10 @@ async fn the_next_leader_completes_an_interrupted_membership_change() {
     drop(turn);
 
     let next = cluster.leader_among(old).await;
-    for number in [1, 2, 3, 4].into_iter().filter(|number| *number != old) {
+    for number in (1..=5).filter(|number| *number != old) {
         eventually("one set decides", async || {
             let status = cluster.nodes[&number].status();
-            !status.joint && status.members.iter().filter(|member| member.voter).count() == 4
+            !status.joint && status.members.iter().filter(|member| member.voter).count() == 5
         })
         .await;
     }
