@@ -101,7 +101,7 @@ impl Stop {
     }
 
     /// Converts the response for display without waiting. Warns if the audit reason was truncated,
-    /// and names the nodes that delayed the response.
+    /// and names the nodes that delay enforcement.
     pub fn view(&self, committed: Option<api::Committed>) -> Result<CommittedView, Failure> {
         if committed
             .as_ref()
@@ -110,10 +110,11 @@ impl Stop {
             self.report("the reason is too long, so the audit log keeps only its beginning");
         }
         let view = CommittedView::of(committed)?;
-        for node in &view.waited_out {
-            self.report(&format!(
-                "node {node} did not confirm the change, so the command waited for its read lease to \
-                 expire: `chancery doctor` shows what is wrong with it"
+        // A node may answer before the lease of a silent one has expired.
+        for node in view.waited_out.iter().chain(&view.waiting_for) {
+            self.output.note(&format!(
+                "node {node} is slow to confirm the change, which delays its enforcement: `chancery \
+                 doctor` shows what is wrong"
             ));
         }
         Ok(view)
