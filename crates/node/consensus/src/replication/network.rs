@@ -1,23 +1,22 @@
 //! openraft's network: its requests to other nodes, over gRPC. Every failure of the transport is an
 //! error, never an answer.
 
+mod appends;
+
 use std::{
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
-    },
+    sync::{Arc, atomic::AtomicBool},
     time::Duration,
 };
 
 use chancery_credential::NodeNumber;
-use futures::{Stream, StreamExt, channel::mpsc};
+use futures::{Stream, StreamExt};
 use openraft::{
     AnyError, OptionalSend,
     base::{BoxFuture, BoxStream},
     errors::{NetworkError, RPCError, ReplicationClosed, StreamingError, Timeout, Unreachable},
     network::{Backoff, RPCOption, RPCTypes, RaftNetworkFactory, RaftNetworkV2},
     raft::{
-        AppendEntriesRequest, AppendError, AppendResult, SnapshotResponse, TransferLeaderError,
+        AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderError,
         TransferLeaderRequest, TransferLeaderResponse, VoteRequest, VoteResponse,
     },
 };
@@ -43,18 +42,12 @@ use crate::{
 
 type Rpc<T> = Result<T, RPCError<Types>>;
 
-/// How long a stream of entries may wait for an outstanding answer, before it is opened again. A
-/// slow disk answers within this time.
-const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// The timeout of a vote or a transfer, for which the peer may have to finish several slow syncs.
 /// A request uses three quarters of it (`RPCOption::soft_ttl`).
 const ELECTION_LIMIT: Duration = Duration::from_secs(8);
 /// The maximum number of leadership transfer requests. At each, the successor waits up to an
 /// election timeout for its log to be flushed.
 const TRANSFER_ATTEMPTS: usize = 8;
-/// The longest delay of a heartbeat to a learner. It keeps a learner well within the time after which
-/// it counts as silent.
-const LEARNER_DELAY: Duration = Duration::from_millis(250);
 /// The initial backoff after a peer could not be reached. It doubles up to `LONGEST_PAUSE`.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const LONGEST_PAUSE: Duration = Duration::from_millis(200);
@@ -156,161 +149,6 @@ impl Network {
             .map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))
     }
 
-    /// Returns a predicate that fails, and sets `is_lost`, once the entries that the peer needs
-    /// next are purged. Otherwise openraft would send empty appends forever instead of a snapshot.
-    fn sendable(
-        &self,
-        is_lost: Arc<AtomicBool>,
-    ) -> impl Fn(&AppendEntriesRequest<Types>) -> bool + Send + 'static {
-        let first_held = self.first_held.clone();
-        let sends_entries = self.lane == Lane::Entries;
-        move |request| {
-            let next = request
-                .prev_log_id
-                .map_or(0, |last| last.index.saturating_add(1));
-            let goes_on = !sends_entries || !request.entries.is_empty() || next >= first_held.get();
-            if !goes_on {
-                is_lost.store(true, Ordering::Release);
-            }
-            goes_on
-        }
-    }
-
-    /// Delays the report that entries could not be sent, longer each time. openraft pauses while it
-    /// *sends*, but retries at once when no request was consumed. With a peer that refuses
-    /// connections, that would be thousands of times a second. Heartbeats are paced by their own
-    /// timer.
-    async fn paced<T>(&mut self, opened: Rpc<T>) -> Rpc<T> {
-        match (&opened, self.lane) {
-            (Ok(_), _) => self.pause = FIRST_PAUSE,
-            (Err(_), Lane::Entries) => {
-                tokio::time::sleep(self.pause).await;
-                self.pause = longer(self.pause);
-            }
-            (Err(_), _) => {}
-        }
-        opened
-    }
-
-    /// Resolves when this node shuts down. openraft keeps the log open until each stream has ended,
-    /// so a frozen peer would otherwise delay the shutdown.
-    fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
-        let mut stopping = self.stopping.subscribe();
-        async move {
-            let _ = stopping.wait_for(|is_stopping| *is_stopping).await;
-        }
-    }
-
-    /// Opens a stream of appends.
-    async fn open(
-        &mut self,
-        input: impl Stream<Item = AppendEntriesRequest<Types>> + Send + 'static,
-        option: &RPCOption,
-    ) -> Rpc<BoxStream<'static, Rpc<AppendResult<Types>>>> {
-        // A new stream can begin with an empty append, which restarts the peer's election timer.
-        if self.lane == Lane::Entries && self.is_silent.load(Ordering::Acquire) {
-            let silent = Status::unavailable("this node is stepping down");
-            return self.paced(Err(unreachable(&silent))).await;
-        }
-        let mut client = self.client(self.lane)?;
-        let outstanding = Arc::new(AtomicU64::new(0));
-        let (own, counted, awaited) = (self.own.0, outstanding.clone(), self.awaited.clone());
-        let is_lost = Arc::new(AtomicBool::new(false));
-        let sendable = self.sendable(is_lost.clone());
-        let input = input.take_while(move |request| std::future::ready(sendable(request)));
-        let requests = input.map(move |request| {
-            counted.fetch_add(1, Ordering::Relaxed);
-            codec::append(own, request, awaited.is_awaited())
-        });
-        let call = client.append(requests);
-        let option = setup(option);
-        let opened = tokio::select! {
-            biased;
-            () = self.stopped() => Err(unreachable(&Status::unavailable("this node is stopping"))),
-            opened = self.call(RPCTypes::AppendEntries, &option, call) => opened,
-        };
-        let answers = self.paced(opened).await?;
-        let answers = answers.map(|answer| match answer {
-            Ok(answer) => codec::read_appended(answer).map_err(undecodable),
-            Err(status) => Err(unreachable(&status)),
-        });
-        let answers = within_limit(answers, outstanding);
-        // If the needed entries were purged, end the stream with an error, so that openraft
-        // reconsiders what the peer needs.
-        let end = futures::stream::once(async move {
-            let lost = Status::out_of_range(
-                "the entries that the peer needs have been purged from the Raft log",
-            );
-            (is_lost.load(Ordering::Acquire)).then(|| Err(unreachable(&lost)))
-        });
-        let end = end.filter_map(std::future::ready);
-        Ok(Box::pin(answers.chain(end).take_until(self.stopped())))
-    }
-
-    /// Sends one of openraft's heartbeats. openraft sends no other to this peer meanwhile, so one that
-    /// waits for the peer's disk must time out.
-    async fn heartbeat(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        option: &RPCOption,
-    ) -> Rpc<AppendResult<Types>> {
-        let limit = option.hard_ttl();
-        // A learner starts no election and counts for no quorum, so a voter's rate would only cost CPU
-        // time. The delay stays below the election timeout of a learner that is promoted meanwhile.
-        if !self.book.may_lead(self.target) {
-            tokio::time::sleep(limit.min(LEARNER_DELAY)).await;
-        }
-        let answer = tokio::time::timeout(limit, self.append_one(request, option)).await;
-        answer.unwrap_or_else(|_| Err(late()))
-    }
-
-    /// Sends one append, and notes whether the peer has accepted it.
-    async fn append_one(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        option: &RPCOption,
-    ) -> Rpc<AppendResult<Types>> {
-        let (vote, sent_after) = (request.vote, self.acceptances.last_moment());
-        let answer = self.append_in_turn(request, option).await?;
-        if !matches!(answer, Err(AppendError::HigherVote(_))) {
-            self.acceptances.note(self.target.0, vote, sent_after);
-        }
-        Ok(answer)
-    }
-
-    /// Sends one append and awaits its response, reusing the previous append's stream if possible.
-    async fn append_in_turn(
-        &mut self,
-        request: AppendEntriesRequest<Types>,
-        option: &RPCOption,
-    ) -> Rpc<AppendResult<Types>> {
-        let record = self.current_record();
-        // Take the stream out, so that it is dropped with this call unless the response arrives.
-        let kept = self.conversation.get_mut().take();
-        if let Some(mut conversation) = kept.filter(|kept| kept.record == record)
-            && let Some(Ok(answer)) = conversation.append(request.clone()).await
-        {
-            *self.conversation.get_mut() = Some(conversation);
-            return Ok(answer);
-        }
-        let (requests, input) = mpsc::unbounded();
-        // Send the append with the call that opens the stream. Waiting for the stream first would
-        // cost a second round trip, and a heartbeat's timeout allows only one.
-        let _ = requests.unbounded_send(request);
-        let answers = self.open(input, option).await?;
-        let mut conversation = ReusedStream {
-            record,
-            requests,
-            answers,
-        };
-        let answer = conversation.answer().await.unwrap_or_else(|| {
-            let closed = Status::unavailable("the peer closed the stream");
-            Err(unreachable(&closed))
-        })?;
-        *self.conversation.get_mut() = Some(conversation);
-        Ok(answer)
-    }
-
     /// Sends one short request, within its time limit.
     async fn call<T>(
         &self,
@@ -334,12 +172,6 @@ impl Network {
 
 fn unreachable(status: &Status) -> RPCError<Types> {
     RPCError::Unreachable(Unreachable::new(status))
-}
-
-fn late() -> RPCError<Types> {
-    unreachable(&Status::deadline_exceeded(
-        "the peer did not answer in time",
-    ))
 }
 
 fn undecodable(error: Undecodable) -> RPCError<Types> {
@@ -465,46 +297,6 @@ fn longer(pause: Duration) -> Duration {
 /// Replaces the timeout that openraft suggests with one that allows for slow disks.
 fn extend_timeout(option: &RPCOption) -> RPCOption {
     RPCOption::new(option.hard_ttl().max(ELECTION_LIMIT))
-}
-
-/// The time limit for opening a stream. This can include connecting, for which a heartbeat's limit
-/// is too short. [`Network::heartbeat`] still enforces that limit.
-fn setup(option: &RPCOption) -> RPCOption {
-    RPCOption::new(option.hard_ttl().max(ANSWER_LIMIT))
-}
-
-/// Ends a stream when an answer is outstanding for too long. A stream on which nothing was sent may
-/// stay silent.
-fn within_limit<T: Send + 'static>(
-    answers: impl Stream<Item = Rpc<T>> + Send + Unpin + 'static,
-    outstanding: Arc<AtomicU64>,
-) -> impl Stream<Item = Rpc<T>> + Send + 'static {
-    futures::stream::unfold(Some(answers), move |answers| {
-        let outstanding = outstanding.clone();
-        async move {
-            let mut answers = answers?;
-            loop {
-                let before = outstanding.load(Ordering::Relaxed);
-                match tokio::time::timeout(ANSWER_LIMIT, answers.next()).await {
-                    Ok(None) => return None,
-                    Ok(Some(Err(error))) => return Some((Err(error), None)),
-                    Ok(Some(Ok(answer))) => {
-                        // An answer without a request would be the peer's fault; the
-                        // count only decides how long to wait.
-                        let answered = |outstanding: u64| outstanding.checked_sub(1);
-                        let _ = outstanding.fetch_update(
-                            Ordering::Relaxed,
-                            Ordering::Relaxed,
-                            answered,
-                        );
-                        return Some((Ok(answer), Some(answers)));
-                    }
-                    Err(_) if before == 0 => {}
-                    Err(_) => return Some((Err(late()), None)),
-                }
-            }
-        }
-    })
 }
 
 #[cfg(test)]

@@ -1,6 +1,10 @@
 //! Tests of streams to peers that are down, or that need entries which this node has purged.
 
-use std::{io, net::IpAddr};
+use std::{
+    io,
+    net::IpAddr,
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 use openraft::network::RPCOption;
 
