@@ -11,6 +11,7 @@ pub mod challenge;
 #[cfg(test)]
 mod delegation_tests;
 pub mod digest;
+pub mod json_string;
 pub mod mcp;
 pub mod operations;
 pub mod pkt_line;

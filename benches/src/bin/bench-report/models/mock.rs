@@ -27,6 +27,16 @@ const PARAGRAPH: &str = "The build fails because the settings are read before th
     fn load(directory: &Path) -> Result<Settings> {\n    let text = fs::read_to_string(directory.join(\"settings.toml\"))?;\n    \
     Ok(toml::from_str(&text)?)\n}\n";
 
+/// As a JSON string, it has 47 bytes and three escapes.
+const SOURCE_LINE: &str = "    let total = counts.get(\"items\").copy();\n";
+
+/// A streamed request for [`PROMPT_BYTES`] of source code. Its answer has only the last events.
+pub fn source_code() -> Bytes {
+    let message = json!({ "role": "user", "content": SOURCE_LINE.repeat(PROMPT_BYTES / 47) });
+    let body = json!({ "messages": [message], "model": MODEL, "stream": true });
+    body.to_string().into()
+}
+
 /// A streamed request does not ask for usage, so the gateway also has to filter its events.
 pub fn request(bytes: usize, is_streamed: bool) -> Bytes {
     let message = json!({ "role": "user", "content": PARAGRAPH.repeat(8) });
@@ -60,15 +70,18 @@ pub fn server() -> Upstream {
     let choice = json!({ "index": 0, "message": message, "finish_reason": "stop" });
     let whole = completion("chat.completion", json!([choice]), &usage);
     let respond = move |request: Bytes| async move {
-        // Only small requests are streamed, which spares the server from parsing.
+        let headers = [("content-type", "text/event-stream")];
+        // Requests are told apart without parsing them.
         if request.len() > PROMPT_BYTES / 2 {
-            return Json(whole).into_response();
+            return match request[..100].windows(9).any(|it| it == b"let total") {
+                true => (headers, events[EVENTS - 1..].concat()).into_response(),
+                false => Json(whole).into_response(),
+            };
         }
         let paced = stream::iter(events).then(|event| async move {
             tokio::time::sleep(EVENT_INTERVAL).await;
             Ok::<_, Infallible>(event)
         });
-        let headers = [("content-type", "text/event-stream")];
         (headers, Body::from_stream(paced)).into_response()
     };
     Upstream::serving(Router::new().route(PATH, post(respond)))

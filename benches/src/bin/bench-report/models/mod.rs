@@ -87,6 +87,8 @@ pub async fn model_traffic(out: &Path) -> Vec<Ratio> {
     }
 
     let prompts = Costs::measure("prompt", &mut routes, &prompt, |it| it.prompts).await;
+    let sources =
+        Costs::measure("source", &mut routes, &mock::source_code(), |it| it.prompts).await;
     let streams = Costs::measure("stream", &mut routes, &stream, |_| 1).await;
     let gateway = &ours.gateways[0];
     let metered = routes
@@ -98,8 +100,9 @@ pub async fn model_traffic(out: &Path) -> Vec<Ratio> {
     routes.into_iter().for_each(Route::finish);
 
     let page = format!(
-        "{}\n{}",
+        "{}\n{}\n{}",
         prompts.table("A 400 KB prompt"),
+        sources.table("A streamed 400 KB prompt of source code"),
         streams.table("A stream of 300 events")
     );
     println!("\n{page}");

@@ -8,6 +8,8 @@ use std::{ops::Range, sync::OnceLock};
 
 use bytes::Bytes;
 
+use crate::json_string::string_length;
+
 /// The text of each omitted string. No reader accepts a null character in a value that it needs.
 pub(super) const OMITTED: &str = "\0";
 /// The only way to write [`OMITTED`] in JSON.
@@ -36,9 +38,11 @@ impl Outline {
 }
 
 pub(crate) fn outline(body: &[u8]) -> Option<Vec<u8>> {
-    let (mut omitted, mut quotes) = (Vec::new(), memchr::memchr_iter(b'"', body));
-    while let Some(opening) = quotes.next() {
-        let closing = quotes.find(|at| !is_escaped(body, *at))?;
+    let (mut omitted, mut next) = (Vec::new(), 0);
+    while let Some(skipped) = memchr::memchr(b'"', body.get(next..)?) {
+        let opening = next + skipped;
+        next = opening + string_length(body.get(opening..)?)?;
+        let closing = next - 1;
         let (literal, after) = (body.get(opening..=closing)?, body.get(closing + 1..)?);
         if body.get(opening + 1..closing)? == OMITTED_JSON {
             return None;
@@ -60,12 +64,6 @@ pub(crate) fn outline(body: &[u8]) -> Option<Vec<u8>> {
     }
     outline.extend_from_slice(body.get(copied..)?);
     Some(outline)
-}
-
-fn is_escaped(body: &[u8], quote: usize) -> bool {
-    let before = body.get(..quote).unwrap_or_default().iter().rev();
-    let backslashes = before.take_while(|byte| **byte == b'\\').count();
-    !backslashes.is_multiple_of(2)
 }
 
 /// Whether a string, with its quotes, is valid JSON and has over [`MAX_KEPT_BYTES`] of text. One with a

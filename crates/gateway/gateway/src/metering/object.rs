@@ -1,11 +1,11 @@
 //! Splits a request's JSON object into its members, without copying or decoding their values.
 //!
-//! A prompt is mostly long strings, which this skips with `memchr`. Nested values are checked only
+//! A prompt is mostly long strings, which this skips quickly. Nested values are checked only
 //! for what could make a lenient server split the object differently, such as comments.
 
 use std::{borrow::Cow, cell::OnceCell, ops::Range};
 
-use chancery_connection::Refusal;
+use chancery_connection::{Refusal, json_string::string_length};
 use serde::de::DeserializeOwned;
 
 use super::uncountable;
@@ -184,19 +184,6 @@ fn after(text: &[u8], byte: u8) -> Option<&[u8]> {
             .strip_prefix(&[byte])?
             .trim_ascii_start(),
     )
-}
-
-/// The length of the string that `text` begins with, including its quotes.
-fn string_length(text: &[u8]) -> Option<usize> {
-    let content = text.strip_prefix(b"\"")?;
-    let is_unescaped = |quote: &usize| {
-        let before = content.get(..*quote).unwrap_or_default().iter().rev();
-        before
-            .take_while(|byte| **byte == b'\\')
-            .count()
-            .is_multiple_of(2)
-    };
-    Some(memchr::memchr_iter(b'"', content).find(is_unescaped)? + 2)
 }
 
 /// Whether a string looks like an image, a recording or a document in base64.
