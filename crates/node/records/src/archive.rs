@@ -110,7 +110,7 @@ fn copy_rollups(from: &Path, to: &Path) -> io::Result<u64> {
 /// Whether a segment is shorter than the header of the next one says.
 fn lacks_end(directory: &Path, segment: u64) -> bool {
     let next = Opening::read(directory, segment + 1);
-    match (files::open(directory, segment), next) {
+    match (files::open(directory, segment, u64::MAX), next) {
         (Ok((_, bytes)), Ok(next)) => bytes < next.header.previous.length,
         _ => false,
     }
@@ -167,10 +167,10 @@ fn check_same(from: &Path, to: &Path, had: u64, last: u64) -> io::Result<()> {
 /// Whether the archived copy of a segment is a prefix of the node's segment.
 fn is_continued(from: &Path, to: &Path, segment: u64) -> io::Result<bool> {
     // If retention has just deleted it, the copying reports what was missed.
-    let Some((mut now, _)) = durable::if_present(files::open(from, segment))? else {
+    let Some((mut now, _)) = durable::if_present(files::open(from, segment, u64::MAX))? else {
         return Ok(true);
     };
-    let (mut before, _) = files::open(to, segment)?;
+    let (mut before, _) = files::open(to, segment, u64::MAX)?;
     let (mut one, mut other) = (vec![0; CHUNK], vec![0; CHUNK]);
     loop {
         let read = before.read(&mut one)?;

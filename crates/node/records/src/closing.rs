@@ -197,19 +197,21 @@ impl SegmentProcessor {
     /// uncompressed.
     fn close(&mut self, segment: u64, format: Version) -> io::Result<Closed> {
         (self.check_disk_space)()?;
-        let rollup_writer = self.rollup_writer()?;
-        rollup_writer.add(segment)?;
-        let sums = rollup_writer.head();
+        let directory = self.directory.clone();
         // Builds that read only the first format do not find compressed segments.
         let compress = self.compress && format == Version::Second;
-        let bytes = match compress && files::is_plain(&self.directory, segment) {
-            true => Some(files::seal(&self.directory, segment)?),
-            false => None,
-        };
+        let rollup_writer = self.rollup_writer()?;
+        let sealed = (compress && files::is_plain(&directory, segment)).then(|| {
+            files::seal(&directory, segment, |input, length| {
+                rollup_writer.add_from(segment, input, length)
+            })
+        });
+        // Reads the segment if compression was off, or failed.
+        rollup_writer.add(segment)?;
         Ok(Closed {
             segment,
-            bytes,
-            sums,
+            bytes: sealed.transpose()?,
+            sums: rollup_writer.head(),
         })
     }
 

@@ -3,8 +3,9 @@
 use std::{
     fmt,
     fs::{self, File},
-    io::{self, BufReader, Read, Seek as _, SeekFrom},
-    os::unix::fs::OpenOptionsExt as _,
+    io::{self, BufReader, Read, Write},
+    ops::Range,
+    os::unix::fs::{FileExt as _, OpenOptionsExt as _},
     path::Path,
 };
 
@@ -20,10 +21,50 @@ const BUFFER: usize = 1 << 18;
 /// The maximum size of a zstd frame header, in bytes.
 const FRAME_HEADER: usize = 18;
 
+/// The unread part of a segment's file. Its reads are counted.
+pub(super) struct SegmentFile {
+    file: File,
+    unread: Range<u64>,
+}
+
+impl SegmentFile {
+    /// Reads no further than `length`, so that the buffer takes in nothing that will be read again.
+    fn buffered(file: File, length: u64) -> BufReader<Self> {
+        let unread = 0..length;
+        BufReader::with_capacity(BUFFER, Self { file, unread })
+    }
+}
+
+impl Read for SegmentFile {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let left = self.unread.end.saturating_sub(self.unread.start);
+        let room = out.len().min(usize::try_from(left).unwrap_or(usize::MAX));
+        let out = out.get_mut(..room).unwrap_or_default();
+        let bytes = self.file.read_at(out, self.unread.start)?;
+        self.unread.start += bytes as u64;
+        metrics::counter!("chancery_records_read_bytes_total").increment(bytes as u64);
+        Ok(bytes)
+    }
+}
+
+/// Writes everything that it reads to `copy`.
+struct Tee<R, W> {
+    input: R,
+    copy: W,
+}
+
+impl<R: Read, W: Write> Read for Tee<R, W> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        let bytes = self.input.read(out)?;
+        self.copy.write_all(out.get(..bytes).unwrap_or_default())?;
+        Ok(bytes)
+    }
+}
+
 /// A reader of a segment's bytes, from its uncompressed or its compressed file.
 pub(super) enum Contents {
-    Plain(BufReader<File>),
-    Compressed(Box<Decoder<'static, BufReader<File>>>),
+    Plain(BufReader<SegmentFile>),
+    Compressed(Box<Decoder<'static, BufReader<SegmentFile>>>),
     /// The file was closed, and reads as empty.
     Closed,
 }
@@ -32,10 +73,10 @@ impl Contents {
     /// Moves a new reader to `offset`, or to the end of a shorter segment.
     pub(super) fn skip_to(&mut self, offset: u64) -> io::Result<()> {
         match self {
-            Self::Plain(file) => file.seek(SeekFrom::Start(offset)),
-            _ => io::copy(&mut self.take(offset), &mut io::sink()),
+            Self::Plain(file) => file.get_mut().unread.start = offset,
+            _ => _ = io::copy(&mut self.take(offset), &mut io::sink())?,
         }
-        .map(drop)
+        Ok(())
     }
 }
 
@@ -64,15 +105,16 @@ impl Read for Contents {
     }
 }
 
-/// Opens a segment. Returns a reader and the uncompressed size.
+/// Opens a segment, of which at most `length` bytes will be read. Returns a reader and the
+/// uncompressed size.
 ///
 /// # Errors
 /// An I/O error.
-pub(super) fn open(directory: &Path, segment: u64) -> io::Result<(Contents, u64)> {
+pub(super) fn open(directory: &Path, segment: u64, length: u64) -> io::Result<(Contents, u64)> {
     match File::open(segment_path(directory, segment)) {
         Ok(file) => {
             let bytes = file.metadata()?.len();
-            let contents = BufReader::with_capacity(BUFFER, file);
+            let contents = SegmentFile::buffered(file, length);
             return Ok((Contents::Plain(contents), bytes));
         }
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
@@ -82,7 +124,7 @@ pub(super) fn open(directory: &Path, segment: u64) -> io::Result<(Contents, u64)
     let mut head = Vec::with_capacity(FRAME_HEADER);
     (File::open(&path)?.take(FRAME_HEADER as u64)).read_to_end(&mut head)?;
     let bytes = zstd_safe::get_frame_content_size(&head).ok().flatten();
-    let file = BufReader::with_capacity(BUFFER, File::open(&path)?);
+    let file = SegmentFile::buffered(File::open(&path)?, u64::MAX);
     let contents = Contents::Compressed(Box::new(Decoder::with_buffer(file)?));
     Ok((contents, bytes.unwrap_or_default()))
 }
@@ -98,23 +140,33 @@ pub(super) fn is_plain(directory: &Path, segment: u64) -> bool {
 }
 
 /// Compresses a closed segment. Returns the size of its file then; 0 when it has been deleted in
-/// the meantime.
+/// the meantime. `inspect` gets the segment's bytes and their number, so that they are read only once.
 ///
 /// # Errors
-/// An I/O error. The segment is still there.
-pub(super) fn seal(directory: &Path, segment: u64) -> io::Result<u64> {
+/// An I/O error, or that of `inspect`. The segment is still there.
+pub(super) fn seal(
+    directory: &Path,
+    segment: u64,
+    inspect: impl FnOnce(&mut dyn Read, u64) -> io::Result<()>,
+) -> io::Result<u64> {
     let (plain, sealed) = (
         segment_path(directory, segment),
         compressed_path(directory, segment),
     );
     let staged = directory.join(STAGED);
-    let mut input = match File::open(&plain) {
+    let input = match File::open(&plain) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
         Err(error) => return Err(error),
     };
     let length = input.metadata()?.len();
-    let bytes = compress(&mut input, length, &sealed, &staged)?;
+    let bytes = compress_with(length, &sealed, &staged, |copy| {
+        let input = SegmentFile::buffered(input, u64::MAX);
+        // The buffer keeps the encoder from getting each frame in three small parts.
+        let mut input = BufReader::with_capacity(BUFFER, Tee { input, copy });
+        inspect(&mut input, length)?;
+        io::copy(&mut input, &mut io::sink()).map(drop)
+    })?;
     match fs::remove_file(&plain) {
         // Retention deleted the segment meanwhile, so delete the compressed copy too.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
@@ -135,12 +187,21 @@ pub(super) fn compress(
     to: &Path,
     staged: &Path,
 ) -> io::Result<u64> {
+    compress_with(length, to, staged, |out| io::copy(input, out).map(drop))
+}
+
+fn compress_with(
+    length: u64,
+    to: &Path,
+    staged: &Path,
+    write: impl FnOnce(&mut dyn Write) -> io::Result<()>,
+) -> io::Result<u64> {
     let output = durable::replace(to, staged, durable::PRIVATE, |file| {
         let mut encoder = Encoder::new(file, LEVEL)?;
         encoder.set_pledged_src_size(Some(length))?;
         encoder.include_contentsize(true)?;
         encoder.include_checksum(true)?;
-        io::copy(input, &mut encoder)?;
+        write(&mut encoder)?;
         encoder.finish().map(drop)
     })?;
     Ok(output.metadata()?.len())

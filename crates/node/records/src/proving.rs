@@ -20,12 +20,37 @@ use super::{
 
 /// Where [`next_head`] stopped reading, so that the next call hashes only newer records. Changes to
 /// older ones are found by comparing them with their committed heads.
-#[derive(Debug, Default)]
-pub struct HeadPosition(Option<SegmentReader>);
+#[derive(Default)]
+pub struct HeadPosition {
+    reader: Option<SegmentReader>,
+    /// The tree over the records from the head `noted` up to `reader`.
+    tree: TreeBuilder,
+    noted: Option<(u64, u64)>,
+}
+
+impl HeadPosition {
+    /// Keeps what can be reused for the head that follows `noted` and ends at `end`: the tree if no
+    /// head was committed since the last call, or else the reader if that call's head was.
+    fn continue_with(&mut self, noted: Option<(u64, u64)>, end: &RecordsHead) {
+        let is_before_end =
+            |it: &SegmentReader| it.header().segment == end.segment && it.offset() <= end.length;
+        let reader = self.reader.take().filter(is_before_end);
+        let records = |it: &SegmentReader| it.header().records_before + it.records_read();
+        let reached = reader.as_ref().map(|it| (end.segment, records(it)));
+        let tree = std::mem::take(&mut self.tree);
+        if reached.is_some() && self.noted == noted {
+            (self.reader, self.tree) = (reader, tree);
+        } else if reached.is_some() && reached == noted {
+            (self.reader, self.tree.leaves) = (reader, tree.leaves);
+        }
+        self.noted = noted;
+    }
+}
 
 /// Computes the next head to commit: that of the first segment with records after `noted`, the
 /// segment and record count of the last committed head. `present` is the end of the synced records.
-/// Returns `None` if everything up to `present` is committed.
+/// Returns `None` if everything up to `present` is committed. A head need not be committed: the next
+/// call with the same `position` then extends it.
 ///
 /// `is_wanted` is polled periodically. Once it returns false, the read is cancelled with an error.
 ///
@@ -52,19 +77,15 @@ pub fn next_head(
         let Some(end) = end_of(directory, *segment, present)? else {
             continue;
         };
-        let noted = noted.filter(|(noted, _)| noted == segment);
-        if noted.is_some_and(|(_, records)| records >= end.records) {
+        let noted_here = noted.filter(|(noted, _)| noted == segment);
+        if noted_here.is_some_and(|(_, records)| records >= end.records) {
             continue;
         }
-        let mut tree = TreeBuilder::default();
-        let first = noted.map_or(0, |(_, records)| records);
-        // The previous head may not have been committed.
-        position.0.take_if(|it| {
-            let next = it.header().records_before + it.records_read();
-            noted != Some((it.header().segment, next))
-        });
+        let first = noted_here.map_or(0, |(_, records)| records);
+        position.continue_with(noted, &end);
+        let tree = &mut position.tree;
         let read = read_from(
-            position,
+            &mut position.reader,
             directory,
             &end,
             is_wanted,
@@ -149,7 +170,7 @@ impl TreeBuilder {
         (*lowest, *highest) = (issuer.min(*lowest), issuer.max(*highest));
     }
 
-    fn finished(self) -> Option<RecordsTree> {
+    fn finished(&self) -> Option<RecordsTree> {
         Some(RecordsTree {
             first: self.first?,
             root: self.frontier.root(),
@@ -178,24 +199,18 @@ fn read(
     is_wanted: &dyn Fn() -> bool,
     each: &mut dyn FnMut(u64, &Record, &Names) -> ControlFlow<()>,
 ) -> io::Result<Read> {
-    read_from(
-        &mut HeadPosition::default(),
-        directory,
-        end,
-        is_wanted,
-        each,
-    )
+    read_from(&mut None, directory, end, is_wanted, each)
 }
 
 /// Like [`read`], but begins at `position`, and moves it to `end` if the segment matches.
 fn read_from(
-    position: &mut HeadPosition,
+    position: &mut Option<SegmentReader>,
     directory: &Path,
     end: &RecordsHead,
     is_wanted: &dyn Fn() -> bool,
     each: &mut dyn FnMut(u64, &Record, &Names) -> ControlFlow<()>,
 ) -> io::Result<Read> {
-    let opened = match position.0.take() {
+    let opened = match position.take() {
         Some(reader) => reader.resume(directory, end.length),
         None => SegmentReader::open(directory, end.segment, end.length),
     };
@@ -222,7 +237,7 @@ fn read_from(
                 }
             }
             Step::End if reader.end().hash == end.hash => {
-                position.0 = Some(reader.suspend());
+                *position = Some(reader.suspend());
                 return Ok(Read::Whole);
             }
             Step::End | Step::Torn | Step::Damaged(_) => return Ok(Read::Changed),

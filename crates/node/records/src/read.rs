@@ -73,7 +73,7 @@ impl SegmentReader<Contents> {
     /// # Errors
     /// [`OpenError`].
     pub(super) fn open(directory: &Path, segment: u64, length: u64) -> Result<Self, OpenError> {
-        let (contents, bytes) = files::open(directory, segment).map_err(OpenError::Io)?;
+        let (contents, bytes) = files::open(directory, segment, length).map_err(OpenError::Io)?;
         Self::begin(contents, bytes, segment, length)
     }
 
@@ -88,7 +88,7 @@ impl SegmentReader<Contents> {
     /// # Errors
     /// [`OpenError`].
     pub(super) fn resume(mut self, directory: &Path, length: u64) -> Result<Self, OpenError> {
-        let opened = files::open(directory, self.header.segment);
+        let opened = files::open(directory, self.header.segment, length);
         let (mut contents, file_bytes) = opened.map_err(OpenError::Io)?;
         contents.skip_to(self.offset).map_err(OpenError::Io)?;
         self.input = contents.take(length.saturating_sub(self.offset));

@@ -15,11 +15,14 @@ use chancery_consensus::{Consensus, Proposal};
 use chancery_records::{HeadPosition, Recorder, next_head};
 use tokio::{
     sync::{Mutex, oneshot},
-    time::MissedTickBehavior,
+    time::Instant,
 };
 use tracing::warn;
 
 const EVERY: Duration = Duration::from_secs(60);
+/// How often new records are hashed for the next head. A minute's records at once would use up a CPU
+/// quota, and the kernel would then suspend the whole node.
+const HASH_EVERY: Duration = Duration::from_secs(1);
 /// The delay after startup before the first head of the issuance log is committed.
 const FIRST: Duration = Duration::from_secs(5);
 /// The timeout for committing one head to the Raft log.
@@ -62,10 +65,8 @@ impl LogHeads {
     /// Commits heads periodically until the node stops.
     pub async fn run(self: Arc<Self>) {
         tokio::time::sleep(FIRST).await;
-        let mut interval = tokio::time::interval(EVERY);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            interval.tick().await;
+            let due = Instant::now() + EVERY;
             if let Err(why) = self.note(Urgency::None).await {
                 warn!(
                     why,
@@ -73,7 +74,31 @@ impl LogHeads {
                      in a minute"
                 );
             }
+            self.hash_until(due).await;
         }
+    }
+
+    /// Hashes new records as they are synced, until the next head is `due` or a segment has ended.
+    async fn hash_until(&self, due: Instant) {
+        let mut hashed = None;
+        while Instant::now() + HASH_EVERY < due {
+            tokio::time::sleep(HASH_EVERY).await;
+            let noted = self.noted.lock().await;
+            let Some(present) = self.recorder.head().filter(|_| noted.is_some()) else {
+                continue;
+            };
+            let end = Some((present.segment, present.records));
+            if std::mem::replace(&mut hashed, end) == end || *noted == end {
+                continue;
+            }
+            match self.next(*noted, present, Urgency::None).await {
+                // The commit reports the problem. Each further attempt would read the whole segment.
+                Ok(Some(RecordsHead { tree: None, .. })) | Err(_) => break,
+                Ok(Some(head)) if head.segment < present.segment => return,
+                Ok(_) => {}
+            }
+        }
+        tokio::time::sleep_until(due).await;
     }
 
     /// Commits the head of the synced records, unless nothing was minted since the last head. Each
@@ -83,14 +108,14 @@ impl LogHeads {
     /// The Raft log is unavailable, or the records cannot be read.
     pub async fn note(&self, urgency: Urgency) -> Result<(), String> {
         let is_known = self.consensus.read_state(State::version) >= ISSUANCE_LOG_HEADS_SINCE;
+        let mut noted = self.noted.lock().await;
         let Some(present) = self.recorder.head().filter(|_| is_known) else {
             return Ok(());
         };
-        let mut noted = self.noted.lock().await;
         // Forget the last head until the commit succeeds, because its response may be lost.
         let mut last = match noted.take() {
             Some(last) => Some(last),
-            None => self.last().await.map_err(|error| error.to_string())?,
+            None => Some(self.last().await.map_err(|error| error.to_string())?),
         };
         while last != Some((present.segment, present.records)) {
             let head = self.next(last, present, urgency).await;
@@ -114,13 +139,13 @@ impl LogHeads {
         Ok(())
     }
 
-    /// This node's last committed head, according to its local state.
-    async fn last(&self) -> io::Result<Option<(u64, u64)>> {
+    /// This node's last committed head, according to its local state. Zeros if there is none.
+    async fn last(&self) -> io::Result<(u64, u64)> {
         let node = self.consensus.node();
         let read = self.consensus.transparency_log(move |tree, _| {
-            let mut last = None;
+            let mut last = (0, 0);
             tree.heads_of(node, |_, head| {
-                last = Some((head.segment, head.records));
+                last = (head.segment, head.records);
                 false
             })?;
             Ok(last)

@@ -1,6 +1,9 @@
 //! Counts the records of a segment.
 
-use std::{collections::HashMap, io, path::Path};
+use std::{
+    collections::HashMap,
+    io::{self, Read},
+};
 
 use foldhash::quality::RandomState;
 
@@ -27,11 +30,10 @@ pub(super) struct SegmentTimes {
 /// # Errors
 /// When the file cannot be read.
 pub(super) fn count(
-    directory: &Path,
-    segment: u64,
+    opened: Result<SegmentReader<impl Read>, OpenError>,
     sums: &mut Rollups,
 ) -> io::Result<Option<SegmentTimes>> {
-    let mut reader = match SegmentReader::open(directory, segment, u64::MAX) {
+    let mut reader = match opened {
         Ok(reader) => reader,
         Err(OpenError::Damaged(_)) => return Ok(None),
         Err(OpenError::Io(error)) if error.kind() == io::ErrorKind::NotFound => return Ok(None),

@@ -26,6 +26,7 @@ use super::{
     files::exists,
     walk::{NO_SEGMENTS, segments},
 };
+use crate::read::SegmentReader;
 
 /// The attributes by which an hourly rollup groups token requests.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -134,7 +135,7 @@ fn count_after(
     all.extend(listed);
     let (mut sums, mut damage) = (Rollups::new(), Vec::new());
     for segment in all.into_iter().filter(|segment| *segment > through) {
-        let span = count(directory, segment, &mut sums)?;
+        let span = count(SegmentReader::open(directory, segment, u64::MAX), &mut sums)?;
         if let Some(offset) = span.map_or(Some(0), |span| span.damaged_at) {
             damage.push(Damage {
                 segment,

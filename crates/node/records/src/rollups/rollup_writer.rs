@@ -1,7 +1,7 @@
 //! Rolls up closed segments. Each rollup file covers at least an hour.
 
 use std::{
-    io,
+    io::{self, Read},
     path::{Path, PathBuf},
 };
 
@@ -14,7 +14,10 @@ use super::{
     count::count,
     file::{self, RollupFile},
 };
-use crate::format::RollupHeader;
+use crate::{
+    format::RollupHeader,
+    read::{OpenError, SegmentReader},
+};
 
 /// How long rollups are kept, measured in the node's uptime.
 pub const ROLLUPS_KEEP_MS: u64 = 400 * 86_400_000;
@@ -95,10 +98,35 @@ impl RollupWriter {
     /// # Errors
     /// An I/O error. The segment is added again after a start.
     pub(crate) fn add(&mut self, segment: u64) -> io::Result<()> {
+        self.add_opened(segment, |directory| {
+            SegmentReader::open(directory, segment, u64::MAX)
+        })
+    }
+
+    /// Like [`add`](Self::add), for a segment of `length` bytes that is being read anyway.
+    ///
+    /// # Errors
+    /// As [`add`](Self::add).
+    pub(crate) fn add_from(
+        &mut self,
+        segment: u64,
+        input: impl Read,
+        length: u64,
+    ) -> io::Result<()> {
+        self.add_opened(segment, |_| {
+            SegmentReader::begin(input, length, segment, u64::MAX)
+        })
+    }
+
+    fn add_opened<R: Read>(
+        &mut self,
+        segment: u64,
+        open: impl FnOnce(&Path) -> Result<SegmentReader<R>, OpenError>,
+    ) -> io::Result<()> {
         if segment <= self.through.max(self.added) {
             return Ok(());
         }
-        let Some(span) = count(&self.directory, segment, &mut self.sums)? else {
+        let Some(span) = count(open(&self.directory), &mut self.sums)? else {
             return Ok(());
         };
         (self.added, self.added_ms) = (segment, span.ended_ms);

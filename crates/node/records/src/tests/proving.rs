@@ -186,7 +186,7 @@ fn a_leaf_is_the_json_of_its_mint() {
 }
 
 #[test]
-fn a_head_continues_where_the_last_committed_one_ended() {
+fn a_head_continues_where_the_last_one_ended_whether_or_not_that_was_committed() {
     let node = TestNode::with(plain());
     let records = node.start(1, 1);
     let recorder = records.recorder().clone();
@@ -211,14 +211,14 @@ fn a_head_continues_where_the_last_committed_one_ended() {
         tree(None, &first, &mut position).unwrap();
         position
     });
-    assert_eq!(tree(None, &second, &mut uncommitted), expected[0]);
 
     // Reading the earlier records again would fail.
     let mut bytes = fs::read(node.segment(first.segment)).unwrap();
     bytes[..first.length as usize].fill(0);
     fs::write(node.segment(first.segment), bytes).unwrap();
+    assert_eq!(tree(None, &second, &mut uncommitted), expected[0]);
     assert_eq!(tree(noted, &second, &mut in_plain), expected[1]);
-    crate::files::seal(node.path(), first.segment).unwrap();
+    crate::files::seal(node.path(), first.segment, |_, _| Ok(())).unwrap();
     assert_eq!(tree(noted, &second, &mut in_sealed), expected[1]);
 }
 
