@@ -24,6 +24,7 @@ const (
 	probeLifetime = 10 * time.Minute       // How long a successful probe is valid.
 	failurePause  = 30 * time.Second       // How long a client does not move back to a failed node.
 	latencyWindow = 15 * time.Millisecond  // Members this close to the nearest one are equally good.
+	nearbyMembers = 3                      // The member that a client calls, and two for failover.
 )
 
 // distantRetries are the pauses after which a member that seems distant is probed again, if the
@@ -237,16 +238,19 @@ func (m *membership) update(ctx context.Context, isRegular bool) {
 	current, _ := m.pick()
 	isServing := isRegular && m.isConfirmed(current) || m.ask(ctx, current)
 
-	var probes sync.WaitGroup
 	due := m.takeDue(current, isServing)
-	for _, n := range due {
-		probes.Go(func() {
-			if m.ask(ctx, n) {
-				m.ask(ctx, n) // Measures the round trip without the handshake.
-			}
-		})
+	// Further members take the place of those that were distant or unreachable.
+	for wave := due; len(wave) > 0; wave = m.untried() {
+		var probes sync.WaitGroup
+		for _, n := range wave {
+			probes.Go(func() {
+				if m.ask(ctx, n) {
+					m.ask(ctx, n) // Measures the round trip without the handshake.
+				}
+			})
+		}
+		probes.Wait()
 	}
-	probes.Wait()
 
 	// `node remove` waits until a node's clients report that they have reached another member.
 	if len(due) > 0 && isServing {
@@ -258,14 +262,54 @@ func (m *membership) update(ctx context.Context, isRegular bool) {
 	m.save()
 }
 
-// takeDue returns the nodes to probe now: all others if current does not serve, and otherwise those
-// that were not ready, and at most one whose probe has expired. Each probe costs a TLS handshake,
-// and the probes of clients that started together expire together.
+// shortlist returns the nodes worth a probe: those that are not members, and the members by rank, up
+// to the third that mints and is nearby or untried. So a client's handshakes do not grow with the
+// cluster. Until a member is within latencyWindow, each miss adds one, to widen the search.
+func (m *membership) shortlist() (nodes []*node) {
+	nearby, untried, missed := 0, 0, 0
+	for _, n := range slices.SortedFunc(slices.Values(m.nodes), m.compareRanks) {
+		wanted := nearbyMembers
+		if nearby == 0 {
+			wanted += missed
+		}
+		switch member, isMember := m.member(n); {
+		case !isMember:
+		case nearby+untried >= wanted:
+			// A seed that is not a voter may have been chosen on purpose.
+			if member.Voter || !slices.Contains(m.profile.seeds, n.address) {
+				continue
+			}
+		case member.CheckOnly:
+		case n.contacted.IsZero():
+			untried++
+		case n.ready && n.roundTrip <= latencyWindow:
+			nearby++
+		default:
+			missed++
+		}
+		nodes = append(nodes, n)
+	}
+	return nodes
+}
+
+// untried returns the members of the shortlist that were never probed.
+func (m *membership) untried() []*node {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return slices.DeleteFunc(m.shortlist(), func(n *node) bool {
+		_, isMember := m.member(n)
+		return !isMember || !n.contacted.IsZero()
+	})
+}
+
+// takeDue returns the nodes of the shortlist to probe now: all others if current does not serve, and
+// otherwise those that were not ready, and at most one whose probe has expired. Each probe costs a
+// TLS handshake, and the probes of clients that started together expire together.
 func (m *membership) takeDue(current *node, isServing bool) (due []*node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var expired []*node
-	for _, n := range m.nodes {
+	for _, n := range m.shortlist() {
 		lifetime := probeLifetime
 		if n.repeats < len(distantRetries) && n.roundTrip > max(current.roundTrip, latencyWindow) && m.compareRanks(n, current) < 0 {
 			lifetime = distantRetries[n.repeats]

@@ -69,6 +69,26 @@ func TestDistantMemberIsProbedAgainOnlyIfPreferred(t *testing.T) {
 	}
 }
 
+func TestLargeClusterIsProbedOnlyUpToThreeNearbyMembers(t *testing.T) {
+	m := ranked(0, make([]time.Duration, 25)...)
+	m.profile = &profile{}
+	for _, n := range m.nodes {
+		n.contacted, n.ready = time.Time{}, false
+		m.list.Members = append(m.list.Members, member{Address: n.address})
+	}
+	probed := 0
+	for _, wave := range [][]time.Duration{{80, 80, 80}, {80, 1, 1, 80, 80, 80}, {1}, {}} {
+		if untried := m.untried(); !slices.Equal(untried, m.nodes[probed:probed+len(wave)]) {
+			t.Fatalf("after %d probes, %d more are due", probed, len(untried))
+		}
+		for _, milliseconds := range wave {
+			n := m.nodes[probed]
+			n.contacted, n.ready, n.roundTrip = time.Now(), true, milliseconds*time.Millisecond
+			probed++
+		}
+	}
+}
+
 func TestVerifiersSpreadBeyondTheFirstSeed(t *testing.T) {
 	t.Parallel()
 	// By default, clients avoid a new node for a minute.

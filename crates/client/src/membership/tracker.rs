@@ -47,6 +47,8 @@ const DISTANT_RETRIES: [Duration; 3] = [
 ];
 /// A client picks randomly among members whose round-trip time is within this of the shortest.
 const LATENCY_WINDOW: Duration = Duration::from_millis(15);
+/// How many nearby members a client needs: the one that it calls, and two for failover.
+const NEARBY_MEMBERS: usize = 3;
 
 /// The outcome of `ListMembers` at one node.
 enum Reply {
@@ -74,6 +76,8 @@ pub(super) struct Tracker {
     list: Option<MemberList>,
     saved: Option<MemberList>,
     contacts: BTreeMap<String, (Contact, BootTime)>,
+    /// The addresses that were not ready for new clients at the last contact.
+    unready: BTreeSet<String>,
     /// How often each member was probed since it was first reached.
     repeated_probes: BTreeMap<String, usize>,
     /// Orders the members differently for each client (rendezvous hashing), so that a change of
@@ -181,24 +185,63 @@ impl Tracker {
 
     /// Probes the members that are due, and such seeds too if `with_seeds`.
     async fn probe_members(&mut self, endpoints: &Endpoints, with_seeds: bool) {
-        let mut probes = FuturesUnordered::new();
-        for address in self.due(with_seeds, SystemClock::boot()) {
-            if self.is_reachable(&address) {
-                *self.repeated_probes.entry(address.clone()).or_default() += 1;
+        let (mut due, mut probed) = (self.due(with_seeds, SystemClock::boot()), Vec::new());
+        while !due.is_empty() {
+            let mut probes = FuturesUnordered::new();
+            probed.extend(due.clone());
+            for address in due {
+                if self.is_reachable(&address) {
+                    *self.repeated_probes.entry(address.clone()).or_default() += 1;
+                }
+                let (node, report) = (endpoints.node(&address), self.report());
+                probes.push(async move { (address, probe(node, report).await) });
             }
-            let (node, report) = (endpoints.node(&address), self.report());
-            probes.push(async move { (address, probe(node, report).await) });
+            while let Some((address, reply)) = probes.next().await {
+                self.record(endpoints, &address, reply);
+            }
+            // Further members take the place of those that were distant or unreachable.
+            let is_new = |it: &&String| !self.contacts.contains_key(*it) && !probed.contains(it);
+            due = self
+                .shortlist()
+                .into_iter()
+                .filter(is_new)
+                .cloned()
+                .collect();
         }
-        while let Some((address, reply)) = probes.next().await {
-            self.record(endpoints, &address, reply);
+    }
+
+    /// The members worth a probe: by rank, up to the third that mints and is either untried, or ready and nearby. So a
+    /// client's handshakes do not grow with the cluster. A member within `LATENCY_WINDOW` is near enough
+    /// whatever the others measure. Until there is one, each miss adds a member, to widen the search.
+    fn shortlist(&self) -> Vec<&String> {
+        let mut members = Vec::from_iter(self.members());
+        members.sort_by_cached_key(|member| self.rank.hash_one(&member.address));
+        let (mut nearby, mut untried, mut missed) = (0, 0, 0);
+        let mut shortlist = Vec::new();
+        for member in members {
+            if nearby + untried >= NEARBY_MEMBERS + if nearby == 0 { missed } else { 0 } {
+                break;
+            }
+            match self.contacts.get(&member.address) {
+                _ if member.check_only => {}
+                None => untried += 1,
+                Some((Contact::Reachable(Some(time)), _))
+                    if *time <= LATENCY_WINDOW && !self.unready.contains(&member.address) =>
+                {
+                    nearby += 1
+                }
+                Some(_) => missed += 1,
+            }
+            shortlist.push(&member.address);
         }
+        shortlist
     }
 
     /// The addresses that have not been reached, and at most one whose probe has expired. Each probe
     /// costs a TLS handshake, and the probes of clients that started together expire together.
     fn due(&self, with_seeds: bool, now: BootTime) -> Vec<String> {
         let seeds = self.seeds.iter().filter(|_| with_seeds);
-        let all = BTreeSet::from_iter(self.members().map(|it| &it.address).chain(seeds));
+        let all = BTreeSet::from_iter(self.shortlist().into_iter().chain(seeds));
         let (reached, unreached): (Vec<_>, Vec<_>) =
             all.into_iter().partition(|it| self.is_reachable(it));
         let has_expired = |address: &&String| {
@@ -275,6 +318,10 @@ impl Tracker {
         let contact = match reply {
             Reply::Members(response, time) => {
                 let is_serving = response.serving;
+                match response.ready {
+                    true => self.unready.remove(address),
+                    false => self.unready.insert(address.to_owned()),
+                };
                 let list = MemberList::new(&self.seeds, response);
                 let list = list.filter(|list| endpoints.seen.allows(list.cluster_id));
                 let time = self
@@ -322,6 +369,7 @@ impl Tracker {
             let is_seed = |it: &String| self.seeds.contains(it) && !list.removed.contains(it);
             (self.contacts).retain(|address, _| is_member(address) || is_seed(address));
             (self.repeated_probes).retain(|address, _| self.contacts.contains_key(address));
+            (self.unready).retain(|address| self.contacts.contains_key(address));
             self.list = Some(list);
         }
         true

@@ -139,6 +139,42 @@ fn expired_probes_are_repeated_one_at_a_time_and_failed_ones_together() {
 }
 
 #[test]
+fn a_client_of_a_large_cluster_probes_three_members_and_more_only_after_misses() {
+    let names = Vec::from_iter((1..=25).map(|number| format!("n{number}")));
+    let mut tracker = tracker("n1", &names.join(" "), &[]);
+    let (mut members, now) = (names, SystemClock::boot());
+    members.sort_by_key(|it| tracker.rank.hash_one(it));
+    let after = |milliseconds| Contact::Reachable(Some(Duration::from_millis(milliseconds)));
+    for (due, contacts) in [
+        (0..3, vec![after(80); 3]),
+        (
+            3..9,
+            vec![
+                after(80),
+                after(1),
+                after(1),
+                after(80),
+                after(80),
+                after(80),
+            ],
+        ),
+        (9..10, vec![after(1)]),
+        (10..10, vec![]),
+    ] {
+        let expected = BTreeSet::from_iter(members[due.clone()].iter().cloned());
+        assert_eq!(BTreeSet::from_iter(tracker.due(false, now)), expected);
+        for (member, contact) in members[due].iter().zip(contacts) {
+            tracker.contacts.insert(member.clone(), (contact, now));
+        }
+    }
+    assert_eq!(tracker.candidates()[0], members[4]);
+    (tracker.contacts).insert(members[4].clone(), (Contact::Unreachable, now));
+    assert!(tracker.due(false, now).contains(&members[10]));
+    tracker.unready.insert(members[5].clone());
+    assert!(tracker.due(false, now).contains(&members[11]));
+}
+
+#[test]
 fn a_configured_load_balancer_or_replica_stays_preferred() {
     for seed in ["balancer", "checker"] {
         let tracker = tracker(seed, "n1 checker", &[("n1", 1), ("checker", 1)]);
