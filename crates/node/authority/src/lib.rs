@@ -138,6 +138,7 @@ pub use identity_provider::{
     PlatformTokenRecord,
 };
 pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
+pub use node::core_nodes::CORE_NODES_SINCE;
 pub use node::issuance_log_head::{CallLogHead, ISSUANCE_LOG_HEADS_SINCE, RecordsHead, SumsHead};
 pub use node::{NodeRecord, NodeSpec};
 pub use person::{
@@ -157,6 +158,7 @@ pub use settings::inequality::Inequality;
 pub use settings::{
     DEFAULT_PERSON_GRACE_S, FormerSpans, ParseWhenBehindError, Settings, SettingsChange, WhenBehind,
 };
+pub use signing_key::persistent::{MAX_ES256_KEYS, MAX_MINTING_NODES};
 pub use signing_key::registration_transitions::open_issuer_message;
 pub use signing_key::{EpochRecord, IssuerRecord, SigningKeyStatus};
 pub use sso::{

@@ -207,12 +207,17 @@ impl Ledger {
         Ok(())
     }
 
-    /// The files that another node's state file refers to.
+    /// The files that another node's state file refers to. If this ledger `is_copy` of that node's,
+    /// and the node has not replaced it since, the days that it has already are left out.
     ///
     /// # Errors
     /// The file is damaged.
-    pub fn files_of(state: &[u8]) -> io::Result<Vec<u64>> {
-        Ok(unpack::<State>(state)?.closed)
+    pub fn files_to_adopt(&self, state: &[u8], is_copy: bool) -> io::Result<Vec<u64>> {
+        let (mut other, own) = (unpack::<State>(state)?, self.state.read());
+        if is_copy && other.rank() == own.rank() {
+            other.closed.retain(|day| !own.closed.contains(day));
+        }
+        Ok(other.closed)
     }
 
     /// Stores a file of another node's ledger. The state file must come last: it replaces this ledger,
@@ -234,6 +239,20 @@ impl Ledger {
             *self.state.write() = state;
         }
         Ok(())
+    }
+
+    /// Replaces this ledger, which follows no logs itself, with the one of another node's state file.
+    /// Its days must have been [adopted](Self::adopt).
+    ///
+    /// # Errors
+    /// The file is damaged, or cannot be written.
+    pub fn mirror(&self, bytes: &[u8]) -> io::Result<()> {
+        let state = unpack::<State>(bytes)?;
+        self.write(Self::STATE_FILE, bytes)?;
+        let mut expired = self.state.read().closed.clone();
+        expired.retain(|day| !state.closed.contains(day));
+        *self.state.write() = state;
+        (expired.into_iter()).try_for_each(|day| durable::remove_if_present(&self.path(day)))
     }
 
     /// The number and contents of each file for a backup. A damaged day becomes a gap.

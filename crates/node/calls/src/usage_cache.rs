@@ -1,7 +1,7 @@
 //! Remembers the usage in recently read frames.
 //!
-//! Every node reads the usage in every log. Without this cache, a node would verify, decompress and
-//! filter each of its frames once for each member of the cluster.
+//! Every core node reads the usage in every log. Without this cache, a node would verify, decompress and
+//! filter each of its frames once for each of them.
 
 use std::collections::HashMap;
 

@@ -92,7 +92,6 @@ impl Writer {
     }
 
     pub(crate) fn run(mut self, queue: &mpsc::Receiver<Job>) {
-        chancery_machine::lower_thread_priority();
         let _ = self.attempt(Self::load);
         for job in queue {
             match job {

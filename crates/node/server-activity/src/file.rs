@@ -70,6 +70,11 @@ fn write(
     out.flush()
 }
 
+/// Deletes the saved table, if there is one.
+pub(crate) fn remove(directory: &Path) -> io::Result<()> {
+    durable::remove_if_present(&directory.join(FILE))
+}
+
 /// Reads the saved activity table. A missing file yields an empty table.
 ///
 /// # Errors

@@ -1,6 +1,6 @@
 //! Cluster-wide agent activity, at most a few seconds old. Every node reports its mints, its
-//! refusals and the calls that services reported to it to all other nodes, so all keep the same
-//! table. A node that starts, or that missed a report, fetches the whole table from another node.
+//! refusals and the calls that services reported to it to the core nodes, which all keep the same
+//! table. A core node that starts, or that missed a report, fetches the whole table from another.
 //!
 //! The table is locked only briefly, and never by a thread that consensus needs: reports from other
 //! nodes wait in a queue.
@@ -14,6 +14,7 @@ mod findings;
 mod idle;
 mod messages;
 mod outbox;
+mod rounds;
 #[cfg(test)]
 mod tests;
 mod unknown_keys;
@@ -21,44 +22,31 @@ mod unknown_keys;
 use std::{
     collections::{BTreeMap, VecDeque},
     net::IpAddr,
-    path::{Path, PathBuf},
+    path::Path,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
 
 use chancery_activity::{Activity, AgentAnomaly, Uses};
-use chancery_consensus::{Consensus, PeerContext, PeerHandler};
+use chancery_consensus::{PeerContext, PeerHandler};
 use chancery_credential::{KeyThumbprint, NodeNumber, SpiffeId};
 use chancery_machine::SystemClock;
-use chancery_records::Recorder;
 use chancery_revocation::{BootTime, Clock as _};
 use chancery_wire::{api, peer as pb};
-use futures::future::join_all;
 use parking_lot::{Mutex, RwLock};
-use tokio::time::MissedTickBehavior;
 use tracing::{info, warn};
 
 use self::{
     calls::{CallReport, CallSums},
-    findings::Detector,
-    idle::IdleAgents,
     outbox::Outbox,
     unknown_keys::UnknownKeys,
 };
 
-const REPORT_EVERY: Duration = Duration::from_secs(3);
-/// The timeout for sending activity reports to a peer, or for fetching one page of its table.
-const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 /// How long a peer's request waits for the table's lock.
 const LOCK_LIMIT: Duration = Duration::from_millis(20);
-/// The minimum interval between fetches of a peer's whole table.
-const ASK_EVERY: Duration = Duration::from_secs(300);
-const SAVE_EVERY: Duration = Duration::from_secs(3_600);
-/// An agent is dropped from the activity table after this many seconds without activity.
-const KEEP_S: u64 = 400 * 86_400;
 /// The number of agents per page when the activity table is sent to a peer or saved.
 const PAGE: usize = 500;
 /// The maximum number of queued reports. If a node's report is dropped, its whole table is fetched.
@@ -79,6 +67,9 @@ struct LastReport {
 #[derive(Default)]
 pub struct AgentsActivity {
     table: RwLock<Activity>,
+    /// Set on a node that is not a core node. Nothing is added to its table.
+    is_reporter_only: AtomicBool,
+    outbox: tokio::sync::Mutex<Outbox>,
     heard: Mutex<BTreeMap<NodeNumber, LastReport>>,
     /// This process's ID, and the sequence number of its last activity report.
     own: Mutex<(u64, u64)>,
@@ -98,6 +89,17 @@ impl AgentsActivity {
     /// Reads the activity table. Do not call this while holding the lock on the replicated state.
     pub fn read<T>(&self, read: impl FnOnce(&Activity) -> T) -> T {
         read(&self.table.read())
+    }
+
+    /// Whether this node keeps the table. If not, a core node has to answer in its place.
+    pub fn has_table(&self) -> bool {
+        !self.is_reporter_only.load(Ordering::Relaxed)
+    }
+
+    /// The default limit of a throttle for this agent.
+    pub fn usual_limit(&self, agent: &SpiffeId) -> u64 {
+        let known = self.read(|table| table.agent(agent).cloned());
+        known.unwrap_or_default().usual_limit(self.now())
     }
 
     /// Queues an unregistered key that a caller used, to check whether an agent once had it.
@@ -139,13 +141,19 @@ impl AgentsActivity {
         SystemClock::boot().since(heard.get(&node)?.at)
     }
 
-    fn take_waiting(&self) {
+    /// Merges the other nodes' reports. Only the leader looks up their unknown keys, so that each
+    /// counts once.
+    fn take_waiting(&self, is_leader: bool) {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         for (from, report) in waiting {
             if self.is_new(from, &report) {
                 let uses = report.uses.iter().filter_map(messages::read_uses);
                 self.add(&uses.collect::<Vec<_>>());
                 self.add_call_report(&messages::read_calls(&report.calls));
+                let unknown = report.unknown_keys.iter().filter(|_| is_leader);
+                for (key, address) in unknown.filter_map(messages::read_unknown_key) {
+                    self.note_unknown(key, address);
+                }
             }
         }
     }
@@ -176,21 +184,25 @@ impl AgentsActivity {
     }
 
     fn add(&self, uses: &[Uses]) {
+        count_merged(uses.len());
         let noticed = self.table.write().add(uses, self.now());
         self.noticed.lock().extend(noticed);
     }
 
-    /// Moves the calls that services reported to this node into the table, and returns them.
+    /// Takes the calls that services reported to this node, and adds them to the table if it has one.
     fn take_calls(&self, is_registered: impl Fn(&SpiffeId) -> bool) -> CallReport {
         let sums = std::mem::take(&mut *self.calls.lock());
         let mut report = sums.into_report(self.now(), is_registered);
-        self.read(|table| report.drop_known_copies(table));
-        self.add_call_report(&report);
+        if self.has_table() {
+            self.read(|table| report.drop_known_copies(table));
+            self.add_call_report(&report);
+        }
         report
     }
 
     fn add_call_report(&self, report: &CallReport) {
         let now = self.now();
+        count_merged(report.calls.len());
         for part in report.calls.chunks(outbox::ROWS) {
             let noticed = self.table.write().add_calls(part, now);
             self.noticed.lock().extend(noticed);
@@ -200,157 +212,13 @@ impl AgentsActivity {
         }
     }
 
-    /// Adds the remaining activity to the table at shutdown. Peers fetch it after the restart.
-    pub fn add_last(&self, recorder: &Recorder) {
-        self.add(&recorder.take_uses());
-        // The registry is not available here, and an agent that has minted is in the table.
-        self.take_calls(|id| self.read(|table| table.agent(id).is_some()));
-    }
-
-    /// Collects local activity, and exchanges it with the other nodes. Never returns.
-    pub async fn run(
-        self: Arc<Self>,
-        consensus: Consensus,
-        recorder: Arc<Recorder>,
-        process: u64,
-        directory: PathBuf,
-    ) {
-        self.load(&directory).await;
-        let (mut outbox, mut judge) = (Outbox::new(process), Detector::default());
-        let mut unused = IdleAgents::default();
-        let mut interval = tokio::time::interval(REPORT_EVERY);
-        interval.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut saved = SystemClock::boot();
-        let mut asked: BTreeMap<NodeNumber, BootTime> = BTreeMap::new();
-        let mut is_whole = false;
-        loop {
-            interval.tick().await;
-            let now_s = consensus.read_state(chancery_authority::State::calendar_ms) / 1_000;
-            self.now.store(now_s, Ordering::Relaxed);
-            {
-                let revision = consensus.view().revision().0;
-                let mut table = self.table.write();
-                table.known_since(now_s);
-                table.note_revision(now_s, revision);
-            }
-            let mut uses = recorder.take_uses();
-            uses.extend(unknown_keys::former_keys(&self, now_s));
-            self.add(&uses);
-            let calls =
-                self.take_calls(|id| consensus.read_state(|state| state.agent(id).is_some()));
-            let peers = other_members(&consensus);
-            *self.own.lock() = (process, outbox.add(&uses, &calls, &peers));
-            self.take_waiting();
-            let noticed = std::mem::take(&mut *self.noticed.lock());
-            judge.raise(&consensus, &self, noticed, now_s).await;
-            unused.hold(&consensus, &self, now_s).await;
-            let sending = outbox.queues().map(|(peer, queue)| async {
-                let all = async {
-                    while let Some(report) = queue.front() {
-                        let report = report.as_ref().clone();
-                        let sent = consensus.send(*peer, report, ANSWER_LIMIT).await;
-                        if sent.is_err() {
-                            return;
-                        }
-                        queue.pop_front();
-                    }
-                };
-                // The rest is sent next time.
-                let _ = tokio::time::timeout(ANSWER_LIMIT, all).await;
-            });
-            join_all(sending).await;
-            let now = SystemClock::boot();
-            for peer in peers {
-                let lacks = (self.heard.lock().get(&peer)).is_some_and(|heard| heard.lacks);
-                let is_due = asked
-                    .get(&peer)
-                    .is_none_or(|at| is_past(*at, now, ASK_EVERY));
-                if (lacks || !is_whole) && is_due {
-                    asked.insert(peer, now);
-                    is_whole |= self.fetch(&consensus, peer).await;
-                }
-            }
-            self.table.write().make_room(now_s);
-            if is_past(saved, now, SAVE_EVERY) {
-                saved = now;
-                self.table
-                    .write()
-                    .forget_before(now_s.saturating_sub(KEEP_S));
-                self.save(&directory).await;
-            }
-        }
-    }
-
-    /// Fetches a peer's activity table page by page, and merges it. Returns whether all pages
-    /// arrived.
-    async fn fetch(&self, consensus: &Consensus, peer: NodeNumber) -> bool {
-        let (mut after, mut times) = (String::new(), None);
-        loop {
-            let request = pb::ShareActivityRequest {
-                agents_after: Some(after.clone()),
-                ..pb::ShareActivityRequest::default()
-            };
-            let answer = consensus.send(peer, request, ANSWER_LIMIT).await;
-            let Ok(mut page) = answer else {
-                return false;
-            };
-            if after.is_empty() {
-                self.note_included(peer, &page);
-                times = page.times.take();
-            }
-            let agents = page.agents.iter().filter_map(messages::read_agent);
-            let (agents, now) = (agents.collect::<Vec<_>>(), self.now());
-            {
-                let mut table = self.table.write();
-                for (id, agent) in agents {
-                    table.merge(id, agent, now);
-                }
-            }
-            match page.agents.last() {
-                Some(last) if page.more => after.clone_from(&last.agent),
-                None if page.more => return false,
-                _ => {
-                    // Merge the times only after the last page: with a partial table, the missing
-                    // agents would look unused.
-                    messages::read_times(times.as_ref(), &mut self.table.write(), now);
-                    return true;
-                }
-            }
-        }
-    }
-
-    /// Records which reports a peer's table already includes, so that they are not counted again if
-    /// they arrive later.
-    fn note_included(&self, peer: NodeNumber, page: &pb::ShareActivityResponse) {
-        let mut heard = self.heard.lock();
-        for report in &page.heard {
-            // Node 0 stands for the sending peer.
-            let node = match report.node {
-                0 => peer,
-                number => NodeNumber(number),
-            };
-            let included = LastReport {
-                process: report.process,
-                number: report.number,
-                at: SystemClock::boot(),
-                lacks: false,
-            };
-            let known = heard.entry(node).or_insert(included);
-            if known.process == report.process && known.number < report.number {
-                known.number = report.number;
-            }
-            if node == peer {
-                known.lacks = false;
-            }
-        }
-    }
-
     fn page(&self, after: Option<&SpiffeId>) -> pb::ShareActivityResponse {
         let busy = pb::ShareActivityResponse {
             more: true,
             ..pb::ShareActivityResponse::default()
         };
-        let Some(table) = self.table.try_read_for(LOCK_LIMIT) else {
+        let table = self.table.try_read_for(LOCK_LIMIT);
+        let Some(table) = table.filter(|it| self.has_table() || !it.is_empty()) else {
             return busy;
         };
         let mut agents = table.after(after);
@@ -398,7 +266,7 @@ impl AgentsActivity {
     }
 
     /// Writes the table to the disk.
-    pub async fn save(self: &Arc<Self>, directory: &Path) {
+    async fn save(self: &Arc<Self>, directory: &Path) {
         let (own, directory) = (Arc::clone(self), directory.to_owned());
         let saving = tokio::task::spawn_blocking(move || {
             let times = own.read(messages::times);
@@ -460,15 +328,6 @@ impl AgentsActivity {
     }
 }
 
-fn other_members(consensus: &Consensus) -> Vec<NodeNumber> {
-    let own = consensus.node();
-    consensus.read_state(|state| {
-        let members = state.nodes().filter(|node| node.stands());
-        let numbers = members.map(|node| node.number);
-        numbers.filter(|number| *number != own).collect()
-    })
-}
-
-fn is_past(at: BootTime, now: BootTime, span: Duration) -> bool {
-    now.since(at).unwrap_or_default() >= span
+fn count_merged(rows: usize) {
+    metrics::counter!("chancery_activity_rows_merged_total").increment(rows as u64);
 }

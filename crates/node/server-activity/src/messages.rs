@@ -1,11 +1,13 @@
 //! The encoding of activity, between nodes and on disk. Calls are only in fields that earlier
 //! releases ignore, so those never count them as mints.
 
+use std::net::IpAddr;
+
 use chancery_activity::{
     Activity, AgentActivity, CallKind, Calls, Kind, Pace, RateWindow, Reports, Spans, Use,
     UsedResource, Uses,
 };
-use chancery_credential::{InstanceNumber, SpiffeId};
+use chancery_credential::{InstanceNumber, KeyThumbprint, SpiffeId};
 use chancery_wire::peer as pb;
 
 use crate::calls::CallReport;
@@ -19,6 +21,18 @@ const CALL_KINDS: [(CallKind, Option<&str>); 4] = [
 ];
 /// The `refusal` of a row that only says that calls to its audience were lost.
 const LOST: &str = "LOST";
+
+pub(crate) fn unknown_key((key, address): (&KeyThumbprint, &IpAddr)) -> pb::UnknownKey {
+    pb::UnknownKey {
+        thumbprint: key.as_bytes().to_vec().into(),
+        address: address.to_string(),
+    }
+}
+
+pub(crate) fn read_unknown_key(key: &pb::UnknownKey) -> Option<(KeyThumbprint, IpAddr)> {
+    let thumbprint = KeyThumbprint::from_bytes((*key.thumbprint).try_into().ok()?);
+    Some((thumbprint, key.address.parse().ok()?))
+}
 
 pub(crate) fn uses(uses: &Uses) -> pb::Uses {
     let text = |name: &Option<_>| name.as_ref().map(ToString::to_string);

@@ -29,7 +29,12 @@ fn minted(known: &AgentsActivity, agent: usize) -> u64 {
 fn reports(count: usize) -> Vec<pb::ShareActivityRequest> {
     let mut outbox = Outbox::new(7);
     for _ in 0..count {
-        outbox.add(&[uses(1, 10)], &CallReport::default(), &[NODE]);
+        outbox.add(
+            &[uses(1, 10)],
+            &CallReport::default(),
+            &BTreeMap::new(),
+            &[NODE],
+        );
     }
     let queues = outbox.queues().flat_map(|(_, queue)| queue.clone());
     queues.map(|report| report.as_ref().clone()).collect()
@@ -42,13 +47,35 @@ fn duplicate_reports_are_ignored_and_missed_reports_are_detected() {
     for report in [&all[0], &all[0], &all[1]] {
         known.share(NODE, report.clone());
     }
-    known.take_waiting();
+    known.take_waiting(false);
     assert_eq!(minted(&known, 1), 20);
     assert!(!known.heard.lock()[&NODE].lacks);
     known.share(NODE, all[3].clone());
-    known.take_waiting();
+    known.take_waiting(false);
     assert!(known.heard.lock()[&NODE].lacks);
     assert!(known.reported(NODE).is_some());
+}
+
+#[test]
+fn a_missed_report_of_a_read_replica_is_made_up_for_by_any_core_node() {
+    for (core, still_lacks) in [
+        (vec![NodeNumber(1)], false),
+        (vec![NodeNumber(1), NODE], true),
+    ] {
+        let known = AgentsActivity::default();
+        known.share(NODE, reports(2).remove(1));
+        known.take_waiting(false);
+        known.note_included(NodeNumber(1), &AgentsActivity::default().page(None), &core);
+        assert_eq!(known.heard.lock()[&NODE].lacks, still_lacks);
+    }
+}
+
+#[test]
+fn all_reports_of_a_large_round_are_queued() {
+    let (mut outbox, all) = (Outbox::new(7), vec![uses(1, 1); 60_000]);
+    outbox.add(&all, &CallReport::default(), &BTreeMap::new(), &[NODE]);
+    let queued = outbox.queues().flat_map(|(_, queue)| queue.iter());
+    assert_eq!(queued.map(|it| it.uses.len()).sum::<usize>(), all.len());
 }
 
 /// A node that starts gets the table, and then the reports that the table has already.
@@ -58,14 +85,14 @@ fn reports_included_in_a_fetched_table_are_not_counted_again() {
     let all = reports(3);
     all.iter()
         .for_each(|report| _ = known.share(NODE, report.clone()));
-    known.take_waiting();
+    known.take_waiting(false);
     let page = known.page(None);
-    started.note_included(NodeNumber(1), &page);
+    started.note_included(NodeNumber(1), &page, &[NodeNumber(1), NODE]);
     let (id, agent) = messages::read_agent(&page.agents[0]).unwrap();
     started.table.write().merge(id, agent, known.now());
     all.iter()
         .for_each(|report| _ = started.share(NODE, report.clone()));
-    started.take_waiting();
+    started.take_waiting(false);
     assert_eq!(minted(&started, 1), 30);
 }
 

@@ -18,9 +18,12 @@ const AGAIN_S: u64 = 600;
 /// The number of agents that are searched each time the activity table is locked.
 const PAGE: usize = 1_000;
 
+/// Unregistered keys, each with its caller's address.
+pub(crate) type Callers = BTreeMap<KeyThumbprint, IpAddr>;
+
 #[derive(Default)]
 pub(crate) struct UnknownKeys {
-    waiting: BTreeMap<KeyThumbprint, IpAddr>,
+    waiting: Callers,
     /// When each unregistered key was last looked up in the activity table, in Unix seconds.
     looked_up: BTreeMap<KeyThumbprint, u64>,
 }
@@ -32,9 +35,9 @@ impl UnknownKeys {
         }
     }
 
-    /// Empties the queue, and returns the keys that were not looked up recently, each with its
-    /// caller's address. `now` is in Unix seconds.
-    fn take(&mut self, now: u64) -> BTreeMap<UsedResource, IpAddr> {
+    /// Empties the queue, and returns the keys that were not looked up recently. `now` is in Unix
+    /// seconds.
+    pub(crate) fn take(&mut self, now: u64) -> Callers {
         if self.looked_up.len() > MAX_LOOKED_UP {
             self.looked_up.clear();
         }
@@ -44,18 +47,17 @@ impl UnknownKeys {
             last.is_none_or(|last| now.saturating_sub(*last) >= AGAIN_S)
         });
         (self.looked_up).extend(waiting.keys().map(|key| (*key, now)));
-        let things = waiting.into_iter().map(|(key, address)| {
-            let name = key.to_string().into();
-            let kind = Kind::Key;
-            (UsedResource { kind, name }, address)
-        });
-        things.collect()
+        waiting
     }
 }
 
 /// Activity entries for calls with keys that agents once had. `now` is in Unix seconds.
-pub(crate) fn former_keys(known: &AgentsActivity, now: u64) -> Vec<Uses> {
-    let keys = known.strangers.lock().take(now);
+pub(crate) fn former_keys(known: &AgentsActivity, callers: Callers, now: u64) -> Vec<Uses> {
+    let keys = BTreeMap::from_iter(callers.into_iter().map(|(key, address)| {
+        let name = key.to_string().into();
+        let kind = Kind::Key;
+        (UsedResource { kind, name }, address)
+    }));
     let mut all = Vec::new();
     let mut after = None;
     while !keys.is_empty() {

@@ -47,6 +47,6 @@ pub struct Components {
     pub forwarded: Arc<ForwardedRequests>,
     /// The API's runtime, on which forwarded requests run too.
     pub runtime: Handle,
-    /// The runtime for reports of calls, whose threads have a lower priority.
+    /// The runtime for reports of calls.
     pub reports_runtime: Handle,
 }

@@ -38,8 +38,9 @@ use crate::{
     },
     budgets::{Budgets, LEASE_REQUEST_BYTES, PRICES_REQUEST_BYTES},
     cluster::{
-        Clusters, backups::Backups, clients::Members, jwks, keys::Keys, member_list::MemberLists,
-        membership::Membership, settings::SettingsHandler, this_node::ThisNode,
+        Clusters, backups::Backups, clients::Members, core_queries::CoreQueries, jwks, keys::Keys,
+        member_list::MemberLists, membership::Membership, settings::SettingsHandler,
+        this_node::ThisNode,
     },
     dispatch::{Dispatcher, GrpcServices},
     federation::{
@@ -71,7 +72,7 @@ const MESSAGE_BYTES: usize = Limits::MESSAGE_BYTES;
 const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
 const LEASE_BUDGETS: &str = "/chancery.v1.BudgetService/LeaseBudgets";
 
-/// The one method that runs at a lower priority.
+/// The methods that run on the runtime for reports.
 const REPORT_CALLS: &str = "/chancery.v1.CallService/ReportCalls";
 const RECORD_CALLS: &str = "/chancery.v1.CallService/RecordCalls";
 
@@ -288,6 +289,10 @@ fn add_federation(grpc: &mut GrpcServices, node: &Components) {
 fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberLists>, admin: Router) {
     let replica = &node.replica;
     let this_node = Arc::new(ThisNode {
+        core_queries: CoreQueries {
+            activities: Activities::of(node),
+            calls: node.calls.clone(),
+        },
         replica: replica.clone(),
         status: node.status.clone(),
         callers: node.callers.clone(),
@@ -340,11 +345,7 @@ fn add_audit(grpc: &mut GrpcServices, node: Components) {
     grpc.add_on(node.reports_runtime.clone(), RECORD_CALLS, calls);
     add_services!(
         grpc,
-        ActivityServiceServer(Activities {
-            replica: replica.clone(),
-            scheduler: scheduler.clone(),
-            activity: activity.clone()
-        }),
+        ActivityServiceServer(Activities::of(&node)),
         ExportServiceServer(Exports {
             handover: node.handover.clone(),
             readers: Readers::new(),

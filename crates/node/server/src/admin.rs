@@ -63,6 +63,10 @@ async fn ready(State(admin): State<Admin>) -> Response {
             "settling: verifiers that cache the JWKS may not have this node's new signing key yet",
         ),
         (
+            health.refuses_es256,
+            "refusing ES256 tokens: a new persistent signing key is published for 30 minutes before it signs",
+        ),
+        (
             health.records_behind,
             "records behind: the latest mints are not in the issuance log yet",
         ),

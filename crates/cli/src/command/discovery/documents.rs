@@ -6,14 +6,13 @@ use api::issuer::State;
 use chancery_admin::Failure;
 use chancery_client::{Client, api};
 use chancery_credential::{Jwks, P256PublicKey, TokenKey};
+use chancery_server::MAX_ES256_KEYS;
 use reqwest::Url;
 use serde_json::json;
 
 /// The documents' paths below the issuer URL. Nodes serve their own documents at these paths too.
 pub const DISCOVERY_PATH: &str = ".well-known/openid-configuration";
 pub const JWKS_PATH: &str = ".well-known/jwks.json";
-/// The most keys that AWS reads from a JWKS.
-const MAX_KEYS: usize = 100;
 
 /// What to do about an issuer URL that [`is_private`].
 pub const NOT_PUBLIC_REMEDY: &str = "run `chancery discovery publish` for a public HTTPS address, \
@@ -61,12 +60,13 @@ impl Issuer {
         document.to_string()
     }
 
-    /// The unrevoked keys for the JWKS, at most `MAX_KEYS`. Keys that can still sign come first.
+    /// The unrevoked keys for the JWKS, at most `MAX_ES256_KEYS`. Keys that can still sign come
+    /// first, and `doctor` reports any that are left out.
     pub fn published_keys(&self) -> Vec<&api::Issuer> {
         let mut keys: Vec<_> = self.keys.iter().collect();
         keys.retain(|key| key.state() != State::Revoked);
         keys.sort_by_key(|key| Reverse((key.state() == State::Open, key.lasting, key.number)));
-        keys.truncate(MAX_KEYS);
+        keys.truncate(MAX_ES256_KEYS);
         keys
     }
 
@@ -112,7 +112,10 @@ mod tests {
         let url = String::new();
         let issuer = Issuer { url, keys };
         let numbers: Vec<_> = issuer.published_keys().iter().map(|it| it.number).collect();
-        assert_eq!((numbers.len(), &numbers[..2]), (MAX_KEYS, &[1, 149][..]));
+        assert_eq!(
+            (numbers.len(), &numbers[..2]),
+            (MAX_ES256_KEYS, &[1, 149][..])
+        );
     }
 
     #[test]

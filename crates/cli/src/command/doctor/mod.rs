@@ -124,6 +124,7 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
     if let Some((_, client)) = serving {
         findings.extend(exporters::check(reachable.into_iter(), &nodes).await);
         findings.extend(gateways::check(client, args.published.as_ref(), output).await);
+        findings.extend(discovery::check_key_count(client).await);
         findings.extend(clients::check(client, &nodes, output).await);
         let mut versions = nodes
             .iter()

@@ -1,5 +1,6 @@
 //! Nodes of the cluster. As in [`agent`](crate::agent), each function destructures all fields.
 
+pub(crate) mod core_nodes;
 pub(crate) mod issuance_log_head;
 mod transitions;
 

@@ -4,7 +4,7 @@
 //! or revoked, and expires once all its tokens have. Only `persistent` keys survive a restart.
 
 mod epoch_transitions;
-mod persistent;
+pub(crate) mod persistent;
 pub(crate) mod registration_transitions;
 mod transitions;
 

@@ -5,8 +5,16 @@ use std::sync::Arc;
 use chancery_credential::NodeNumber;
 
 use crate::bounds::PERSISTENT_KEY_LIFETIME_MS;
+use crate::node::core_nodes::CORE_NODES_SINCE;
 use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::State;
+
+/// The most ES256 keys that AWS accepts in a JWKS. Microsoft Entra reads as many keys of any kind.
+pub const MAX_ES256_KEYS: usize = 100;
+/// Each has up to two persistent keys, and a third after an emergency rotation has retired those.
+pub const MAX_MINTING_NODES: usize = MAX_ES256_KEYS / 3;
+/// With more nodes, in-memory ES256 keys could exceed [`MAX_ES256_KEYS`] after a few restarts.
+const MAX_NODES_WITH_IN_MEMORY_ES256: usize = 10;
 
 impl IssuerRecord {
     /// Whether the key is persistent, so that the node may still sign with it after a restart.
@@ -26,6 +34,21 @@ impl IssuerRecord {
 }
 
 impl State {
+    /// The number of members that may register signing keys.
+    #[must_use]
+    pub fn minting_nodes(&self) -> usize {
+        (self
+            .nodes()
+            .filter(|node| node.stands() && !node.check_only))
+        .count()
+    }
+
+    /// Whether the cluster is so large that nodes register no in-memory ES256 keys.
+    #[must_use]
+    pub fn has_only_persistent_es256(&self) -> bool {
+        self.version() >= CORE_NODES_SINCE && self.minting_nodes() > MAX_NODES_WITH_IN_MEMORY_ES256
+    }
+
     /// A node's active persistent signing keys, in order.
     pub fn persistent_keys_of(
         &self,

@@ -236,14 +236,15 @@ async fn totals_count_a_call_once_and_outlive_its_record_and_its_node() {
     }
     let [old, new] = [path, other.path()].map(|it| Ledger::open(it, later_ms).unwrap());
     let read = |file: u64| fs::read(old.path(file)).unwrap();
-    assert_eq!(
-        Ledger::files_of(&read(Ledger::STATE_FILE)).unwrap(),
-        [NOW_MS / DAY_MS]
-    );
+    let wanted = |ledger: &Ledger, is_copy| {
+        (ledger.files_to_adopt(&read(Ledger::STATE_FILE), is_copy)).unwrap()
+    };
+    assert_eq!(wanted(&new, true), [NOW_MS / DAY_MS]);
     for file in [NOW_MS / DAY_MS, Ledger::STATE_FILE] {
         assert!(new.adopt(file, &read(file)[1..]).is_err());
         new.adopt(file, &read(file)).unwrap();
     }
+    assert_eq!([true, false].map(|it| wanted(&new, it).len()), [0, 1]);
     let mut request = api::ListSpendingRequest::default();
     request.group_by.push("owner".to_owned());
     let sums = new.spending(&request);

@@ -12,6 +12,7 @@ mod message;
 
 use std::time::Duration;
 
+use chancery_authority::State;
 use chancery_credential::NodeNumber;
 use futures::{FutureExt as _, future::BoxFuture};
 use thiserror::Error;
@@ -40,6 +41,14 @@ pub enum SendError {
 }
 
 impl Consensus {
+    /// The [core nodes](State::core_nodes) other than this one.
+    #[must_use]
+    pub fn other_core_nodes(&self) -> Vec<NodeNumber> {
+        let mut nodes = self.read_state(State::core_nodes);
+        nodes.retain(|node| *node != self.node());
+        nodes
+    }
+
     /// Sends a message to another member, with this node as its sender, and waits for the response.
     /// It is not retried.
     ///

@@ -125,13 +125,18 @@ fn encoded_call_counts_round_trip_and_are_never_counted_as_mints() {
     known.add_calls(&batch(&["planner", "worker"], &[(Accepted, "", 7)]));
     known.note_lost_calls([LEDGER]);
     let mut outbox = Outbox::new(7);
-    outbox.add(&[], &known.take_calls(|_| true), &[NodeNumber(2)]);
+    outbox.add(
+        &[],
+        &known.take_calls(|_| true),
+        &Default::default(),
+        &[NodeNumber(2)],
+    );
     for report in outbox.queues().flat_map(|(_, queue)| queue.clone()) {
         assert_eq!(report.uses, []);
         peer.share(NodeNumber(1), report.as_ref().clone());
         peer.share(NodeNumber(1), report.as_ref().clone());
     }
-    peer.take_waiting();
+    peer.take_waiting(false);
 
     let (page, mut loaded) = (known.page(None), Activity::default());
     messages::read_times(page.times.as_ref(), &mut loaded, NOW);

@@ -9,10 +9,17 @@ use chancery_records::GrantUsed;
 use chancery_server_activity::AgentsActivity;
 use chancery_server_listener::{caller::QuotaKey, scheduler::FairScheduler};
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::api::{self, activity_service_server::ActivityService};
+use chancery_wire::{
+    api::{self, activity_service_server::ActivityService},
+    peer::forward_request::Call,
+};
+use futures::future::OptionFuture;
+use prost::Message as _;
 use tonic::{Request, Response, Status};
 
 use crate::{
+    Components,
+    cluster::core_queries::ask_core,
     page::{self, PAGE_BYTES},
     split,
 };
@@ -42,7 +49,39 @@ impl ActivityService for Activities {
         &self,
         request: Request<api::ListActivityRequest>,
     ) -> Result<Response<api::ListActivityResponse>, Status> {
-        let (caller, message) = split(request)?;
+        let (caller, mut message) = split(request)?;
+        if self.activity.has_table() {
+            let caller = QuotaKey::of(&caller.identity);
+            return self
+                .list_local(Some(caller), message)
+                .await
+                .map(Response::new);
+        }
+        // The core node's state must include all that this node's does.
+        self.replica
+            .wait_for_min_revision(&message.min_revision)
+            .await?;
+        message.min_revision = (self.replica).token_for(self.replica.consensus.view().revision());
+        let call = Call::ListActivity(message.encode_to_vec().into());
+        ask_core(&self.replica, call).await.map(Response::new)
+    }
+}
+
+impl Activities {
+    pub(crate) fn of(node: &Components) -> Self {
+        Self {
+            replica: node.replica.clone(),
+            scheduler: node.scheduler.clone(),
+            activity: node.activity.clone(),
+        }
+    }
+
+    /// Answers from this node's table. A forwarded request has no `caller`.
+    pub(crate) async fn list_local(
+        &self,
+        caller: Option<QuotaKey>,
+        message: api::ListActivityRequest,
+    ) -> Result<api::ListActivityResponse, Status> {
         let size = parse::page_size(message.page_size)?;
         let one: Option<SpiffeId> = optional("agent", &message.agent)?;
         let owner: Option<OwnerName> = optional("owner", &message.owner)?;
@@ -78,7 +117,7 @@ impl ActivityService for Activities {
             }
         };
         let (found, revision) = self.replica.read_state(find).await?;
-        let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
+        let _permit = OptionFuture::from(caller.map(|it| self.scheduler.take(it))).await;
         let name = |agent: &Registered| agent.record.id.to_string();
         let entry = |agent: &Registered| self.entry(agent, one.is_some(), now);
         let (mut agents, next_page_token) = found.page(PAGE_BYTES, name, entry);
@@ -93,17 +132,15 @@ impl ActivityService for Activities {
             };
             unused_s == 0 || self.activity.read(is_unused)
         });
-        Ok(Response::new(api::ListActivityResponse {
+        Ok(api::ListActivityResponse {
             consistency_token: self.replica.token_for(revision),
             agents,
             next_page_token,
             nodes: self.nodes(),
             known_since: since,
-        }))
+        })
     }
-}
 
-impl Activities {
     fn entry(&self, agent: &Registered, has_uses: bool, now: u64) -> api::AgentActivity {
         let known = self
             .activity

@@ -6,10 +6,13 @@ use chancery_authority::{Command, FindingRecord, Slowing, State};
 use chancery_credential::{Revision, SpiffeId};
 use chancery_server_activity::AgentsActivity;
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::api::{self, finding_service_server::FindingService};
+use chancery_wire::{
+    api::{self, finding_service_server::FindingService},
+    peer::forward_request::Call,
+};
 use tonic::{Request, Response, Status};
 
-use crate::split;
+use crate::{cluster::core_queries::ask_core, split};
 
 const SLOWED_FOR: Duration = Duration::from_secs(3_600);
 
@@ -71,10 +74,8 @@ impl FindingService for Findings {
             None => SLOWED_FOR,
         };
         let tokens = match message.tokens {
-            0 => {
-                let known = self.activity.read(|table| table.agent(&agent).cloned());
-                known.unwrap_or_default().usual_limit(self.activity.now())
-            }
+            0 if self.activity.has_table() => self.activity.usual_limit(&agent),
+            0 => ask_core(&self.replica, Call::UsualLimit(agent.to_string())).await?,
             tokens => tokens,
         };
         let slow = Slowing {

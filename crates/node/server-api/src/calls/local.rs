@@ -37,8 +37,8 @@ const SEARCHES: usize = 2;
 /// is opened, because peer handlers are registered before the node has locked its directory.
 pub struct LocalCalls {
     pub(super) opened: OnceLock<Arc<Opened>>,
-    /// Set once the cluster version allows its files.
-    pub(super) ledger: OnceLock<Arc<Ledger>>,
+    /// Set on a core node, once the cluster version allows its files.
+    pub(super) ledger: Mutex<Option<Arc<Ledger>>>,
     searches: Arc<Semaphore>,
     /// Set while the node is being removed: later batches would miss the handover.
     pub(crate) is_leaving: AtomicBool,
@@ -65,7 +65,7 @@ impl LocalCalls {
     pub fn new(process: u64, activity: Arc<AgentsActivity>) -> Self {
         Self {
             opened: OnceLock::new(),
-            ledger: OnceLock::new(),
+            ledger: Mutex::default(),
             searches: Arc::new(Semaphore::new(SEARCHES)),
             is_leaving: AtomicBool::new(false),
             activity,
@@ -164,7 +164,7 @@ impl LocalCalls {
         // missed.
         let mut pending = self.gaps.lock().listed();
         pending.retain(|gap| query.lists_gap_at(gap.time_ms));
-        let ledger = self.ledger.get().cloned();
+        let ledger = self.ledger.lock().clone();
         self.on_disk(move |logs| {
             let mut page = logs.find(&query)?;
             page.gaps.extend(pending);
@@ -189,6 +189,8 @@ impl LocalCalls {
         let logs = opened.clone();
         let working = opened.runtime.spawn_blocking(move || {
             let _permit = permit;
+            // The runtime's blocking threads do nothing else.
+            chancery_machine::lower_thread_priority();
             work(&logs)
         });
         working.await?

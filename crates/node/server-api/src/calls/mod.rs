@@ -17,6 +17,7 @@ mod validation;
 use std::{pin::Pin, sync::Arc, time::Duration};
 
 use chancery_authority::{RECORDING_SINCE, State};
+use chancery_credential::NodeNumber;
 use chancery_server_listener::{caller::refuse, scheduler::FairScheduler};
 use chancery_server_replica::Replica;
 use chancery_wire::api::{self, call_service_server::CallService};
@@ -39,12 +40,14 @@ pub struct Calls {
     replica: Replica,
     scheduler: FairScheduler,
     /// The scheduler for call reports. It is separate so that no mint waits for a permit held by a
-    /// low-priority thread.
+    /// report.
     report_turns: FairScheduler,
     local: Arc<LocalCalls>,
     peers: Peers,
     policy: Policy,
     stragglers: read::Stragglers,
+    /// Held while the ledger's files are written. It has the node that they were last copied from.
+    ledger_files: tokio::sync::Mutex<Option<NodeNumber>>,
     /// Agents search one at a time, so that they cannot crowd out an operator's search.
     agents_search: tokio::sync::Mutex<()>,
 }
@@ -67,6 +70,7 @@ impl Calls {
             report_turns: FairScheduler::new(report_threads),
             local,
             stragglers: read::Stragglers::default(),
+            ledger_files: tokio::sync::Mutex::default(),
             agents_search: tokio::sync::Mutex::default(),
         }
     }

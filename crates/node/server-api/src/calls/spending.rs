@@ -1,5 +1,6 @@
-//! Keeps this node's [`Ledger`] up to date, and answers `ListSpending` from it. A node that is new, or
-//! was down for longer than calls are kept, copies the ledger of a peer.
+//! Keeps a core node's [`Ledger`] up to date, and answers `ListSpending` from it. A core node that is
+//! new, or was down for longer than calls are kept, copies the ledger of a peer. Other nodes forward
+//! the query. They keep a recent copy of the files, in case they are promoted or outlive the voters.
 
 use std::{
     fs::File,
@@ -15,45 +16,106 @@ use chancery_credential::{NodeNumber, SpiffeId};
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::refuse;
 use chancery_server_replica::parse::invalid;
-use chancery_wire::{api, peer};
+use chancery_wire::{
+    api,
+    peer::{self, forward_request::Call},
+};
+use prost::Message as _;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 use tracing::warn;
 
-use super::{Calls, LocalCalls, MAINTAIN_EVERY, list::FIND_TIMEOUT};
+use super::{Calls, LocalCalls, MAINTAIN_EVERY, list::FIND_TIMEOUT, local::Opened};
+use crate::cluster::core_queries::ask_core;
 
 /// What was counted since the last save is read from the logs again after a restart.
 const SAVE_EVERY: Duration = Duration::from_secs(60);
+const MIRROR_EVERY: Duration = Duration::from_secs(300);
 const CHUNK_BYTES: u64 = 1 << 20;
 const MAX_FILE_BYTES: usize = 64 << 20;
 const GROUPS: [&str; 6] = ["day", "owner", "agent", "person", "connection", "model"];
 
-/// The pause between two reads of all logs. Every member asks every other, so a larger cluster reads
-/// less often: up to 15 members, each sends and answers at most three reads a second.
+/// The pause between two reads of all logs. Each core node asks every member, so a larger cluster
+/// reads less often: up to 15 members, a core node sends at most three reads a second.
 fn read_interval(members: usize) -> Duration {
     MAINTAIN_EVERY * members.div_ceil(3).clamp(1, 5) as u32
 }
 
 impl Calls {
     pub(super) async fn keep_ledger(&self) {
-        let mut save_at = Instant::now();
+        let (mut save_at, mut mirror_at) = (Instant::now(), None);
         loop {
-            match self.update_ledger(&mut save_at).await {
-                Ok(true) => continue,
-                Ok(false) => {}
-                Err(error) => warn!(%error, "cannot update the spending totals"),
+            let mut source = self.ledger_files.lock().await;
+            if self.is_core() {
+                if mirror_at.take().is_some() {
+                    // Just promoted. A new copy saves reading minutes of all logs.
+                    let _ = self.mirror_ledger(&mut source).await;
+                }
+                *source = None;
+                match self.update_ledger(&mut save_at).await {
+                    Ok(true) => continue,
+                    Ok(false) => {}
+                    Err(error) => warn!(%error, "cannot update the spending totals"),
+                }
+            } else {
+                (*self.local.ledger.lock(), save_at) = (None, Instant::now());
+                if mirror_at.is_none_or(|at| save_at >= at) && self.replica.read(|| ()).is_ok() {
+                    let mirrored = self.mirror_ledger(&mut source).await;
+                    if let Err(error) = &mirrored {
+                        warn!(%error, "cannot copy the spending totals to this read replica");
+                    }
+                    mirror_at = Some(save_at + mirrored.map_or(SAVE_EVERY, |_| MIRROR_EVERY));
+                }
             }
+            drop(source);
             sleep(read_interval(self.peers.members().len())).await;
         }
     }
 
-    /// The ledger for a backup. A node that has just started reads it from its disk.
-    pub(crate) fn ledger(&self) -> io::Result<Arc<Ledger>> {
-        if let Some(ledger) = self.local.ledger.get() {
-            return Ok(ledger.clone());
+    fn is_core(&self) -> bool {
+        let consensus = &self.replica.consensus;
+        consensus.read_state(|state| state.is_core(consensus.node()))
+    }
+
+    async fn open_ledger(&self) -> io::Result<Arc<Ledger>> {
+        let open = |it: &Opened| Ledger::open(&it.directory, SystemClock::wall_ms());
+        self.local.on_disk(open).await.map(Arc::new)
+    }
+
+    /// The ledger for a backup. A core node that has just started reads it from its disk.
+    pub(crate) async fn ledger(&self) -> io::Result<Arc<Ledger>> {
+        if let Some(ledger) = self.local.ledger.lock().clone() {
+            return Ok(ledger);
         }
-        let opened = self.local.opened.get().ok_or(io::ErrorKind::NotConnected)?;
-        Ledger::open(&opened.directory, SystemClock::wall_ms()).map(Arc::new)
+        let mut source = self.ledger_files.lock().await;
+        match self.is_core() {
+            true => self.open_ledger().await,
+            false => self.mirror_ledger(&mut source).await,
+        }
+    }
+
+    /// Replaces this read replica's files with those of a core node whose totals begin no later.
+    async fn mirror_ledger(&self, source: &mut Option<NodeNumber>) -> io::Result<Arc<Ledger>> {
+        let ledger = self.open_ledger().await?;
+        let rank = (ledger.rank().0, u64::MAX);
+        let mut outcome = Err(io::Error::other("no voter sent its spending totals"));
+        let mut peers = self.replica.consensus.other_core_nodes();
+        peers.sort_by_key(|peer| Some(*peer) != *source);
+        for peer in peers {
+            // A late call can count for different days in two ledgers, so their files do not mix.
+            let is_same = source.take() == Some(peer);
+            match self.copy_days(&ledger, peer, rank, is_same).await {
+                Ok(Some(state)) => {
+                    let mirror = move |_: &Opened| ledger.mirror(&state).map(|()| ledger);
+                    let mirrored = self.local.on_disk(mirror).await?;
+                    *source = Some(peer);
+                    return Ok(mirrored);
+                }
+                Ok(None) => {}
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
     }
 
     /// Returns whether there is more to read.
@@ -65,24 +127,22 @@ impl Calls {
         if is_due {
             *save_at = Instant::now() + SAVE_EVERY;
         }
-        let ledger = match self.local.ledger.get() {
-            Some(ledger) => ledger.clone(),
-            None if is_due => Arc::new(
-                self.local
-                    .on_disk(|it| Ledger::open(&it.directory, SystemClock::wall_ms()))
-                    .await?,
-            ),
+        let opened = self.local.ledger.lock().clone();
+        let ledger = match opened {
+            Some(ledger) => ledger,
+            None if is_due => self.open_ledger().await?,
             None => return Ok(false),
         };
         if is_due {
             for member in self.peers.members() {
                 if member.number != self.replica.consensus.node()
+                    && (self.replica.consensus).read_state(|state| state.is_core(member.number))
                     && let Err(error) = self.copy_ledger(&ledger, member.number).await
                 {
                     warn!(%error, peer = member.name, "cannot copy a peer's spending totals");
                 }
             }
-            self.local.ledger.get_or_init(|| ledger.clone());
+            *self.local.ledger.lock() = Some(ledger.clone());
         }
         let response = self
             .read_logs(&ledger.request(), FIND_TIMEOUT)
@@ -108,13 +168,31 @@ impl Calls {
 
     /// Replaces the ledger with a peer's, if that is more complete.
     async fn copy_ledger(&self, ledger: &Arc<Ledger>, peer: NodeNumber) -> io::Result<()> {
-        let rank = ledger.rank();
-        let Some(state) = self.fetch(peer, rank, Ledger::STATE_FILE).await else {
+        let Some(state) = self.copy_days(ledger, peer, ledger.rank(), false).await? else {
             return Ok(());
         };
+        let ledger = ledger.clone();
+        self.local
+            .on_disk(move |_| ledger.adopt(Ledger::STATE_FILE, &state))
+            .await
+    }
+
+    /// If a peer's ledger is more complete than `rank`, stores its closed days, and returns its state
+    /// file. If `ledger` is an earlier copy of the same one, only new days are fetched.
+    async fn copy_days(
+        &self,
+        ledger: &Arc<Ledger>,
+        peer: NodeNumber,
+        rank: LedgerRank,
+        is_copy: bool,
+    ) -> io::Result<Option<Vec<u8>>> {
+        let Some(state) = self.fetch(peer, rank, Ledger::STATE_FILE).await else {
+            return Ok(None);
+        };
+        let own = ledger.clone();
         let (days, state) = self
             .local
-            .on_disk(move |_| Ok((Ledger::files_of(&state)?, state)))
+            .on_disk(move |_| Ok((own.files_to_adopt(&state, is_copy)?, state)))
             .await?;
         for day in days {
             let bytes = self
@@ -126,10 +204,7 @@ impl Calls {
                 .on_disk(move |_| ledger.adopt(day, &bytes))
                 .await?;
         }
-        let ledger = ledger.clone();
-        self.local
-            .on_disk(move |_| ledger.adopt(Ledger::STATE_FILE, &state))
-            .await
+        Ok(Some(state))
     }
 
     async fn fetch(
@@ -172,6 +247,17 @@ impl Calls {
             ));
         }
         self.require_details()?;
+        if self.local.ledger.lock().is_none() && !self.is_core() {
+            let call = Call::ListSpending(request.encode_to_vec().into());
+            return ask_core(&self.replica, call).await;
+        }
+        self.local_spending(request).await
+    }
+
+    pub(crate) async fn local_spending(
+        &self,
+        request: api::ListSpendingRequest,
+    ) -> Result<api::ListSpendingResponse, Status> {
         self.replica.read(|| ())?;
         let unavailable = || {
             refuse(
@@ -181,7 +267,7 @@ impl Calls {
                 "try again, or ask another node",
             )
         };
-        let ledger = self.local.ledger.get().cloned().ok_or_else(unavailable)?;
+        let ledger = self.local.ledger.lock().clone().ok_or_else(unavailable)?;
         self.local
             .on_disk(move |_| Ok(ledger.spending(&request)))
             .await
@@ -196,7 +282,7 @@ impl PeerHandler<peer::ReadSpendingRequest> for LocalCalls {
         _: PeerContext<'_>,
         request: peer::ReadSpendingRequest,
     ) -> Result<peer::ReadSpendingResponse, Status> {
-        let ledger = self.ledger.get().cloned();
+        let ledger = self.ledger.lock().clone();
         let reading = self.on_disk(move |_| {
             let (mut chunk, rank) = (Vec::new(), (request.since_ms, request.missed_ms));
             if let Some(ledger) = ledger.filter(|it| it.supersedes(rank, SystemClock::wall_ms())) {

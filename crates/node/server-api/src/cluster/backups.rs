@@ -3,6 +3,7 @@
 use std::{io, sync::Arc, time::Duration};
 
 use chancery_authority::RECORDING_SINCE;
+use chancery_calls::Ledger;
 use chancery_consensus::{Export, ExportHead, Row};
 use chancery_server_listener::caller::{Refusal, refuse};
 use chancery_server_replica::Replica;
@@ -10,6 +11,7 @@ use chancery_wire::{
     api::{self, backup_part::Part, backup_service_server::BackupService},
     reasons,
 };
+use futures::future::OptionFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
@@ -83,11 +85,21 @@ impl BackupService for Backups {
                 "try another node, and ask an operator to check this node",
             )
         })?;
+        // A build that the cluster can still be rolled back to would refuse the ledger's rows.
+        let has_ledger = export.head().version >= RECORDING_SINCE;
+        let ledger = OptionFuture::from(has_ledger.then(|| self.calls.ledger())).await;
+        let ledger = ledger.transpose().map_err(|error| {
+            refuse(
+                Code::Unavailable,
+                "BACKUP_UNREADABLE",
+                format!("this node cannot read the spending totals: {error}"),
+                "try another node, and ask an operator to check this node",
+            )
+        })?;
         let (parts, receiver) = mpsc::channel(PARTS_AHEAD);
-        let calls = self.calls.clone();
         tokio::task::spawn_blocking(move || {
             let _permit = turn;
-            if let Err(error) = send(export, &calls, &parts) {
+            if let Err(error) = send(export, ledger.as_deref(), &parts) {
                 let unreadable = refuse(
                     Code::Unavailable,
                     "BACKUP_UNREADABLE",
@@ -105,7 +117,7 @@ impl BackupService for Backups {
 /// Streams the export until it ends or the caller disconnects.
 fn send(
     mut export: Export,
-    calls: &Calls,
+    ledger: Option<&Ledger>,
     parts: &mpsc::Sender<Result<api::BackupPart, Status>>,
 ) -> io::Result<()> {
     let send = |part| {
@@ -125,9 +137,7 @@ fn send(
             return Ok(());
         }
     }
-    // A build that the cluster can still be rolled back to would refuse these rows.
-    if export.head().version >= RECORDING_SINCE {
-        let ledger = calls.ledger()?;
+    if let Some(ledger) = ledger {
         for file in ledger.backup() {
             let (number, bytes) = file?;
             for part in export.spending_rows(number, &bytes) {

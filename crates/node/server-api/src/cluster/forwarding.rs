@@ -21,7 +21,7 @@ use tonic::{Code, Status};
 
 use super::this_node::ThisNode;
 
-const TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Answers the requests that other members forward, once the API has started.
 #[derive(Default)]
@@ -48,6 +48,9 @@ impl PeerHandler<ForwardRequest> for ForwardedRequests {
         let call = request.call.ok_or_else(|| Status::unimplemented(""))?;
         let answering = runtime.spawn(async move {
             match call {
+                Call::ListActivity(_) | Call::ListSpending(_) | Call::UsualLimit(_) => {
+                    node.core_queries.answer(call).await
+                }
                 Call::Inspect(_) => node
                     .inspect()
                     .await

@@ -8,13 +8,11 @@ use axum::{
     response::{IntoResponse, Response},
     routing::get,
 };
+use chancery_authority::MAX_ES256_KEYS;
 use chancery_consensus::Consensus;
 use chancery_credential::{Algorithm, IssuerNumber, Jwks, Revision, TokenKey};
 use chancery_machine::SystemClock;
 use chancery_revocation::{Issuer, IssuerState, Stale};
-
-/// The maximum number of keys that AWS and Microsoft Entra read from a JWKS.
-const MAX_JWKS_KEYS: usize = 100;
 
 /// The HTTP route that serves the JWKS from this node's state.
 pub(crate) fn routes(consensus: Consensus) -> Router {
@@ -50,8 +48,9 @@ async fn serve(State(consensus): State<Consensus>) -> Response {
 }
 
 /// The keys to publish. ES256 keys come first, because some libraries stop at an unknown key type.
-/// Some verifiers read only [`MAX_JWKS_KEYS`]. Beyond that, non-persistent ES256 keys, which few
-/// tokens need, are omitted first, and then the keys that were retired earliest.
+///
+/// AWS refuses all ES256 tokens if there are more than [`MAX_ES256_KEYS`]. Only then are in-memory
+/// ES256 keys omitted, beginning with those that were retired earliest, and `doctor` reports that.
 fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) -> Vec<TokenKey> {
     let mut issuers: Vec<_> = issuers.into_iter().filter(Issuer::verifies).collect();
     issuers.sort_by_key(|issuer| {
@@ -61,16 +60,15 @@ fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) ->
         };
         std::cmp::Reverse((retired_at, issuer.number))
     });
-    let (lasting, others): (Vec<_>, Vec<_>) =
+    let (lasting, in_memory): (Vec<_>, Vec<_>) =
         (issuers.iter()).partition(|issuer| is_lasting(issuer.number));
-    let is_es256 = |key: &TokenKey| key.algorithm() == Algorithm::Es256;
+    let es256 = |issuer: &&Issuer| issuer.keys.p256.map(TokenKey::P256);
     // A persistent issuer never signs with its Ed25519 key.
-    let lasting = lasting.iter().flat_map(|issuer| issuer.keys.iter());
-    let keys = others.iter().flat_map(|issuer| issuer.keys.iter());
-    let (es256, eddsa): (Vec<_>, Vec<_>) = keys.partition(is_es256);
-    let keys = lasting.filter(is_es256).chain(eddsa).chain(es256);
-    let mut keys: Vec<_> = keys.take(MAX_JWKS_KEYS).collect();
-    keys.sort_by_key(|key| !is_es256(key));
+    let mut keys: Vec<_> = lasting.iter().filter_map(es256).collect();
+    let room = MAX_ES256_KEYS.saturating_sub(keys.len());
+    keys.extend(in_memory.iter().filter_map(es256).take(room));
+    let others = in_memory.iter().flat_map(|issuer| issuer.keys.iter());
+    keys.extend(others.filter(|key| key.algorithm() != Algorithm::Es256));
     keys
 }
 
@@ -107,44 +105,30 @@ mod tests {
         }
     }
 
-    #[test]
-    fn keys_for_es256_come_first_and_there_are_never_too_many() {
-        let retired = (1..=80)
-            .map(|number| issuer(number, IssuerState::Retired(Revision(u64::from(number)))));
-        let revoked = issuer(81, IssuerState::Revoked);
-        let open = issuer(82, IssuerState::Open);
-        let all = retired.chain([revoked.clone(), open.clone()]).collect();
-        let keys = published(all, |_| false);
-        assert_eq!(keys.len(), MAX_JWKS_KEYS);
-        // 80 retired issuers and an open one.
-        let (es256, eddsa) = keys.split_at(MAX_JWKS_KEYS - 81);
-        assert!(es256.iter().all(|key| key.algorithm() == Algorithm::Es256));
-        assert!(eddsa.iter().all(|key| key.algorithm() == Algorithm::EdDsa));
-        assert!(open.keys.iter().all(|key| keys.contains(&key)));
-        assert!(revoked.keys.iter().all(|key| !keys.contains(&key)));
-        // The 18 most recently retired issuers also keep their ES256 keys.
-        let has = |number| {
-            issuer(number, IssuerState::Open)
-                .keys
-                .iter()
-                .filter(|key| keys.contains(key))
-                .count()
-        };
-        assert_eq!([has(1), has(62), has(63), has(80)], [1, 1, 2, 2]);
+    fn count(keys: &[TokenKey], issuer: &Issuer) -> usize {
+        issuer.keys.iter().filter(|key| keys.contains(key)).count()
     }
 
     #[test]
-    fn all_persistent_keys_are_published_in_a_cluster_of_twenty_nodes() {
-        // Each node has two persistent keys, which are older than its other keys.
-        let all = (1..=120).map(|number| issuer(number, IssuerState::Open));
-        let keys = published(all.collect(), |number| number.0 <= 40);
-        assert_eq!(keys.len(), MAX_JWKS_KEYS);
-        for number in 1..=40 {
-            let own = issuer(number, IssuerState::Open).keys;
-            let [eddsa, es256] = own.iter().collect::<Vec<_>>()[..] else {
-                panic!("two keys");
-            };
-            assert!(keys.contains(&es256) && !keys.contains(&eddsa), "{number}");
-        }
+    fn every_key_is_published_while_the_es256_keys_fit_and_those_come_first() {
+        let retired = (1..=98).map(|it| issuer(it, IssuerState::Retired(Revision(it.into()))));
+        let mut all = Vec::from_iter(retired);
+        all.extend([99, 100].map(|number| issuer(number, IssuerState::Open)));
+        all.push(issuer(101, IssuerState::Revoked));
+        let keys = published(all.clone(), |number| number.0 == 100);
+        let counts = Vec::from_iter(all.iter().map(|it| count(&keys, it)));
+        assert_eq!(counts, [&[2; 99][..], &[1, 0]].concat());
+        let (es256, eddsa) = keys.split_at(MAX_ES256_KEYS);
+        assert!(es256.iter().all(|key| key.algorithm() == Algorithm::Es256));
+        assert!(eddsa.iter().all(|key| key.algorithm() == Algorithm::EdDsa));
+    }
+
+    #[test]
+    fn beyond_the_limit_only_the_oldest_in_memory_es256_keys_are_omitted() {
+        let all = Vec::from_iter((1..=120).map(|number| issuer(number, IssuerState::Open)));
+        let keys = published(all.clone(), |number| number.0 <= 40);
+        let counts = Vec::from_iter(all.iter().map(|it| count(&keys, it)));
+        assert_eq!(counts, [&[1; 60][..], &[2; 60]].concat());
+        assert_eq!(published(all, |_| true).len(), 120);
     }
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod backups;
 pub(crate) mod clients;
+pub(crate) mod core_queries;
 pub(crate) mod forwarding;
 mod join_relay;
 pub(crate) mod jwks;
@@ -13,7 +14,9 @@ pub(crate) mod this_node;
 
 use std::sync::Arc;
 
-use chancery_authority::{Answer, CLUSTER_VERSION, Command, NodeRecord, NodeSpec, Seat, State};
+use chancery_authority::{
+    Answer, CLUSTER_VERSION, Command, MAX_MINTING_NODES, NodeRecord, NodeSpec, Seat, State,
+};
 use chancery_consensus::{
     Departure, Enforcement, EnforcementState, MembershipChange, Progress, Wait,
 };
@@ -281,6 +284,18 @@ impl Clusters {
         meta: Option<api::CommandMeta>,
         spec: NodeSpec,
     ) -> Result<NodeNumber, Status> {
+        let minting = self.replica.consensus.read_state(State::minting_nodes);
+        if !spec.check_only && minting >= MAX_MINTING_NODES {
+            return Err(refuse(
+                Code::FailedPrecondition,
+                "MEMBERSHIP_REFUSED",
+                format!(
+                    "the cluster has {minting} nodes that mint, and the JWKS has room for the \
+                     signing keys of {MAX_MINTING_NODES}"
+                ),
+                "remove a node first, or add this one with --check-only",
+            ));
+        }
         let done = self
             .replica
             .command(caller, meta, Command::AdmitNode(spec))

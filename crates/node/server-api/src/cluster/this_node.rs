@@ -20,6 +20,7 @@ use chancery_wire::api::{self, platform_service_server::PlatformService as _};
 use tonic::{Code, Request, Status};
 use tower::ServiceExt as _;
 
+use super::core_queries::CoreQueries;
 use crate::{federation::identity_providers::Platforms, health::NodeStatus};
 
 /// The size limit for a node's metrics, well above their real size.
@@ -33,6 +34,7 @@ pub(crate) struct ThisNode {
     /// The node's directory, with its keys and its join bundle.
     pub(crate) directory: PathBuf,
     pub(crate) platforms: Platforms,
+    pub(crate) core_queries: CoreQueries,
     /// The routes of probes and metrics.
     pub(crate) admin: Router,
 }

@@ -130,6 +130,7 @@ mod tests {
             issuer: Some(IssuerNumber(1)),
             settling: true,
             all_settle: false,
+            refuses_es256: false,
             records_behind: false,
             draining: false,
             check_only: false,

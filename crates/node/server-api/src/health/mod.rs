@@ -61,6 +61,8 @@ pub struct Health {
     /// All other serving nodes also have new signing keys, after an emergency rotation or a restart
     /// of all nodes.
     pub all_settle: bool,
+    /// The node refuses ES256 tokens until verifiers know its persistent key, while others mint them.
+    pub refuses_es256: bool,
     /// Writing the issuance log is lagging.
     pub records_behind: bool,
     pub draining: bool,
@@ -90,7 +92,7 @@ impl Health {
 
     /// Whether the node is ready for new callers.
     pub const fn ready(self) -> bool {
-        self.serving() && !self.is_avoidable() && !self.records_behind
+        self.serving() && !self.is_avoidable() && !self.refuses_es256 && !self.records_behind
     }
 }
 
@@ -111,6 +113,7 @@ impl NodeStatus {
                     || !(self.established_issuers).any_exist(&self.consensus, self.lead_ms())
             }),
             issuer: active.map(|issuer| issuer.number),
+            refuses_es256: self.signer.leaves_es256_to_others(),
             records_behind: self.records.is_behind(SystemClock::boot()),
             draining: self.draining.is_draining(),
             check_only: self.is_check_only(),

@@ -142,8 +142,9 @@ impl TokenParameters {
             (None, Some(_)) => Bearer::AsGranted,
             (None, None) => Bearer::Yes,
         };
-        let signer = context.minter.signer.active();
-        let has_p256 = signer.is_some_and(|issuer| issuer.p256.is_some());
+        let signer = &context.minter.signer;
+        let has_p256 = (signer.active())
+            .is_some_and(|issuer| issuer.p256.is_some() || signer.is_es256_persistent(&issuer));
         Ok(TokenRequest {
             audience,
             scopes,

@@ -69,6 +69,12 @@ impl<C: Clock> Escrow<C> {
         self.signs.store(signs, Ordering::Release);
     }
 
+    /// Forgets all deposits, on a node that is not a core node. It gets no more heartbeats, so it
+    /// would return a running node's keys.
+    pub(super) fn clear(&self) {
+        self.peers.lock().clear();
+    }
+
     /// Stores the sealing keys that node `from` deposits, and returns those of its own deposits
     /// that it asks for. Returns none within `SILENCE` of its last deposit, unless that deposit
     /// announced a shutdown. The request's signatures must already be verified.

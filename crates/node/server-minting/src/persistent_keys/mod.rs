@@ -5,7 +5,7 @@
 //! registered ─► published for a while ─► signs for most of a day ─► retired
 //!   │                                      ▲
 //!   ├─► the encrypted key: this node's disk ──► the next process
-//!   └─► its key-encryption key: peers' memory ──┘
+//!   └─► its key-encryption key: voters' memory ─┘
 //! ```
 //!
 //! - `plan`: when a key signs, and when the next one is registered. Pure;
@@ -115,7 +115,13 @@ struct Facts {
     open: Vec<Arc<IssuerRecord>>,
     /// The open issuers that have used half of their capacity for revoked token ids.
     filling: Vec<IssuerNumber>,
+    is_core: bool,
+    /// The other core nodes that mint, which hold this node's sealing keys.
     peers: Vec<NodeNumber>,
+    /// A few other nodes whose persistent keys are old enough for verifiers to know them.
+    established: Vec<NodeNumber>,
+    /// Whether any other node has such a key.
+    has_established: bool,
     epoch: Option<EpochRecord>,
     log_time_ms: u64,
 }
@@ -123,17 +129,27 @@ struct Facts {
 impl Facts {
     fn read(state: &State, node: NodeNumber) -> Self {
         let mints = |node: &NodeRecord| node.stands() && !node.check_only;
-        let peers = state
-            .nodes()
-            .filter(|peer| peer.number != node && mints(peer));
+        let core = state.core_nodes();
+        let (peers, others): (Vec<_>, Vec<_>) = (state.nodes())
+            .filter(|peer| peer.number != node && mints(peer))
+            .map(|peer| peer.number)
+            .partition(|peer| core.contains(peer));
+        let is_established = |peer: &NodeNumber| {
+            let mut ages =
+                (state.persistent_keys_of(*peer)).filter_map(|key| key.age_ms(state.log_time_ms()));
+            ages.any(|age| Duration::from_millis(age) >= plan::FIRST_LEAD)
+        };
         Self {
+            is_core: state.is_core(node),
+            has_established: peers.iter().chain(&others).any(is_established),
+            established: others.into_iter().filter(is_established).take(2).collect(),
             is_allowed: state.version() >= PERSISTENT_KEYS_SINCE
                 && state.node(node).is_some_and(|node| mints(node)),
             open: state.persistent_keys_of(node).cloned().collect(),
             filling: (state.persistent_keys_of(node).map(|record| record.number))
                 .filter(|number| state.revoked_tokens(*number) > MAX_REVOKED_TOKENS / 2)
                 .collect(),
-            peers: peers.map(|peer| peer.number).collect(),
+            peers,
             epoch: state.epoch(),
             log_time_ms: state.log_time_ms(),
         }
@@ -229,6 +245,9 @@ impl PersistentIssuers {
             open.any(|record| record.number == held.issuer.number)
         };
         self.held.retain(is_open);
+        if !facts.is_core {
+            self.escrow.clear();
+        }
         if !facts.is_allowed {
             self.signer.set_persistent(None);
             self.signer.await_persistent(false);
@@ -258,6 +277,13 @@ impl PersistentIssuers {
             }
         }
         let waited = self.present_since.and_then(|since| now.since(since));
+        self.others_sign = match self.others_sign {
+            // An emergency rotation outdates the peers' answers.
+            Some(signs) => Some(signs && facts.has_established),
+            // If no peer answers, none mints in this node's place.
+            None => (waited >= Some(LONGEST_RECOVERY)).then_some(false),
+        };
+        self.signer.set_others_sign(self.others_sign == Some(true));
         if !wanted.is_empty() && waited.is_none_or(|waited| waited < LONGEST_RECOVERY) {
             self.signer.await_persistent(true);
             return ASK_EVERY;
@@ -298,7 +324,8 @@ impl PersistentIssuers {
         let heard = || answers.iter().flatten();
         metrics::gauge!("chancery_sealing_key_keepers").set(heard().count() as f64);
         if heard().next().is_some() {
-            self.others_sign = Some(heard().any(|answer| answer.signs));
+            let signs = heard().any(|answer| answer.signs);
+            self.others_sign = Some(signs || !leaving && self.replica_signs(facts).await);
         }
         self.deposited_at = Some(SystemClock::boot());
         let keys: Vec<_> = heard()
@@ -328,6 +355,20 @@ impl PersistentIssuers {
             answered: heard().count(),
             lost: lost.collect(),
         }
+    }
+
+    /// Whether a read replica signs with a key that verifiers know. That matters only while this node
+    /// has none, and all core nodes are new too.
+    async fn replica_signs(&self, facts: &Facts) -> bool {
+        if self.signer.lasting().is_some() {
+            return false;
+        }
+        let consensus = &self.commands.consensus;
+        let ask = |peer: &NodeNumber| {
+            exchange_keys(consensus, *peer, EscrowRequest::default(), PEER_WAIT)
+        };
+        let answers = join_all(facts.established.iter().map(ask)).await;
+        answers.iter().flatten().any(|answer| answer.signs)
     }
 
     fn request(&self, to: NodeNumber, wanted: &[IssuerNumber], leaving: bool) -> EscrowRequest {
@@ -374,6 +415,8 @@ impl PersistentIssuers {
         let may_others = self.others_sign.unwrap_or(!facts.peers.is_empty());
         self.signer.await_persistent(may_others);
         let Some(signing) = signing else {
+            let oldest = self.held.iter().min_by_key(|held| held.issuer.number);
+            (self.signer).set_upcoming(oldest.map(|held| held.issuer.clone()));
             return;
         };
         for record in facts

@@ -15,7 +15,7 @@ use chancery_credential::IssuerNumber;
 const TAKEOVER_LEAD: Duration = Duration::from_secs(3 * 3_600);
 /// How long a node's first persistent key is published before it signs: longer than Envoy and Istio
 /// cache a JWKS.
-const FIRST_LEAD: Duration = Duration::from_secs(30 * 60);
+pub(super) const FIRST_LEAD: Duration = Duration::from_secs(30 * 60);
 /// The key age at which its successor is registered.
 const NEXT_AFTER: Duration = Duration::from_secs(21 * 3_600);
 

@@ -1,6 +1,6 @@
 //! How nodes deposit sealing keys with their peers, and get them back. A sealing key is the
 //! key-encryption key of a persistent signing key on a node's disk. It exists only in memory: in
-//! the node's own, and in that of its peers, which return it to the node's next process.
+//! the node's own, and in that of the core nodes, which return it to the node's next process.
 //!
 //! A copy of a node's disk includes the node's peer key, so that key is not enough. A deposit is
 //! signed by the signing key that it protects, and a request to get keys back is signed by the

@@ -283,10 +283,15 @@ impl IssuerManager {
         })
     }
 
-    /// Makes a key for each algorithm that the cluster version has.
+    /// Makes a key for each algorithm that the cluster version has, unless persistent keys sign all
+    /// ES256 tokens.
     fn make_keys(&self) -> io::Result<(SigningKey, Option<P256SigningKey>)> {
         let ed25519 = SigningKey::draw(Box::new(key_page()?), |seed| (self.draw_seed)(seed))?;
         if self.commands.consensus.read_state(State::version) < ALGORITHMS_SINCE {
+            return Ok((ed25519, None));
+        }
+        if (self.commands.consensus).read_state(State::has_only_persistent_es256) {
+            self.signer.omit_in_memory_es256();
             return Ok((ed25519, None));
         }
         let p256 = P256SigningKey::draw(Box::new(key_page()?), |seed| (self.draw_seed)(seed));

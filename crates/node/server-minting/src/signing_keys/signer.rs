@@ -27,7 +27,7 @@ pub struct ActiveIssuer {
     pub follows_another: bool,
     /// Signs by EdDSA.
     pub ed25519: SigningKey,
-    /// Signs by ES256. There is none before cluster version 4.
+    /// Signs by ES256. There is none before cluster version 4, or in a large cluster.
     pub p256: Option<P256SigningKey>,
 }
 
@@ -91,7 +91,14 @@ fn es256_token(
 pub struct Signer {
     active: ArcSwapOption<ActiveIssuer>,
     lasting: ArcSwapOption<PersistentIssuer>,
+    /// The persistent key that will sign next, while none does.
+    upcoming: ArcSwapOption<PersistentIssuer>,
     awaits_persistent: AtomicBool,
+    /// Whether this process has ever registered an in-memory key without ES256 in a large cluster.
+    omits_es256: AtomicBool,
+    /// Whether an ES256 token was refused since a persistent key last signed.
+    has_refused_es256: AtomicBool,
+    others_sign: AtomicBool,
     has_signed: AtomicBool,
 }
 
@@ -125,12 +132,51 @@ impl Signer {
         if let Some(lasting) = self.lasting() {
             return Some(sign(&lasting.key));
         }
-        Some(sign(self.active()?.p256.as_ref()?))
+        match &self.active()?.p256 {
+            Some(key) => Some(sign(key)),
+            None => Some(sign(&self.upcoming()?.key)),
+        }
+    }
+
+    /// The persistent key that is not due yet. It stands in for a missing in-memory ES256 key.
+    pub(crate) fn upcoming(&self) -> Option<Arc<PersistentIssuer>> {
+        self.upcoming.load_full()
+    }
+
+    pub(crate) fn set_upcoming(&self, issuer: Option<Arc<PersistentIssuer>>) {
+        self.upcoming.store(issuer);
+    }
+
+    pub(crate) fn omit_in_memory_es256(&self) {
+        self.omits_es256.store(true, Ordering::Release);
+    }
+
+    /// Whether persistent keys sign all ES256 tokens, in place of `issuer`.
+    pub fn is_es256_persistent(&self, issuer: &ActiveIssuer) -> bool {
+        issuer.p256.is_none() && self.omits_es256.load(Ordering::Acquire)
+    }
+
+    pub(crate) fn note_refused_es256(&self) {
+        self.has_refused_es256.store(true, Ordering::Release);
+    }
+
+    /// Notes whether other nodes are known to sign with persistent keys that verifiers have.
+    pub(crate) fn set_others_sign(&self, others_sign: bool) {
+        self.others_sign.store(others_sign, Ordering::Release);
+    }
+
+    /// Whether callers want ES256 tokens that this node refuses, and that other nodes can mint.
+    pub fn leaves_es256_to_others(&self) -> bool {
+        self.has_refused_es256.load(Ordering::Acquire)
+            && self.others_sign.load(Ordering::Acquire)
+            && self.lasting.load().is_none()
     }
 
     /// Signs with this persistent signing key from now on, or with none.
     pub(crate) fn set_persistent(&self, issuer: Option<Arc<PersistentIssuer>>) {
         self.lasting.store(issuer);
+        self.upcoming.store(None);
+        self.has_refused_es256.store(false, Ordering::Release);
     }
 
     /// Whether falling back to the in-memory key is forbidden, because this node will soon have a

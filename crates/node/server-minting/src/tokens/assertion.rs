@@ -77,7 +77,7 @@ impl<C: Clock + Clone> Minter<C> {
             let audience = self.assertion_audience(request, &settings)?;
             let issuer = self.issuer(rev)?;
             // Providers read a published copy of the JWKS, which has the persistent keys in time.
-            let lasting = self.lasting(rev)?;
+            let lasting = self.lasting(&issuer, rev)?;
             let number = lasting
                 .as_ref()
                 .map_or(issuer.number, |issuer| issuer.number);

@@ -335,9 +335,14 @@ impl<C: Clock + Clone> Minter<C> {
             false => chosen.map_or(wanted.algorithm, |chosen| chosen.algorithm),
         };
         let lasting = match algorithm {
-            // A single-use token needs the in-memory key, because only the minting process knows
-            // whether it was used.
-            Algorithm::Es256 if !is_single_use(&allowed.narrowed) => self.lasting(issuing.rev)?,
+            // A single-use token ends with the minting process, which alone knows whether it was
+            // used. It gains nothing from a persistent key.
+            Algorithm::Es256
+                if issuing.issuer.p256.is_some() && is_single_use(&allowed.narrowed) =>
+            {
+                None
+            }
+            Algorithm::Es256 => self.lasting(&issuing.issuer, issuing.rev)?,
             _ => None,
         };
         let grant = GrantUsed {
@@ -496,9 +501,10 @@ impl<C: Clock + Clone> Minter<C> {
     }
 
     /// This node's active persistent signing key. Without one, returns `None` if the in-memory key
-    /// may sign instead, and otherwise fails with `NoIssuer`.
+    /// `active` may sign instead, and otherwise fails with `NoIssuer`.
     pub(super) fn lasting(
         &self,
+        active: &ActiveIssuer,
         rev: Revision,
     ) -> Result<Option<Arc<PersistentIssuer>>, MintError> {
         let is_open = |issuer: &Arc<PersistentIssuer>| {
@@ -506,7 +512,14 @@ impl<C: Clock + Clone> Minter<C> {
             issuer.opened_at <= rev && known.is_some_and(|known| known.state == IssuerState::Open)
         };
         match self.signer.lasting().filter(is_open) {
-            None if self.signer.awaits_persistent() => Err(MintError::NoIssuer),
+            None if self.signer.awaits_persistent() => {
+                self.signer.note_refused_es256();
+                Err(MintError::NoIssuer)
+            }
+            None if self.signer.is_es256_persistent(active) => {
+                let upcoming = self.signer.upcoming().filter(is_open);
+                upcoming.map(Some).ok_or(MintError::NoIssuer)
+            }
             lasting => Ok(lasting),
         }
     }

@@ -10,7 +10,7 @@ use chancery_server_replica::test_support::{agent, grant, key};
 use super::{
     MintError, Requester, TokenRequest,
     authorize::{Bearer, MintRefusal},
-    test_support::{FRESH, MinterFixture, NOW, ROOM, certificate},
+    test_support::{FRESH, MinterFixture, NOW, ROOM, certificate, wanted_for},
 };
 
 const LEDGER: &str = "https://ledger.example/v1";
@@ -282,4 +282,19 @@ fn a_token_cannot_outlive_the_credential_used_to_request_it() {
     assert_eq!(claims.exp, NOW.wall + 7);
     let refusal = node.refusal(&until(NOW.wall));
     assert_eq!(refusal.code(), "PLATFORM_TOKEN_INVALID");
+}
+
+#[test]
+fn a_node_leaves_es256_to_others_only_once_it_has_refused_a_token_that_they_can_mint() {
+    let node = MinterFixture::default();
+    let signer = &node.minter.signer;
+    signer.await_persistent(true);
+    signer.set_others_sign(true);
+    node.mint(&wanted_for(LEDGER)).unwrap();
+    assert!(!signer.leaves_es256_to_others());
+    let refused = node.mint(&wanted_for("https://ledger.example/es256"));
+    assert!(matches!(refused, Err(MintError::NoIssuer)));
+    assert!(signer.leaves_es256_to_others());
+    signer.set_others_sign(false);
+    assert!(!signer.leaves_es256_to_others());
 }

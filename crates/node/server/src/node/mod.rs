@@ -66,14 +66,9 @@ fn serve_boxed(
         config.validate()?;
         let installed = InstalledNode::load(&config.data_dir)?;
         let threads = Threads {
-            raft: runtime("raft", config.raft_threads, RAFT_BLOCKING, || ())?,
-            api: runtime("api", config.api_threads, API_BLOCKING, || ())?,
-            reports: runtime(
-                "reports",
-                config.api_threads.div_ceil(2),
-                REPORTS_BLOCKING,
-                chancery_machine::lower_thread_priority,
-            )?,
+            raft: runtime("raft", config.raft_threads, RAFT_BLOCKING)?,
+            api: runtime("api", config.api_threads, API_BLOCKING)?,
+            reports: runtime("reports", config.api_threads.div_ceil(2), REPORTS_BLOCKING)?,
         };
         let outcome = run(&config, installed, draw_seed, &threads, shutdown).await;
         threads.api.shutdown_background();
@@ -93,24 +88,19 @@ const RAFT_BLOCKING: usize = 2 * MAX_NODES;
 const REPORTS_BLOCKING: usize = 2;
 
 /// The runtimes of a node. They are separate so that serving at full load never delays a heartbeat,
-/// and so that no mint waits behind a report of calls.
+/// and so that no mint waits behind a report of calls. Reports have half as many threads as the API,
+/// at the same priority: with a lower one, a saturated node would mint faster than it records.
 pub(crate) struct Threads {
     pub(crate) raft: Runtime,
     pub(crate) api: Runtime,
     pub(crate) reports: Runtime,
 }
 
-fn runtime(
-    name: &'static str,
-    threads: usize,
-    blocking: usize,
-    on_start: fn(),
-) -> Result<Runtime, ServeError> {
+fn runtime(name: &'static str, threads: usize, blocking: usize) -> Result<Runtime, ServeError> {
     tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)
         .max_blocking_threads(blocking)
         .thread_name(name)
-        .on_thread_start(on_start)
         .enable_all()
         .build()
         .map_err(|source| ServeError::System {

@@ -64,6 +64,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The tasks besides consensus, and the means to stop them in order.
 pub(crate) struct Running {
+    consensus: Consensus,
     draining: Draining,
     stop_listener: CancellationToken,
     stop_issuer: CancellationToken,
@@ -138,6 +139,7 @@ impl Running {
         let handover = Arc::new(Handover::new(replica.clone(), logs, api.handle().clone()));
         handover_requests.serve(&handover);
         let running = Self {
+            consensus: consensus.clone(),
             draining: Draining::default(),
             stop_listener: CancellationToken::new(),
             stop_issuer: CancellationToken::new(),
@@ -424,8 +426,9 @@ impl Running {
             );
         }
         let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.calls.close()).await;
-        self.activity.add_last(&recorder);
-        self.activity.save(&self.records_directory).await;
+        (self.activity)
+            .close(&self.consensus, &recorder, &self.records_directory)
+            .await;
         self.stop_issuer.cancel();
         self.issuer.close();
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.issuer.wait()).await;

@@ -1,0 +1,34 @@
+//! The core nodes, which do the work that grows with the whole cluster: they keep the activity table
+//! and the spending totals, and hold the other nodes' sealing keys (decision 0086).
+
+use chancery_credential::NodeNumber;
+
+use crate::state::State;
+
+/// The first cluster version in which some members are not core nodes.
+pub const CORE_NODES_SINCE: u32 = 21;
+/// With fewer voters, the oldest read replicas that mint are core nodes too.
+const MIN_CORE_NODES: usize = 3;
+
+impl State {
+    /// The core nodes, oldest first. None of them is revoked or being removed.
+    #[must_use]
+    pub fn core_nodes(&self) -> Vec<NodeNumber> {
+        let members = || self.nodes().filter(|node| node.stands());
+        let is_everyone = self.version() < CORE_NODES_SINCE;
+        let voters = members().filter(|node| node.votes).count();
+        let replicas = members().filter(|node| !node.votes && !node.check_only);
+        let replicas = replicas.take(MIN_CORE_NODES.saturating_sub(voters));
+        let replicas = Vec::from_iter(replicas.map(|node| node.number));
+        members()
+            .filter(|node| is_everyone || node.votes || replicas.contains(&node.number))
+            .map(|node| node.number)
+            .collect()
+    }
+
+    /// Whether `node` does the work of a core node.
+    #[must_use]
+    pub fn is_core(&self, node: NodeNumber) -> bool {
+        self.version() < CORE_NODES_SINCE || self.core_nodes().contains(&node)
+    }
+}
