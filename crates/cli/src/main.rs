@@ -43,7 +43,7 @@ mod write_args;
 use std::{path::PathBuf, process::ExitCode};
 
 use chancery_admin::{Failure, Kind, plain, redaction};
-use chancery_machine::stderr;
+use chancery_machine::{CountingAllocator, stderr};
 use clap::{CommandFactory, FromArgMatches, Parser, builder::Resettable};
 
 use crate::{
@@ -55,7 +55,7 @@ use crate::{
 /// Uses mimalloc, because the system allocator takes twice as long for the many small allocations
 /// that requests make.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: CountingAllocator<mimalloc::MiMalloc> = CountingAllocator(mimalloc::MiMalloc);
 
 /// The abbreviated hash of the commit that this binary was built from, or `unknown`.
 const COMMIT: &str = env!("BUILD_COMMIT");

@@ -6,9 +6,11 @@
 //! the stamps of commands; when it is stepped, [`SteadyClock`] ignores the step until it is
 //! confirmed.
 
-#![forbid(unsafe_code)]
+// Only `heap` allows unsafe code, to wrap an allocator.
+#![deny(unsafe_code)]
 
 mod clocks;
+mod heap;
 mod priority;
 mod process_usage;
 mod room;
@@ -20,6 +22,7 @@ mod steady_clock;
 mod system_clock;
 
 pub use clocks::{Clocks, SystemClocks};
+pub use heap::{CountingAllocator, heap_bytes};
 pub use priority::lower_thread_priority;
 pub use process_usage::{cpu_time, resident_bytes};
 pub use room::{Disk, DiskSpace};

@@ -62,7 +62,15 @@ pub(crate) struct Peers {
 fn sender<T>(book: &PeerBook, request: &Request<T>, claimed: u64) -> Result<NodeNumber, Status> {
     let number = proved(book, proved_key(request)?)?;
     check_claim(number, claimed)?;
+    count_request::<T>();
     Ok(number)
+}
+
+/// Counts a peer's request under the name of its protobuf message.
+fn count_request<T>() {
+    let name = std::any::type_name::<T>().rsplit("::").next();
+    let kind = name.unwrap_or_default().trim_end_matches("Request");
+    metrics::counter!("chancery_peer_requests_total", "kind" => kind).increment(1);
 }
 
 fn proved_key<T>(request: &Request<T>) -> Result<ProvedKey, Status> {
@@ -204,6 +212,7 @@ impl PeerService for Peers {
                 let request = request?;
                 let from = proved(&book, key.clone())?;
                 check_claim(from, request.from)?;
+                count_request::<pb::AppendRequest>();
                 let awaited = request.awaited;
                 let request = peer_codec::read_append(request).map_err(invalid)?;
                 check_elected(&request.vote)?;

@@ -8,6 +8,7 @@
 
 pub(crate) mod book;
 pub(crate) mod copy_detection;
+mod counted;
 pub(crate) mod dialer;
 pub(crate) mod dismissal;
 pub(crate) mod introduction;

@@ -13,6 +13,8 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
+use super::counted::CountedStream;
+
 /// A boxed future.
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -82,7 +84,7 @@ impl Transport for TcpTransport {
         Box::pin(async move {
             let stream = TcpStream::connect(address).await?;
             stream.set_nodelay(true)?;
-            Ok(Box::new(stream) as Box<dyn Connection>)
+            Ok(Box::new(CountedStream(stream)) as Box<dyn Connection>)
         })
     }
 
@@ -90,7 +92,8 @@ impl Transport for TcpTransport {
         Box::pin(async move {
             let (stream, from) = self.listener.accept().await?;
             stream.set_nodelay(true)?;
-            Ok((Box::new(stream) as Box<dyn Connection>, from.ip()))
+            let connection: Box<dyn Connection> = Box::new(CountedStream(stream));
+            Ok((connection, from.ip()))
         })
     }
 }

@@ -106,6 +106,7 @@ pub(super) async fn serve<S>(
             return;
         }
     };
+    metrics::counter!("chancery_connections_accepted_total").increment(1);
     metrics::gauge!("chancery_connections").increment(1.0);
     let presented = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let certified = match (presented, &proved) {

@@ -205,6 +205,26 @@ const CLUSTER: &[Metric] = &[
     )
     .by("node", &[]),
     metric(
+        Counter,
+        "chancery_peer_requests_total",
+        "Number of requests that this node received from its peers. The `kind` label is the \
+         request's name in the peer protocol, such as `Append` or `StoreCalls`.",
+    )
+    .by("kind", &["Append"]),
+    metric(
+        Counter,
+        "chancery_peer_bytes_total",
+        "Bytes that this node exchanged with its peers. The `direction` label is `sent` or \
+         `received`.",
+    )
+    .by("direction", &["sent", "received"]),
+    metric(
+        Counter,
+        "chancery_activity_rows_merged_total",
+        "Number of rows that this node merged into its table of agents' activity. A row counts \
+         one agent's mints or calls for one audience, at one node, within three seconds.",
+    ),
+    metric(
         Gauge,
         "chancery_clock_ahead_seconds",
         "How far a node's clock is ahead of the clocks of most voters, in seconds; negative if it \
@@ -298,6 +318,12 @@ const LOG: &[Metric] = &[
          revocations).",
     )
     .by("part", &[]),
+    metric(
+        Gauge,
+        "chancery_heap_bytes",
+        "Memory that the node has allocated and not freed, in bytes. It excludes the databases' \
+         buffers and cache, and what the allocator keeps for reuse.",
+    ),
 ];
 
 const RECORDS: &[Metric] = &[
@@ -310,6 +336,11 @@ const RECORDS: &[Metric] = &[
         Counter,
         "chancery_records_bytes_total",
         "Bytes written to this node's issuance log.",
+    ),
+    metric(
+        Counter,
+        "chancery_records_read_bytes_total",
+        "Bytes read from issuance log segments, to hash, roll up, compress or search them.",
     ),
     metric(
         Counter,
@@ -375,6 +406,11 @@ const CONNECTIONS: &[Metric] = &[
         Gauge,
         "chancery_connections",
         "Number of open client connections.",
+    ),
+    metric(
+        Counter,
+        "chancery_connections_accepted_total",
+        "Number of client connections that were accepted after a TLS handshake.",
     ),
     metric(Gauge, quotas::USED.0, quotas::USED.1).by("caller", &[]),
     metric(

@@ -106,6 +106,7 @@ impl Gauges {
         gauge!("chancery_ready").set(if health.ready() { 1.0 } else { 0.0 });
         counter!("chancery_log_lines_dropped_total")
             .absolute(chancery_machine::stderr::dropped_lines());
+        gauge!("chancery_heap_bytes").set(chancery_machine::heap_bytes() as f64);
         gauge!("chancery_records_waiting").set(self.status.records.waiting() as f64);
         gauge!("chancery_records_behind").set(if health.records_behind { 1.0 } else { 0.0 });
     }
