@@ -8,6 +8,8 @@ mod growth;
 mod handover;
 mod join_bundles;
 mod join_tokens;
+mod large_clusters;
+mod read_replicas;
 mod roles;
 mod status_lists;
 mod transcript;

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use chancery_client::{
-    Client, Error, Idempotence,
+    Client, Error, Idempotence, api,
     v1::{self, call_service_client::CallServiceClient},
 };
 
@@ -35,6 +35,40 @@ pub fn entry(agent: &str, token_id: &str, tool: &str) -> v1::TokenCalls {
             ..v1::CallCount::default()
         }],
     }
+}
+
+/// Builds a call log entry for one call of `agent` to a model, dated now.
+#[must_use]
+pub fn model_call(agent: &str, token_id: &str) -> api::DetailedCalls {
+    let mut usage = api::CallUsage::default();
+    (usage.model, usage.input_tokens, usage.output_tokens) = ("gpt-5".to_owned(), 1_000, 300);
+    api::DetailedCalls {
+        token: Some(api::CallToken {
+            audience: "connection:models".to_owned(),
+            token_id: token_id.to_owned(),
+            subject: agent.to_owned(),
+            ..api::CallToken::default()
+        }),
+        calls: vec![api::DetailedCall {
+            time_ms: now_ms(),
+            count: 1,
+            method: "POST".to_owned(),
+            outcome: api::CallOutcome::Accepted.into(),
+            details: Some(api::CallDetails {
+                host: "api.example".to_owned(),
+                path: "/v1/chat/completions".to_owned(),
+                usage: Some(usage),
+                ..api::CallDetails::default()
+            }),
+            ..api::DetailedCall::default()
+        }],
+    }
+}
+
+/// The number of model calls in the spending totals; `None` if the node cannot answer yet.
+pub async fn counted_model_calls(operator: &Client) -> Option<u64> {
+    let sums = operator.send(api::ListSpendingRequest::default()).await;
+    Some(sums.ok()?.total.map_or(0, |total| total.calls))
 }
 
 /// Builds a call report with this sequence number.

@@ -46,6 +46,20 @@ pub struct LaunchOptions {
     pub peer_name: Option<String>,
 }
 
+/// A node's metrics in Prometheus's text format.
+#[derive(Debug)]
+pub struct Metrics(String);
+
+impl Metrics {
+    /// The value of a series such as `name{label="value"}`, or the sum of all series of a name.
+    #[must_use]
+    pub fn sum(&self, series: &str) -> f64 {
+        let rests = self.0.lines().filter_map(|line| line.strip_prefix(series));
+        let values = rests.filter(|rest| rest.starts_with([' ', '{']));
+        (values.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok())).sum()
+    }
+}
+
 impl Node {
     /// Creates the node's keys and its request file, as its administrator does.
     #[must_use]
@@ -140,6 +154,15 @@ impl Node {
         } else {
             format!("127.0.0.1:{ADMIN_PORT}")
         }
+    }
+
+    /// Its metrics at this moment.
+    ///
+    /// # Panics
+    /// When it does not answer.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        Metrics(crate::http::get(&self.admin(), "/metrics").unwrap().1)
     }
 
     /// The launch settings that apply from the node's next start.

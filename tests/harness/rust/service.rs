@@ -16,11 +16,16 @@ impl Service {
     /// # Panics
     /// When it is refused.
     pub async fn register(cluster: &Cluster, name: &str) -> Self {
+        Self::register_for(cluster, name, vec![AUDIENCE.to_owned()]).await
+    }
+
+    /// Like [`Self::register`], for other audiences.
+    pub async fn register_for(cluster: &Cluster, name: &str, audiences: Vec<String>) -> Self {
         let identity = Identity::generate().unwrap();
         let request = v1::AddServiceRequest {
             meta: meta("a test").unwrap(),
             name: name.to_owned(),
-            audiences: vec![AUDIENCE.to_owned()],
+            audiences,
             public_keys: vec![identity.public_key().to_vec()],
         };
         let operator = cluster.operator();
