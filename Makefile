@@ -90,7 +90,7 @@ test-all: ## Run the steps of the gate (.ci/run), and add older releases, third-
 # What test-all adds, in parts that can run on different machines.
 full-rust:
 	@$(RUN_STEPS) beside:install-test-tools,interop-tools,install-console demo binary released build-tests loom wait \
-		test-extended test-load bench-guard
+		test-extended test-load bench-guard bench-counts
 
 full-clients:
 	@$(RUN_STEPS) beside:install-test-tools,interop-tools,install-oauth,install-differential,install-github,install-agents,install-isolation \
@@ -213,7 +213,7 @@ deploy-files: binary install-deploy ## Validate the deployment and monitoring fi
 deploy-check: deploy-files ## Run `make deploy-files`, then test faults, alerts and overload on three hosts (needs root)
 	@deploy/check/three-hosts.sh "$(TESTED)"
 	@deploy/check/night.sh "$(TESTED)" "$(TARGET)/deploy"
-	@deploy/check/overload.sh "$(TESTED)" $(if $(CHANCERY_BIN),,70)
+	@deploy/check/overload.sh "$(TESTED)"
 
 kubernetes: binary released ## Run the Kubernetes docs in a real one-machine cluster (needs root); CHANCERY_BIN=… tests another binary
 	@$(WITH_BINARY) tests/drills/kubernetes/run.sh "$(TARGET)-kubernetes"
@@ -287,9 +287,13 @@ bench-growth: measured ## Measure how the cost of a mint, a check and a write gr
 	@$(BUILD_BENCH) --bin bench-growth
 	@$(MEASURED)/bench-growth "$$CARGO_TARGET_DIR/bench"
 
-bench-scale: measured ## Measure the capacity of 1, 3, 5 and 9 nodes (6 minutes, needs root); PART=hour measures memory over an hour
+bench-scale: measured ## Measure the capacity of 1, 3, 5 and 9 nodes (15 minutes, needs root); PART=hour measures latency, and PART=heap memory
 	@$(BUILD_BENCH) --bin bench-scale
 	@$(MEASURED)/bench-scale "$$CARGO_TARGET_DIR/bench" $(PART)
+
+bench-counts: binary ## Check that the work for a call does not grow with 3, 9 and 25 nodes (5 minutes)
+	@$(BUILD_OPTIMIZED) --bin bench-scale
+	@$(WITH_BINARY) "$(OPTIMIZED)/bench-scale" "$$CARGO_TARGET_DIR/bench" counts
 
 bench-peers: measured ## Compare Chancery with a minimal server, and with SPIRE, Vault, nginx, etcd and Redis if they are installed: PART=tokens, fleet, streams, sdk, writes or checks
 	@$(BUILD_BENCH) --bin bench-minimal --bin bench-peers

@@ -20,7 +20,8 @@ const EARLY: usize = 10;
 /// figures is the median of this many samples, up to its time.
 const SMOOTHED: usize = 3;
 /// The gauges that explain a node's memory.
-const GAUGES: [&str; 4] = [
+const GAUGES: [&str; 5] = [
+    "chancery_heap_bytes",
     "chancery_memory_bytes",
     "chancery_agents",
     "chancery_log_entries",
@@ -79,6 +80,12 @@ async fn read_gauges(address: String) -> BTreeMap<String, f64> {
     gauges.collect()
 }
 
+fn overall_p99_ms(samples: &[Sample]) -> f64 {
+    let mut all = Vec::from_iter(samples.iter().flat_map(|it| &it.window.latencies));
+    let rank = all.len() * 99 / 100;
+    all.select_nth_unstable(rank).1.as_secs_f64() * 1e3
+}
+
 fn write(out: &Path, percent: u32, minutes: u32, rate: f64, samples: &[Sample]) {
     let (early, last) = (&samples[EARLY - 1], &samples[SAMPLES - 1]);
     let memory_mb = |node: usize, end: usize| {
@@ -86,12 +93,20 @@ fn write(out: &Path, percent: u32, minutes: u32, rate: f64, samples: &[Sample]) 
         median(recent.map(|it| it.window.nodes[node].memory_mb))
     };
     let growth = (0..VOTERS).map(|node| memory_mb(node, SAMPLES) / memory_mb(node, EARLY));
-    let ratios = [Ratio::of(
-        "hour_memory_growth",
-        "a node's memory at the end / after a sixth of the time, for the node that grew most",
-        AtMost(1.1),
-        [growth.fold(0.0, f64::max)],
-    )];
+    let ratios = [
+        Ratio::of(
+            "hour_memory_growth",
+            "a node's memory at the end / after a sixth of the time, for the node that grew most",
+            AtMost(1.1),
+            [growth.fold(0.0, f64::max)],
+        ),
+        Ratio::of(
+            "hour_p99_ms",
+            "the 99th percentile of all mints' latencies, in milliseconds",
+            AtMost(100.0),
+            [overall_p99_ms(samples)],
+        ),
+    ];
     let sum = |count: fn(&Window) -> u64| samples.iter().map(|it| count(&it.window)).sum::<u64>();
     let mut page = format!(
         "# make bench-scale PART=hour\n\nThree nodes with {percent} % of a core each were offered \

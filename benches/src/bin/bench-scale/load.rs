@@ -22,8 +22,8 @@ use chancery_client::{
 };
 use chancery_load::{Turn, offer};
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, OWNER, add_owner, mint, register, register_fleet},
-    calls::now_ms,
+    agent::{AUDIENCE, Agent, OWNER, add_owner, mint, mint_request, register, register_fleet},
+    calls::{model_call, now_ms},
     cluster::Cluster,
     service::Service,
 };
@@ -36,11 +36,28 @@ pub const AGENT_RATE: f64 = 10_000.0 / 3_600.0;
 /// revocations within its 90 days of history. That is one of each for this many calls.
 pub const CALLS_PER_WRITE: u64 = 10_000 * 10_000 * 24 * 90 / 10_000_000;
 pub const AGENTS_PER_SERVICE: usize = 100;
-/// As many records as fit in a report of 64 KiB.
+/// As many records as fit in a report of 64 KiB, and as many of model calls.
 const REPORT_RECORDS: usize = 400;
-/// A new client probes every node. More handshakes a second than this would distort the round-trip
-/// times by which it chooses one.
-const HANDSHAKE_RATE: u32 = 300;
+const REPORT_MODEL_CALLS: usize = 250;
+/// A new client probes several nodes. More new clients a second than this, divided by the number of
+/// nodes that share the machine, would distort the round-trip times by which it chooses one.
+const NEW_CLIENT_RATE: u32 = 300;
+
+/// What the agents call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Mix {
+    OneService,
+    /// Each agent calls eight audiences, and every tenth call goes to a model.
+    Varied,
+}
+
+impl Mix {
+    fn audiences(self) -> Vec<String> {
+        let others = (2..=8).filter(|_| self == Self::Varied);
+        let others = others.map(|number| format!("https://ledger.example/v{number}"));
+        [AUDIENCE.to_owned()].into_iter().chain(others).collect()
+    }
+}
 
 /// What the clients have done since the last [`Load::take`].
 #[derive(Default)]
@@ -48,6 +65,7 @@ pub struct Tally {
     /// Of each successful mint.
     pub latencies: Vec<Duration>,
     pub records: u64,
+    pub model_calls: u64,
     pub writes: u64,
     /// Mints, records and writes that failed despite the SDK's retries, or could not be sent.
     pub failed: u64,
@@ -58,16 +76,20 @@ struct Caller {
     id: String,
     client: Client,
     reporter: Arc<Reporter>,
+    /// An admin, which reports model calls in the place of a gateway.
+    model_reporter: Option<Arc<Reporter>>,
 }
 
 struct Reporter {
     client: Client,
     records: Mutex<Vec<api::DetailedCalls>>,
-    _verifier: Verifier,
+    _verifier: Option<Verifier>,
 }
 
 /// The clients of one cluster.
 pub struct Load {
+    mix: Mix,
+    audiences: Vec<String>,
     operator: Client,
     callers: Mutex<Vec<Arc<Caller>>>,
     mints: AtomicU64,
@@ -89,10 +111,31 @@ fn client(cluster: &Cluster, identity: Identity, number: usize) -> Client {
     Client::new(config).unwrap().following_membership(None)
 }
 
+fn tool_call(agent: &str, token_id: String, audience: &str) -> api::DetailedCalls {
+    api::DetailedCalls {
+        token: Some(api::CallToken {
+            audience: audience.to_owned(),
+            token_id,
+            subject: agent.to_owned(),
+            ..api::CallToken::default()
+        }),
+        calls: vec![api::DetailedCall {
+            time_ms: now_ms(),
+            count: 1,
+            method: "tools/call".to_owned(),
+            tool: "read_ledger".to_owned(),
+            outcome: api::CallOutcome::Accepted.into(),
+            ..api::DetailedCall::default()
+        }],
+    }
+}
+
 impl Load {
-    pub async fn new(cluster: &Cluster) -> Arc<Self> {
+    pub async fn new(cluster: &Cluster, mix: Mix) -> Arc<Self> {
         add_owner(&cluster.operator(), OWNER).await;
         Arc::new(Self {
+            mix,
+            audiences: mix.audiences(),
             operator: client(cluster, cluster.operator_identity(), 0),
             callers: Mutex::default(),
             // Starting halfway makes a short run's share of writes right on average.
@@ -108,11 +151,15 @@ impl Load {
     /// Registers and connects agents and their services, and waits until they have chosen nodes.
     pub async fn grow(self: &Arc<Self>, cluster: &Cluster, count: usize) {
         let numbers = Vec::from_iter(self.agents()..self.agents() + count);
-        let mut pace =
-            tokio::time::interval(Duration::from_secs(cluster.nodes.len() as u64) / HANDSHAKE_RATE);
+        let mut pace = tokio::time::interval(
+            Duration::from_secs(cluster.nodes.len() as u64) / NEW_CLIENT_RATE,
+        );
         pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         for numbers in numbers.chunks(AGENTS_PER_SERVICE) {
             let reporter = self.add_service(cluster, numbers[0]).await;
+            let admin = || client(cluster, cluster.operator_identity(), numbers[0]);
+            let model_reporter =
+                (self.mix == Mix::Varied).then(|| self.start_reporter(admin(), None));
             let agent = |number| Agent::unregistered(&format!("a{number}"), OWNER);
             let agents = Vec::from_iter(numbers.iter().map(agent));
             let specs = agents.iter().map(Agent::spec).collect();
@@ -125,6 +172,7 @@ impl Load {
                     id: agent.id,
                     client,
                     reporter: reporter.clone(),
+                    model_reporter: model_reporter.clone(),
                 }));
             }
         }
@@ -133,11 +181,20 @@ impl Load {
 
     async fn add_service(self: &Arc<Self>, cluster: &Cluster, first: usize) -> Arc<Reporter> {
         let number = first / AGENTS_PER_SERVICE;
-        let service = Service::register(cluster, &format!("service-{first}")).await;
+        let name = format!("service-{first}");
+        let service = Service::register_for(cluster, &name, self.audiences.clone()).await;
         let client = client(cluster, service.identity(), number);
         let verifier = Verifier::follow(&client, VerifierConfig::default());
         verifier.set_call_reporting(CallReporting::Counted);
         verifier.ready(WAIT_TIMEOUT).await.unwrap();
+        self.start_reporter(client, Some(verifier))
+    }
+
+    fn start_reporter(
+        self: &Arc<Self>,
+        client: Client,
+        verifier: Option<Verifier>,
+    ) -> Arc<Reporter> {
         let reporter = Arc::new(Reporter {
             client,
             records: Mutex::default(),
@@ -156,7 +213,13 @@ impl Load {
             sleep(Duration::from_millis(fastrand::u64(750..1_250))).await;
             let records = std::mem::take(&mut *reporter.records.lock().unwrap());
             let heartbeat = round.is_multiple_of(4).then_some(&[][..]);
-            for batch in records.chunks(REPORT_RECORDS).chain(heartbeat) {
+            let has_details = (records.first()).is_some_and(|it| it.calls[0].details.is_some());
+            let size = if has_details {
+                REPORT_MODEL_CALLS
+            } else {
+                REPORT_RECORDS
+            };
+            for batch in records.chunks(size).chain(heartbeat) {
                 (report.sequence, report.time_ms) = (report.sequence + 1, now_ms());
                 report.tokens = batch.to_vec();
                 let send = |attempt| {
@@ -184,29 +247,28 @@ impl Load {
 
     /// Makes one call of an agent. Its latency counts from `due`.
     async fn call(self: &Arc<Self>, caller: &Caller, due: Instant) {
-        let minted = match mint(&caller.client).await {
+        let audience = fastrand::choice(&self.audiences).unwrap();
+        let request = v1::MintRequest {
+            audience: audience.clone(),
+            ..mint_request()
+        };
+        let minted = match caller.client.mint(request).await {
             Ok(minted) => minted,
             Err(error) => return self.fail(1, &error),
         };
         self.tally.lock().unwrap().latencies.push(due.elapsed());
-        let record = api::DetailedCalls {
-            token: Some(api::CallToken {
-                audience: AUDIENCE.to_owned(),
-                token_id: minted.token_id,
-                subject: caller.id.clone(),
-                ..api::CallToken::default()
-            }),
-            calls: vec![api::DetailedCall {
-                time_ms: now_ms(),
-                count: 1,
-                method: "tools/call".to_owned(),
-                tool: "read_ledger".to_owned(),
-                outcome: api::CallOutcome::Accepted.into(),
-                ..api::DetailedCall::default()
-            }],
-        };
-        caller.reporter.records.lock().unwrap().push(record);
         let number = self.mints.fetch_add(1, Ordering::Relaxed);
+        let (reporter, record) = match &caller.model_reporter {
+            Some(reporter) if number.is_multiple_of(10) => {
+                self.tally.lock().unwrap().model_calls += 1;
+                (reporter, model_call(&caller.id, &minted.token_id))
+            }
+            _ => (
+                &caller.reporter,
+                tool_call(&caller.id, minted.token_id, audience),
+            ),
+        };
+        reporter.records.lock().unwrap().push(record);
         if number.is_multiple_of(CALLS_PER_WRITE) {
             let load = self.clone();
             tokio::spawn(async move {
@@ -231,11 +293,16 @@ impl Load {
         self.operator.suspend(request).await.map(drop)
     }
 
-    /// Runs `work` while every agent makes its next call as soon as it has a token.
-    pub async fn saturating<T>(self: &Arc<Self>, work: impl Future<Output = T>) -> T {
+    /// Runs `work` while every agent keeps `in_flight` mints in flight.
+    pub async fn saturating<T>(
+        self: &Arc<Self>,
+        in_flight: usize,
+        work: impl Future<Output = T>,
+    ) -> T {
         let is_over = Arc::new(AtomicBool::new(false));
         let callers = self.callers.lock().unwrap().clone();
-        let tasks = Vec::from_iter(callers.into_iter().map(|caller| {
+        let callers = std::iter::repeat_n(callers, in_flight).flatten();
+        let tasks = Vec::from_iter(callers.map(|caller| {
             let (load, is_over) = (self.clone(), is_over.clone());
             tokio::spawn(async move {
                 while !is_over.load(Ordering::Relaxed) {
@@ -265,6 +332,17 @@ impl Load {
             outcome
         };
         tokio::join!(offering, working).1
+    }
+
+    /// Whether this many mints have succeeded since the last [`Self::take`].
+    pub fn has_minted(&self, count: usize) -> bool {
+        self.tally.lock().unwrap().latencies.len() >= count
+    }
+
+    /// Whether every mint since the last [`Self::take`] has a stored record, or something has failed.
+    pub fn has_recorded_all(&self) -> bool {
+        let tally = self.tally.lock().unwrap();
+        tally.records >= tally.latencies.len() as u64 || tally.failed > 0
     }
 
     pub fn take(&self) -> Tally {

@@ -1,9 +1,11 @@
-//! `make bench-scale`: measures how capacity grows with the number of nodes, and whether a node's
-//! memory grows with time. Every node has the same CPU quota, which needs root.
+//! `make bench-scale` and `make bench-counts`: measure what grows with the number of nodes, and with
+//! time. In `sizes` and `hour`, every node has the same CPU quota, which needs root.
 //!
 //! ```text
 //! bench-scale OUT [sizes [ROUNDS]]
 //! bench-scale OUT hour [MINUTES]
+//! bench-scale OUT heap [MILLIONS]
+//! bench-scale OUT counts
 //! ```
 //!
 //! `CHANCERY_NODE_PERCENT` sets the quota, in percent of a core. The load generator has one thread,
@@ -11,6 +13,8 @@
 
 #![allow(clippy::cast_precision_loss)]
 
+mod counts;
+mod heap;
 mod hour;
 mod load;
 mod report;
@@ -19,7 +23,7 @@ mod sizing;
 mod testbed;
 mod window;
 
-use std::{env, fs, path::Path, process::ExitCode};
+use std::{env, fs, path::PathBuf, process::ExitCode};
 
 use chancery_benches::{cpu_group::CpuGroup, resident::raise_file_limit};
 
@@ -33,31 +37,47 @@ const TARGET_LOAD: f64 = 0.6;
 
 fn main() -> ExitCode {
     let mut arguments = env::args().skip(1);
-    let out = arguments.next().unwrap_or("target/bench".to_owned());
-    let (part, count, percent): (fn(&Path, u32, u32), _, _) = match arguments.next().as_deref() {
-        None | Some("sizes") => (sizes::compare, 3, NODE_PERCENT),
-        Some("hour") => (hour::watch, 60, HOUR_NODE_PERCENT),
-        Some(unknown) => {
-            eprintln!("there is no part `{unknown}`: use `sizes [ROUNDS]` or `hour [MINUTES]`");
+    let out = PathBuf::from(arguments.next().unwrap_or("target/bench".to_owned()));
+    let part = arguments.next().unwrap_or("sizes".to_owned());
+    let (count, percent) = match part.as_str() {
+        "sizes" | "counts" => (9, NODE_PERCENT),
+        "hour" => (60, HOUR_NODE_PERCENT),
+        "heap" => (12, NODE_PERCENT),
+        unknown => {
+            eprintln!(
+                "there is no part `{unknown}`: use `sizes [ROUNDS]`, `hour [MINUTES]`, \
+                 `heap [MILLIONS]` or `counts`"
+            );
             return ExitCode::from(2);
         }
     };
     let count = positive(arguments.next(), count);
     let percent = positive(env::var("CHANCERY_NODE_PERCENT").ok(), percent);
     let Some((count, percent)) = count.zip(percent) else {
-        eprintln!("ROUNDS, MINUTES and CHANCERY_NODE_PERCENT must be positive whole numbers");
+        eprintln!("the part's number and CHANCERY_NODE_PERCENT must be positive whole numbers");
         return ExitCode::from(2);
     };
-    let Some(generator) = CpuGroup::create().and_then(CpuGroup::prioritized) else {
-        eprintln!("limiting a node's CPU time needs root, and the kernel's `cpu` controller");
-        return ExitCode::FAILURE;
-    };
     testbed::unwind_on_signals();
-    generator.add(std::process::id());
     raise_file_limit();
     fs::create_dir_all(&out).unwrap();
-    part(Path::new(&out), percent, count);
-    ExitCode::SUCCESS
+    let has_passed = match part.as_str() {
+        "counts" => counts::compare(&out),
+        "heap" => heap::replay(&out, count as usize),
+        "hour" => with_quotas(|| hour::watch(&out, percent, count)),
+        _ => with_quotas(|| sizes::compare(&out, percent, count)),
+    };
+    ExitCode::from(u8::from(!has_passed))
+}
+
+/// Runs a part that limits the nodes' CPU time. Returns false if that is not permitted.
+fn with_quotas(part: impl FnOnce()) -> bool {
+    let Some(generator) = CpuGroup::create().and_then(CpuGroup::prioritized) else {
+        eprintln!("limiting a node's CPU time needs root, and the kernel's `cpu` controller");
+        return false;
+    };
+    generator.add(std::process::id());
+    part();
+    true
 }
 
 fn positive(text: Option<String>, default: u32) -> Option<u32> {

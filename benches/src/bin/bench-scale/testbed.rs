@@ -13,7 +13,7 @@ use tokio::{
 };
 
 use crate::{
-    load::Load,
+    load::{Load, Mix},
     window::{Window, measure},
 };
 
@@ -45,11 +45,11 @@ pub fn unwind_on_signals() {
     });
 }
 
-fn runtime() -> Runtime {
+pub fn runtime() -> Runtime {
     Builder::new_current_thread().enable_all().build().unwrap()
 }
 
-fn run<T>(runtime: &Runtime, work: impl Future<Output = T>) -> T {
+pub fn run<T>(runtime: &Runtime, work: impl Future<Output = T>) -> T {
     runtime.block_on(async {
         tokio::select! {
             outcome = work => outcome,
@@ -80,7 +80,7 @@ impl Testbed {
             for (node, group) in cluster.nodes.iter().zip(&groups) {
                 group.add(node.pid().unwrap());
             }
-            let load = Load::new(&cluster).await;
+            let load = Load::new(&cluster, Mix::OneService).await;
             sleep(Duration::from_secs(1)).await;
             let idle = measure(&cluster, &load, SPAN / 2).await;
             let agents = size * percent as usize * AGENTS_PER_PERCENT;
@@ -115,7 +115,7 @@ impl Testbed {
 
     /// Measures the cluster while every node has a queue of calls.
     pub fn saturate(&self) -> Window {
-        self.run(self.load.saturating(self.measure()))
+        self.run(self.load.saturating(1, self.measure()))
     }
 
     /// Measures the cluster at `rate` calls a second.
@@ -147,7 +147,8 @@ impl Testbed {
     }
 }
 
-async fn start_nodes(size: usize, percent: u32) -> Cluster {
+/// Starts nodes with the threads for `percent` of a core each.
+pub async fn start_nodes(size: usize, percent: u32) -> Cluster {
     // A node that starts under its quota chooses this many threads itself, but starts slowly.
     let threads = format!("api_threads = {}\n", (percent / 100).max(1));
     let prepare = |node: &mut Node| {

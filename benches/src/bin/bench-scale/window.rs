@@ -24,6 +24,8 @@ pub struct Window {
     pub retries: u64,
     pub p50_ms: f64,
     pub p99_ms: f64,
+    #[serde(skip)]
+    pub latencies: Vec<Duration>,
     pub generator_cores: f64,
     pub nodes: Vec<NodeUsage>,
 }
@@ -137,6 +139,7 @@ pub async fn measure(cluster: &Cluster, load: &Load, span: Duration) -> Window {
         retries: load.retries() - retries,
         p50_ms: percentile(50),
         p99_ms: percentile(99),
+        latencies: tally.latencies,
         last_error: tally.last_error,
         generator_cores: generator.usage_since("self", seconds).cores,
         nodes,

@@ -1,0 +1,100 @@
+//! Replays millions of calls at three nodes as fast as they answer, and writes their live heap bytes to
+//! `heap.md`.
+
+use std::{fmt::Write as _, fs, path::Path, time::Duration};
+
+use chancery_benches::ratio::{Bound::AtMost, Ratio, table};
+use chancery_client::api;
+use chancery_tests::{calls::now_ms, cluster::Cluster};
+use futures::{StreamExt as _, stream};
+use tokio::time::sleep;
+
+use crate::{
+    load::{Load, Mix},
+    testbed::{VOTERS, run, runtime, start_nodes},
+};
+
+const AGENTS: usize = 50;
+const IN_FLIGHT: usize = 16;
+/// Each node stores two thirds of these reports, which fills its table of 100,000 report ids.
+const FILLING_REPORTS: u64 = 165_000;
+/// The heap after this many million calls is the baseline.
+const EARLY: usize = 2;
+
+/// Returns whether the heap stayed within its bound.
+pub fn replay(out: &Path, millions: usize) -> bool {
+    let (heaps, log_reads) = run(&runtime(), async {
+        let cluster = start_nodes(VOTERS, 100).await;
+        let load = Load::new(&cluster, Mix::Varied).await;
+        fill_tables(&cluster).await;
+        load.grow(&cluster, AGENTS).await;
+        let heaps = load
+            .saturating(IN_FLIGHT, sample(&cluster, &load, millions))
+            .await;
+        let sum = |series| (cluster.nodes.iter().map(|it| it.metrics().sum(series))).sum::<f64>();
+        let read = sum("chancery_records_read_bytes_total");
+        (heaps, read / sum("chancery_records_bytes_total"))
+    });
+    let total = |million: usize| heaps[million - 1].iter().sum::<f64>();
+    let ratios = [
+        Ratio::of(
+            "heap_growth",
+            "live heap of all nodes at the end / after two million calls",
+            AtMost(1.02),
+            [total(millions) / total(EARLY.min(millions))],
+        ),
+        Ratio::of(
+            "log_read_per_written",
+            "bytes read from the issuance log / written, with closed segments",
+            AtMost(2.0),
+            [log_reads],
+        ),
+    ];
+    let mut page =
+        "# make bench-scale PART=heap\n\n| Million calls | Each node's heap, MB |\n|---|---|\n"
+            .to_owned();
+    for (heap, million) in heaps.iter().zip(1..) {
+        writeln!(page, "| {million} | {heap:.2?} |").unwrap();
+    }
+    write!(page, "\n{}", table(&ratios)).unwrap();
+    println!("\n{page}");
+    fs::write(out.join("heap.md"), page).unwrap();
+    ratios.iter().all(|ratio| ratio.is_met)
+}
+
+async fn fill_tables(cluster: &Cluster) {
+    let operators =
+        Vec::from_iter((0..VOTERS).map(|it| {
+            cluster.client(&[it], Some(cluster.operator_identity()), Default::default())
+        }));
+    let send = async |sequence: u64| {
+        let mut report = api::RecordCallsRequest::default();
+        (report.process, report.sequence, report.time_ms) = (1, sequence, now_ms());
+        operators[sequence as usize % VOTERS]
+            .send(report)
+            .await
+            .unwrap();
+    };
+    (stream::iter(1..=FILLING_REPORTS).for_each_concurrent(96, send)).await;
+}
+
+/// Each node's smallest heap during each million calls, in MB. Buffers and the index of the open
+/// segment come and go, while a leak raises the minimum.
+async fn sample(cluster: &Cluster, load: &Load, millions: usize) -> Vec<[f64; VOTERS]> {
+    let (mut heaps, mut records) = (Vec::new(), 0);
+    for million in 1..=millions {
+        let mut least = [f64::MAX; VOTERS];
+        while records < million as u64 * 1_000_000 {
+            sleep(Duration::from_millis(250)).await;
+            let tally = load.take();
+            assert_eq!(tally.last_error, None);
+            records += tally.records;
+            for (least, node) in least.iter_mut().zip(&cluster.nodes) {
+                *least = least.min(node.metrics().sum("chancery_heap_bytes") / 1e6);
+            }
+        }
+        println!("{million} million calls: {least:.2?} MB");
+        heaps.push(least);
+    }
+    heaps
+}
