@@ -26,6 +26,9 @@ pub struct HeadPosition {
     /// The tree over the records from the head `noted` up to `reader`.
     tree: TreeBuilder,
     noted: Option<(u64, u64)>,
+    /// The segment after the last one that was closed without new records. Such a segment gets no
+    /// head, and visiting it again would discard `reader`.
+    first_segment: u64,
 }
 
 impl HeadPosition {
@@ -63,7 +66,7 @@ pub fn next_head(
     position: &mut HeadPosition,
     is_wanted: &dyn Fn() -> bool,
 ) -> io::Result<Option<RecordsHead>> {
-    let from = noted.map_or(0, |(segment, _)| segment);
+    let from = (noted.map_or(0, |(segment, _)| segment)).max(position.first_segment);
     if from > present.segment {
         return Ok(None);
     }
@@ -98,6 +101,9 @@ pub fn next_head(
         )?;
         let is_present = *segment == present.segment;
         if (read == Read::Gone && !is_present) || (read == Read::Whole && tree.first.is_none()) {
+            if !is_present {
+                position.first_segment = segment + 1;
+            }
             continue;
         }
         let tree = tree.finished().filter(|_| read == Read::Whole);

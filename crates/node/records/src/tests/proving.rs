@@ -188,7 +188,9 @@ fn a_leaf_is_the_json_of_its_mint() {
 #[test]
 fn a_head_continues_where_the_last_one_ended_whether_or_not_that_was_committed() {
     let node = TestNode::with(plain());
-    let records = node.start(1, 1);
+    // A run without mints leaves a segment that never gets a head.
+    close(node.start(1, 1));
+    let records = node.start(2, 1);
     let recorder = records.recorder().clone();
     let [first, second] = [50, 100].map(|all| {
         mint(&recorder, 1, 50);
