@@ -1,7 +1,7 @@
 //! Schedules read lease renewals. A node renews one tick after its last request if a caller is
-//! waiting, or if that request was not answered. Otherwise it renews after a [`renewal_pause`], the longest
-//! pause that the lease duration F allows, and shortly before a heartbeat, so that the leader can
-//! use the heartbeats to confirm its answer.
+//! waiting, if that request failed, or if the leader has changed. Otherwise it renews after a
+//! [`renewal_pause`], the longest pause that the lease duration F allows, and shortly before a heartbeat,
+//! so that the leader can use the heartbeats to confirm its answer.
 
 use std::{
     future::Future,
@@ -12,10 +12,14 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::Semaphore;
+use futures::future::OptionFuture;
+use tokio::{sync::Semaphore, task::JoinHandle, time::sleep};
 
 use super::ReadLeases;
-use crate::renewal_pause::{before_heartbeat, renewal_pause};
+use crate::{
+    renewal_pause::{before_heartbeat, renewal_pause},
+    status::leader_of,
+};
 
 /// The maximum number of concurrent lease requests. At the default tick of 50 ms, 20 requests start
 /// before the first one times out.
@@ -38,16 +42,34 @@ impl ReadLeases {
                     this.try_renew(heartbeat_wait).await
                 })
             });
-            let answered = async {
-                let asked = futures::future::OptionFuture::from(asked);
-                let proved = tokio::time::timeout(tick + heartbeat_wait, asked).await;
-                matches!(proved, Ok(Some(Ok(true))))
-            };
+            let answered = self.is_granted(asked, tick, heartbeat_wait);
             heartbeat_wait = tokio::select! {
                 next = self.pause(tick, heartbeat_wait, answered) => next,
                 // The settings changed, and may have shortened the renewal interval.
                 _ = settings.changed() => Duration::ZERO,
             };
+        }
+    }
+
+    /// Whether a request succeeds before the leader changes, and before the next one would be due anyway.
+    /// A leader that answers late is overloaded or distant, and asking more often would only add to its load.
+    async fn is_granted(
+        &self,
+        asked: Option<JoinHandle<bool>>,
+        tick: Duration,
+        heartbeat_wait: Duration,
+    ) -> bool {
+        let leader = leader_of(&self.raft);
+        let leader_changed = async {
+            while leader_of(&self.raft) == leader {
+                sleep(tick).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            answer = OptionFuture::from(asked) => matches!(answer, Some(Ok(true))),
+            () = leader_changed => false,
+            () = sleep(self.renewal_pause(tick).max(tick + heartbeat_wait)) => false,
         }
     }
 
@@ -61,7 +83,7 @@ impl ReadLeases {
     ) -> Duration {
         let asked = self.clocks.boot();
         let passed = || self.clocks.boot().since(asked).unwrap_or_default();
-        let until = |due: Duration| tokio::time::sleep(due.saturating_sub(passed()));
+        let until = |due: Duration| sleep(due.saturating_sub(passed()));
         let unhurried = async {
             if !answered.await {
                 until(tick).await;
@@ -101,7 +123,7 @@ impl ReadLeases {
     }
 
     /// How long after an answered request the next one is due if nobody waits for it.
-    fn renewal_pause(&self, tick: Duration) -> Duration {
+    pub(crate) fn renewal_pause(&self, tick: Duration) -> Duration {
         let settings = self.published.directory.settings();
         // Raft adopts changed election timeouts only on restart, so use the longer of the running
         // and the configured value.

@@ -1,10 +1,9 @@
-//! Tests that a deposed leader gets no read lease. It drives openraft and the leadership check
-//! directly; the other tests of read leases are scenarios of the simulator.
+//! Tests of read leases that need a node's internals. The others are scenarios of the simulator.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use super::{
-    cluster::{Cluster, TIMEOUT, eventually, owner},
+    cluster::{Cluster, TIMEOUT, TIMING, eventually, owner},
     switchboard::Direction,
 };
 use crate::{Clocks, SystemClocks};
@@ -81,5 +80,36 @@ async fn delayed_responses_do_not_confirm_a_deposed_leader() {
     }
     board.heal();
     asking.abort();
+    cluster.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_answers_late_is_not_asked_more_often() {
+    const REQUESTS: u32 = 3;
+    let mut cluster = Cluster::bootstrapped().await;
+    cluster.join(2).await;
+    cluster.caught_up(2).await;
+    let leases = &cluster.nodes[&2].inner.read_leases;
+    let tick = Duration::from_millis(TIMING.tick_ms);
+    let pause = leases.renewal_pause(tick);
+    assert!(pause >= 3 * tick, "{pause:?}");
+    let mut requests = leases.current_tick.subscribe();
+    // On a busy machine, this task may see the first request late.
+    eventually("the requests keep their pace", async || {
+        cluster.board.heal();
+        leases.renew_lease_now(TIMEOUT).await.unwrap();
+        cluster.board.hold(2, 1, Direction::Backward);
+        requests.mark_unchanged();
+        for _ in 0..2 {
+            requests.changed().await.unwrap();
+        }
+        let began = Instant::now();
+        for _ in 0..REQUESTS {
+            requests.changed().await.unwrap();
+        }
+        began.elapsed() > pause * REQUESTS - tick
+    })
+    .await;
+    cluster.board.heal();
     cluster.end().await;
 }
