@@ -30,6 +30,7 @@ mod log_keys;
 mod mint;
 mod note;
 mod proof;
+mod sha256;
 #[cfg(test)]
 mod tests;
 mod tree;
@@ -40,6 +41,7 @@ pub use log_keys::{LogKeys, SignedCheckpoint, Untrusted};
 pub use mint::{Mint, MintProof, Unproved};
 pub use note::{Note, VerifierKey, sign};
 pub use proof::TlogProof;
+pub use sha256::sha256;
 pub use tree::{Frontier, Hash, TreeHead, consistency_path, inclusion_path, leaf_hash, root};
 
 /// A parse error in one of the transparency log's text formats.

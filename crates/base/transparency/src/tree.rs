@@ -2,7 +2,9 @@
 //! complete subtrees, which never change.
 
 use ct_merkle::{ConsistencyProof, InclusionProof, RootHash};
-use sha2::{Digest as _, Sha256};
+use sha2::Sha256;
+
+use crate::sha256;
 
 /// A SHA-256 hash.
 pub type Hash = [u8; 32];
@@ -13,13 +15,11 @@ pub(crate) const MAX_SIZE: u64 = 1 << 62;
 /// The hash of a leaf.
 #[must_use]
 pub fn leaf_hash(leaf: &[u8]) -> Hash {
-    let hash = Sha256::new().chain_update([0]).chain_update(leaf);
-    hash.finalize().into()
+    sha256(&[&[0], leaf])
 }
 
 fn parent_hash(left: &Hash, right: &Hash) -> Hash {
-    let hash = Sha256::new().chain_update([1]).chain_update(left);
-    hash.chain_update(right).finalize().into()
+    sha256(&[&[1], left, right])
 }
 
 /// The right edge of a growing tree: the roots of the largest whole subtrees, from left to right. There is one for each
@@ -82,7 +82,7 @@ impl Frontier {
 }
 
 fn empty_root() -> Hash {
-    Sha256::digest([]).into()
+    sha256(&[])
 }
 
 /// The largest power of two that is less than `size`. Requires `size >= 2`.

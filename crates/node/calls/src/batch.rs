@@ -1,9 +1,9 @@
 //! A batch of calls, as it is stored and copied between nodes.
 
 use bytes::Bytes;
+use chancery_transparency::sha256;
 use chancery_wire::api;
 use prost::Message;
-use sha2::{Digest as _, Sha256};
 
 /// The largest encoded batch: twice the largest report.
 pub(crate) const MAX_BATCH_BYTES: usize = 128 << 10;
@@ -139,11 +139,8 @@ impl Batch {
 }
 
 pub(crate) fn batch_id(reporter: &str, process: u64, sequence: u64) -> u128 {
-    let hash = Sha256::new()
-        .chain_update(process.to_be_bytes())
-        .chain_update(sequence.to_be_bytes())
-        .chain_update(reporter)
-        .finalize();
+    let (process, sequence) = (process.to_be_bytes(), sequence.to_be_bytes());
+    let hash = sha256(&[&process, &sequence, reporter.as_bytes()]);
     hash.iter()
         .take(16)
         .fold(0, |id, byte| (id << 8) | u128::from(*byte))

@@ -12,8 +12,8 @@
 use std::io;
 
 use bytes::{Buf as _, BufMut as _, Bytes};
+use chancery_transparency::sha256;
 use prost::Message as _;
-use sha2::{Digest as _, Sha256};
 use zstd::bulk::{Compressor, Decompressor};
 
 use crate::batch::{Batch, MAX_BATCH_BYTES};
@@ -45,7 +45,7 @@ impl Header {
         bytes.put_u64(self.segment);
         bytes.put_u64(self.created_ms);
         bytes.put_slice(&self.previous);
-        let hash: Hash = Sha256::digest(&bytes).into();
+        let hash = sha256(&[&bytes]);
         bytes.put_slice(&hash);
         (bytes, hash)
     }
@@ -76,11 +76,7 @@ pub(crate) fn put_frame(
     out.put_u32(length);
     out.put_u32(!length);
     out.put_slice(&body);
-    let hash: Hash = Sha256::new()
-        .chain_update(previous)
-        .chain_update(out.get(start..).unwrap_or_default())
-        .finalize()
-        .into();
+    let hash = sha256(&[previous, out.get(start..).unwrap_or_default()]);
     out.put_slice(&hash);
     Ok(hash)
 }
@@ -92,7 +88,7 @@ pub(crate) fn read_frame(
     decompressor: &mut Decompressor<'_>,
 ) -> Option<(Batch, usize)> {
     let (covered, hash) = linked.split_last_chunk::<HASH_BYTES>()?;
-    if Hash::from(Sha256::digest(covered)) != *hash {
+    if sha256(&[covered]) != *hash {
         return None;
     }
     let body = covered.get(HASH_BYTES + LENGTH_BYTES..)?;

@@ -1,5 +1,6 @@
 //! An incremental hash of a set of rows.
 
+use chancery_transparency::sha256;
 use sha2::{Digest as _, Sha256};
 
 use crate::state::encoding::canonical;
@@ -48,11 +49,9 @@ impl RowSetHash {
 }
 
 fn hash(row: &Row) -> [u64; 4] {
-    let mut hasher = Sha256::new();
-    hasher.update(DOMAIN);
-    hasher.update(canonical(row));
+    let hash = sha256(&[DOMAIN, &canonical(row)]);
     let mut limbs = [0; 4];
-    for (limb, bytes) in limbs.iter_mut().zip(hasher.finalize().chunks_exact(8)) {
+    for (limb, bytes) in limbs.iter_mut().zip(hash.chunks_exact(8)) {
         *limb = bytes
             .iter()
             .rev()

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use chancery_authority::{Command, Seat, Stamp, Stamped};
 use chancery_credential::{EpochNumber, InstanceNumber, IssuerNumber, NodeNumber, Revision};
+use chancery_transparency::sha256;
 use chancery_wire::log as pb;
 use prost::Message;
-use sha2::{Digest, Sha256};
 
 use super::{
     Undecodable, account,
@@ -61,7 +61,7 @@ pub(crate) fn decode_stamped(bytes: Bytes) -> Result<Stamped, Undecodable> {
 /// The SHA-256 digest of the encoded command alone. It distinguishes a retry of a request from
 /// another command with the same request id.
 pub(super) fn digest_of(command: &pb::Command) -> [u8; 32] {
-    Sha256::digest(command.encode_to_vec()).into()
+    sha256(&[&command.encode_to_vec()])
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::io::{self, Read};
 
-use sha2::{Digest, Sha256};
+use chancery_transparency::sha256;
 
 /// The SHA-256 hash of a frame, which covers all frames before it.
 pub(crate) type Hash = [u8; 32];
@@ -135,18 +135,13 @@ impl Chain {
     }
 
     fn head(&self, word: [u8; 4]) -> [u8; HEAD_BYTES] {
-        let check: Hash = Sha256::new()
-            .chain_update(self.0)
-            .chain_update(word)
-            .finalize()
-            .into();
+        let check = sha256(&[&self.0, &word]);
         let ([a, b, c, d], [e, f, g, h, ..]) = (word, check);
         [a, b, c, d, e, f, g, h]
     }
 
     fn seal(&self, head: [u8; HEAD_BYTES], payload: &[u8]) -> Hash {
-        let hash = Sha256::new().chain_update(self.0).chain_update(head);
-        hash.chain_update(payload).finalize().into()
+        sha256(&[&self.0, &head, payload])
     }
 }
 

@@ -1,7 +1,7 @@
 //! Marks, which record the writer's progress while it has no records to write.
 
 use bytes::{Buf, BufMut, TryGetError};
-use sha2::{Digest, Sha256};
+use chancery_transparency::sha256;
 
 use super::DecodeError;
 
@@ -81,7 +81,7 @@ impl Mark {
 }
 
 fn check(content: &[u8]) -> [u8; MARK_BYTES - CHECKED] {
-    let hash: [u8; 32] = Sha256::digest(content).into();
+    let hash = sha256(&[content]);
     let [a, b, c, d, e, f, g, h, ..] = hash;
     [a, b, c, d, e, f, g, h]
 }

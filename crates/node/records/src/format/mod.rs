@@ -23,7 +23,7 @@ mod rollups;
 
 use std::path::{Path, PathBuf};
 
-use sha2::{Digest, Sha256};
+use chancery_transparency::sha256;
 
 pub(super) use close::{Close, Ending};
 pub(super) use frame::{Chain, Hash, Kind, Piece, frame_bytes};
@@ -57,7 +57,7 @@ pub(super) enum DecodeError {
 
 /// SHA-256 of a `scope` claim.
 pub(super) fn scopes_hash(scopes: &str) -> Hash {
-    Sha256::digest(scopes).into()
+    sha256(&[scopes.as_bytes()])
 }
 
 const SUFFIX: &str = ".seg";
