@@ -1,6 +1,6 @@
 //! Tests of read leases that need a node's internals. The others are scenarios of the simulator.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::{
     cluster::{Cluster, TIMEOUT, TIMING, eventually, owner},
@@ -103,11 +103,11 @@ async fn a_leader_that_answers_late_is_not_asked_more_often() {
         for _ in 0..2 {
             requests.changed().await.unwrap();
         }
-        let began = Instant::now();
+        let began = SystemClocks.boot();
         for _ in 0..REQUESTS {
             requests.changed().await.unwrap();
         }
-        began.elapsed() > pause * REQUESTS - tick
+        SystemClocks.boot().since(began).unwrap() > pause * REQUESTS - tick
     })
     .await;
     cluster.board.heal();
