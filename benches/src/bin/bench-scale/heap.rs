@@ -14,7 +14,9 @@ use crate::{
     testbed::{VOTERS, run, runtime, start_nodes},
 };
 
-const AGENTS: usize = 50;
+/// A service sends one report at a time, so it takes several to record calls at this rate.
+const SERVICES: usize = 8;
+const AGENTS_OF_A_SERVICE: usize = 4;
 const IN_FLIGHT: usize = 16;
 /// Each node stores two thirds of these reports, which fills its table of 100,000 report ids.
 const FILLING_REPORTS: u64 = 165_000;
@@ -27,7 +29,9 @@ pub fn replay(out: &Path, millions: usize) -> bool {
         let cluster = start_nodes(VOTERS, 100).await;
         let load = Load::new(&cluster, Mix::Varied).await;
         fill_tables(&cluster).await;
-        load.grow(&cluster, AGENTS).await;
+        for _ in 0..SERVICES {
+            load.grow(&cluster, AGENTS_OF_A_SERVICE).await;
+        }
         let heaps = load
             .saturating(IN_FLIGHT, sample(&cluster, &load, millions))
             .await;
