@@ -28,6 +28,8 @@ pub fn replay(out: &Path, millions: usize) -> bool {
     let (heaps, log_reads) = run(&runtime(), async {
         let cluster = start_nodes(VOTERS, 100).await;
         let load = Load::new(&cluster, Mix::Varied).await;
+        // Nodes keep every registered agent in memory, and that growth would hide a small leak.
+        load.stop_writes();
         fill_tables(&cluster).await;
         for _ in 0..SERVICES {
             load.grow(&cluster, AGENTS_OF_A_SERVICE).await;

@@ -93,6 +93,7 @@ pub struct Load {
     operator: Client,
     callers: Mutex<Vec<Arc<Caller>>>,
     mints: AtomicU64,
+    has_writes: AtomicBool,
     tally: Mutex<Tally>,
 }
 
@@ -140,8 +141,14 @@ impl Load {
             callers: Mutex::default(),
             // Starting halfway makes a short run's share of writes right on average.
             mints: AtomicU64::new(CALLS_PER_WRITE / 2),
+            has_writes: AtomicBool::new(true),
             tally: Mutex::default(),
         })
+    }
+
+    /// Stops the registrations and suspensions that accompany the calls.
+    pub fn stop_writes(&self) {
+        self.has_writes.store(false, Ordering::Relaxed);
     }
 
     pub fn agents(&self) -> usize {
@@ -269,7 +276,7 @@ impl Load {
             ),
         };
         reporter.records.lock().unwrap().push(record);
-        if number.is_multiple_of(CALLS_PER_WRITE) {
+        if number.is_multiple_of(CALLS_PER_WRITE) && self.has_writes.load(Ordering::Relaxed) {
             let load = self.clone();
             tokio::spawn(async move {
                 match load.register_and_suspend(number).await {
