@@ -20,8 +20,9 @@ const AGENTS_OF_A_SERVICE: usize = 4;
 const IN_FLIGHT: usize = 16;
 /// Each node stores two thirds of these reports, which fills its table of 100,000 report ids.
 const FILLING_REPORTS: u64 = 165_000;
-/// The heap after this many million calls is the baseline.
-const EARLY: usize = 2;
+/// The heaps are compared at their lowest during this many million calls. Within that time, even a
+/// node that stores few of the calls closes a segment, and frees its index.
+const WINDOW: usize = 3;
 
 /// Returns whether the heap stayed within its bound.
 pub fn replay(out: &Path, millions: usize) -> bool {
@@ -41,13 +42,14 @@ pub fn replay(out: &Path, millions: usize) -> bool {
         let read = sum("chancery_records_read_bytes_total");
         (heaps, read / sum("chancery_records_bytes_total"))
     });
-    let total = |million: usize| heaps[million - 1].iter().sum::<f64>();
+    let window = WINDOW.min(millions.div_ceil(2));
+    let (first, last) = (&heaps[..window], &heaps[millions - window..]);
     let ratios = [
         Ratio::of(
             "heap_growth",
-            "live heap of all nodes at the end / after two million calls",
+            "the nodes' lowest live heap during the last three million calls / the first three million",
             AtMost(1.02),
-            [total(millions) / total(EARLY.min(millions))],
+            [lowest_total(last) / lowest_total(first)],
         ),
         Ratio::of(
             "log_read_per_written",
@@ -66,6 +68,12 @@ pub fn replay(out: &Path, millions: usize) -> bool {
     println!("\n{page}");
     fs::write(out.join("heap.md"), page).unwrap();
     ratios.iter().all(|ratio| ratio.is_met)
+}
+
+/// The sum of each node's lowest heap.
+fn lowest_total(heaps: &[[f64; VOTERS]]) -> f64 {
+    let lowest = |node: usize| heaps.iter().map(|it| it[node]).fold(f64::MAX, f64::min);
+    (0..VOTERS).map(lowest).sum()
 }
 
 async fn fill_tables(cluster: &Cluster) {
