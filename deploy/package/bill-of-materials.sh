@@ -24,7 +24,7 @@ Relationship: SPDXRef-DOCUMENT DESCRIBES SPDXRef-chancery
 
 PackageName: genai-prices
 SPDXID: SPDXRef-genai-prices
-PackageVersion: $(sed -n '1s/.*genai-prices \([0-9.]*\),.*/\1/p' crates/gateway/budget/src/prices/snapshot.json)
+PackageVersion: $(sed -n '1s/.*genai-prices \([0-9.]*\),.*/\1/p' crates/base/budget/src/prices/snapshot.json)
 PackageDownloadLocation: https://pypi.org/project/genai-prices/
 FilesAnalyzed: false
 PackageLicenseConcluded: NOASSERTION

@@ -14,7 +14,7 @@ cargo tree --locked --package chancery-cli --edges normal --prefix none --no-ded
         done
     done
 done
-cp crates/gateway/budget/src/prices/snapshot.LICENSE "$work/prices.text"
+cp crates/base/budget/src/prices/snapshot.LICENSE "$work/prices.text"
 echo 'genai-prices (the bundled model prices)' >"$work/prices.whose"
 for whose in "$work"/*.whose; do
     printf '%s\n' '────────────────────────────────────────'

@@ -17,7 +17,7 @@ from typing import Any
 from genai_prices.data import providers
 from price_oracle import DAY, to_json
 
-TARGET = Path(__file__).parents[3] / "crates/gateway/budget/src/prices"
+TARGET = Path(__file__).parents[3] / "crates/base/budget/src/prices"
 
 
 def pick(value: dict[str, Any], *keys: str) -> str:
