@@ -13,7 +13,7 @@ use aws_lc_rs::{digest, hmac};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use chancery_admin::Failure;
 use chancery_files::{read, read_secret};
-use chancery_server::Fetcher;
+use chancery_outbound::fetch::Fetcher;
 use clap::Args;
 use reqwest::StatusCode;
 use serde_json::Value;

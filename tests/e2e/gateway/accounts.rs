@@ -12,7 +12,7 @@ use axum::{
 use chancery_client::v1;
 use chancery_connection::{
     PublicSealingKey,
-    account::{Binding, OAuthClient, Tokens, now_ms},
+    account::{Binding, Tokens, now_ms},
 };
 use chancery_tests::{
     agent::Agent,
@@ -156,7 +156,7 @@ async fn start_with(
     };
     let tokens = Tokens::parse(
         sign_in.to_string().as_bytes(),
-        &OAuthClient::default(),
+        &Default::default(),
         now_ms(),
     );
     let request = v1::PutConnectionRequest {

@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod current_roots;
+pub mod fetch;
 
 use std::sync::Arc;
 

@@ -3,9 +3,9 @@
 
 use std::{fmt, time::SystemTime};
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use chancery_client::api;
-use http::{Request, Uri, header};
+use chancery_oauth::OAuthClient;
+use http::Uri;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use sha2::{Digest, Sha256};
@@ -64,52 +64,6 @@ pub fn update_request(account: &api::Account, step: api::AccountStep) -> api::Up
     request.attempt = account.attempt;
     request.set_step(step);
     request
-}
-
-/// The OAuth client to which an account's tokens were issued.
-#[derive(Clone, Default, Serialize, Deserialize, Zeroize)]
-pub struct OAuthClient {
-    /// The client ID.
-    pub id: String,
-    /// Empty for a public client.
-    pub secret: String,
-    /// Whether the secret goes into the form, instead of Basic authentication.
-    pub posts_secret: bool,
-}
-
-impl OAuthClient {
-    /// A `POST` of a form, authenticated as this client (RFC 6749 §2.3.1).
-    ///
-    /// # Errors
-    /// The URI is invalid.
-    pub fn post(&self, uri: &str, pairs: &[(&str, &str)]) -> http::Result<Request<Vec<u8>>> {
-        let mut request = Request::post(uri)
-            .header(header::ACCEPT, "application/json")
-            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let mut form = form_urlencoded::Serializer::new(String::new());
-        form.extend_pairs(pairs.iter().copied());
-        if self.secret.is_empty() {
-            form.append_pair("client_id", &self.id);
-        } else if self.posts_secret {
-            form.append_pair("client_id", &self.id)
-                .append_pair("client_secret", &self.secret);
-        } else {
-            let encode =
-                |it: &str| form_urlencoded::byte_serialize(it.as_bytes()).collect::<String>();
-            let pair = Zeroizing::new(format!("{}:{}", encode(&self.id), encode(&self.secret)));
-            request = request.header(
-                header::AUTHORIZATION,
-                format!("Basic {}", STANDARD.encode(&*pair)),
-            );
-        }
-        request.body(form.finish().into_bytes())
-    }
-}
-
-impl fmt::Debug for OAuthClient {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "OAuthClient({})", self.id)
-    }
 }
 
 /// One generation of an account's tokens. It is sealed as JSON, so fields must keep their names,
@@ -192,32 +146,6 @@ impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Tokens(..)")
     }
-}
-
-/// The code of an error response (RFC 6749 §5.2). Any other text is dropped, because it could
-/// quote a token.
-#[must_use]
-pub fn error_code(body: &[u8]) -> Option<String> {
-    let json: Value = serde_json::from_slice(body).ok()?;
-    let code = json.get("error")?.as_str()?;
-    is_error_code(code).then(|| code.to_owned())
-}
-
-pub(crate) fn is_error_code(text: &str) -> bool {
-    (1..=32).contains(&text.len()) && text.bytes().all(|it| matches!(it, b'a'..=b'z' | b'_'))
-}
-
-/// The part of a token response that has the tokens: the whole or, if that has no access token, the
-/// object at the dotted `path`. Slack nests them after a sign-in, but not after a refresh.
-#[must_use]
-pub fn token_object(body: &[u8], path: Option<&str>) -> Zeroizing<Vec<u8>> {
-    let nested = |path: &str| {
-        let json: Value = serde_json::from_slice(body).ok()?;
-        json.get("access_token").is_none().then_some(())?;
-        let object = path.split('.').try_fold(&json, |it, key| it.get(key))?;
-        serde_json::to_vec(object).ok()
-    };
-    Zeroizing::new(path.and_then(nested).unwrap_or_else(|| body.to_vec()))
 }
 
 /// What sealed tokens are bound to. They open neither as another generation or sign-in, nor as a

@@ -1,17 +1,19 @@
 //! A fuzz target for each parser of this crate (see `chancery-fuzzing`).
 
 use chancery_client::api;
+use chancery_oauth::OAuthClient;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
 
-pub use crate::operations::github::fuzz_targets::{git_push, github_graphql, github_search};
 use crate::{
     Call, HttpCall, PublicSealingKey, Route, SealingKey, Target,
-    account::{OAuthClient, Tokens},
+    account::Tokens,
     advice,
     mcp::Message,
     operations::{Api, Request},
 };
+
+pub use crate::operations::github::fuzz_targets::{git_push, github_graphql, github_search};
 
 /// An accepted route reads back the same, and no decoding of its path has a dot segment.
 pub fn gateway_route(input: &[u8]) -> bool {

@@ -8,7 +8,6 @@
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
-pub mod fetch;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
 #[allow(

@@ -30,7 +30,7 @@ mod traces;
 pub use chancery_authority::{CLUSTER_VERSION, MAX_ES256_KEYS};
 pub use chancery_machine::{cpu_time, resident_bytes};
 pub use chancery_server_api::ReflectionError;
-pub use chancery_server_federation::fetch::Fetcher;
+
 pub use chancery_server_federation::identity_providers::escape_address;
 pub use chancery_server_listener::request_log::request_span;
 pub use chancery_server_minting::signing_keys::SeedSource;

@@ -2,7 +2,8 @@
 
 use api::issuer::State;
 use chancery_client::{Client, api};
-use chancery_server::{Fetcher, MAX_ES256_KEYS};
+use chancery_outbound::fetch::Fetcher;
+use chancery_server::MAX_ES256_KEYS;
 use serde::Deserialize;
 
 use super::finding::Finding;

@@ -5,7 +5,7 @@ use std::{fmt, io};
 
 use chancery_admin::Failure;
 use chancery_client::api;
-use chancery_server::Fetcher;
+use chancery_outbound::fetch::Fetcher;
 use oauth2::{
     AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
     DeviceAuthorizationUrl, ErrorResponse, ExtraTokenFields, HttpRequest, HttpResponse,

@@ -1,7 +1,7 @@
 //! Refreshes an ID token (OpenID Connect Core 1.0 §12), and revokes a refresh token (RFC 7009).
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use chancery_server::Fetcher;
+use chancery_outbound::fetch::Fetcher;
 use oauth2::{
     ClientSecret, HttpResponse, RefreshToken,
     http::{Request, header},

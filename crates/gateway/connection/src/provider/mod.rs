@@ -430,7 +430,7 @@ fn check(name: &str, value: &str) -> Result<(), &'static str> {
             "must be https:// URLs, separated by spaces",
         ),
         "fatal-errors" => (
-            value.split(' ').all(crate::account::is_error_code),
+            value.split(' ').all(chancery_oauth::is_error_code),
             "must be codes of lower-case letters and underscores, separated by spaces",
         ),
         "redirect-uri" => (

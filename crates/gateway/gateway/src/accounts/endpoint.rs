@@ -9,10 +9,8 @@ use std::{
 
 use bytes::Bytes;
 use chancery_client::Ended;
-use chancery_connection::{
-    account::{OAuthClient, error_code},
-    provider::split_url,
-};
+use chancery_connection::provider::split_url;
+use chancery_oauth::{OAuthClient, error_code};
 use http::{HeaderValue, Method, Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;

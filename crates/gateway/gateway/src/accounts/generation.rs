@@ -153,7 +153,7 @@ fn end_of(token: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use chancery_connection::account::OAuthClient;
+    use chancery_oauth::OAuthClient;
     use serde_json::{Value, json};
 
     use super::*;

@@ -5,9 +5,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chancery_client::api::{self, AccountState, AccountStep};
-use chancery_connection::account::{
-    ACCOUNT_CHANGED, Binding, Tokens, error_code, now_ms, token_object, update_request,
-};
+use chancery_connection::account::{ACCOUNT_CHANGED, Binding, Tokens, now_ms, update_request};
+use chancery_oauth::{error_code, token_object};
 use http::{Method, Response};
 use tokio::time::Instant;
 

@@ -5,7 +5,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use chancery_client::api::AccountStep;
-use chancery_connection::account::{OAuthClient, error_code, now_ms, update_request};
+use chancery_connection::account::{now_ms, update_request};
+use chancery_oauth::{OAuthClient, error_code};
 use http::Response;
 
 use super::{

@@ -10,13 +10,13 @@ use chancery_authority::{PlatformKeys as Source, PlatformRecord, PlatformSpec};
 use chancery_consensus::Consensus;
 use chancery_credential::PrincipalName;
 use chancery_machine::SystemClock;
+use chancery_outbound::fetch::Fetcher;
 use chancery_revocation::BootTime;
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::sync::{Notify, watch};
 use tracing::{info, warn};
 
 use super::{jwks::ProviderJwks, kubernetes::KubernetesAccess};
-use crate::fetch::Fetcher;
 
 /// How often the replicated list of identity providers is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);

@@ -2,9 +2,8 @@
 
 use std::path::PathBuf;
 
+use chancery_outbound::fetch::{Fetcher, is_same_server};
 use zeroize::Zeroizing;
-
-use crate::fetch::{Fetcher, is_same_server};
 
 /// The longest token that this node authenticates with, in bytes.
 const MAX_TOKEN: usize = 16 * 1024;

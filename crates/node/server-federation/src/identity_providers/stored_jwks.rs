@@ -5,10 +5,9 @@
 //! in the audit log and in approvals covers the certificates.
 
 use chancery_authority::{MAX_PLATFORM_KEYS_BYTES, PlatformKeys};
+use chancery_outbound::fetch::add_roots;
 use rustls::RootCertStore;
 use serde_json::{Map, Value};
-
-use crate::fetch::add_roots;
 
 const MEMBER: &str = "chancery_roots";
 

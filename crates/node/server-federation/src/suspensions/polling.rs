@@ -18,16 +18,14 @@ use chancery_credential::{
     PrincipalName, Revision, SecretHash, SpiffeId, Subject, SuspensionMessageKind,
 };
 use chancery_machine::SystemClock;
+use chancery_outbound::fetch::Fetcher;
 use chancery_server_minting::signing_keys::Signer;
 use serde::Deserialize;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{info, warn};
 
 use super::Statement;
-use crate::{
-    fetch::Fetcher,
-    identity_providers::{ProviderKeys, signed_hash},
-};
+use crate::identity_providers::{ProviderKeys, signed_hash};
 
 /// How often the list of identity providers is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -12,12 +12,12 @@ use chancery_authority::{
 use chancery_consensus::{Consensus, Proposal};
 use chancery_credential::{Revision, TrustDomain};
 use chancery_machine::SystemClock;
+use chancery_outbound::fetch::Fetcher;
 use chancery_revocation::BootTime;
 use tokio::{sync::Notify, task::JoinSet};
 use tracing::{info, warn};
 
 use super::{bundle::PublishedBundle, spiffe_server::SpiffeServer};
-use crate::fetch::Fetcher;
 
 /// How often the replicated list of trust domains is polled.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 
 use chancery_admin::Failure;
 use chancery_connection::challenge::challenge_parameter;
-use chancery_server::Fetcher;
+use chancery_outbound::fetch::Fetcher;
 use oauth2::{
     http::{Request, StatusCode, header},
     url::Url,

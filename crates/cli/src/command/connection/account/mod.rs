@@ -16,23 +16,25 @@ use chancery_admin::{
 };
 use chancery_client::api;
 use chancery_connection::{
-    account::{OAuthClient, Tokens, error_code, loopback_port, now_ms, token_object},
+    account::{Tokens, loopback_port, now_ms},
     provider::Settings,
 };
-use chancery_server::Fetcher;
+use chancery_oauth::{OAuthClient, error_code, token_object};
+use chancery_outbound::fetch::Fetcher;
 use clap::Args;
 use oauth2::{CsrfToken, PkceCodeChallenge, url::Url};
 use serde_json::Value;
+
+use super::secret::SecretArgs;
+use crate::{
+    command::login::{provider::tell, redirect::Redirect},
+    output::Output,
+};
 
 pub use self::{
     scopes::with_scopes,
     settings::complete,
     storage::{check_supported, seal},
-};
-use super::secret::SecretArgs;
-use crate::{
-    command::login::{provider::tell, redirect::Redirect},
-    output::Output,
 };
 
 const GIVE_SECRET: &str =

@@ -2,8 +2,9 @@
 //! expire such clients, and the redirect URI's port changes.
 
 use chancery_admin::Failure;
-use chancery_connection::{account::OAuthClient, provider::Settings};
-use chancery_server::Fetcher;
+use chancery_connection::provider::Settings;
+use chancery_oauth::OAuthClient;
+use chancery_outbound::fetch::Fetcher;
 use oauth2::http::{Request, header};
 use serde_json::{Value, json};
 

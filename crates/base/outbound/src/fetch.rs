@@ -4,12 +4,13 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use chancery_outbound::{causes, system_roots, tls, trusting, trusting_system};
 use http::{Method, Request, Response, StatusCode, Uri, header};
 use reqwest::Client;
 use rustls::{ClientConfig, RootCertStore, client::danger::ServerCertVerifier};
 use serde::Deserialize;
 use zeroize::Zeroizing;
+
+use crate::{causes, system_roots, tls, trusting, trusting_system};
 
 /// The largest response that is read, in bytes.
 const MAX_ANSWER: usize = 256 * 1024;
@@ -46,7 +47,7 @@ impl Fetcher {
     }
 
     /// Trusts these roots (PEM) in addition to the system's, of which there may be none.
-    pub(crate) fn with_more_roots(roots: &str) -> Result<Self, String> {
+    pub fn with_more_roots(roots: &str) -> Result<Self, String> {
         let mut store = system_roots();
         store.add_parsable_certificates(
             chancery_files::certificates(roots).map_err(|error| error.to_string())?,
@@ -56,7 +57,7 @@ impl Fetcher {
 
     /// A client with a custom certificate verifier, for servers that are not identified by host
     /// name.
-    pub(crate) fn verifying(verifier: Arc<dyn ServerCertVerifier>) -> Result<Self, String> {
+    pub fn verifying(verifier: Arc<dyn ServerCertVerifier>) -> Result<Self, String> {
         let config = tls()?
             .dangerous()
             .with_custom_certificate_verifier(verifier);
@@ -64,9 +65,7 @@ impl Fetcher {
     }
 
     fn with(config: ClientConfig) -> Result<Self, String> {
-        let client = chancery_outbound::client(config)
-            .https_only(true)
-            .timeout(TIMEOUT);
+        let client = crate::client(config).https_only(true).timeout(TIMEOUT);
         client.build().map(Self).map_err(|error| causes(&error))
     }
 
@@ -108,7 +107,7 @@ impl Fetcher {
     }
 
     /// The body of the response to a POST of a form, which is encoded already.
-    pub(crate) async fn post_form(&self, url: &str, form: String) -> Result<String, String> {
+    pub async fn post_form(&self, url: &str, form: String) -> Result<String, String> {
         let request = request(Method::POST, url, None, (FORM, form.into()))?;
         self.send(url, request).await
     }
@@ -151,11 +150,7 @@ impl Fetcher {
     }
 
     /// The URL of the JWKS that an issuer's metadata name (OpenID Connect Discovery 1.0 §4).
-    pub(crate) async fn discover(
-        &self,
-        issuer: &str,
-        bearer: Option<&str>,
-    ) -> Result<String, String> {
+    pub async fn discover(&self, issuer: &str, bearer: Option<&str>) -> Result<String, String> {
         #[derive(Deserialize)]
         struct Metadata {
             issuer: String,
@@ -176,7 +171,7 @@ impl Fetcher {
 }
 
 /// Adds the certificates in a PEM text to a store.
-pub(crate) fn add_roots(mut store: RootCertStore, roots: &str) -> Result<RootCertStore, String> {
+pub fn add_roots(mut store: RootCertStore, roots: &str) -> Result<RootCertStore, String> {
     for root in chancery_files::certificates(roots).map_err(|error| error.to_string())? {
         store.add(root).map_err(|error| error.to_string())?;
     }
@@ -230,7 +225,7 @@ fn described(body: &str) -> String {
 }
 
 /// Whether two URLs lead to the same server.
-pub(crate) fn is_same_server(one: &str, other: &str) -> bool {
+pub fn is_same_server(one: &str, other: &str) -> bool {
     let server = |url: &str| {
         let uri: Uri = url.parse().ok()?;
         Some((uri.host()?.to_owned(), uri.port_u16().unwrap_or(443)))

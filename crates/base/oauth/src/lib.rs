@@ -1,0 +1,12 @@
+//! The OAuth client of accounts, people, operators and gateways: token requests, their responses, and
+//! how well-known providers differ. The caller sends the requests.
+
+#![forbid(unsafe_code)]
+
+mod client;
+mod response;
+
+pub use self::{
+    client::OAuthClient,
+    response::{error_code, is_error_code, token_object},
+};
