@@ -4,6 +4,7 @@
 #![forbid(unsafe_code)]
 
 mod client;
+pub mod providers;
 mod response;
 
 pub use self::{

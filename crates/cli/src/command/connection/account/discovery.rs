@@ -3,6 +3,7 @@
 
 use chancery_admin::Failure;
 use chancery_connection::challenge::challenge_parameter;
+use chancery_oauth::providers::{Values, is_same_issuer};
 use chancery_outbound::fetch::Fetcher;
 use oauth2::{
     http::{Request, StatusCode, header},
@@ -10,10 +11,7 @@ use oauth2::{
 };
 use serde::{Deserialize, de::DeserializeOwned};
 
-use super::{
-    no_response,
-    providers::{Values, is_same_issuer},
-};
+use super::no_response;
 
 pub(super) const GIVE_ENDPOINTS: &str =
     "give --set issuer-url=URL, or --set authorization-url=URL --set token-url=URL";

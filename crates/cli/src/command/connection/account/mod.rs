@@ -1,7 +1,7 @@
 //! Signs in to a connection's OAuth account, by the authorization code flow with PKCE.
 
 mod discovery;
-mod providers;
+mod provider_file;
 mod registration;
 mod scopes;
 mod settings;
@@ -19,7 +19,7 @@ use chancery_connection::{
     account::{Tokens, loopback_port, now_ms},
     provider::Settings,
 };
-use chancery_oauth::{OAuthClient, error_code, token_object};
+use chancery_oauth::{OAuthClient, error_code, providers, token_object};
 use chancery_outbound::fetch::Fetcher;
 use clap::Args;
 use oauth2::{CsrfToken, PkceCodeChallenge, url::Url};

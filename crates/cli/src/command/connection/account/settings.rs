@@ -2,6 +2,7 @@
 //! and those over discovered ones. An empty value leaves a setting out.
 
 use chancery_admin::{Failure, connection::definition::Definition};
+use chancery_oauth::providers::{Provider, Values};
 use oauth2::url::Url;
 
 use super::{
@@ -10,7 +11,7 @@ use super::{
         GIVE_ENDPOINTS, ServerMetadata, canonical, resource_settings, server_metadata, set_default,
         unusable,
     },
-    providers::{Provider, Values},
+    provider_file,
     registration::needs_client,
     scopes,
 };
@@ -37,7 +38,7 @@ pub async fn complete(
         .filter(|_| is_discoverable);
     let (fetcher, settings) = (trust.fetcher()?, &mut api.settings);
     let (choice, has_client_secret) = (options.oauth_provider.as_deref(), secret.has_file());
-    let chosen = choice.map(Provider::chosen).transpose()?;
+    let chosen = choice.map(provider_file::chosen).transpose()?;
     for (name, value) in chosen.iter().flat_map(|it| &it.settings) {
         // A file may spare the user these options.
         if name == "client-id" || name.ends_with("-url") {
@@ -61,7 +62,9 @@ pub async fn complete(
     }
     let own_url = value(settings, "issuer-url").or_else(|| value(settings, "authorization-url"));
     let url = own_url.or_else(|| value(&found, "issuer-url"));
-    let mut provider = chosen.map_or_else(|| Provider::recognized(url, host), Ok)?;
+    let mut provider = chosen
+        .map_or_else(|| Provider::recognized(url, host), Ok)
+        .map_err(Failure::local)?;
     if server.is_none() && provider.serves(host) && !settings.contains_key("authorization-url") {
         provider.use_own_api();
     }

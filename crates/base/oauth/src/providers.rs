@@ -1,33 +1,31 @@
 //! What an OAuth provider needs beyond the standards. It becomes part of the connection's settings,
 //! so gateways and later sign-ins need neither this table nor the user's file.
 
-use std::{collections::BTreeMap, path::Path};
+use std::collections::BTreeMap;
 
-use chancery_admin::Failure;
-use chancery_connection::provider::Kind;
-use oauth2::url::Url;
 use serde::{Deserialize, Deserializer, de::Error as _};
+use url::Url;
 
-pub(super) type Values = BTreeMap<String, String>;
+pub type Values = BTreeMap<String, String>;
 
 /// An entry of `providers.toml`, or a user's file. The default follows the standards.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub(super) struct Provider {
+pub struct Provider {
     /// Empty unless it is built in.
     #[serde(skip)]
-    pub(super) name: String,
-    issuers: Vec<String>,
-    pub(super) client_help: String,
-    pub(super) undeclared_pkce: bool,
-    pub(super) needs_scope: bool,
-    pub(super) scopes_name_resource: bool,
-    pub(super) default_scope: String,
-    pub(super) extra_scopes: Vec<String>,
+    pub name: String,
+    pub issuers: Vec<String>,
+    pub client_help: String,
+    pub undeclared_pkce: bool,
+    pub needs_scope: bool,
+    pub scopes_name_resource: bool,
+    pub default_scope: String,
+    pub extra_scopes: Vec<String>,
     #[serde(deserialize_with = "as_text")]
-    pub(super) parameters: Values,
+    pub parameters: Values,
     #[serde(deserialize_with = "as_text")]
-    pub(super) settings: Values,
+    pub settings: Values,
     api: OwnApi,
 }
 
@@ -55,59 +53,15 @@ fn as_text<'de, D: Deserializer<'de>>(table: D) -> Result<Values, D::Error> {
         .collect()
 }
 
-fn built_in() -> Result<Vec<Provider>, Failure> {
-    let table: BTreeMap<String, Provider> =
-        toml::from_str(include_str!("providers.toml")).map_err(Failure::local)?;
+pub fn built_in() -> Result<Vec<Provider>, toml::de::Error> {
+    let table: BTreeMap<String, Provider> = toml::from_str(include_str!("providers.toml"))?;
     let named = |(name, provider)| Provider { name, ..provider };
     Ok(table.into_iter().map(named).collect())
 }
 
 impl Provider {
-    /// The provider that `--oauth-provider` names.
-    pub(super) fn chosen(choice: &str) -> Result<Self, Failure> {
-        let all = built_in()?;
-        if let Some(provider) = all.iter().find(|it| it.name == choice) {
-            return Ok(provider.clone());
-        }
-        if choice == "none" {
-            return Ok(Self::default());
-        }
-        if !choice.contains(['.', '/']) {
-            let names = Vec::from_iter(all.iter().map(|it| it.name.as_str())).join(", ");
-            return Err(
-                Failure::usage(format_args!("there is no OAuth provider `{choice}`")).next(
-                    format_args!("use one of {names}, none, or a file such as ./provider.toml"),
-                ),
-            );
-        }
-        let text = chancery_files::managed::read(Path::new(choice))?;
-        let invalid = |why: &str| {
-            Failure::usage(format_args!("`{choice}`: {why}"))
-                .next("see docs/reference/oauth-providers.md for the format")
-        };
-        let provider: Self = toml::from_str(&text).map_err(|why| {
-            let start = why.span().map_or(0, |span| span.start);
-            let line = text.bytes().take(start).filter(|it| *it == b'\n').count() + 1;
-            invalid(&format!("line {line}: {}", why.message()))
-        })?;
-        let known = Vec::from_iter(Kind::Account.settings().iter().map(|it| it.name));
-        let mut names = provider.settings.keys();
-        if let Some(name) = names.find(|it| *it != "audience" && !known.contains(&it.as_str())) {
-            let known = known.join(", ");
-            return Err(invalid(&format!(
-                "there is no setting `{name}`: use {known} or audience"
-            )));
-        }
-        match provider.issuers.is_empty() {
-            true => Ok(provider),
-            false => Err(invalid(
-                "`issuers` has no effect, because the option chooses this file. Set `issuer-url` in [settings]",
-            )),
-        }
-    }
-
     /// The built-in provider with this issuer or endpoint or, if there is no URL, with this API host.
-    pub(super) fn recognized(url: Option<&str>, host: &str) -> Result<Self, Failure> {
+    pub fn recognized(url: Option<&str>, host: &str) -> Result<Self, toml::de::Error> {
         let found = built_in()?.into_iter().find(|provider| match url {
             Some(url) => provider.issuers.iter().any(|it| matches_url(it, url)),
             None => provider.serves(host),
@@ -115,12 +69,12 @@ impl Provider {
         Ok(found.unwrap_or_default())
     }
 
-    pub(super) fn serves(&self, host: &str) -> bool {
+    pub fn serves(&self, host: &str) -> bool {
         self.api.hosts.iter().any(|it| matches_host(it, host))
     }
 
     /// Adds what applies only to the provider's own API.
-    pub(super) fn use_own_api(&mut self) {
+    pub fn use_own_api(&mut self) {
         self.needs_scope |= self.api.needs_scope;
         self.settings.append(&mut self.api.settings);
     }
@@ -128,7 +82,7 @@ impl Provider {
 
 /// Whether `found` identifies the authorization server `expected`, or matches one of the `aliases`,
 /// which are separated by spaces.
-pub(super) fn is_same_issuer(found: &str, expected: &str, aliases: Option<&str>) -> bool {
+pub fn is_same_issuer(found: &str, expected: &str, aliases: Option<&str>) -> bool {
     let mut aliases = aliases.unwrap_or_default().split(' ');
     found == expected || aliases.any(|it| matches_url(it, found))
 }
