@@ -8,6 +8,6 @@ pub mod providers;
 mod response;
 
 pub use self::{
-    client::OAuthClient,
-    response::{error_code, is_error_code, token_object},
+    client::{Field, Grant, OAuthClient},
+    response::{Reply, error_code, is_error_code, token_object},
 };

@@ -1,5 +1,5 @@
-//! What an OAuth provider needs beyond the standards. It becomes part of the connection's settings,
-//! so gateways and later sign-ins need neither this table nor the user's file.
+//! What an OAuth provider needs beyond the standards. For an account it becomes part of the connection's
+//! settings, so gateways and later sign-ins need neither this table nor the user's file.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +16,8 @@ pub struct Provider {
     #[serde(skip)]
     pub name: String,
     pub issuers: Vec<String>,
+    /// Further issuers, which are recognized only for the logins of people and operators.
+    pub login_issuers: Vec<String>,
     pub client_help: String,
     pub undeclared_pkce: bool,
     pub needs_scope: bool,
@@ -65,6 +67,15 @@ impl Provider {
         let found = built_in()?.into_iter().find(|provider| match url {
             Some(url) => provider.issuers.iter().any(|it| matches_url(it, url)),
             None => provider.serves(host),
+        });
+        Ok(found.unwrap_or_default())
+    }
+
+    /// The built-in provider at which people or operators log in.
+    pub fn for_login(issuer: &str) -> Result<Self, toml::de::Error> {
+        let found = built_in()?.into_iter().find(|provider| {
+            let mut patterns = provider.issuers.iter().chain(&provider.login_issuers);
+            patterns.any(|it| matches_url(it, issuer))
         });
         Ok(found.unwrap_or_default())
     }

@@ -3,15 +3,43 @@
 use serde_json::Value;
 use zeroize::Zeroizing;
 
+/// The body of a response. It has no fields unless it is a JSON object.
+pub struct Reply(Value);
+
+impl Reply {
+    pub fn read(body: &[u8]) -> Self {
+        Self(serde_json::from_slice(body).unwrap_or_default())
+    }
+
+    /// Whether a field is present and not `null`.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.get(name).is_some_and(|it| !it.is_null())
+    }
+
+    /// A string that is not empty. Some servers send an empty `refresh_token` to keep the previous one.
+    pub fn text(&self, name: &str) -> Option<&str> {
+        self.0.get(name)?.as_str().filter(|it| !it.is_empty())
+    }
+
+    /// A number of seconds. Some servers, such as Entra ID's v1 endpoints, send it as a string.
+    pub fn seconds(&self, name: &str) -> Option<f64> {
+        self.0
+            .get(name)?
+            .as_f64()
+            .or_else(|| self.text(name)?.parse().ok())
+    }
+}
+
 /// The code of an error response (RFC 6749 §5.2). Any other text is dropped, because it could
 /// quote a token.
 #[must_use]
 pub fn error_code(body: &[u8]) -> Option<String> {
-    let json: Value = serde_json::from_slice(body).ok()?;
-    let code = json.get("error")?.as_str()?;
+    let reply = Reply::read(body);
+    let code = reply.text("error")?;
     is_error_code(code).then(|| code.to_owned())
 }
 
+/// Whether a text has the shape of an error code, and so is safe to store and to show.
 pub fn is_error_code(text: &str) -> bool {
     (1..=32).contains(&text.len()) && text.bytes().all(|it| matches!(it, b'a'..=b'z' | b'_'))
 }
@@ -27,4 +55,18 @@ pub fn token_object(body: &[u8], path: Option<&str>) -> Zeroizing<Vec<u8>> {
         serde_json::to_vec(object).ok()
     };
     Zeroizing::new(path.and_then(nested).unwrap_or_else(|| body.to_vec()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_may_be_strings_and_an_empty_token_is_absent() {
+        let reply = Reply::read(br#"{"expires_in": "3599", "interval": 7, "refresh_token": ""}"#);
+        assert_eq!(reply.seconds("expires_in"), Some(3599.0));
+        assert_eq!(reply.seconds("interval"), Some(7.0));
+        assert_eq!(reply.text("refresh_token"), None);
+        assert!(!Reply::read(b"<html>").has("access_token"));
+    }
 }

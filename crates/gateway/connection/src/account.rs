@@ -1,13 +1,12 @@
-//! The tokens of an OAuth account, and the requests that obtain them. The CLI seals generation 0
-//! after a sign-in, and gateways seal the later ones.
+//! The tokens of an OAuth account. The CLI seals generation 0 after a sign-in, and
+//! gateways seal the later ones.
 
 use std::{fmt, time::SystemTime};
 
 use chancery_client::api;
-use chancery_oauth::OAuthClient;
+use chancery_oauth::{OAuthClient, Reply};
 use http::Uri;
 use serde::{Deserialize, Serialize};
-use serde_json::Value;
 use sha2::{Digest, Sha256};
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
@@ -96,14 +95,11 @@ impl Tokens {
     /// can carry.
     #[must_use]
     pub fn parse(body: &[u8], client: &OAuthClient, issued_ms: u64) -> Option<Self> {
-        let json: Value = serde_json::from_slice(body).ok()?;
-        let text = |name: &str| json.get(name).and_then(Value::as_str).unwrap_or_default();
-        // Some servers send strings, and 0 for a token that does not expire.
+        let reply = Reply::read(body);
+        let text = |name: &str| reply.text(name).unwrap_or_default();
+        // Some servers send 0 for a token that does not expire.
         let duration = |name: &str| {
-            let seconds = json
-                .get(name)?
-                .as_f64()
-                .or_else(|| text(name).parse().ok())?;
+            let seconds = reply.seconds(name)?;
             (seconds >= 1.0).then_some((seconds * 1e3) as u64)
         };
         let access = text("access_token");

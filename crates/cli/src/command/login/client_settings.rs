@@ -9,7 +9,6 @@ use chancery_files::{
     managed::{replace_private, write_new_private},
     read_secret,
 };
-use oauth2::ClientSecret;
 use serde::{Deserialize, Serialize};
 use zeroize::Zeroizing;
 
@@ -22,7 +21,7 @@ pub struct ClientSettings {
     client_id: String,
     /// The redirect listener's port; 0 means any free port.
     pub port: u16,
-    pub secret: Option<ClientSecret>,
+    pub secret: Option<String>,
     /// The provider's name, if the last login was a person's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person_at: Option<String>,
@@ -78,7 +77,7 @@ impl ClientSettings {
     }
 }
 
-fn secret_in(file: &Path) -> Result<ClientSecret, Failure> {
+fn secret_in(file: &Path) -> Result<String, Failure> {
     // The error does not quote the argument, which may be the secret itself.
     if !file.exists() {
         return Err(
@@ -94,7 +93,7 @@ fn secret_in(file: &Path) -> Result<ClientSecret, Failure> {
             file.display()
         )));
     }
-    Ok(ClientSecret::new(secret.to_owned()))
+    Ok(secret.to_owned())
 }
 
 #[cfg(test)]
@@ -126,10 +125,7 @@ mod tests {
         first.save(profile.path()).unwrap();
         let later = |issuer, client_id, port| {
             let settings = load(issuer, client_id, port, None).unwrap();
-            (
-                settings.port,
-                settings.secret.map(ClientSecret::into_secret),
-            )
+            (settings.port, settings.secret)
         };
         assert_eq!(later("a", "cli", None), (8000, Some("s3cret".to_owned())));
         assert_eq!(later("a", "cli", Some(0)).0, 0);

@@ -1,6 +1,7 @@
 //! `chancery login` and `chancery logout`: single sign-on (SSO) for operators and for people.
 
 mod client_settings;
+pub mod metadata;
 pub(super) mod person;
 pub(super) mod provider;
 pub(super) mod redirect;
@@ -312,7 +313,7 @@ impl<'a> Attempt<'a> {
             .ok_or_else(|| Failure::unexpected("person"))?;
         let mut session = Session {
             person: person.id.clone(),
-            endpoint: provider.token_endpoint(&place.roots),
+            endpoint: provider.into_endpoint(),
             id_token: tokens.id_token,
             obtained_at,
             refresh_token: tokens.refresh_token,

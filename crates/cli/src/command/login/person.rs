@@ -17,7 +17,6 @@ use chancery_files::{
 };
 use chancery_supervisor::{IdToken, Login, Starter, login_required};
 use futures::future::BoxFuture;
-use oauth2::RefreshToken;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Mutex,
@@ -48,7 +47,7 @@ pub struct Session {
     pub id_token: String,
     pub obtained_at: SystemTime,
     /// `None` if the provider issues no further ID tokens.
-    pub refresh_token: Option<RefreshToken>,
+    pub refresh_token: Option<String>,
     /// The provider's error, once it has ended the session.
     pub refusal: Option<String>,
 }
@@ -98,9 +97,10 @@ impl Session {
         };
         let began = SystemTime::now();
         match self.endpoint.refresh(token).await {
-            Ok(tokens) => {
-                self.refresh_token = tokens.refresh_token.or(self.refresh_token.take());
-                match tokens.id_token {
+            Ok(reply) => {
+                let text = |name| reply.text(name).map(str::to_owned);
+                self.refresh_token = text("refresh_token").or(self.refresh_token.take());
+                match text("id_token") {
                     Some(token) => (self.id_token, self.obtained_at) = (token, began),
                     None => self.refresh_token = None,
                 }
@@ -276,7 +276,7 @@ mod tests {
                 endpoint: serde_json::from_str(endpoint).unwrap(),
                 id_token: format!("header.{claims}.signature"),
                 obtained_at: SystemTime::now() - Duration::from_secs(age),
-                refresh_token: Some(RefreshToken::new(String::new())),
+                refresh_token: Some(String::new()),
                 refusal: None,
             };
             assert_eq!(

@@ -1,26 +1,21 @@
 //! Gets an ID token from the identity provider, by the authorization code flow with PKCE (RFC 8252)
 //! or by the device flow (RFC 8628).
 
-use std::{fmt, io};
+use std::{fmt, time::Duration};
 
 use chancery_admin::Failure;
 use chancery_client::api;
+use chancery_oauth::{Grant, Reply, providers};
 use chancery_outbound::fetch::Fetcher;
-use oauth2::{
-    AuthType, AuthUrl, AuthorizationCode, ClientId, ClientSecret, CsrfToken,
-    DeviceAuthorizationUrl, ErrorResponse, ExtraTokenFields, HttpRequest, HttpResponse,
-    PkceCodeChallenge, RedirectUrl, RefreshToken, RequestTokenError, Scope,
-    StandardDeviceAuthorizationResponse, StandardRevocableToken, StandardTokenResponse,
-    TokenResponse, TokenUrl,
-    basic::{
-        BasicErrorResponse, BasicRevocationErrorResponse, BasicTokenIntrospectionResponse,
-        BasicTokenType,
-    },
-};
-use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use tokio::time::{sleep, timeout};
+use url::Url;
 
-use super::{redirect::Redirect, refresh::TokenEndpoint};
+use super::{
+    metadata::{ServerMetadata, has},
+    redirect::{Redirect, WAIT_TIMEOUT},
+    refresh::{Response, TokenEndpoint},
+};
 use crate::{command::token::inspect::decode, output::Output};
 
 /// The scopes that are requested if the provider supports them, with the claims that rules commonly use.
@@ -30,82 +25,32 @@ const SCOPES: [(&str, &[&str]); 3] = [
     ("groups", &["groups"]),
 ];
 
-/// The part of a token response that OpenID Connect adds (Core 1.0 §3.1.3.3).
-#[derive(Clone, Serialize, Deserialize)]
-struct IdToken {
-    id_token: Option<String>,
-}
-
-impl ExtraTokenFields for IdToken {}
-
-impl fmt::Debug for IdToken {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("IdToken(..)")
-    }
-}
-
-type Tokens = StandardTokenResponse<IdToken, BasicTokenType>;
-type OidcClient = oauth2::Client<
-    BasicErrorResponse,
-    Tokens,
-    BasicTokenIntrospectionResponse,
-    StandardRevocableToken,
-    BasicRevocationErrorResponse,
->;
-
-/// The identity provider's metadata (OpenID Connect Discovery 1.0 §3, RFC 8628 §4).
-#[derive(Debug, Deserialize)]
-struct Metadata {
-    issuer: String,
-    authorization_endpoint: String,
-    token_endpoint: String,
-    device_authorization_endpoint: Option<String>,
-    revocation_endpoint: Option<String>,
-    #[serde(default)]
-    scopes_supported: Vec<String>,
-    #[serde(default)]
-    token_endpoint_auth_methods_supported: Vec<String>,
-    #[serde(default)]
-    claims_parameter_supported: bool,
-    #[serde(default)]
-    authorization_response_iss_parameter_supported: bool,
-}
-
-impl Metadata {
-    /// How to send a client secret. HTTP Basic is the default (RFC 6749 §2.3.1).
-    fn auth_type(&self) -> AuthType {
-        let methods = &self.token_endpoint_auth_methods_supported;
-        let has = |method: &str| methods.iter().any(|it| it == method);
-        match has("client_secret_post") && !has("client_secret_basic") {
-            true => AuthType::RequestBody,
-            false => AuthType::BasicAuth,
-        }
-    }
-}
+/// The default pause between two polls of the device flow, and what `slow_down` adds to it.
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// An OIDC provider, and the parameters of the authorization request.
 pub struct Provider {
-    fetcher: Fetcher,
-    metadata: Metadata,
-    client_id: String,
-    secret: Option<ClientSecret>,
-    scopes: Vec<Scope>,
+    metadata: ServerMetadata,
+    /// The provider's entry in the table, or the defaults of the standards.
+    habits: providers::Provider,
+    endpoint: TokenEndpoint,
+    scopes: Vec<String>,
     /// The session key's thumbprint, sent as the OIDC nonce to bind the ID token to that key.
     nonce: String,
     /// Further parameters of the authorization request.
-    extra: Vec<(&'static str, String)>,
+    extra: providers::Values,
 }
 
 /// What a sign-in returns.
 pub struct SignedIn {
     pub id_token: String,
-    pub refresh_token: Option<RefreshToken>,
+    pub refresh_token: Option<String>,
 }
 
 impl Provider {
     pub async fn find(
         place: &api::SignInPlace,
-        secret: Option<ClientSecret>,
+        secret: Option<String>,
         more_scopes: &[String],
         nonce: String,
     ) -> Result<Self, Failure> {
@@ -121,13 +66,13 @@ impl Provider {
                 false => "try again; if the problem persists, contact the identity provider's administrator",
             })
         };
-        let request = oauth2::http::Request::get(&url).body(Vec::new());
+        let request = http::Request::get(&url).body(Vec::new());
         let request = request.map_err(|error| wrong(&error))?;
         let answer = fetcher.exchange(request).await.map_err(|why| wrong(&why))?;
         if !answer.status().is_success() {
             return Err(wrong(&answer.status()));
         }
-        let metadata: Metadata =
+        let metadata: ServerMetadata =
             serde_json::from_slice(answer.body()).map_err(|error| wrong(&error))?;
         if metadata.issuer != place.issuer {
             return Err(wrong(&format_args!(
@@ -135,7 +80,18 @@ impl Provider {
                 metadata.issuer
             )));
         }
-        let known = &metadata.scopes_supported;
+        Self::new(place, metadata, secret, more_scopes, nonce)
+    }
+
+    fn new(
+        place: &api::SignInPlace,
+        metadata: ServerMetadata,
+        secret: Option<String>,
+        more_scopes: &[String],
+        nonce: String,
+    ) -> Result<Self, Failure> {
+        let habits = providers::Provider::for_login(&place.issuer).map_err(Failure::local)?;
+        let known = metadata.scopes_supported.as_deref().unwrap_or_default();
         // If the provider lists no supported scopes, assume the standard ones, which exclude
         // `groups`.
         let is_known = |scope: &&str| {
@@ -144,159 +100,122 @@ impl Provider {
         let scopes = SCOPES.into_iter().map(|(scope, _)| scope);
         let scopes = scopes.filter(is_known).map(str::to_owned);
         let scopes = std::iter::once("openid".to_owned()).chain(scopes);
+        let posts_secret = (habits.settings.get("client-auth")).map(|it| it == "post");
         Ok(Self {
-            scopes: scopes
-                .chain(more_scopes.iter().cloned())
-                .map(Scope::new)
-                .collect(),
-            fetcher,
+            scopes: scopes.chain(more_scopes.iter().cloned()).collect(),
+            endpoint: TokenEndpoint {
+                url: metadata.token_endpoint.clone(),
+                revocation_url: metadata.revocation_endpoint.clone(),
+                roots: place.roots.clone(),
+                client_id: place.client_id.clone(),
+                secret,
+                has_secret_in_body: posts_secret.unwrap_or(metadata.needs_posted_secret()),
+                refresh_scope: None,
+            },
             metadata,
-            client_id: place.client_id.clone(),
-            secret,
+            habits,
             nonce,
-            extra: Vec::new(),
+            extra: providers::Values::new(),
         })
     }
 
     /// Asks for a refresh token that outlasts the browser's session (OpenID Connect Core 1.0 §11).
     pub fn request_offline_access(&mut self) {
-        let Metadata {
-            issuer,
-            scopes_supported,
-            ..
-        } = &self.metadata;
-        if issuer == "https://accounts.google.com" {
-            self.extra.push(("access_type", "offline".to_owned()));
-        } else if scopes_supported.iter().any(|it| it == "offline_access") {
-            self.scopes.push(Scope::new("offline_access".to_owned()));
-        } else {
-            return;
+        if has(self.metadata.scopes_supported.as_deref(), "offline_access") {
+            self.scopes.push("offline_access".to_owned());
+            self.extra.insert("prompt".to_owned(), "consent".to_owned());
         }
-        // Entra ID does not need it, and would fail in a tenant whose users may not consent.
-        if !["https://login.microsoftonline.", "https://sts.windows.net/"]
-            .iter()
-            .any(|it| issuer.starts_with(it))
-        {
-            self.extra.push(("prompt", "consent".to_owned()));
-        }
+        // A template names an API, and a login is for none.
+        let parameters = self.habits.parameters.clone().into_iter();
+        self.extra
+            .extend(parameters.filter(|it| !it.1.contains('{')));
     }
 
-    pub fn token_endpoint(&self, roots: &str) -> TokenEndpoint {
+    /// What a session needs to refresh its ID token.
+    pub fn into_endpoint(self) -> TokenEndpoint {
+        let repeats_scopes = self.habits.settings.contains_key("refresh-scope");
         TokenEndpoint {
-            url: self.metadata.token_endpoint.clone(),
-            revocation_url: self.metadata.revocation_endpoint.clone(),
-            roots: roots.to_owned(),
-            client_id: self.client_id.clone(),
-            secret: self.secret.clone(),
-            has_secret_in_body: matches!(self.metadata.auth_type(), AuthType::RequestBody),
+            refresh_scope: repeats_scopes.then(|| self.scopes.join(" ")),
+            ..self.endpoint
         }
     }
 
-    fn client(&self) -> OidcClient {
-        let client = OidcClient::new(ClientId::new(self.client_id.clone()));
-        match self.secret.clone() {
-            Some(secret) => client
-                .set_client_secret(secret)
-                .set_auth_type(self.metadata.auth_type()),
-            None => client,
-        }
-    }
-
-    /// The parameters that OpenID Connect adds to an authorization request. `claims` (Core 1.0 §5.5)
-    /// moves claims that a provider serves only at its userinfo endpoint into the signed ID token,
-    /// which is all that a node sees.
-    fn parameters(&self) -> Vec<(&'static str, String)> {
-        let mut parameters = vec![("nonce", self.nonce.clone())];
-        parameters.extend_from_slice(&self.extra);
-        let requested =
-            (SCOPES.iter()).filter(|(scope, _)| self.scopes.iter().any(|it| **it == *scope));
+    /// The parameters of an authorization request. `claims` (OpenID Connect Core 1.0 §5.5) moves claims
+    /// that a provider serves only at its userinfo endpoint into the signed ID token, which is all that
+    /// a node sees.
+    fn parameters(&self) -> providers::Values {
+        let mut parameters = self.extra.clone();
+        let mut add = |name: &str, value| parameters.insert(name.to_owned(), value);
+        add("scope", self.scopes.join(" "));
+        add("nonce", self.nonce.clone());
+        let requested = SCOPES.iter().filter(|it| has(Some(&self.scopes), it.0));
         let claims = requested.flat_map(|(_, claims)| *claims);
         let claims: Map<_, _> = claims.map(|&name| (name.to_owned(), Value::Null)).collect();
-        if self.metadata.claims_parameter_supported && !claims.is_empty() {
-            parameters.push(("claims", json!({ "id_token": claims }).to_string()));
+        if self.metadata.claims_parameter_supported == Some(true) && !claims.is_empty() {
+            add("claims", json!({ "id_token": claims }).to_string());
         }
         parameters
-    }
-
-    async fn send(&self, request: HttpRequest) -> Result<HttpResponse, io::Error> {
-        let response = self.fetcher.exchange(request).await;
-        Ok(response
-            .map_err(io::Error::other)?
-            .map(with_numeric_durations))
     }
 
     /// Gets an ID token by the authorization code flow.
     pub async fn sign_in_by_redirect(
         &self,
-        redirect: Redirect,
+        mut redirect: Redirect,
         output: Output,
     ) -> Result<SignedIn, Failure> {
-        let authorize = AuthUrl::new(self.metadata.authorization_endpoint.clone());
-        let token = TokenUrl::new(self.metadata.token_endpoint.clone());
-        let back = RedirectUrl::new(redirect.url.clone()).map_err(Failure::local)?;
-        let client = (self.client())
-            .set_auth_uri(authorize.map_err(Failure::refused)?)
-            .set_token_uri(token.map_err(Failure::refused)?)
-            .set_redirect_uri(back);
-        let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
-        let mut request = client
-            .authorize_url(CsrfToken::new_random)
-            .add_scopes(self.scopes.iter().cloned())
-            .set_pkce_challenge(challenge);
-        for (name, value) in self.parameters() {
-            request = request.add_extra_param(name, value);
-        }
-        let (url, state) = request.url();
-        let response = redirect.response(url.as_str(), state.into_secret(), output);
-        let needs_issuer = self.metadata.authorization_response_iss_parameter_supported;
-        let code = (response.await?).code(|it| it == self.metadata.issuer, needs_issuer)?;
-        let send = |request| self.send(request);
-        let tokens = client
-            .exchange_code(AuthorizationCode::new(code))
-            .set_pkce_verifier(verifier)
-            .request_async(&send)
-            .await;
-        self.id_token(tokens.map_err(|error| refused(&error, self.secret.as_ref()))?)
+        let (metadata, endpoint) = (&self.metadata, &self.endpoint);
+        let page = Url::parse_with_params(&metadata.authorization_endpoint, self.parameters());
+        let answer =
+            redirect.authorize(page.map_err(Failure::refused)?, &endpoint.client_id, output);
+        let needs_issuer = metadata.authorization_response_iss_parameter_supported == Some(true);
+        let code = (answer.await?).code(|it| it == metadata.issuer, needs_issuer)?;
+        let form = redirect.grant(&code).form();
+        self.id_token(&self.accepted(endpoint.post(&endpoint.url, &form).await)?)
     }
 
     /// Gets an ID token by the device flow.
     pub async fn sign_in_by_device(&self, output: Output) -> Result<SignedIn, Failure> {
-        let endpoint = self.metadata.device_authorization_endpoint.clone();
-        let endpoint = endpoint.ok_or_else(|| {
+        let url = self.metadata.device_authorization_endpoint.as_ref();
+        let url = url.ok_or_else(|| {
             Failure::refused("the identity provider does not support the device flow (RFC 8628)")
                 .next("run `chancery login --paste` instead")
         })?;
-        let endpoint = DeviceAuthorizationUrl::new(endpoint).map_err(Failure::refused)?;
-        let token = TokenUrl::new(self.metadata.token_endpoint.clone());
-        let client = (self.client())
-            .set_device_authorization_url(endpoint)
-            .set_token_uri(token.map_err(Failure::refused)?);
-        let send = |request| self.send(request);
-        let mut request = (client.exchange_device_code()).add_scopes(self.scopes.iter().cloned());
-        for (name, value) in self.parameters() {
-            request = request.add_extra_param(name, value);
-        }
-        let device = request.request_async(&send).await;
-        let device: StandardDeviceAuthorizationResponse =
-            device.map_err(|error| refused(&error, self.secret.as_ref()))?;
+        let (parameters, endpoint) = (self.parameters(), &self.endpoint);
+        let form = Vec::from_iter(parameters.iter().map(|(name, it)| (&**name, &**it)));
+        let device = self.accepted(endpoint.post(url, &form).await)?;
+        let field = |name| {
+            let missing = || refused(&format!("its response has no `{name}`"), endpoint);
+            device.text(name).ok_or_else(missing)
+        };
+        let form = Grant::DeviceCode(field("device_code")?).form();
+        // Google and Entra ID's v1 endpoints use the name of an early draft.
+        let page = field("verification_url").or_else(|_| field("verification_uri"))?;
         let text = format!(
-            "to sign in, open this URL in a browser on any machine:\n  {}\nand enter the \
+            "to sign in, open this URL in a browser on any machine:\n  {page}\nand enter the \
              code\n  {}",
-            &**device.verification_uri(),
-            device.user_code().secret(),
+            field("user_code")?
         );
         tell(output, &text);
-        let tokens = client
-            .exchange_device_access_token(&device)
-            .request_async(&send, tokio::time::sleep, None)
-            .await;
-        self.id_token(tokens.map_err(|error| refused(&error, self.secret.as_ref()))?)
+        let response = poll(&device, async || endpoint.post(&endpoint.url, &form).await);
+        self.id_token(&self.accepted(response.await)?)
+    }
+
+    /// The body of a successful response.
+    fn accepted(&self, response: Response) -> Result<Reply, Failure> {
+        let (status, reply) = response.map_err(|why| refused(&why, &self.endpoint))?;
+        let why = match (reply.text("error"), reply.text("error_description")) {
+            (None, _) if status.is_success() => return Ok(reply),
+            (None, _) => status.to_string(),
+            (Some(code), None) => code.to_owned(),
+            (Some(code), Some(description)) => format!("{code}: {description}"),
+        };
+        Err(refused(&why, &self.endpoint))
     }
 
     /// Returns the ID token if its nonce matches this session's key. The cluster checks that too,
     /// but gives a less helpful error.
-    fn id_token(&self, tokens: Tokens) -> Result<SignedIn, Failure> {
-        let token = tokens.extra_fields().id_token.clone();
+    fn id_token(&self, reply: &Reply) -> Result<SignedIn, Failure> {
+        let token = reply.text("id_token").map(str::to_owned);
         let token = token.ok_or_else(|| {
             Failure::refused("the identity provider returned no ID token").next(
                 "ask the identity provider's administrator to enable OpenID Connect for \
@@ -314,25 +233,32 @@ impl Provider {
         }
         Ok(SignedIn {
             id_token: token,
-            refresh_token: tokens.refresh_token().cloned(),
+            refresh_token: reply.text("refresh_token").map(str::to_owned),
         })
     }
 }
 
-/// Converts durations that a provider sends as strings, as Entra ID's v1 endpoints do, to the
-/// numbers that RFC 6749 §5.1 and RFC 8628 §3.2 require.
-fn with_numeric_durations(body: Vec<u8>) -> Vec<u8> {
-    let Ok(mut json) = serde_json::from_slice::<Value>(&body) else {
-        return body;
-    };
-    for name in ["expires_in", "interval"] {
-        if let Some(value) = json.get_mut(name)
-            && let Some(Ok(seconds)) = value.as_str().map(str::parse::<u64>)
-        {
-            *value = seconds.into();
+/// Repeats a token request until the user has answered, or the device code has expired (RFC 8628 §3.5).
+async fn poll(device: &Reply, send: impl AsyncFn() -> Response) -> Response {
+    let duration = |name| Duration::try_from_secs_f64(device.seconds(name)?).ok();
+    let mut interval = duration("interval").unwrap_or(POLL_INTERVAL);
+    let polling = async {
+        loop {
+            let backoff = match send().await {
+                Ok((status, reply)) => match reply.text("error") {
+                    Some("authorization_pending") => Duration::ZERO,
+                    Some("slow_down") => POLL_INTERVAL,
+                    _ => return (status, reply),
+                },
+                // After a network error, wait at least twice the default.
+                Err(_) => (POLL_INTERVAL * 2).saturating_sub(interval),
+            };
+            interval = interval.saturating_add(backoff);
+            sleep(interval).await;
         }
-    }
-    json.to_string().into_bytes()
+    };
+    let lifetime = duration("expires_in").unwrap_or(WAIT_TIMEOUT);
+    (timeout(lifetime, polling).await).map_err(|_| "the device code has expired".to_owned())
 }
 
 /// The claims of an ID token, unverified.
@@ -348,23 +274,12 @@ pub fn tell(output: Output, text: &str) {
     }
 }
 
-/// Converts an OAuth error to a `Failure` with a remedy, omitting the response body and the secret.
-fn refused<RE: std::error::Error, T: ErrorResponse>(
-    error: &RequestTokenError<RE, T>,
-    secret: Option<&ClientSecret>,
-) -> Failure {
-    let why = match error {
-        RequestTokenError::ServerResponse(said) => said.to_string(),
-        RequestTokenError::Request(error) => error.to_string(),
-        RequestTokenError::Parse(error, _) => {
-            format!("the identity provider's response cannot be parsed: {error}")
-        }
-        RequestTokenError::Other(why) => why.clone(),
-    };
+/// Adds a remedy to the provider's error.
+fn refused(why: &str, endpoint: &TokenEndpoint) -> Failure {
     let is_about_client = ["invalid_client", "unauthorized_client", "secret"]
         .iter()
         .any(|it| why.contains(it));
-    let next = match (is_about_client, secret) {
+    let next = match (is_about_client, &endpoint.secret) {
         _ if why.to_ascii_lowercase().contains("offline") => {
             "run `chancery login --no-offline-access`, or ask the identity provider's administrator to \
              allow offline access"
@@ -382,7 +297,7 @@ fn refused<RE: std::error::Error, T: ErrorResponse>(
              administrator"
         }
     };
-    let why = secret.map_or_else(|| why.clone(), |it| why.replace(it.secret(), "[redacted]"));
+    let why = endpoint.redact(why);
     Failure::refused(format_args!(
         "the identity provider returned no ID token: {why}"
     ))
@@ -391,59 +306,116 @@ fn refused<RE: std::error::Error, T: ErrorResponse>(
 
 #[cfg(test)]
 mod tests {
+    use std::cell::RefCell;
+
+    use http::StatusCode;
+    use tokio::time::Instant;
+
     use super::*;
 
+    fn provider(issuer: &str, mut metadata: Value, secret: Option<&str>) -> Provider {
+        for name in ["issuer", "authorization_endpoint", "token_endpoint"] {
+            metadata[name] = issuer.into();
+        }
+        let place = api::SignInPlace {
+            issuer: issuer.to_owned(),
+            ..Default::default()
+        };
+        let metadata = serde_json::from_value(metadata).unwrap();
+        Provider::new(&place, metadata, secret.map(Into::into), &[], "n".into()).unwrap()
+    }
+
+    fn error(code: &str, description: &str) -> Response {
+        let body = json!({ "error": code, "error_description": description }).to_string();
+        Ok((StatusCode::BAD_REQUEST, Reply::read(body.as_bytes())))
+    }
+
     #[test]
-    fn oauth_responses_may_give_expires_in_and_interval_as_strings() {
-        let response = json!({
-            "access_token": "a", "token_type": "Bearer", "expires_in": "3599", "interval": "7",
-            "device_code": "1", "user_code": "2", "verification_uri": "https://sso.example",
-        });
-        let body = response.to_string().into_bytes();
-        assert!(serde_json::from_slice::<Tokens>(&body).is_err());
-        let body = with_numeric_durations(body);
-        serde_json::from_slice::<Tokens>(&body).unwrap();
-        let device: StandardDeviceAuthorizationResponse = serde_json::from_slice(&body).unwrap();
-        assert_eq!(device.interval().as_secs(), 7);
-        assert_eq!(with_numeric_durations(b"<html>".to_vec()), b"<html>");
+    fn a_login_follows_the_table_of_providers() {
+        let (offline, both) = ("offline_access", Some("openid offline_access"));
+        for (issuer, scope, extra, refresh_scope) in [
+            ("https://sso.example", offline, "prompt=consent", None),
+            ("https://sso.example", "openid", "", None),
+            ("https://acme.auth0.com/", offline, "prompt=consent", None),
+            (
+                "https://accounts.google.com",
+                "openid",
+                "access_type=offline prompt=consent",
+                None,
+            ),
+            (
+                "https://login.microsoftonline.com/t/v2.0",
+                offline,
+                "prompt=select_account",
+                both,
+            ),
+            (
+                "https://login.microsoftonline.us/t/v2.0",
+                offline,
+                "prompt=select_account",
+                both,
+            ),
+        ] {
+            let mut provider = provider(issuer, json!({ "scopes_supported": [scope] }), None);
+            provider.request_offline_access();
+            let sent = provider
+                .extra
+                .iter()
+                .map(|(name, it)| format!("{name}={it}"));
+            assert_eq!(Vec::from_iter(sent).join(" "), extra, "{issuer}");
+            assert_eq!(
+                provider.into_endpoint().refresh_scope.as_deref(),
+                refresh_scope
+            );
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_device_flow_slows_down_outlasts_a_network_error_and_expires() {
+        let device = Reply::read(br#"{"interval": "2", "expires_in": "35"}"#);
+        let (began, times) = (Instant::now(), RefCell::new(Vec::new()));
+        let send = async || {
+            times.borrow_mut().push(began.elapsed().as_secs());
+            match times.borrow().len() {
+                2 => error("slow_down", ""),
+                4 => Err("reset".to_owned()),
+                _ => error("authorization_pending", ""),
+            }
+        };
+        assert!(poll(&device, send).await.is_err());
+        assert_eq!(*times.borrow(), [0, 2, 9, 16, 26]);
+        let declined = poll(&device, async || error("access_denied", "")).await;
+        assert_eq!(declined.unwrap().1.text("error"), Some("access_denied"));
     }
 
     #[test]
     fn an_oauth_error_shows_the_providers_message_without_the_client_secret() {
-        let failure = |description: &str, secret| {
-            let said = json!({ "error": "invalid_request", "error_description": description });
-            let said: BasicErrorResponse = serde_json::from_value(said).unwrap();
-            refused(
-                &RequestTokenError::<io::Error, _>::ServerResponse(said),
-                secret,
-            )
+        let failure = |description, secret| {
+            let response = error("invalid_request", description);
+            provider("", json!({}), secret)
+                .accepted(response)
+                .err()
+                .unwrap()
         };
         let missing = failure("client_secret is missing.", None);
         let expected = "token: invalid_request: client_secret is missing.";
         assert!(missing.message.ends_with(expected), "{missing:?}");
         assert!(missing.next.contains("--client-secret-file"));
-        let secret = ClientSecret::new("hunter2".to_owned());
-        assert!(
-            !failure("hunter2 is wrong", Some(&secret))
-                .to_text()
-                .contains("hunter2")
-        );
+        let wrong = failure("hunter2 is wrong", Some("hunter2"));
+        assert!(!wrong.to_text().contains("hunter2"));
     }
 
     #[test]
     fn the_secret_goes_into_the_body_only_if_the_provider_requires_it() {
         for (methods, in_body) in [
             (json!([]), false),
+            (json!(null), false),
             (json!(["client_secret_post", "client_secret_basic"]), false),
             (json!(["client_secret_post"]), true),
         ] {
-            let metadata = json!({
-                "issuer": "", "authorization_endpoint": "", "token_endpoint": "",
-                "token_endpoint_auth_methods_supported": methods,
-            });
-            let metadata: Metadata = serde_json::from_value(metadata).unwrap();
+            let metadata = json!({ "token_endpoint_auth_methods_supported": methods });
             assert_eq!(
-                matches!(metadata.auth_type(), AuthType::RequestBody),
+                provider("", metadata, None).endpoint.has_secret_in_body,
                 in_body
             );
         }

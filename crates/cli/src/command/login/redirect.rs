@@ -1,5 +1,5 @@
-//! Receives one OAuth redirect: on a loopback listener (RFC 8252 §7.3), or as an address that the
-//! user pastes from a browser on another machine.
+//! The authorization code flow with PKCE. The redirect arrives at a loopback listener (RFC 8252 §7.3),
+//! or as an address that the user pastes from a browser on another machine.
 
 use std::{io, net::Ipv4Addr, sync::Arc, time::Duration};
 
@@ -9,18 +9,22 @@ use axum::{
     http::StatusCode,
     routing::get,
 };
+use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
 use chancery_admin::Failure;
+use chancery_oauth::Grant;
+use sha2::{Digest, Sha256};
 use tokio::{
     net::TcpListener,
     sync::{mpsc, oneshot},
     time::timeout,
 };
+use url::Url;
 
 use super::provider::tell;
 use crate::{command::console::OpeningPage, output::Output};
 
 /// How long a person may take to sign in.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
+pub const WAIT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const LAST_PAGE: Duration = Duration::from_secs(1);
 /// The default port in the redirect URI with `--paste`. Nothing is expected to listen there.
 const UNUSED_PORT: u16 = 47411;
@@ -30,6 +34,8 @@ pub struct Redirect {
     /// The loopback listener for the redirect, or `None` if the user pastes the redirect URL.
     listener: Option<TcpListener>,
     pub url: String,
+    /// The PKCE code verifier (RFC 7636 §4.1) of the last authorization request.
+    verifier: String,
 }
 
 /// An authorization response with the expected `state`.
@@ -96,24 +102,46 @@ impl Redirect {
         let port = if port == 0 { UNUSED_PORT } else { port };
         Self {
             listener: None,
+            verifier: String::new(),
             url: format!("http://127.0.0.1:{port}/"),
         }
     }
 
-    /// Sends the user to `page`, and returns the response that has this `state`.
-    pub async fn response(
-        self,
-        page: &str,
-        state: String,
+    /// The grant that redeems the code of an [`Answer`].
+    pub fn grant<'a>(&'a self, code: &'a str) -> Grant<'a> {
+        Grant::AuthorizationCode {
+            code,
+            redirect_uri: &self.url,
+            verifier: &self.verifier,
+        }
+    }
+
+    /// Sends the user to the authorization endpoint, which keeps its own query, and returns the response.
+    pub async fn authorize(
+        &mut self,
+        mut page: Url,
+        client_id: &str,
         output: Output,
     ) -> Result<Answer, Failure> {
-        let expected = Expected { state };
-        if let Some(listener) = self.listener {
+        let expected = Expected {
+            state: random_text()?,
+        };
+        self.verifier = random_text()?;
+        let challenge = BASE64_URL_SAFE_NO_PAD.encode(Sha256::digest(&self.verifier));
+        page.query_pairs_mut().extend_pairs([
+            ("response_type", "code"),
+            ("client_id", client_id),
+            ("redirect_uri", &self.url),
+            ("state", &expected.state),
+            ("code_challenge", &challenge),
+            ("code_challenge_method", "S256"),
+        ]);
+        if let Some(listener) = self.listener.take() {
             tell(
                 output,
                 &format!("to sign in, open this URL in your browser:\n  {page}"),
             );
-            let _page = OpeningPage::show(page, output)?;
+            let _page = OpeningPage::show(page.as_str(), output)?;
             received_answer(listener, expected).await
         } else {
             let text = format!(
@@ -125,6 +153,12 @@ impl Redirect {
             pasted_answer(&expected).await
         }
     }
+}
+
+fn random_text() -> Result<String, Failure> {
+    let mut bytes = [0; 32];
+    getrandom::fill(&mut bytes).map_err(Failure::local)?;
+    Ok(BASE64_URL_SAFE_NO_PAD.encode(bytes))
 }
 
 impl Expected {

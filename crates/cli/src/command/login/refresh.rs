@@ -1,13 +1,12 @@
-//! Refreshes an ID token (OpenID Connect Core 1.0 §12), and revokes a refresh token (RFC 7009).
+//! The token endpoint of a login. It also refreshes an ID token (OpenID Connect Core 1.0 §12), and
+//! revokes a refresh token (RFC 7009).
 
-use base64::{Engine, prelude::BASE64_STANDARD};
+use chancery_oauth::{Field, Grant, OAuthClient, Reply};
 use chancery_outbound::fetch::Fetcher;
-use oauth2::{
-    ClientSecret, HttpResponse, RefreshToken,
-    http::{Request, header},
-};
+use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
+const REDACTED: &str = "[redacted]";
 /// The errors which mean that the session or the account has ended. Auth0 answers a blocked user
 /// with `unauthorized`.
 const REFUSALS: [&str; 5] = [
@@ -25,17 +24,15 @@ pub struct TokenEndpoint {
     pub revocation_url: Option<String>,
     pub roots: String,
     pub client_id: String,
-    pub secret: Option<ClientSecret>,
+    pub secret: Option<String>,
     pub has_secret_in_body: bool,
+    /// The scopes, if the provider needs them at each refresh.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refresh_scope: Option<String>,
 }
 
-#[derive(Deserialize)]
-pub struct Refreshed {
-    pub id_token: Option<String>,
-    pub refresh_token: Option<RefreshToken>,
-    #[serde(rename = "access_token")]
-    _access_token: serde::de::IgnoredAny,
-}
+/// A provider's response, or why there is none.
+pub type Response = Result<(StatusCode, Reply), String>;
 
 pub enum RefreshError {
     /// Only a new login helps.
@@ -44,85 +41,53 @@ pub enum RefreshError {
     Unavailable(String),
 }
 
-/// RFC 6749 §5.2.
-#[derive(Default, Deserialize)]
-#[serde(default)]
-struct ErrorBody {
-    error: String,
-    error_description: String,
-}
-
 impl TokenEndpoint {
-    pub async fn refresh(&self, token: &RefreshToken) -> Result<Refreshed, RefreshError> {
-        let form = [
-            ("grant_type", "refresh_token"),
-            ("refresh_token", token.secret()),
-        ];
-        let response = self.post(&self.url, form).await;
-        let response = response.map_err(RefreshError::Unavailable)?;
-        let status = response.status();
+    pub async fn refresh(&self, token: &str) -> Result<Reply, RefreshError> {
+        let mut form = Grant::RefreshToken(token).form();
+        form.extend(self.refresh_scope.as_deref().map(|it| ("scope", it)));
+        let response = self.post(&self.url, &form).await;
+        let (status, reply) = response.map_err(RefreshError::Unavailable)?;
         if status.is_success() {
-            return serde_json::from_slice(response.body())
-                .map_err(|_| RefreshError::Unavailable("its response has no tokens".to_owned()));
+            let reply = Some(reply).filter(|it| it.has("access_token") || it.has("id_token"));
+            return reply
+                .ok_or_else(|| RefreshError::Unavailable("its response has no tokens".to_owned()));
         }
-        let body: ErrorBody = serde_json::from_slice(response.body()).unwrap_or_default();
-        let said = format!("{} {}", body.error, body.error_description);
-        let secrets = self
-            .secret
-            .iter()
-            .map(ClientSecret::secret)
-            .chain([token.secret()]);
-        let said = secrets.fold(said, |text, secret| text.replace(secret, "[redacted]"));
-        let why = format!(
-            "{:.300}",
-            format!("HTTP {} {said}", status.as_u16()).trim_end()
-        );
-        Err(
-            match status.is_client_error() && REFUSALS.contains(&&*body.error) {
-                true => RefreshError::Refused(why),
-                false => RefreshError::Unavailable(why),
-            },
-        )
+        let [code, detail] =
+            ["error", "error_description"].map(|it| reply.text(it).unwrap_or_default());
+        let why = self.redact(&format!("HTTP {} {code} {detail}", status.as_u16()));
+        let why = format!("{:.300}", why.replace(token, REDACTED).trim_end());
+        Err(match status.is_client_error() && REFUSALS.contains(&code) {
+            true => RefreshError::Refused(why),
+            false => RefreshError::Unavailable(why),
+        })
     }
 
     /// Does nothing if the provider has no endpoint for it.
-    pub async fn revoke(&self, token: &RefreshToken) -> Result<(), String> {
+    pub async fn revoke(&self, token: &str) -> Result<(), String> {
         let Some(url) = &self.revocation_url else {
             return Ok(());
         };
-        let form = [
-            ("token_type_hint", "refresh_token"),
-            ("token", token.secret()),
-        ];
-        match self.post(url, form).await?.status() {
+        let form = [("token_type_hint", "refresh_token"), ("token", token)];
+        match self.post(url, &form).await?.0 {
             status if status.is_success() => Ok(()),
             status => Err(status.to_string()),
         }
     }
 
-    async fn post(&self, url: &str, form: [(&str, &str); 2]) -> Result<HttpResponse, String> {
-        let mut request = Request::post(url)
-            .header(header::ACCEPT, "application/json")
-            .header(header::CONTENT_TYPE, "application/x-www-form-urlencoded");
-        let mut fields = Vec::from(form);
-        match self.secret.as_ref().map(ClientSecret::secret) {
-            Some(secret) if !self.has_secret_in_body => {
-                let [id, secret] = [&self.client_id, secret]
-                    .map(|it| String::from_iter(form_urlencoded::byte_serialize(it.as_bytes())));
-                let credentials = BASE64_STANDARD.encode(format!("{id}:{secret}"));
-                request = request.header(header::AUTHORIZATION, format!("Basic {credentials}"));
-            }
-            secret => {
-                fields.push(("client_id", &self.client_id));
-                fields.extend(secret.map(|it| ("client_secret", it.as_str())));
-            }
-        }
-        let body = form_urlencoded::Serializer::new(String::new())
-            .extend_pairs(fields)
-            .finish();
-        let request = request
-            .body(body.into_bytes())
-            .map_err(|it| it.to_string())?;
-        Fetcher::new(&self.roots)?.exchange(request).await
+    /// Removes the client secret from a provider's message.
+    pub fn redact(&self, text: &str) -> String {
+        (self.secret.as_ref()).map_or_else(|| text.to_owned(), |it| text.replace(it, REDACTED))
+    }
+
+    /// Posts a form as this client to one of the provider's endpoints.
+    pub async fn post(&self, url: &str, form: &[Field<'_>]) -> Response {
+        let client = OAuthClient {
+            id: self.client_id.clone(),
+            secret: self.secret.clone().unwrap_or_default(),
+            posts_secret: self.has_secret_in_body,
+        };
+        let request = client.post(url, form).map_err(|it| it.to_string())?;
+        let response = Fetcher::new(&self.roots)?.exchange(request).await?;
+        Ok((response.status(), Reply::read(response.body())))
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use chancery_client::api::{self, AccountState, AccountStep};
 use chancery_connection::account::{ACCOUNT_CHANGED, Binding, Tokens, now_ms, update_request};
-use chancery_oauth::{error_code, token_object};
+use chancery_oauth::{Grant, error_code, token_object};
 use http::{Method, Response};
 use tokio::time::Instant;
 
@@ -200,10 +200,7 @@ async fn send(
         Some(endpoint) => endpoint,
         None => connect(context, view).await.map_err(|_| Failure::NotSent)?,
     };
-    let mut form = vec![
-        ("grant_type", "refresh_token"),
-        ("refresh_token", tokens.refresh.as_str()),
-    ];
+    let mut form = Grant::RefreshToken(&tokens.refresh).form();
     form.extend(view.setting("resource").map(|it| ("resource", it)));
     let scope = view.setting("refresh-scope").and(view.setting("scope"));
     form.extend(scope.map(|it| ("scope", it)));

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use chancery_connection::{Refusal, provider::Settings};
+use chancery_oauth::Grant;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header, request::Builder};
 use serde_json::{Map, Value};
 
@@ -26,15 +27,8 @@ impl Source for OpenAi {
         post: Builder,
         requested: &CredentialRequest<'_>,
     ) -> Result<(Builder, String), Refusal> {
-        let grant = [
-            (
-                "grant_type",
-                "urn:ietf:params:oauth:grant-type:token-exchange",
-            ),
-            ("subject_token_type", "urn:ietf:params:oauth:token-type:jwt"),
-            ("subject_token", requested.assertion),
-        ];
-        Ok(with_json(post, &grant, &self.0))
+        let grant = Grant::TokenExchange(requested.assertion);
+        Ok(with_json(post, grant, &self.0))
     }
 
     fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
@@ -68,12 +62,9 @@ impl Source for Anthropic {
         post: Builder,
         requested: &CredentialRequest<'_>,
     ) -> Result<(Builder, String), Refusal> {
-        let grant = [
-            ("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer"),
-            ("assertion", requested.assertion),
-        ];
+        let grant = Grant::JwtBearer(requested.assertion);
         let post = post.header(BETA, format!("{OAUTH_BETA},{FEDERATION_BETA}"));
-        Ok(with_json(post, &grant, &self.0))
+        Ok(with_json(post, grant, &self.0))
     }
 
     fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
@@ -107,14 +98,14 @@ impl Source for Anthropic {
 
 /// Builds the JSON body of a token request from `grant` and every setting that ends in `-id`.
 /// Hyphens in names become underscores.
-fn with_json(post: Builder, grant: &[(&str, &str)], settings: &Settings) -> (Builder, String) {
+fn with_json(post: Builder, grant: Grant<'_>, settings: &Settings) -> (Builder, String) {
     let ids = settings
         .kind
         .settings()
         .iter()
         .filter(|it| it.name.ends_with("-id"));
     let ids = ids.filter_map(|it| Some((it.name, settings.get(it.name)?)));
-    let fields = grant.iter().copied().chain(ids);
+    let fields = grant.form().into_iter().chain(ids);
     let json: Map<_, _> = fields
         .map(|(name, value)| (name.replace('-', "_"), value.into()))
         .collect();

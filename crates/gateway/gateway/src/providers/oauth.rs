@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use base64::{Engine, engine::general_purpose::STANDARD};
 use bytes::Bytes;
 use chancery_connection::{
     Refusal,
     provider::{Settings, split_url},
 };
-use http::{Response, header, request::Builder};
-use serde_json::Value;
+use chancery_oauth::{Grant, OAuthClient, Reply};
+use http::{Response, request::Builder};
 use zeroize::Zeroizing;
 
-use super::{CredentialRequest, FetchedCredential, ProviderError, Source, json_text, with_form};
+use super::{CredentialRequest, FetchedCredential, ProviderError, Source, json_text};
 use crate::hygiene::normalized_path;
 
 /// The lifetime assumed if a response omits `expires_in`, which RFC 6749 §5.1 only recommends.
@@ -20,14 +19,18 @@ const DEFAULT_SECONDS: f64 = 300.0;
 
 pub(super) struct Client {
     settings: Settings,
-    secret: Zeroizing<String>,
+    credentials: Zeroizing<OAuthClient>,
     /// The paths at which an account's access token could obtain another grant, or end this one.
     account_paths: Vec<String>,
 }
 
 impl Client {
     pub(super) fn new(settings: Settings, secret: &[u8]) -> Self {
-        let secret = Zeroizing::new(String::from_utf8_lossy(secret).into_owned());
+        let credentials = Zeroizing::new(OAuthClient {
+            id: settings.get("client-id").unwrap_or_default().to_owned(),
+            secret: String::from_utf8_lossy(secret).into_owned(),
+            posts_secret: settings.get("client-auth") == Some("post"),
+        });
         let account_paths = ["authorization-url", "revocation-url"]
             .into_iter()
             .filter_map(|name| Some(normalized_path(split_url(settings.get(name)?)?.1)))
@@ -35,7 +38,7 @@ impl Client {
             .collect();
         Self {
             settings,
-            secret,
+            credentials,
             account_paths,
         }
     }
@@ -44,29 +47,13 @@ impl Client {
 impl Source for Client {
     fn request(
         &self,
-        mut post: Builder,
+        post: Builder,
         _: &CredentialRequest<'_>,
     ) -> Result<(Builder, String), Refusal> {
-        let id = self.settings.get("client-id").unwrap_or_default();
-        let mut form = vec![("grant_type", "client_credentials")];
+        let mut form = Grant::ClientCredentials.form();
         let options = ["scope", "audience", "resource"].into_iter();
         form.extend(options.filter_map(|name| Some((name, self.settings.get(name)?))));
-        if self.settings.get("client-auth") == Some("post") {
-            form.extend([("client_id", id), ("client_secret", self.secret.as_str())]);
-        } else {
-            // RFC 6749 §2.3.1: the client ID and the secret are each form-encoded first.
-            let encode =
-                |it: &str| form_urlencoded::byte_serialize(it.as_bytes()).collect::<String>();
-            let pair = Zeroizing::new(format!("{}:{}", encode(id), encode(&self.secret)));
-            post = post.header(
-                header::AUTHORIZATION,
-                format!("Basic {}", STANDARD.encode(&*pair)),
-            );
-        }
-        Ok(with_form(
-            post.header(header::ACCEPT, "application/json"),
-            form,
-        ))
+        Ok(self.credentials.authenticate(post, &form))
     }
 
     fn is_credential_path(&self, path: &str) -> bool {
@@ -105,16 +92,14 @@ impl Source for Client {
     }
 }
 
-/// Reads a token response (RFC 6749 §5.1). Some servers send `expires_in` as a string.
+/// Reads a token response (RFC 6749 §5.1).
 pub(super) fn answer(body: &[u8]) -> Option<FetchedCredential> {
-    let json: Value = serde_json::from_slice(body).ok()?;
-    let seconds = match json.get("expires_in") {
-        None | Some(Value::Null) => DEFAULT_SECONDS,
-        Some(Value::String(text)) => text.parse().ok()?,
-        Some(number) => number.as_f64()?,
+    let reply = Reply::read(body);
+    let seconds = match reply.has("expires_in") {
+        true => reply.seconds("expires_in")?,
+        false => DEFAULT_SECONDS,
     };
-    let kind = json.get("token_type").and_then(Value::as_str);
-    let token = json.get("access_token")?.as_str()?;
+    let (kind, token) = (reply.text("token_type"), reply.text("access_token")?);
     let answer =
         FetchedCredential::new(token.to_owned(), Duration::try_from_secs_f64(seconds).ok()?);
     // Apigee's name for the type is `BearerToken`.

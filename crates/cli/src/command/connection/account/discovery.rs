@@ -5,13 +5,12 @@ use chancery_admin::Failure;
 use chancery_connection::challenge::challenge_parameter;
 use chancery_oauth::providers::{Values, is_same_issuer};
 use chancery_outbound::fetch::Fetcher;
-use oauth2::{
-    http::{Request, StatusCode, header},
-    url::Url,
-};
+use http::{Request, StatusCode, header};
 use serde::{Deserialize, de::DeserializeOwned};
+use url::Url;
 
 use super::no_response;
+use crate::command::login::metadata::ServerMetadata;
 
 pub(super) const GIVE_ENDPOINTS: &str =
     "give --set issuer-url=URL, or --set authorization-url=URL --set token-url=URL";
@@ -21,19 +20,6 @@ struct ResourceMetadata {
     resource: String,
     authorization_servers: Vec<String>,
     scopes_supported: Option<Vec<String>>,
-}
-
-#[derive(Deserialize)]
-pub(super) struct ServerMetadata {
-    pub(super) issuer: String,
-    pub(super) authorization_endpoint: String,
-    pub(super) token_endpoint: String,
-    pub(super) registration_endpoint: Option<String>,
-    pub(super) revocation_endpoint: Option<String>,
-    pub(super) scopes_supported: Option<Vec<String>>,
-    pub(super) code_challenge_methods_supported: Option<Vec<String>>,
-    pub(super) token_endpoint_auth_methods_supported: Option<Vec<String>>,
-    authorization_response_iss_parameter_supported: Option<bool>,
 }
 
 /// The metadata of an authorization server. Its `issuer` is never an alias.

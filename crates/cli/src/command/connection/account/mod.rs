@@ -19,11 +19,10 @@ use chancery_connection::{
     account::{Tokens, loopback_port, now_ms},
     provider::Settings,
 };
-use chancery_oauth::{OAuthClient, error_code, providers, token_object};
+use chancery_oauth::{OAuthClient, Reply, error_code, providers, token_object};
 use chancery_outbound::fetch::Fetcher;
 use clap::Args;
-use oauth2::{CsrfToken, PkceCodeChallenge, url::Url};
-use serde_json::Value;
+use url::Url;
 
 use super::secret::SecretArgs;
 use crate::{
@@ -128,20 +127,7 @@ impl BrowserArgs {
                 }
             }
         };
-        let redirect_uri = redirect.url.clone();
-        let (challenge, verifier) = PkceCodeChallenge::new_random_sha256();
-        let state = CsrfToken::new_random().into_secret();
-        let page = authorization_url(
-            &settings,
-            &[
-                ("response_type", "code"),
-                ("client_id", client.id.as_str()),
-                ("redirect_uri", redirect_uri.as_str()),
-                ("state", state.as_str()),
-                ("code_challenge", challenge.as_str()),
-                ("code_challenge_method", "S256"),
-            ],
-        )?;
+        let page = authorization_url(&settings)?;
         if port.is_some() {
             tell(
                 output,
@@ -149,7 +135,7 @@ impl BrowserArgs {
             );
         }
         let authorize = async {
-            let response = redirect.response(page.as_str(), state, output).await?;
+            let response = redirect.authorize(page, &client.id, output).await?;
             let Some(issuer) = settings.get("issuer-url") else {
                 return response.code(|_| true, false);
             };
@@ -171,12 +157,7 @@ impl BrowserArgs {
             )
         };
         let code = authorize.await.map_err(|it| it.next(TRY_AGAIN))?;
-        let mut form = vec![
-            ("grant_type", "authorization_code"),
-            ("code", code.as_str()),
-            ("redirect_uri", redirect_uri.as_str()),
-            ("code_verifier", verifier.secret().as_str()),
-        ];
+        let mut form = redirect.grant(&code).form();
         form.extend(settings.get("resource").map(|it| ("resource", it)));
         let (tokens, granted) = redeem(&fetcher, &settings, &client, &form).await?;
         let missing = scopes::not_granted(settings.get("scope").unwrap_or_default(), &granted);
@@ -229,10 +210,9 @@ fn summary(spec: &api::ConnectionSpec, provider: &api::Provider) -> String {
 }
 
 /// The endpoint keeps its own query, such as Google's `access_type=offline`.
-fn authorization_url(settings: &Settings, parameters: &[(&str, &str)]) -> Result<Url, Failure> {
+fn authorization_url(settings: &Settings) -> Result<Url, Failure> {
     let endpoint = settings.get("authorization-url").unwrap_or_default();
-    let mut url =
-        Url::parse_with_params(endpoint, parameters.iter().copied()).map_err(Failure::usage)?;
+    let mut url = Url::parse(endpoint).map_err(Failure::usage)?;
     let scope_parameter = settings.get("scope-parameter").unwrap_or("scope");
     for (name, parameter) in [("scope", scope_parameter), ("resource", "resource")] {
         if let Some(value) = settings.get(name) {
@@ -280,8 +260,8 @@ async fn redeem(
         ))
         .next(next));
     };
-    let json: Value = serde_json::from_slice(&body).unwrap_or_default();
-    let granted = json.get("scope").and_then(Value::as_str);
+    let reply = Reply::read(&body);
+    let granted = reply.text("scope");
     Ok((tokens, granted.unwrap_or_default().to_owned()))
 }
 

@@ -41,7 +41,7 @@ pub(super) fn chosen(choice: &str) -> Result<Provider, Failure> {
             "there is no setting `{name}`: use {known} or audience"
         )));
     }
-    match provider.issuers.is_empty() {
+    match provider.issuers.is_empty() && provider.login_issuers.is_empty() {
         true => Ok(provider),
         false => Err(invalid(
             "`issuers` has no effect, because the option chooses this file. Set `issuer-url` in [settings]",

@@ -3,10 +3,10 @@
 
 use chancery_admin::Failure;
 use chancery_connection::provider::Settings;
-use chancery_oauth::OAuthClient;
+use chancery_oauth::{OAuthClient, Reply};
 use chancery_outbound::fetch::Fetcher;
-use oauth2::http::{Request, header};
-use serde_json::{Value, json};
+use http::{Request, header};
+use serde_json::json;
 
 use super::no_response;
 
@@ -66,8 +66,8 @@ async fn register_for(
         .exchange(request.map_err(Failure::usage)?)
         .await
         .map_err(no_response)?;
-    let json: Value = serde_json::from_slice(response.body()).unwrap_or_default();
-    let text = |name: &str| json.get(name).and_then(Value::as_str);
+    let reply = Reply::read(response.body());
+    let text = |name| reply.text(name);
     let Some(id) = text("client_id").filter(|_| response.status().is_success()) else {
         let why = text("error_description")
             .or_else(|| text("error"))

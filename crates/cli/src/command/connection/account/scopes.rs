@@ -2,7 +2,7 @@
 
 use chancery_admin::Failure;
 use chancery_client::api;
-use oauth2::url::Url;
+use url::Url;
 
 use crate::output::Output;
 

@@ -3,13 +3,12 @@
 
 use chancery_admin::{Failure, connection::definition::Definition};
 use chancery_oauth::providers::{Provider, Values};
-use oauth2::url::Url;
+use url::Url;
 
 use super::{
     ProviderRootsArgs,
     discovery::{
-        GIVE_ENDPOINTS, ServerMetadata, canonical, resource_settings, server_metadata, set_default,
-        unusable,
+        GIVE_ENDPOINTS, canonical, resource_settings, server_metadata, set_default, unusable,
     },
     provider_file,
     registration::needs_client,
@@ -18,7 +17,10 @@ use super::{
 use crate::{
     command::{
         connection::{options::ApiArgs, secret::SecretArgs},
-        login::provider::tell,
+        login::{
+            metadata::{ServerMetadata, has},
+            provider::tell,
+        },
     },
     output::Output,
 };
@@ -154,8 +156,8 @@ fn add_endpoints(settings: &mut Values, metadata: ServerMetadata, has_client_sec
     let methods = metadata.token_endpoint_auth_methods_supported.as_deref();
     if has_client_secret || registers && methods.is_some() && !has(methods, "none") {
         // A client that somebody else has registered most likely has the default method.
-        let posts = has(methods, "client_secret_post")
-            && (registers || !has(methods, "client_secret_basic"));
+        let posts =
+            metadata.needs_posted_secret() || registers && has(methods, "client_secret_post");
         let method = if posts { "post" } else { "basic" };
         set_default(settings, "client-auth", Some(method.to_owned()));
     }
@@ -220,8 +222,4 @@ fn value<'a>(settings: &'a Values, name: &str) -> Option<&'a str> {
 
 fn origin(url: Option<&str>) -> Option<String> {
     Some(Url::parse(url?).ok()?.origin().ascii_serialization())
-}
-
-fn has(list: Option<&[String]>, value: &str) -> bool {
-    list.unwrap_or_default().iter().any(|it| it == value)
 }

@@ -12,7 +12,7 @@ use chancery_connection::{
     error_message, has_credential,
     provider::Kind,
 };
-use oauth2::http::{Response, StatusCode, header};
+use http::{Response, StatusCode, header};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};

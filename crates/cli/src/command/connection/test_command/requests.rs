@@ -3,7 +3,7 @@
 use chancery_admin::{Failure, connection::definition::hosts_of};
 use chancery_client::api;
 use chancery_connection::{ApiKind, PLAIN_HTTP_PREFIX, Target, api_kind, audience};
-use oauth2::http::{Request, header};
+use http::{Request, header};
 use serde_json::{Value, json};
 
 /// OpenAI's lowest limit.
@@ -191,7 +191,7 @@ impl<'a> Probe<'a> {
         }
     }
 
-    pub(super) fn request(&self, call: &Call) -> oauth2::http::Result<Request<Vec<u8>>> {
+    pub(super) fn request(&self, call: &Call) -> http::Result<Request<Vec<u8>>> {
         let mut request = Request::builder()
             .method(call.method())
             .uri(format!("/{}/{}{}", self.spec.name, self.host, call.path))
