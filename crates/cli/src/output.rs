@@ -135,6 +135,13 @@ impl chancery_admin::Reporter for Output {
     fn note_always(&self, text: &str) {
         Self::note_always(*self, text);
     }
+
+    fn tell(&self, text: &str) {
+        match self.is_json() {
+            true => self.note_always(text),
+            false => self.note(text),
+        }
+    }
 }
 
 /// Writes to standard output. When the reader has closed the pipe (`| head`), the

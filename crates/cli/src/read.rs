@@ -1,10 +1,14 @@
 //! Options that all read commands share.
 
-use chancery_admin::Failure;
+use chancery_admin::{ClusterAccess, Failure, people::require_support, person::find_person};
+use chancery_client::Client;
 use clap::Args;
 use serde::Serialize;
 
-use crate::output::{Column, Output};
+use crate::{
+    command::is_person,
+    output::{Column, Output},
+};
 
 /// The options of commands that read.
 #[derive(Debug, Clone, Args)]
@@ -50,4 +54,19 @@ impl Selection {
             several => output.list(several, columns),
         }
     }
+}
+
+/// Like [`find_person`], for a filter that a node of an earlier release would ignore.
+pub async fn person_filter(
+    client: &Client,
+    cluster: &ClusterAccess,
+    name: Option<&str>,
+) -> Result<Option<String>, Failure> {
+    let Some(name) = name else {
+        return Ok(None);
+    };
+    if !is_person(cluster) {
+        require_support(client, "--person").await?;
+    }
+    find_person(client, name).await.map(Some)
 }

@@ -1,7 +1,8 @@
 //! The options and the output that all write commands share.
 
 use chancery_admin::{
-    Failure,
+    ClusterAccess, Failure,
+    stop::Stop,
     write::{CommittedView, RequestId, Stage, WaitOptions, WriteRequest},
 };
 use clap::{Args, ValueEnum};
@@ -37,6 +38,11 @@ impl WriteArgs {
     /// Whether `--at-most` is given.
     pub const fn is_bounded(&self) -> bool {
         self.waits.at_most.is_some()
+    }
+
+    /// Creates one step of a multi-step command that suspends, revokes or removes.
+    pub fn stop(&self, until_done: bool, output: Output) -> Result<Stop, Failure> {
+        Ok(Stop::new(self.request()?, until_done, output.notes()))
     }
 }
 
@@ -90,6 +96,11 @@ impl StopWriteArgs {
     /// Whether `--at-most` is given.
     pub const fn is_bounded(&self) -> bool {
         self.waits.at_most.is_some()
+    }
+
+    pub fn stop(&self, cluster: &ClusterAccess, output: Output) -> Result<Stop, Failure> {
+        let until_done = !(self.is_bounded() || cluster.is_bounded());
+        Ok(Stop::new(self.request()?, until_done, output.notes()))
     }
 }
 

@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use chancery_admin::{Failure, evidence::Evidence, plain::plain, time::Moment};
+use chancery_admin::{
+    Failure, connection::confirmed, evidence::Evidence, plain::plain, time::Moment,
+};
 use chancery_reconciler::{Plan, Unconfirmed};
 use clap::Args;
 
-use super::connection::confirmed;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output, print},
@@ -157,7 +158,7 @@ pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
         .map_err(needs_confirmation)?;
     plan.check_safe(&client).await?;
     for spec in plan.connections() {
-        confirmed::remember(&args.files.cluster, spec, output);
+        confirmed::remember(&args.files.cluster, spec, output.notes());
     }
     plan.apply(&client, args.reason.reason(), output.notes())
         .await

@@ -4,7 +4,7 @@ use chancery_admin::{
     Failure,
     connection::{bypassed_approvals, grants},
     grant::{Grant, GrantView},
-    pages,
+    pages, stop,
     write::CommittedView,
 };
 use chancery_client::{Client, api, reasons};
@@ -15,7 +15,6 @@ use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
     read::ReadArgs,
-    stop,
     verb::Verb,
     write_args::{COMMITTED, StopWriteArgs, WriteArgs},
 };

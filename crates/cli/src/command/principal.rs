@@ -1,6 +1,6 @@
 //! The parts that `chancery operator` and `chancery service` have in common.
 
-use chancery_admin::{Failure, pages};
+use chancery_admin::{Failure, pages, stop};
 use chancery_client::{
     Client,
     api::{self, principal::Kind, remove_principal_request::Principal as Removed},
@@ -11,7 +11,6 @@ use crate::{
     cluster_args::ClusterArgs,
     output::Output,
     read::{ReadArgs, Selection},
-    stop,
     write_args::StopWriteArgs,
 };
 

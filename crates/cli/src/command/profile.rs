@@ -5,14 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_admin::{ClusterAccess, Failure, Kind, profile};
+use chancery_admin::{ClusterAccess, Failure, Kind, other_clusters::probe, profile};
 use chancery_client::ClusterId;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::{
     cluster_args::ClusterArgs,
-    other_clusters::probe,
     output::{Column, Output},
 };
 
@@ -159,7 +158,8 @@ impl Successor {
     }
 
     async fn repoint(&self, directory: &Path, endpoints: &[String]) -> Result<(), Failure> {
-        let cluster = ClusterAccess::for_profile(directory, crate::federated_status::TIMEOUT);
+        let cluster =
+            ClusterAccess::for_profile(directory, chancery_admin::federated_status::TIMEOUT);
         if let Some(node) = probe(&cluster, &cluster.endpoints()?).await?.first() {
             return Err(Failure::refused(format_args!(
                 "the profile's previous cluster is still running at {}",

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{Failure, profile, time::Moment};
+use chancery_admin::{Failure, profile, shell::shell_word, time::Moment};
 use chancery_admission::{Admission, data_directory};
 use chancery_backup::{Survivor, complete_recovery, recover};
 use chancery_client::ClusterId;
@@ -18,7 +18,7 @@ use super::{
     profile::Successor,
     restore::{COLUMNS, NewClusterView, restorer},
 };
-use crate::{output::Output, shell::shell_word};
+use crate::output::Output;
 
 /// How long another node may take to accept a connection.
 const ANSWER: Duration = Duration::from_secs(1);

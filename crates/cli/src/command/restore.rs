@@ -5,7 +5,7 @@ use std::{
     time::SystemTime,
 };
 
-use chancery_admin::{Failure, key_file::REQUEST_FILE, time::Moment};
+use chancery_admin::{Failure, key_file::REQUEST_FILE, shell::shell_word, time::Moment};
 use chancery_admission::{
     ADMISSION_FILE, Admission, NodeKeys, NodeRequest, SubjectName, data_directory,
 };
@@ -26,10 +26,7 @@ use super::{
     },
     profile::{ProfileOutcome, Successor},
 };
-use crate::{
-    output::{Column, Output},
-    shell::shell_word,
-};
+use crate::output::{Column, Output};
 
 /// Arguments of `restore`.
 #[derive(Debug, Clone, Args)]

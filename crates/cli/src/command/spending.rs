@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output, print},
-    person::person_filter,
+    read::person_filter,
 };
 
 const DAY_MS: u64 = 86_400_000;

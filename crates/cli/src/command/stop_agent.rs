@@ -2,7 +2,14 @@
 
 use std::time::Duration;
 
-use chancery_admin::{Failure, agent::get_agent, caller::agent_id, pages};
+use chancery_admin::{
+    Failure,
+    agent::get_agent,
+    caller::agent_id,
+    pages,
+    similar_names::with_hint,
+    stop::{Stop, agent_id_to_stop},
+};
 use chancery_client::{
     Client,
     api::{self, subject::Subject},
@@ -11,13 +18,7 @@ use chancery_client::{
 use clap::Args;
 
 use super::verb;
-use crate::{
-    cluster_args::ClusterArgs,
-    output::Output,
-    similar_names::with_hint,
-    stop::{Stop, agent_id_to_stop},
-    write_args::WriteArgs,
-};
+use crate::{cluster_args::ClusterArgs, output::Output, write_args::WriteArgs};
 
 /// The timeout for checking that the agent exists. It is short, because a busy or lagging node can
 /// still suspend the agent.

@@ -2,14 +2,17 @@
 
 use std::path::PathBuf;
 
-use chancery_admin::{ClusterAccess, Failure, time::instant};
+use chancery_admin::{
+    ClusterAccess, Failure,
+    federated_status::{TIMEOUT, asking},
+    time::instant,
+};
 use chancery_client::api;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
 use crate::{
     cluster_args::ClusterArgs,
-    federated_status::{TIMEOUT, asking},
     output::{Column, Output},
     read::ReadArgs,
     verb::Verb,

@@ -1,6 +1,15 @@
 //! `chancery suspend`, `resume` and `revoke`.
 
-use chancery_admin::{ClusterAccess, Failure, caller::agent_id, write::CommittedView};
+use chancery_admin::{
+    ClusterAccess, Failure,
+    caller::agent_id,
+    federated_status::FederatedStatus,
+    other_clusters::{self, ProbedNode},
+    person::person_id,
+    similar_names::{self, Unregistered, with_hint},
+    stop::{Stop, agent_id_to_stop},
+    write::CommittedView,
+};
 use chancery_client::{
     Client, ClusterId,
     api::{self, subject::Subject},
@@ -12,12 +21,7 @@ use serde::Serialize;
 use super::{findings::is_throttled, stop_agent::known_agent};
 use crate::{
     cluster_args::ClusterArgs,
-    federated_status::FederatedStatus,
-    other_clusters::{self, ProbedNode},
     output::{Column, Output},
-    person::person_id,
-    similar_names::{self, Unregistered, with_hint},
-    stop::{Stop, agent_id_to_stop},
     subject::SubjectArgs,
     write_args::StopWriteArgs,
 };
@@ -211,7 +215,7 @@ pub async fn suspend_subject(
     let committed = write.committed(answer.committed).await?;
     let elsewhere = async {
         match &subject {
-            Subject::Agent(agent) => FederatedStatus::of_stop(cluster, agent, output).await,
+            Subject::Agent(agent) => FederatedStatus::of_stop(cluster, agent, output.notes()).await,
             _ => FederatedStatus::default(),
         }
     };

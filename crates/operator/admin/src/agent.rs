@@ -4,7 +4,11 @@ use chancery_client::{Client, api};
 use chancery_credential::KeyThumbprint;
 use prost::Message;
 
-use crate::{Failure, caller::agent_id};
+use crate::{
+    Failure,
+    caller::{agent_id, who_am_i},
+    write::WriteRequest,
+};
 
 /// The limits of one batch registration: the number of agents, and the message size in bytes.
 pub const MAX_AGENTS: usize = 256;
@@ -51,4 +55,32 @@ pub async fn get_agent(
     };
     let answer = client.send(request).await?;
     answer.agent.ok_or_else(|| Failure::unexpected("agent"))
+}
+
+/// The reason code for an owner that is there already.
+const OWNER_EXISTS: &str = "OWNER_EXISTS";
+
+/// The name of the operator who is calling.
+pub async fn own_name(client: &Client) -> Result<String, Failure> {
+    let who = who_am_i(client).await?;
+    let name = who.principal.strip_prefix("operator:");
+    name.map(ToOwned::to_owned).ok_or_else(|| {
+        Failure::usage(format_args!("{} is not an operator", who.principal))
+            .next("use the profile of an operator who has the registrar role")
+    })
+}
+
+/// Registers the owner if it is missing. Returns true if it was created.
+pub async fn add_owner(write: &WriteRequest, client: &Client, name: &str) -> Result<bool, Failure> {
+    let request = api::AddOwnerRequest {
+        meta: write.meta(),
+        name: name.to_owned(),
+        description: String::new(),
+        ..Default::default()
+    };
+    let added = write.send(client.send(request)).await;
+    match added {
+        Err(failure) if failure.reason != OWNER_EXISTS => Err(failure),
+        added => Ok(added.is_ok()),
+    }
 }

@@ -5,6 +5,7 @@
 
 #![forbid(unsafe_code)]
 
+pub mod actions;
 pub mod agent;
 pub mod budget;
 pub mod caller;
@@ -14,6 +15,7 @@ pub mod credential_file;
 pub mod directories;
 pub mod evidence;
 mod failure;
+pub mod federated_status;
 pub mod grant;
 pub mod held_call;
 pub mod http_rule;
@@ -22,13 +24,18 @@ pub mod new_file;
 #[cfg(feature = "node")]
 mod node_failures;
 mod notes;
+pub mod other_clusters;
 pub mod pages;
 pub mod people;
+pub mod person;
 pub mod plain;
 pub mod price;
 pub mod profile;
 pub mod redaction;
 pub mod run_history;
+pub mod shell;
+pub mod similar_names;
+pub mod stop;
 pub mod time;
 pub mod tool_calls;
 pub mod write;

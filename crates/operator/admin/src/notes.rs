@@ -6,6 +6,10 @@ pub trait Reporter: Sync {
     fn note(&self, text: &str);
     /// Reports a warning, which must be shown in every output format.
     fn note_always(&self, text: &str);
+    /// Gives an instruction or a reason for waiting, which must be shown in every output format.
+    fn tell(&self, text: &str) {
+        self.note_always(text);
+    }
 }
 
 /// A [`Reporter`] that background tasks can share.

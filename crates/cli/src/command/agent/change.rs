@@ -7,6 +7,7 @@ use chancery_admin::{
     agent::get_agent,
     caller::agent_id,
     connection::bypassed_approvals,
+    stop::{self, agent_id_to_stop},
     write::{CommittedView, WriteRequest},
 };
 use chancery_client::{Client, api, reasons};
@@ -18,7 +19,6 @@ use crate::{
     cluster_args::ClusterArgs,
     key_files::AgentKeyArgs,
     output::{Column, Output},
-    stop::{self, agent_id_to_stop},
     subject::subject_text,
     write_args::{COMMITTED, StopWriteArgs, WriteArgs},
 };

@@ -20,7 +20,7 @@ use crate::{
     cluster_args::ClusterArgs,
     command::is_person,
     output::{Column, Output, print},
-    person::person_filter,
+    read::person_filter,
     write_args::{ReasonArgs, StopWriteArgs},
 };
 

@@ -4,7 +4,7 @@ pub(super) mod read;
 
 use chancery_admin::{
     Failure,
-    agent::get_agent,
+    actions::budget::{has_known_subject, warn},
     budget::{
         list_budgets, require_rules, send_budget,
         syntax::{Measure, RULES, describe, subject_of},
@@ -15,15 +15,12 @@ use chancery_admin::{
         delivery::{self, Delivery},
     },
     people::require_support,
+    person::find_person,
     price,
     write::CommittedView,
 };
 use chancery_budget::{ALL_CONNECTIONS, Unit};
-use chancery_client::{
-    Client,
-    api::{self, budget_key::Subject},
-    reasons,
-};
+use chancery_client::api::{self, budget_key::Subject};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::Value;
@@ -31,7 +28,6 @@ use serde_json::Value;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    person::find_person,
     verb::Verb,
     write_args::WriteArgs,
 };
@@ -199,7 +195,7 @@ async fn change(
         registry.get(&key.connection)?;
     }
     if limit.is_some() {
-        warn(&registry, &key, output);
+        warn(&registry, &key, output.notes());
     }
     if rule.is_some() {
         require_rules(&client).await?;
@@ -268,51 +264,4 @@ async fn change(
     };
     output.record(&view, &COLUMNS)?;
     delivery::report(&view.gateways, output.notes())
-}
-
-/// Warns if a budget will refuse calls whatever is left of it, or covers less than it may seem to.
-fn warn(registry: &Registry, key: &api::BudgetKey, output: Output) {
-    if key.connection == ALL_CONNECTIONS {
-        let names = registry
-            .specs()
-            .filter(|it| it.mcp_path.is_empty())
-            .map(|it| it.name.as_str());
-        let others = Vec::from_iter(names.filter(|name| !registry.is_model_api(name)));
-        if !others.is_empty() {
-            output.note_always(&format!(
-                "not covered, because they are not known as model APIs and have no prices: {}",
-                others.join(", ")
-            ));
-        }
-    } else if Unit::of(key) == Unit::Tokens
-        && !registry.requirements.is_empty()
-        && !registry.is_model_api(&key.connection)
-    {
-        output.note_always(
-            "warning: this connection is not known as a model API. Calls whose usage cannot be \
-             counted are refused",
-        );
-    }
-}
-
-async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool, Failure> {
-    match &key.subject {
-        Some(Subject::Agent(id)) => match get_agent(client, id, String::new()).await {
-            Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(false),
-            found => found.map(|_| true),
-        },
-        Some(Subject::EachPerson(_)) => Ok(true),
-        Some(Subject::Owner(name)) => {
-            let mut request = api::ListOwnersRequest::default();
-            loop {
-                let page = client.send(request.clone()).await?;
-                let is_known = page.owners.iter().any(|owner| owner.name == *name);
-                if is_known || page.next_page_token.is_empty() {
-                    return Ok(is_known);
-                }
-                request.page_token = page.next_page_token;
-            }
-        }
-        None => Ok(false),
-    }
 }

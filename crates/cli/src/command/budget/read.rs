@@ -7,6 +7,7 @@ use chancery_admin::{
         syntax::{Measure, rule_of, subject_of},
     },
     caller::agent_id,
+    person::find_person,
     time::instant,
 };
 use chancery_budget::Unit;
@@ -19,7 +20,6 @@ use serde_json::Value;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    person::find_person,
     read::ReadArgs,
 };
 

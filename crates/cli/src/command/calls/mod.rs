@@ -9,7 +9,7 @@ mod view;
 
 use std::{path::PathBuf, time::SystemTime};
 
-use chancery_admin::{Failure, caller::agent_id, time::Moment};
+use chancery_admin::{Failure, caller::agent_id, person::find_person, time::Moment};
 use chancery_client::{Client, Error, api};
 use chancery_connection::digest::Totals;
 use chancery_credential::TokenId;
@@ -24,7 +24,6 @@ use self::{
 use crate::{
     cluster_args::ClusterArgs,
     output::{Output, print},
-    person::find_person,
 };
 
 const PAGE: usize = 2_000;

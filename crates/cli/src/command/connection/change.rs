@@ -1,12 +1,15 @@
 //! Seals a connection's secret or tokens, sends the connection, and waits for the gateways.
 
+use std::{convert::Infallible, path::PathBuf};
+
 use chancery_admin::{
     ClusterAccess, Failure,
     connection::{
-        Registry,
+        Registry, confirmed,
         definition::{has_secret, hosts_of, match_token_kind},
         delivery::{self, Delivery},
-        key_id_of,
+        key_id_of, sealing_key,
+        secret::{SecretInput, doubt},
     },
     is_unsupported,
     write::{CommittedView, SECOND_PERSON_NEEDED},
@@ -22,9 +25,6 @@ use serde::Serialize;
 
 use super::{
     account::{self, BrowserArgs},
-    confirmed,
-    sealing_key::{self, SealingKeyArgs},
-    secret::{SecretArgs, doubt},
     setup::Setup,
 };
 use crate::{output::Output, write_args::WriteArgs};
@@ -46,8 +46,8 @@ impl SealingArgs {
         cluster: &ClusterAccess,
     ) -> Result<Option<PublicSealingKey>, Failure> {
         match has_secret(spec) || has_account(spec) {
-            true => self.key.read(cluster).map(Some),
-            false => self.secret.refuse_file().map(|()| None),
+            true => sealing_key::choose(self.key.sealing_key.as_deref(), cluster).map(Some),
+            false => self.secret.input().refuse_file().map(|()| None),
         }
     }
 
@@ -59,7 +59,7 @@ impl SealingArgs {
         spec: &mut api::ConnectionSpec,
         output: Output,
     ) -> Result<api::SealedSecret, Failure> {
-        let secret = self.secret.read(spec)?;
+        let secret = self.secret.input().read(spec)?;
         if let Some(why) = doubt(&secret) {
             output.note_always(&format!(
                 "warning: the secret {why}. It is used exactly as given"
@@ -132,7 +132,8 @@ impl<'a> Change<'a> {
     ) -> Result<(api::SealedSecret, Option<Tokens>), Failure> {
         let (registry, source) = (&self.registry, &self.sealing.key);
         delivery::require_key(&delivery::probe(&registry.gateways).await, &key.id())?;
-        source.require_current(key, registry, &spec.name).await?;
+        sealing_key::require_current(source.sealing_key.is_some(), key, registry, &spec.name)
+            .await?;
         let trust_domain = &registry.trust_domain;
         let Some(browser) = self.browser else {
             return Ok((self.sealing.seal(key, trust_domain, spec, output)?, None));
@@ -141,7 +142,9 @@ impl<'a> Change<'a> {
             return Err(no_account(&spec.name));
         }
         account::check_supported(&self.client, registry, spec, output).await?;
-        let tokens = browser.sign_in(spec, &self.sealing.secret, output).await?;
+        let tokens = browser
+            .sign_in(spec, &self.sealing.secret.input(), output)
+            .await?;
         match account::seal(registry, spec, key, &tokens) {
             Ok(sealed) => Ok((sealed, Some(tokens))),
             Err(failure) => {
@@ -197,9 +200,9 @@ impl<'a> Change<'a> {
         let sent = write.send(self.client.send(request)).await;
         if (sent.as_ref().err()).is_none_or(|it| it.reason == SECOND_PERSON_NEEDED) {
             if let Some(key) = &key {
-                sealing_key::remember(self.cluster, key, output);
+                sealing_key::remember(self.cluster, key, output.notes());
             }
-            confirmed::remember(self.cluster, spec, output);
+            confirmed::remember(self.cluster, spec, output.notes());
         }
         if let Some((browser, tokens)) = self.browser.zip(tokens.flatten())
             && let Err(failure) = &sent
@@ -238,5 +241,46 @@ impl<'a> Change<'a> {
             granted_to: Vec::new(),
             setup: None,
         })
+    }
+}
+
+/// The option that names the sealing key.
+#[derive(Debug, Args)]
+pub struct SealingKeyArgs {
+    /// The gateways' public sealing key, or a file that contains it. `chancery gateway init` and
+    /// `chancery gateway keys` print it. Your profile remembers it [default: the key in the profile]
+    #[arg(long, value_name = "KEY|FILE")]
+    pub(super) sealing_key: Option<String>,
+}
+
+/// Where a secret comes from.
+#[derive(Debug, Args)]
+pub struct SecretArgs {
+    /// File that contains only the secret, or `-` for standard input. White space around the secret
+    /// is ignored [default: a hidden prompt on a terminal, otherwise standard input]
+    #[arg(long, value_name = "FILE")]
+    secret_file: Option<PathBuf>,
+    /// Surplus arguments, without their text, which the parser's own error would print
+    #[arg(hide = true, value_parser = |_: &str| Ok::<_, Infallible>(true))]
+    surplus: Vec<bool>,
+}
+
+impl SecretArgs {
+    /// Refuses a secret on the command line without printing it.
+    pub fn refuse_arguments(&self) -> Result<(), Failure> {
+        if self.surplus.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::usage(
+            "unexpected argument after the connection's name; it is not shown, because it may be \
+             a secret",
+        )
+        .next("give the secret with --secret-file FILE, or on standard input"))
+    }
+
+    pub fn input(&self) -> SecretInput {
+        SecretInput {
+            file: self.secret_file.clone(),
+        }
     }
 }

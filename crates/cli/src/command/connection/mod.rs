@@ -2,21 +2,19 @@
 
 mod account;
 mod change;
-pub(super) mod confirmed;
 mod operations;
 mod options;
 mod provider_policy;
 mod put;
 mod read;
 mod recording;
-pub(super) mod sealing_key;
-mod secret;
 mod setup;
 mod test_command;
 
 use chancery_admin::{
     Failure,
     connection::{Registry, accounts::Revocation},
+    stop,
 };
 use chancery_client::api;
 use clap::{Args, Subcommand};
@@ -25,7 +23,6 @@ use serde_json::json;
 use crate::{
     cluster_args::ClusterArgs,
     output::Output,
-    stop,
     write_args::{COMMITTED, StopWriteArgs},
 };
 

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use chancery_admin::{
     Failure,
     connection::{
-        Registry,
+        Registry, confirmed,
         definition::{Definition, has_secret, lost_coverage, match_token_kind, settings_of},
-        delivery, grants,
+        delivery, grants, sealing_key,
     },
 };
 use chancery_client::api;
@@ -18,9 +18,7 @@ use serde_json::json;
 use super::{
     account::{self, BrowserArgs, ProviderRootsArgs},
     change::{Change, SealingArgs, no_account},
-    confirmed,
     options::ApiArgs,
-    sealing_key,
     setup::Setup,
 };
 use crate::{
@@ -113,7 +111,7 @@ pub async fn add(args: &AddArgs, is_update: bool, output: Output) -> Result<(), 
     let mut entry = args.api.definition()?.completed();
     match args.api.login {
         true => {
-            let (secret, trust) = (&args.sealing.secret, &args.browser.trust);
+            let (secret, trust) = (&args.sealing.secret.input(), &args.browser.trust);
             account::complete(&mut entry, &args.api, secret, trust, output).await?;
         }
         false => args.browser.refuse()?,
@@ -247,7 +245,7 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
     args.sealing.secret.refuse_arguments()?;
     let mut entry = args.api.definition()?.completed();
     if args.api.login {
-        let secret = &args.sealing.secret;
+        let secret = &args.sealing.secret.input();
         account::complete(&mut entry, &args.api, secret, &args.trust, output).await?;
     }
     let mut spec = entry.spec(&args.name).map_err(Failure::usage)?;
@@ -261,7 +259,13 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
             None => {
                 let registry = Registry::read(&args.cluster.client()?, String::new()).await?;
                 let source = &args.sealing.key;
-                source.require_current(key, &registry, &args.name).await?;
+                sealing_key::require_current(
+                    source.sealing_key.is_some(),
+                    key,
+                    &registry,
+                    &args.name,
+                )
+                .await?;
                 registry.trust_domain
             }
         };
@@ -270,9 +274,9 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
             .placeholder_prefix
             .clone_from(&spec.placeholder_prefix);
         entry.set_secret(&trust_domain, &spec, &secret);
-        sealing_key::remember(&args.cluster, key, output);
+        sealing_key::remember(&args.cluster, key, output.notes());
     }
-    confirmed::remember(&args.cluster, &spec, output);
+    confirmed::remember(&args.cluster, &spec, output.notes());
     let entries: BTreeMap<&str, Definition> = [(args.name.as_str(), entry)].into();
     let file = BTreeMap::from([("connection", entries)]);
     let text = toml::to_string(&file).map_err(Failure::local)?;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use chancery_admin::{Failure, plain::plain_lines};
+use chancery_admin::{Failure, plain::plain_lines, shell::shell_word};
 use chancery_client::{Client, api};
 use chancery_connection::{
     assertion_audience,
@@ -14,7 +14,6 @@ use serde_json::{Value, json};
 use crate::{
     command::discovery::{self, NOT_PUBLIC_REMEDY, is_private},
     output::{Output, print},
-    shell::shell_word,
 };
 
 /// Instructions for configuring a connection's provider of short-lived credentials.

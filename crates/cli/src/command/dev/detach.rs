@@ -12,7 +12,7 @@ use std::{
     sync::Arc,
 };
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, shell::shell_word};
 use rustix::process::{Pid, Signal, kill_process, setsid};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -22,7 +22,7 @@ use tokio::{
 };
 
 use super::nodes::chancery;
-use crate::{output::Output, shell::shell_word};
+use crate::output::Output;
 
 /// The background process's log, in the cluster's directory.
 pub(super) const LOG_FILE: &str = "dev.log";

@@ -11,8 +11,9 @@ use std::{
 
 use chancery_admin::{
     ClusterAccess, Failure,
-    connection::Registry,
+    connection::{Registry, sealing_key},
     profile::{IDENTITY_FILE, read_identity, set_endpoints},
+    shell::shell_word,
     time::DurationArg,
     write::WriteRequest,
 };
@@ -36,12 +37,8 @@ use super::{
     ports::{Ports, loopback},
 };
 use crate::{
-    command::{
-        connection::sealing_key,
-        gateway::{directory, run::UpstreamArgs},
-    },
+    command::gateway::{directory, run::UpstreamArgs},
     output::Output,
-    shell::shell_word,
 };
 
 const NAME: &str = "dev-gateway";

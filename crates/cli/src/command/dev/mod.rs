@@ -17,8 +17,8 @@ use std::{
 };
 
 use chancery_admin::{
-    ClusterAccess, Failure, caller::who_am_i, key_file::REQUEST_FILE, time::DurationArg,
-    write::WriteRequest,
+    ClusterAccess, Failure, caller::who_am_i, key_file::REQUEST_FILE, shell::shell_word,
+    time::DurationArg, write::WriteRequest,
 };
 use chancery_admission::host_of;
 use chancery_client::api;
@@ -26,7 +26,6 @@ use chancery_credential::PrincipalName;
 use chancery_server::Config;
 use clap::Args;
 
-pub use self::pid_file::{directory_of, restart_advice, with_restart_advice};
 use self::{
     detach::Startup,
     directory::DevDirectory,
@@ -45,7 +44,9 @@ use super::{
     signals,
     workload_root::certify_nodes,
 };
-use crate::{key_storage::KeyStorageArgs, output::Output, shell::shell_word};
+use crate::{key_storage::KeyStorageArgs, output::Output};
+
+pub use self::pid_file::{directory_of, restart_advice, with_restart_advice};
 
 const TRUST_DOMAIN: &str = "dev.internal";
 const DEFAULT_API_PORT: u16 = 7411;

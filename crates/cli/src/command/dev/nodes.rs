@@ -9,7 +9,7 @@ use std::{
     process::Stdio,
 };
 
-use chancery_admin::{Failure, key_file::REQUEST_FILE};
+use chancery_admin::{Failure, key_file::REQUEST_FILE, shell::shell_word};
 use futures::{FutureExt as _, future::select_all};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -19,7 +19,6 @@ use tokio::{
 };
 
 use super::{DevArgs, DevDirectory, DevGateway, Ports, Startup, guide, request_node};
-use crate::shell::shell_word;
 
 /// A node's process.
 struct Node {

@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_admin::{Failure, Kind};
+use chancery_admin::{Failure, Kind, shell::shell_word};
 use rustix::{
     fs::{FlockOperation, fcntl_lock},
     io::Errno,
@@ -20,7 +20,7 @@ use rustix::{
 };
 use tokio::time::sleep;
 
-use crate::{output::Output, shell::shell_word};
+use crate::output::Output;
 
 const FILE: &str = "dev.pid";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

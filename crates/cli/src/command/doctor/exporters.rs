@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
+use chancery_admin::shell::shell_word;
 use chancery_client::{Client, api};
 use futures::future::join_all;
 
@@ -9,7 +10,6 @@ use super::{
     examination::{NodeReport, duration},
     finding::Finding,
 };
-use crate::shell::shell_word;
 
 /// An exporter reports every 15 s.
 const SILENT_MS: u64 = 60_000;

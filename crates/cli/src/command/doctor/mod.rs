@@ -20,7 +20,12 @@ mod upgrades;
 
 use std::time::Duration;
 
-use chancery_admin::{Failure, Kind, people, time::DurationArg};
+use chancery_admin::{
+    Failure, Kind,
+    other_clusters::{self, ProbedNode},
+    people,
+    time::DurationArg,
+};
 use chancery_client::OTHER_CLUSTER;
 use chancery_supervisor::check_isolation;
 use clap::Args;
@@ -30,7 +35,6 @@ use self::finding::{Finding, Severity};
 use super::{dev, discovery::Destination, node::status::upgrade_note};
 use crate::{
     cluster_args::ClusterArgs,
-    other_clusters::{self, ProbedNode},
     output::{Column, Output},
 };
 

@@ -5,7 +5,9 @@ use std::path::{Path, PathBuf};
 
 use chancery_admin::{
     ClusterAccess, Failure,
+    connection::sealing_key,
     profile::{self, IDENTITY_FILE, public_key_beside},
+    shell::shell_word,
 };
 use chancery_client::Identity;
 use chancery_connection::{PublicSealingKey, SealingKey};
@@ -15,9 +17,7 @@ use serde_json::json;
 
 use crate::{
     cluster_args::ClusterArgs,
-    command::connection::sealing_key,
     output::{Column, Output},
-    shell::shell_word,
 };
 
 const KEYS_DIRECTORY: &str = "sealing-keys";

@@ -9,6 +9,7 @@ use chancery_admin::{
         delivery::{self, Probe, State},
     },
     key_file::public_key,
+    stop,
 };
 use chancery_client::api;
 use chancery_credential::KeyThumbprint;
@@ -19,7 +20,6 @@ use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
     read::{ReadArgs, Selection},
-    stop,
     verb::Verb,
     write_args::{StopWriteArgs, WriteArgs},
 };

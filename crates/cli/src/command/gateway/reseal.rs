@@ -8,7 +8,7 @@ use chancery_admin::{
     connection::{
         Registry,
         delivery::{self, State},
-        name_of,
+        name_of, sealing_key,
     },
     profile::{IDENTITY_FILE, read_identity},
     write::SECOND_PERSON_NEEDED,
@@ -26,7 +26,7 @@ use serde_json::json;
 use super::directory::DirectoryArgs;
 use crate::{
     cluster_args::ClusterArgs,
-    command::{connection::sealing_key, serve},
+    command::serve,
     output::{Column, Output},
     write_args::ReasonArgs,
 };
@@ -134,7 +134,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
         });
     }
     if views.is_empty() || views.iter().any(|view| view.result != "failed") {
-        sealing_key::remember(&args.cluster, &target, output);
+        sealing_key::remember(&args.cluster, &target, output.notes());
     }
 
     // Read pending changes before the registry, so that one that is approved in between is not

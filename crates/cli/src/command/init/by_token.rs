@@ -2,7 +2,9 @@
 
 use std::time::{Duration, SystemTime};
 
-use chancery_admin::{ClusterAccess, Failure, time::DurationArg, write::WriteRequest};
+use chancery_admin::{
+    ClusterAccess, Failure, shell::shell_word, time::DurationArg, write::WriteRequest,
+};
 use chancery_admission::JoinAnswer;
 use chancery_client::api;
 
@@ -16,7 +18,6 @@ use crate::{
         workload_root::certify_after_join,
     },
     output::Output,
-    shell::shell_word,
 };
 
 /// How long the node may take to start after it has joined.

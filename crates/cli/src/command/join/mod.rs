@@ -9,7 +9,7 @@ use std::{
     time::SystemTime,
 };
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, shell::shell_word};
 use chancery_admission::{Admission, AdmissionError, Installation, NodeKeys};
 use chancery_machine::stderr;
 use clap::Args;
@@ -23,7 +23,6 @@ use crate::{
     key_storage::KeyStorageArgs,
     output::{Column, Output},
     secret_input::TokenInput,
-    shell::shell_word,
 };
 
 /// The options that apply only with a join token. With a join bundle, `chancery node request` takes

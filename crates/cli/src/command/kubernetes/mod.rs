@@ -9,10 +9,10 @@ mod tests;
 
 use std::ffi::OsString;
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, stop::interrupted};
 use clap::{Args, Subcommand};
 
-use crate::{output::Output, stop::interrupted};
+use crate::output::Output;
 
 /// Clusters on Kubernetes.
 #[derive(Debug, Subcommand)]

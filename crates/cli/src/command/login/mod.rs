@@ -187,10 +187,9 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
         listed.people.iter().find(is_same),
     ) {
         (Err(failure), Some(place)) if failure.reason == NO_RULE && named.is_none() => {
-            provider::tell(
-                output,
-                "no rule makes you an operator, so you are being logged in as a person",
-            );
+            output
+                .notes()
+                .tell("no rule makes you an operator, so you are being logged in as a person");
             attempt.log_in(place).await
         }
         (outcome, _) => outcome.map_err(hint),

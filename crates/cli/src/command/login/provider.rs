@@ -195,7 +195,7 @@ impl Provider {
              code\n  {}",
             field("user_code")?
         );
-        tell(output, &text);
+        output.notes().tell(&text);
         let response = poll(&device, async || endpoint.post(&endpoint.url, &form).await);
         self.id_token(&self.accepted(response.await)?)
     }
@@ -264,14 +264,6 @@ async fn poll(device: &Reply, send: impl AsyncFn() -> Response) -> Response {
 /// The claims of an ID token, unverified.
 pub fn claims(token: &str) -> Result<Value, Failure> {
     decode("payload", token.split('.').nth(1).unwrap_or_default())
-}
-
-/// Prints an instruction for the user, even if the output format is JSON.
-pub fn tell(output: Output, text: &str) {
-    match output.is_json() {
-        true => output.note_always(text),
-        false => output.note(text),
-    }
 }
 
 /// Adds a remedy to the provider's error.

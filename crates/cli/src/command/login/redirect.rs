@@ -20,7 +20,6 @@ use tokio::{
 };
 use url::Url;
 
-use super::provider::tell;
 use crate::{command::console::OpeningPage, output::Output};
 
 /// How long a person may take to sign in.
@@ -137,10 +136,9 @@ impl Redirect {
             ("code_challenge_method", "S256"),
         ]);
         if let Some(listener) = self.listener.take() {
-            tell(
-                output,
-                &format!("to sign in, open this URL in your browser:\n  {page}"),
-            );
+            output.notes().tell(&format!(
+                "to sign in, open this URL in your browser:\n  {page}"
+            ));
             let _page = OpeningPage::show(page.as_str(), output)?;
             received_answer(listener, expected).await
         } else {
@@ -149,7 +147,7 @@ impl Redirect {
                  fails to load a page at {}. Paste that page's full address here:",
                 self.url
             );
-            tell(output, &text);
+            output.notes().tell(&text);
             pasted_answer(&expected).await
         }
     }

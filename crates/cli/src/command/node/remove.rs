@@ -3,7 +3,11 @@
 
 use std::time::Duration;
 
-use chancery_admin::{ClusterAccess, Failure, Kind, profile, write::CommittedView};
+use chancery_admin::{
+    ClusterAccess, Failure, Kind, profile,
+    stop::{Stop, interrupted},
+    write::CommittedView,
+};
 use chancery_client::{
     Client,
     api::{self, remove_node_request::Departure},
@@ -21,7 +25,6 @@ use super::{
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    stop::{Stop, interrupted},
     write_args::WriteArgs,
 };
 

@@ -1,6 +1,12 @@
 //! Carries out a confirmed proposal with the ordinary commands. Repeating it is harmless.
 
-use chancery_admin::{Failure, Kind, caller::agent_id, connection::Registry, write::WriteRequest};
+use chancery_admin::{
+    Failure, Kind,
+    agent::{add_owner, own_name},
+    caller::agent_id,
+    connection::Registry,
+    write::WriteRequest,
+};
 use chancery_budget::Unit;
 use chancery_client::{Client, api};
 use chancery_supervisor::recipe::Recipe;
@@ -11,14 +17,7 @@ use super::{
     proposal::Proposal,
     state::BUDGET_MEASURE,
 };
-use crate::{
-    command::{
-        allow::{add_owner, own_name},
-        dev::personal,
-    },
-    output::Output,
-    subcommand::Subcommand,
-};
+use crate::{command::dev::personal, output::Output, subcommand::Subcommand};
 
 const REASON: &str = "chancery run";
 /// The commands still wait for the gateways that answer. A node that has just started would also wait

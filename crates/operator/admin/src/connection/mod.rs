@@ -2,10 +2,14 @@
 
 pub mod accounts;
 pub mod bypassed_approvals;
+pub mod confirmed;
 pub mod definition;
 pub mod delivery;
 pub mod grants;
 pub mod operations;
+pub mod probe;
+pub mod sealing_key;
+pub mod secret;
 
 use std::{net::IpAddr, num::NonZeroU16};
 

@@ -11,7 +11,7 @@ use std::{path::PathBuf, time::Duration};
 
 use chancery_admin::{
     Failure,
-    connection::definition::hosts_of,
+    connection::{definition::hosts_of, secret::SecretInput},
     time::{DurationArg, instant},
 };
 use chancery_client::api;
@@ -24,11 +24,7 @@ use chancery_outbound::fetch::Fetcher;
 use clap::Args;
 use url::Url;
 
-use super::secret::SecretArgs;
-use crate::{
-    command::login::{provider::tell, redirect::Redirect},
-    output::Output,
-};
+use crate::{command::login::redirect::Redirect, output::Output};
 
 pub use self::{
     scopes::with_scopes,
@@ -86,7 +82,7 @@ impl BrowserArgs {
     pub async fn sign_in(
         &self,
         spec: &api::ConnectionSpec,
-        secret: &SecretArgs,
+        secret: &SecretInput,
         output: Output,
     ) -> Result<Tokens, Failure> {
         let provider = spec
@@ -95,7 +91,7 @@ impl BrowserArgs {
             .ok_or_else(|| Failure::unexpected("provider"))?;
         let settings = Settings::parse(provider).map_err(Failure::usage)?;
         let fetcher = self.trust.fetcher()?;
-        tell(output, &summary(spec, provider));
+        output.notes().tell(&summary(spec, provider));
         let given = settings.get("redirect-uri");
         // Nothing here can receive an https:// redirect, so the user pastes that too.
         let port = given.map_or(Some(0), loopback_port).filter(|_| !self.paste);
@@ -129,10 +125,9 @@ impl BrowserArgs {
         };
         let page = authorization_url(&settings)?;
         if port.is_some() {
-            tell(
-                output,
-                "if your browser is on another machine, run the command again with --paste",
-            );
+            output
+                .notes()
+                .tell("if your browser is on another machine, run the command again with --paste");
         }
         let authorize = async {
             let response = redirect.authorize(page, &client.id, output).await?;

@@ -1,7 +1,10 @@
 //! Completes an account's settings. The user's take precedence over those of the provider's table,
 //! and those over discovered ones. An empty value leaves a setting out.
 
-use chancery_admin::{Failure, connection::definition::Definition};
+use chancery_admin::{
+    Failure,
+    connection::{definition::Definition, secret::SecretInput},
+};
 use chancery_oauth::providers::{Provider, Values};
 use url::Url;
 
@@ -16,11 +19,8 @@ use super::{
 };
 use crate::{
     command::{
-        connection::{options::ApiArgs, secret::SecretArgs},
-        login::{
-            metadata::{ServerMetadata, has},
-            provider::tell,
-        },
+        connection::options::ApiArgs,
+        login::metadata::{ServerMetadata, has},
     },
     output::Output,
 };
@@ -29,7 +29,7 @@ use crate::{
 pub async fn complete(
     api: &mut Definition,
     options: &ApiArgs,
-    secret: &SecretArgs,
+    secret: &SecretInput,
     trust: &ProviderRootsArgs,
     output: Output,
 ) -> Result<(), Failure> {
@@ -143,10 +143,9 @@ pub async fn complete(
     settings.retain(|_, value| !value.is_empty());
     if !provider.name.is_empty() {
         let name = &provider.name;
-        tell(
-            output,
-            &format!("using the defaults for the OAuth provider {name}"),
-        );
+        output
+            .notes()
+            .tell(&format!("using the defaults for the OAuth provider {name}"));
     }
     check_complete(settings, &provider)
 }

@@ -4,7 +4,10 @@ use std::collections::BTreeMap;
 
 use chancery_admin::{
     Failure,
-    connection::definition::{Definition, Upstream, presets},
+    connection::{
+        definition::{Definition, Upstream, presets},
+        secret::is_secret_name,
+    },
 };
 use chancery_connection::{
     ApiKind, PLAIN_HTTP_PREFIX, Target,
@@ -14,8 +17,6 @@ use clap::{
     Args,
     builder::{PossibleValuesParser, TypedValueParser},
 };
-
-use super::secret::is_secret_name;
 
 /// The placeholder in a preset's hosts for the domain of the setting `region`.
 const REGION: &str = "REGION.amazonaws.com";

@@ -1,14 +1,12 @@
 //! Reads a connection's secret, never from the command line, and checks that a gateway can send it.
 
 use std::{
-    convert::Infallible,
     fs::File,
     io::{self, IsTerminal as _},
     os::fd::AsFd as _,
     path::{Path, PathBuf},
 };
 
-use chancery_admin::{Failure, connection::definition::header_name};
 use chancery_client::api::{self, upstream::Credential};
 use chancery_connection::{
     ApiKind, MAX_SECRET_BYTES, api_kind,
@@ -16,8 +14,10 @@ use chancery_connection::{
     secret_count, secret_indexes,
 };
 use chancery_files::read_text_from;
-use clap::Args;
 use zeroize::Zeroizing;
+
+use super::definition::header_name;
+use crate::Failure;
 
 /// Enough for the longest secret in UTF-16.
 const MAX_INPUT_BYTES: usize = 32 << 10;
@@ -25,38 +25,20 @@ const MAX_INPUT_BYTES: usize = 32 << 10;
 /// match unrelated text.
 const MIN_SECRET_BYTES: usize = 8;
 
-/// Where a secret comes from.
-#[derive(Debug, Args)]
-pub struct SecretArgs {
-    /// File that contains only the secret, or `-` for standard input. White space around the secret
-    /// is ignored [default: a hidden prompt on a terminal, otherwise standard input]
-    #[arg(long, value_name = "FILE")]
-    secret_file: Option<PathBuf>,
-    /// Surplus arguments, without their text, which the parser's own error would print
-    #[arg(hide = true, value_parser = |_: &str| Ok::<_, Infallible>(true))]
-    surplus: Vec<bool>,
+/// Where the user supplies a secret.
+pub struct SecretInput {
+    /// With `-` or `None`, it is read from a hidden prompt or from standard input.
+    pub file: Option<PathBuf>,
 }
 
-impl SecretArgs {
-    /// Refuses a secret on the command line without printing it.
-    pub fn refuse_arguments(&self) -> Result<(), Failure> {
-        if self.surplus.is_empty() {
-            return Ok(());
-        }
-        Err(Failure::usage(
-            "unexpected argument after the connection's name; it is not shown, because it may be \
-             a secret",
-        )
-        .next("give the secret with --secret-file FILE, or on standard input"))
-    }
-
+impl SecretInput {
     pub const fn has_file(&self) -> bool {
-        self.secret_file.is_some()
+        self.file.is_some()
     }
 
     /// Fails if `--secret-file` is given. Call it for connections that need no secret.
     pub fn refuse_file(&self) -> Result<(), Failure> {
-        if self.secret_file.is_none() {
+        if self.file.is_none() {
             return Ok(());
         }
         Err(Failure::usage("this connection has no secret").next("leave out --secret-file"))
@@ -116,7 +98,7 @@ impl SecretArgs {
     }
 
     fn prompts(&self) -> bool {
-        let path = self.secret_file.as_deref();
+        let path = self.file.as_deref();
         path.is_none_or(|it| it.as_os_str() == "-") && io::stdin().is_terminal()
     }
 
@@ -139,7 +121,7 @@ impl SecretArgs {
     }
 
     fn text(&self, name: &str) -> Result<Zeroizing<String>, Failure> {
-        let path = self.secret_file.as_deref();
+        let path = self.file.as_deref();
         let (file, path) = match path.filter(|path| path.as_os_str() != "-") {
             Some(path) => (File::open(path), path),
             None if io::stdin().is_terminal() => {
@@ -268,14 +250,13 @@ fn repeats(prefix: &str, secret: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use chancery_admin::connection::definition::presets;
+    use crate::connection::definition::presets;
 
     use super::*;
 
-    fn from(file: &Path) -> SecretArgs {
-        SecretArgs {
-            secret_file: Some(file.to_owned()),
-            surplus: Vec::new(),
+    fn from(file: &Path) -> SecretInput {
+        SecretInput {
+            file: Some(file.to_owned()),
         }
     }
 

@@ -1,25 +1,26 @@
 //! `connection test`: asks each gateway to fetch a credential for an agent, and calls the API
 //! through one of them.
 
-mod call;
-mod requests;
-mod temporary_agent;
-
 use std::path::PathBuf;
 
 use chancery_admin::{
     ClusterAccess, Failure,
-    caller::who_am_i,
-    connection::{Registry, definition::uses_assertions, grants},
+    connection::{
+        Registry,
+        definition::uses_assertions,
+        probe::{
+            TestView,
+            call::{self, Check},
+            requests::Probe,
+            temporary_agent::TemporaryAgent,
+            test,
+        },
+    },
 };
-use chancery_client::{Client, Minted, api};
-use chancery_connection::{GatewayCaller, audience};
+use chancery_client::Client;
 use chancery_supervisor::{EnrolmentOptions, as_instance, describe};
 use clap::Args;
-use futures::future::join_all;
-use serde::Serialize;
 
-use self::{call::Check, requests::Probe, temporary_agent::TemporaryAgent};
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
@@ -56,16 +57,6 @@ pub struct TestArgs {
     write: ReasonArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
-}
-
-#[derive(Serialize)]
-struct TestView {
-    gateway: String,
-    address: String,
-    ok: bool,
-    issued: Option<String>,
-    expires_in_seconds: Option<u64>,
-    error: Option<String>,
 }
 
 const COLUMNS: [Column; 6] = [
@@ -130,7 +121,7 @@ async fn test_with_call(
         result = test_as(&agent.id, call, args) => result,
         _ = tokio::signal::ctrl_c() => Err(Failure::local("the test was interrupted")),
     };
-    agent.remove(&operator, output).await;
+    agent.remove(&operator, output.notes()).await;
     result
 }
 
@@ -154,86 +145,4 @@ async fn test_as(
     };
     let task = async |client: &Client| test(client, agent, &args.name, call).await;
     as_instance(&options, args.dir.as_deref(), task).await
-}
-
-/// Asks each gateway, at each of its addresses, to fetch the connection's credential for the agent.
-/// Then makes the call through the first that succeeded.
-async fn test(
-    client: &Client,
-    agent: &str,
-    name: &str,
-    call: Option<(&Client, &Probe<'_>)>,
-) -> Result<(Vec<TestView>, Vec<Check>), Failure> {
-    let registry = Registry::read(client, String::new()).await?;
-    // An agent is shown only the connections that its grants name.
-    if registry.find(name).is_none() {
-        let spec = api::ConnectionSpec {
-            name: name.to_owned(),
-            ..api::ConnectionSpec::default()
-        };
-        return Err(Failure::refused(format_args!(
-            "there is no connection `{name}` for which `{agent}` has a grant"
-        ))
-        .next(format_args!(
-            "check the name with `chancery connection list`, or run: chancery allow {agent} '{}'",
-            grants::example(&spec)
-        )));
-    }
-    if registry.gateways.is_empty() {
-        return Err(Failure::needs_attention("no gateway is registered")
-            .next("see `chancery gateway --help`"));
-    }
-    let identity = client.identity();
-    let identity = identity.ok_or_else(|| Failure::local("the instance has no key"))?;
-    let minted = client.mint_for(&audience(name), &[]).await?;
-    let mut callers = Vec::new();
-    for gateway in &registry.gateways {
-        callers.extend(gateway.addresses.iter().map(|address| GatewayCaller {
-            gateway,
-            address,
-            identity,
-            token: &minted.token,
-        }));
-    }
-    let views = join_all(callers.iter().map(|it| fetch_credential(*it, name))).await;
-    let mut checks = Vec::from_iter(views.iter().map(|it| Check::of_gateway(it, name)));
-    let working = callers.iter().zip(&views).find(|it| it.1.ok);
-    if let Some(((operator, probe), (caller, _))) = call.zip(working) {
-        let mut tokens = tokens_of_grants(client, name).await?;
-        if tokens.is_empty() {
-            tokens.push(client.mint_for(&audience(name), &[]).await?);
-        }
-        checks.extend(call::run(probe, *caller, &tokens, operator).await);
-    }
-    Ok((views, checks))
-}
-
-/// A token has the rules of one grant, so the call may need any of these.
-async fn tokens_of_grants(client: &Client, name: &str) -> Result<Vec<Minted>, Failure> {
-    let (audience, mut tokens) = (audience(name), Vec::new());
-    for grant in who_am_i(client).await?.grants {
-        if grant.audience == audience && !grant.tool_calls.is_empty() {
-            let request = api::MintRequest {
-                limited_audience: grant.audience,
-                tool_calls: grant.tool_calls,
-                ..api::MintRequest::default()
-            };
-            // A grant may not be valid at present.
-            tokens.extend(client.mint(request.to_released()).await);
-        }
-    }
-    Ok(tokens)
-}
-
-async fn fetch_credential(caller: GatewayCaller<'_>, name: &str) -> TestView {
-    let tested = caller.test(name).await;
-    let passed = tested.as_ref().ok();
-    TestView {
-        gateway: caller.gateway.name.clone(),
-        address: caller.address.to_owned(),
-        ok: passed.is_some(),
-        issued: passed.map(|it| it.issued.clone()),
-        expires_in_seconds: passed.and_then(|it| it.expires_in_seconds),
-        error: tested.err().map(|it| it.to_string()),
-    }
 }

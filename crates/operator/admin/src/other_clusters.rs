@@ -4,7 +4,6 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chancery_admin::{ClusterAccess, Failure};
 use chancery_client::{
     Channel, ClusterId,
     api::{
@@ -15,6 +14,8 @@ use chancery_client::{
 };
 use futures::future::join_all;
 use serde::Serialize;
+
+use crate::{ClusterAccess, Failure};
 
 /// How long a node may take to answer. It is asked once.
 const TIMEOUT: Duration = Duration::from_secs(2);

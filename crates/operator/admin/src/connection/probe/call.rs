@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use chancery_admin::Failure;
 use chancery_client::{Client, Minted, api};
 use chancery_connection::{
     ApiKind, CallError, GatewayCaller,
@@ -21,6 +20,7 @@ use super::{
     TestView,
     requests::{Action, Call, Probe, small_model},
 };
+use crate::Failure;
 
 const NOT_GRANTED: &str = "CALL_NOT_GRANTED";
 const HOST_FAULTS: [&str; 3] = [
@@ -42,7 +42,7 @@ enum Verdict {
 }
 
 #[derive(Serialize)]
-pub(super) struct Check {
+pub struct Check {
     #[serde(rename = "check")]
     name: &'static str,
     result: Verdict,
@@ -68,7 +68,7 @@ impl Check {
         }
     }
 
-    pub(super) fn of_gateway(view: &TestView, connection: &str) -> Self {
+    pub fn of_gateway(view: &TestView, connection: &str) -> Self {
         let place = format!("{} at {}", view.gateway, view.address);
         match &view.error {
             Some(error) if error.ends_with("(PROVIDER_UNAVAILABLE)") => Self::failed(
@@ -85,7 +85,7 @@ impl Check {
         }
     }
 
-    pub(super) fn failure(&self) -> Option<Failure> {
+    pub fn failure(&self) -> Option<Failure> {
         (self.result == Verdict::Failed).then(|| {
             let message = format!("the {} check failed: {}", self.name, self.detail);
             Failure::needs_attention(message).next(&self.next)
@@ -93,14 +93,14 @@ impl Check {
     }
 }
 
-pub(super) fn check_settings(connection: &str) -> String {
+pub fn check_settings(connection: &str) -> String {
     format!(
         "compare the provider's configuration with `chancery connection show {connection}`, and run \
          `chancery doctor`"
     )
 }
 
-pub(super) async fn run(
+pub async fn run(
     probe: &Probe<'_>,
     caller: GatewayCaller<'_>,
     tokens: &[Minted],

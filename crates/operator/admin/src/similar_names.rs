@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use chancery_admin::Failure;
 use chancery_client::{
     Client,
     api::{self, subject::Subject},
     reasons,
 };
 
-use crate::person;
+use crate::{Failure, person};
 
 const PAGE: u32 = 1_000;
 /// How long an error may be delayed to look up similar names.

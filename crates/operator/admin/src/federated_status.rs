@@ -6,13 +6,12 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{ClusterAccess, time::DurationArg};
 use chancery_client::{Client, api};
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::Instant;
 
-use crate::{output::Output, stop::interrupted};
+use crate::{ClusterAccess, Notes, stop::interrupted, time::DurationArg};
 
 /// How long one node may take to answer.
 pub const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(1));
@@ -41,9 +40,9 @@ struct LastPoll {
 
 impl FederatedStatus {
     /// Waits briefly until the actively polling federated clusters enforce the agent's suspension.
-    pub async fn of_stop(cluster: &ClusterAccess, agent: &str, output: Output) -> Self {
+    pub async fn of_stop(cluster: &ClusterAccess, agent: &str, notes: Notes) -> Self {
         tokio::select! {
-            found = wait(cluster, agent, output) => found,
+            found = wait(cluster, agent, notes) => found,
             () = interrupted() => Self::default(),
         }
     }
@@ -57,7 +56,7 @@ impl FederatedStatus {
     }
 }
 
-async fn wait(cluster: &ClusterAccess, agent: &str, output: Output) -> FederatedStatus {
+async fn wait(cluster: &ClusterAccess, agent: &str, notes: Notes) -> FederatedStatus {
     let Ok(clients) = cluster.client_per_node(TIMEOUT) else {
         return FederatedStatus::default();
     };
@@ -77,7 +76,7 @@ async fn wait(cluster: &ClusterAccess, agent: &str, output: Output) -> Federated
             return last_polls.into();
         }
         if !std::mem::replace(&mut is_told, true) {
-            output.note(&format!(
+            notes.note(&format!(
                 "enforced in this cluster; waiting for the suspension to reach the federated \
                  clusters that also accept this agent: {}",
                 expected.join(", ")

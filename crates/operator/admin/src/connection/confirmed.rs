@@ -4,14 +4,14 @@
 
 use std::path::PathBuf;
 
-use chancery_admin::{ClusterAccess, Failure, connection::definition::settings_of};
 use chancery_client::api;
 use chancery_connection::account::has_account;
 use chancery_files::managed::{create_private_directory, read, replace_public};
 use prost::Message;
 use sha2::{Digest, Sha256};
 
-use crate::output::Output;
+use super::definition::settings_of;
+use crate::{ClusterAccess, Failure, Notes};
 
 /// The directory in a profile, with one file for each connection.
 const DIRECTORY: &str = "connections";
@@ -61,7 +61,7 @@ pub fn require(
 
 /// Saves the digest of the connection's settings in the profile. A write error only causes a
 /// warning.
-pub fn remember(cluster: &ClusterAccess, spec: &api::ConnectionSpec, output: Output) {
+pub fn remember(cluster: &ClusterAccess, spec: &api::ConnectionSpec, notes: Notes) {
     let (Some(profile), Some(file)) = (cluster.profile(), file(cluster, spec)) else {
         return;
     };
@@ -72,7 +72,7 @@ pub fn remember(cluster: &ClusterAccess, spec: &api::ConnectionSpec, output: Out
     let written = create_private_directory(&profile.join(DIRECTORY))
         .and_then(|()| replace_public(&file, format!("{digest}\n").as_bytes()));
     if let Err(error) = written {
-        output.note_always(&format!(
+        notes.note_always(&format!(
             "your profile cannot remember the settings of connection `{}`: {error}",
             spec.name
         ));

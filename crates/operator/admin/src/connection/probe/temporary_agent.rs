@@ -1,33 +1,26 @@
 //! The agent as which `connection test` calls, so that the call is checked and recorded like any other.
 
-use chancery_admin::{
-    Failure,
-    caller::agent_id,
-    grant::Grant,
-    write::{SECOND_PERSON_NEEDED, WriteRequest},
-};
 use chancery_client::{Client, api};
 use chancery_connection::account::now_ms;
 
 use crate::{
-    command::allow::{add_owner, own_name},
-    output::Output,
+    Failure, Notes,
+    agent::{add_owner, own_name},
+    caller::agent_id,
+    grant::Grant,
+    write::{SECOND_PERSON_NEEDED, WriteRequest},
 };
 
 /// The registration expires by itself if the command is killed.
 const LIFETIME_SECONDS: u64 = 600;
 
-pub(super) struct TemporaryAgent {
-    pub(super) id: String,
+pub struct TemporaryAgent {
+    pub id: String,
     reason: String,
 }
 
 impl TemporaryAgent {
-    pub(super) async fn register(
-        client: &Client,
-        grant: &str,
-        reason: &str,
-    ) -> Result<Self, Failure> {
+    pub async fn register(client: &Client, grant: &str, reason: &str) -> Result<Self, Failure> {
         let reason = if reason.is_empty() {
             "connection test"
         } else {
@@ -68,7 +61,7 @@ impl TemporaryAgent {
         Ok(Self { id, reason })
     }
 
-    pub(super) async fn remove(self, client: &Client, output: Output) {
+    pub async fn remove(self, client: &Client, notes: Notes) {
         let removal = async {
             let write = WriteRequest::step(&self.reason)?;
             let request = api::RemoveRequest {
@@ -78,7 +71,7 @@ impl TemporaryAgent {
             write.send(client.send(request)).await
         };
         if let Err(failure) = removal.await {
-            output.note_always(&format!(
+            notes.note_always(&format!(
                 "the temporary agent {} was not removed, and expires in ten minutes: {}",
                 self.id, failure.message
             ));

@@ -1,10 +1,11 @@
 //! The harmless request for each kind of API.
 
-use chancery_admin::{Failure, connection::definition::hosts_of};
 use chancery_client::api;
 use chancery_connection::{ApiKind, PLAIN_HTTP_PREFIX, Target, api_kind, audience};
 use http::{Request, header};
 use serde_json::{Value, json};
+
+use crate::{Failure, connection::definition::hosts_of};
 
 /// OpenAI's lowest limit.
 const MAX_OUTPUT_TOKENS: u32 = 16;
@@ -29,13 +30,13 @@ const UNSUITABLE: [&str; 15] = [
     "whisper",
 ];
 
-pub(super) struct Probe<'a> {
-    pub(super) spec: &'a api::ConnectionSpec,
-    pub(super) host: String,
-    pub(super) action: Action,
+pub struct Probe<'a> {
+    pub spec: &'a api::ConnectionSpec,
+    pub host: String,
+    pub action: Action,
 }
 
-pub(super) enum Action {
+pub enum Action {
     /// A request that every valid key may make.
     Known(Call),
     /// A request that may fail, or succeed, whatever the key is.
@@ -44,8 +45,8 @@ pub(super) enum Action {
     Generate(Option<String>),
 }
 
-pub(super) struct Call {
-    pub(super) path: String,
+pub struct Call {
+    pub path: String,
     /// `None` for a `GET`.
     body: Option<Value>,
 }
@@ -62,7 +63,7 @@ impl Call {
     }
 
     /// The same call with the option that gateways add under a budget, if it is a chat completion.
-    pub(super) fn asking_for_usage(&self) -> Option<Self> {
+    pub fn asking_for_usage(&self) -> Option<Self> {
         self.path.ends_with("/chat/completions").then_some(())?;
         let (mut body, options) = (self.body.clone()?, json!({ "include_usage": true }));
         body.as_object_mut()?
@@ -70,13 +71,13 @@ impl Call {
         Some(Self::post(&self.path, body))
     }
 
-    pub(super) const fn method(&self) -> &'static str {
+    pub const fn method(&self) -> &'static str {
         if self.body.is_some() { "POST" } else { "GET" }
     }
 }
 
 impl<'a> Probe<'a> {
-    pub(super) fn of(
+    pub fn of(
         spec: &'a api::ConnectionSpec,
         model: Option<&str>,
         path: Option<&str>,
@@ -130,7 +131,7 @@ impl<'a> Probe<'a> {
     }
 
     /// The temporary agent's grant. Only this command has that agent's key.
-    pub(super) fn grant(&self) -> String {
+    pub fn grant(&self) -> String {
         let rules = match &self.action {
             _ if api_kind(self.spec) == ApiKind::Mcp => "tool=connection-test",
             Action::Known(call) | Action::Guess(call) if call.body.is_none() => "GET /",
@@ -155,12 +156,12 @@ impl<'a> Probe<'a> {
         }
     }
 
-    pub(super) fn list_models(&self) -> Call {
+    pub fn list_models(&self) -> Call {
         Call::get(format!("{}/models", self.base()))
     }
 
     /// The answer is streamed, as agents request it: some servers report usage only otherwise.
-    pub(super) fn generate(&self, model: &str) -> Call {
+    pub fn generate(&self, model: &str) -> Call {
         let (base, prompt, limit) = (self.base(), "Say OK.", MAX_OUTPUT_TOKENS);
         let segment = String::from_iter(form_urlencoded::byte_serialize(model.as_bytes()));
         let messages = json!([{ "role": "user", "content": prompt }]);
@@ -191,7 +192,7 @@ impl<'a> Probe<'a> {
         }
     }
 
-    pub(super) fn request(&self, call: &Call) -> http::Result<Request<Vec<u8>>> {
+    pub fn request(&self, call: &Call) -> http::Result<Request<Vec<u8>>> {
         let mut request = Request::builder()
             .method(call.method())
             .uri(format!("/{}/{}{}", self.spec.name, self.host, call.path))
@@ -209,7 +210,7 @@ impl<'a> Probe<'a> {
 }
 
 /// A cheap chat model from a list in the format of OpenAI, Anthropic or Gemini.
-pub(super) fn small_model(list: &[u8]) -> Option<String> {
+pub fn small_model(list: &[u8]) -> Option<String> {
     let list: Value = serde_json::from_slice(list).ok()?;
     let models = list.get("data").or(list.get("models"))?.as_array()?;
     let names = (models.iter())

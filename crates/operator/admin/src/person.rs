@@ -3,11 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use chancery_admin::{ClusterAccess, Failure, caller::who_am_i, people::require_support};
 use chancery_client::{Client, api};
 use chancery_credential::SpiffeId;
 
-use crate::command::is_person;
+use crate::{Failure, caller::who_am_i};
 
 /// The IDs that a rule gives to people: `spiffe://example.org/staff/{tid}/{sub}`.
 struct Pattern<'a> {
@@ -113,21 +112,6 @@ pub async fn find_person(client: &Client, name: &str) -> Result<String, Failure>
         ))
         .next("leave out --person")),
     }
-}
-
-/// Like [`find_person`], for a filter that a node of an earlier release would ignore.
-pub async fn person_filter(
-    client: &Client,
-    cluster: &ClusterAccess,
-    name: Option<&str>,
-) -> Result<Option<String>, Failure> {
-    let Some(name) = name else {
-        return Ok(None);
-    };
-    if !is_person(cluster) {
-        require_support(client, "--person").await?;
-    }
-    find_person(client, name).await.map(Some)
 }
 
 /// Resolves a person's SPIFFE ID from a full ID, its path, or their name at the identity provider.

@@ -4,17 +4,13 @@
 
 use std::{cell::RefCell, future::pending, ops::ControlFlow, pin::pin, time::Duration};
 
-use chancery_admin::{
-    ClusterAccess, Failure, Kind,
-    caller::in_domain,
-    write::{CommittedView, GatewayWait, WriteRequest, present_state},
-};
 use chancery_client::{Call, Client, Error, api, reasons};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
-    output::Output,
-    write_args::{StopWriteArgs, WriteArgs},
+    Failure, Kind, Notes,
+    caller::in_domain,
+    write::{CommittedView, GatewayWait, WriteRequest, present_state},
 };
 
 /// The maximum length of the reason that is sent, in bytes. The audit log truncates it further.
@@ -29,7 +25,7 @@ pub struct Stop {
     until_done: bool,
     /// Whether the command can remove its caller's own key.
     may_remove_caller: bool,
-    output: Output,
+    notes: Notes,
     attempts: RefCell<Attempts>,
 }
 
@@ -43,29 +39,15 @@ struct Attempts {
     reported: Vec<String>,
 }
 
-impl StopWriteArgs {
-    pub fn stop(&self, cluster: &ClusterAccess, output: Output) -> Result<Stop, Failure> {
-        let until_done = !(self.is_bounded() || cluster.is_bounded());
-        Ok(Stop::new(self.request()?, until_done, output))
-    }
-}
-
-impl WriteArgs {
-    /// Creates one step of a multi-step command that suspends, revokes or removes.
-    pub fn stop(&self, until_done: bool, output: Output) -> Result<Stop, Failure> {
-        Ok(Stop::new(self.request()?, until_done, output))
-    }
-}
-
 impl Stop {
-    fn new(mut write: WriteRequest, until_done: bool, output: Output) -> Self {
+    pub fn new(mut write: WriteRequest, until_done: bool, notes: Notes) -> Self {
         write.shorten_reason(MAX_REASON);
         write.is_stop = true;
         Self {
             write,
             until_done,
             may_remove_caller: false,
-            output,
+            notes,
             attempts: RefCell::default(),
         }
     }
@@ -107,12 +89,13 @@ impl Stop {
             .as_ref()
             .is_some_and(|committed| committed.reason_cut)
         {
-            self.report("the reason is too long, so the audit log keeps only its beginning");
+            self.notes
+                .tell("the reason is too long, so the audit log keeps only its beginning");
         }
         let view = CommittedView::of(committed)?;
         // A node may answer before the lease of a silent one has expired.
         for node in view.waited_out.iter().chain(&view.waiting_for) {
-            self.output.note(&format!(
+            self.notes.note(&format!(
                 "node {node} is slow to confirm the change, which delays its enforcement: `chancery \
                  doctor` shows what is wrong"
             ));
@@ -152,7 +135,8 @@ impl Stop {
         gateways.poll_for(SILENT_WAIT).await?;
         if !gateways.is_over() {
             let why = gateways.not_confirmed().message;
-            self.report(&format!("waiting: {why}. Ctrl-C stops waiting"));
+            self.notes
+                .tell(&format!("waiting: {why}. Ctrl-C stops waiting"));
         }
         while !gateways.is_over() {
             gateways.poll_for(SILENT_WAIT).await?;
@@ -182,7 +166,7 @@ impl Stop {
         let what = format!("{why} {}{advice}", failure.reason);
         if !attempts.reported.contains(&what) {
             attempts.reported.push(what);
-            self.report(&format!(
+            self.notes.tell(&format!(
                 "waiting: {why} ({last}). Retrying until the command succeeds; Ctrl-C \
                  cancels it{advice}"
             ));
@@ -208,14 +192,6 @@ impl Stop {
             reason: String::new(),
             message: format!("{message}{last}"),
             next: format!("run the command again; or {}", self.write.how_to_repeat()),
-        }
-    }
-
-    fn report(&self, text: &str) {
-        if self.output.is_json() {
-            self.output.note_always(text);
-        } else {
-            self.output.note(text);
         }
     }
 
@@ -340,24 +316,12 @@ mod tests {
     use std::cell::Cell;
 
     use chancery_client::{Config, Identity, RetryPolicy};
-    use clap::Parser;
 
     use super::*;
-    use crate::output::Format;
-
-    #[derive(Parser)]
-    struct Line {
-        #[command(flatten)]
-        write: StopWriteArgs,
-    }
+    use crate::Silent;
 
     fn begin() -> Result<Stop, Failure> {
-        let line = Line::parse_from(["remove", "--reason", "a test"]);
-        Ok(Stop::new(
-            line.write.request()?,
-            true,
-            Output::new(Format::Json),
-        ))
+        Ok(Stop::new(WriteRequest::step("a test")?, true, &Silent))
     }
 
     /// A client that is never used.

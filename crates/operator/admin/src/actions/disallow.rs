@@ -1,0 +1,124 @@
+//! Removes some of an agent's grants, rules or scopes.
+
+use chancery_client::api;
+
+use crate::{
+    Failure,
+    connection::grants::connection_of,
+    grant::{Grant, GrantView, audience},
+};
+
+/// A grant, or an audience alone.
+pub fn selector(text: &str) -> Result<api::Grant, Failure> {
+    match text.split_ascii_whitespace().count() {
+        1 => Ok(api::Grant {
+            audience: text.trim().to_owned(),
+            ..api::Grant::default()
+        }),
+        _ => text.parse::<Grant>().map(|it| it.0).map_err(Failure::usage),
+    }
+}
+
+pub fn listed<'a>(grants: impl Iterator<Item = &'a api::Grant>) -> String {
+    let texts = Vec::from_iter(grants.map(|it| format!("'{}'", GrantView::from(it.clone()))));
+    if texts.is_empty() {
+        "none".to_owned()
+    } else {
+        texts.join(" ")
+    }
+}
+
+/// Removes what `named` names, and returns whether all of it was found.
+pub fn remove(grants: &mut Vec<api::Grant>, mut named: api::Grant) -> bool {
+    named.tool_calls = named.tool_calls.iter().map(sorted).collect();
+    let options = |it: &api::Grant| (it.max_ttl_seconds, it.from, it.until, it.depth);
+    let has_options = options(&named) != options(&api::Grant::default());
+    // At a service, rules are conditions on the scopes, and a grant without any allows more.
+    let removes_rules = connection_of(&named).is_some() && named.scopes.is_empty();
+    let (mut missing, mut is_found) = (named.clone(), false);
+    grants.retain_mut(|grant| {
+        if audience(grant) != audience(&named)
+            || has_options && options(grant) != options(&named)
+            || named.bearer && !grant.bearer
+        {
+            return true;
+        }
+        let rules = Vec::from_iter(grant.tool_calls.iter().map(sorted));
+        let is_whole = named.scopes.is_empty() && named.tool_calls.is_empty();
+        let has_same_rules = rules.len() == named.tool_calls.len()
+            && rules.iter().all(|it| named.tool_calls.contains(it));
+        if !(removes_rules || named.tool_calls.is_empty() || has_same_rules) {
+            return true;
+        }
+        is_found = true;
+        missing.tool_calls.retain(|it| !rules.contains(it));
+        missing.scopes.retain(|it| !grant.scopes.contains(it));
+        let is_emptied = match removes_rules {
+            true => take(&mut grant.tool_calls, |it| {
+                named.tool_calls.contains(&sorted(it))
+            }),
+            false => take(&mut grant.scopes, |it| named.scopes.contains(it)),
+        };
+        !(is_whole || is_emptied)
+    });
+    is_found && missing.scopes.is_empty() && missing.tool_calls.is_empty()
+}
+
+/// Removes the matching items, and returns whether that emptied the list.
+fn take<T>(items: &mut Vec<T>, matches: impl Fn(&T) -> bool) -> bool {
+    let had_items = !items.is_empty();
+    items.retain(|it| !matches(it));
+    had_items && items.is_empty()
+}
+
+fn sorted(rule: &api::ToolCalls) -> api::ToolCalls {
+    let mut rule = rule.clone();
+    rule.actions.sort();
+    rule.locations.sort();
+    rule.arguments.sort_by(|a, b| a.name.cmp(&b.name));
+    rule.arguments.iter_mut().for_each(|it| it.one_of.sort());
+    rule
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_what_is_named_is_removed_and_no_grant_becomes_wider() {
+        let all =
+            |text: &str| Vec::from_iter(text.split_terminator(';').map(|it| selector(it).unwrap()));
+        for (held, named, left) in [
+            ("mail send;pay send", "mail", Some("pay send")),
+            (
+                "mail read send bearer",
+                "mail send",
+                Some("mail read bearer"),
+            ),
+            (
+                "mail send;mail send depth=0",
+                "mail send depth=0",
+                Some("mail send"),
+            ),
+            ("pay send tool=a", "pay send tool=a", Some("")),
+            ("pay send tool=a tool=b", "pay send tool=a", None),
+            (
+                "connection:a tool=a(x=1|2) tool=b",
+                "connection:a tool=a(x=2|1)",
+                Some("connection:a tool=b"),
+            ),
+            ("connection:a GET / depth=1", "connection:a GET /", Some("")),
+            ("connection:a ANY /", "connection:a tool=merge", None),
+            ("mail send", "mail send typo", None),
+            ("mail send", "male", None),
+        ] {
+            let mut grants = all(held);
+            let is_found = remove(&mut grants, selector(named).unwrap());
+            assert_eq!(
+                is_found.then_some(grants),
+                left.map(all),
+                "{held} without {named}"
+            );
+        }
+    }
+}
