@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use crate::{Account, Reservation};
+use crate::{LocalBudget, Reservation};
 
-impl Account {
+impl LocalBudget {
     /// Makes a reservation this large, or as large as the slice allows. Returns whether it had enough.
     pub fn resize(&mut self, reservation: &mut Reservation, amount: u64, now: Duration) -> bool {
         self.expire(now);

@@ -38,7 +38,7 @@ const REUSE: Duration = Duration::from_secs(60);
 
 /// What one gateway process knows about one budget.
 #[derive(Debug, Default)]
-pub struct Account {
+pub struct LocalBudget {
     slice: Slice,
     /// Incremented for each new slice, so that reservations from an earlier slice are not settled
     /// against it.
@@ -99,7 +99,7 @@ struct Lease {
     overdraft: OverdraftState,
 }
 
-/// An amount that a call in flight holds. Pass it to [`Account::settle`].
+/// An amount that a call in flight holds. Pass it to [`LocalBudget::settle`].
 #[derive(Debug)]
 #[must_use]
 pub struct Reservation {
@@ -167,7 +167,7 @@ impl Slice {
     }
 }
 
-impl Account {
+impl LocalBudget {
     /// Makes this the account of a budget of tokens or money, with this limit.
     pub const fn set_limit(&mut self, limit: u64) {
         self.limit = Some(limit);

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chancery_wire::api::{OverdraftClaim, OverdraftState};
 
-use crate::{Account, Reservation, Shortage};
+use crate::{LocalBudget, Reservation, Shortage};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Overdraft {
@@ -17,7 +17,7 @@ pub(crate) enum Overdraft {
     Used,
 }
 
-impl Account {
+impl LocalBudget {
     /// Like [`reserve`](Self::reserve), but an amount that exceeds what is left can get the overdraft.
     ///
     /// # Errors

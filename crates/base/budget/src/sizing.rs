@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::Account;
+use crate::LocalBudget;
 
 /// An open slice is reported this often. After a minute without a report it counts as spent.
 const RENEWAL: Duration = Duration::from_secs(15);
@@ -31,7 +31,7 @@ pub enum Urgency {
     Waiting,
 }
 
-impl Account {
+impl LocalBudget {
     /// How soon the account should be reported, or `None` if no report is needed.
     pub fn urgency(&mut self, now: Duration) -> Option<Urgency> {
         self.expire(now);

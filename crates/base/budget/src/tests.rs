@@ -19,14 +19,14 @@ fn lease(size: u64, unleased: u64, left: u64) -> SliceLease {
 }
 
 /// Responds to the latest report.
-fn answer(account: &mut Account, lease: SliceLease) {
+fn answer(account: &mut LocalBudget, lease: SliceLease) {
     let sequence = account.slice.sequence;
     account.leased(&SliceLease { sequence, ..lease });
 }
 
 /// An account that was granted `size` of `limit` at time 0.
-fn holding(size: u64, limit: u64) -> Account {
-    let mut account = Account::default();
+fn holding(size: u64, limit: u64) -> LocalBudget {
+    let mut account = LocalBudget::default();
     assert_eq!(account.reserve(1, at(0)).unwrap_err(), Shortage::Slice);
     account.start_waiting(1);
     let report = account.report(7, 42, at(0));
@@ -37,7 +37,7 @@ fn holding(size: u64, limit: u64) -> Account {
 }
 
 /// Makes calls until one is refused, and returns how many succeeded.
-fn drain(account: &mut Account, now: Duration) -> u64 {
+fn drain(account: &mut LocalBudget, now: Duration) -> u64 {
     let mut calls = 0;
     while let Ok(reservation) = account.reserve(1, now) {
         account.settle(reservation, 1);

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::{Failure, time::DurationArg};
-use chancery_loadtest::{Measurement, Plan, Workload, default_fleet_rate, run_fleet};
+use chancery_loadtest::{LoadSchedule, Measurement, Workload, default_fleet_rate, run_fleet};
 use clap::{Args, Subcommand};
 
 use crate::{
@@ -168,7 +168,7 @@ impl LoadArgs {
 }
 
 impl TimeArgs {
-    fn plan(&self) -> Result<Plan, Failure> {
+    fn plan(&self) -> Result<LoadSchedule, Failure> {
         if self.rate.is_some_and(|rate| !(0.001..=1e9).contains(&rate)) {
             return Err(
                 Failure::usage("--rate is not a valid number of requests per second")
@@ -179,7 +179,7 @@ impl TimeArgs {
             return Err(Failure::usage("--for is too short to measure anything")
                 .next("give a duration of at least 100ms, such as --for 10s"));
         }
-        Ok(Plan {
+        Ok(LoadSchedule {
             rate: self.rate,
             warm_up: self.warm_up.0,
             duration: self.lasts.0,

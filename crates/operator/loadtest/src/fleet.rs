@@ -7,7 +7,7 @@ use chancery_admin::{ClusterAccess, Notes};
 use serde::Serialize;
 
 use crate::{
-    LoadError, Measurement, Plan, load,
+    LoadError, LoadSchedule, Measurement, load,
     load_setup::LoadSetup,
     nodes::{Nodes, ResourceUse},
     sender::{Sender, Workload},
@@ -33,7 +33,7 @@ pub async fn run_fleet(
     cluster: &ClusterAccess,
     work: Workload,
     count: u32,
-    plan: &Plan,
+    plan: &LoadSchedule,
     notes: Notes,
 ) -> Result<Measurement, LoadError> {
     let connecting = plan.whole().saturating_add(Duration::from_secs(600));

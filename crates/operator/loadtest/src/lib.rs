@@ -20,7 +20,7 @@ use crate::{load_setup::LoadSetup, nodes::Nodes};
 
 pub use self::{
     fleet::{default_fleet_rate, run_fleet},
-    load::{Measurement, Plan, Report},
+    load::{LoadSchedule, Measurement, Report},
     sender::Workload,
 };
 
@@ -58,7 +58,7 @@ pub async fn run(
     work: Workload,
     connections: u32,
     in_flight: u32,
-    plan: &Plan,
+    plan: &LoadSchedule,
     notes: Notes,
 ) -> Result<Measurement, LoadError> {
     let setup = LoadSetup::prepare(cluster, plan.whole()).await?;

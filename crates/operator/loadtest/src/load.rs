@@ -19,7 +19,7 @@ use crate::{
 const AT_ONCE: usize = 64;
 
 /// The rate and the duration of a load.
-pub struct Plan {
+pub struct LoadSchedule {
     /// Requests per second, or `None` for a closed loop that sends a request after each response.
     pub rate: Option<f64>,
     pub warm_up: Duration,
@@ -27,7 +27,7 @@ pub struct Plan {
     pub duration: Duration,
 }
 
-impl Plan {
+impl LoadSchedule {
     pub(crate) const fn whole(&self) -> Duration {
         self.warm_up.saturating_add(self.duration)
     }
@@ -48,7 +48,7 @@ pub struct Measurement {
 /// Runs all senders until the load is over.
 pub(crate) async fn run(
     senders: Vec<Vec<Sender>>,
-    plan: &Plan,
+    plan: &LoadSchedule,
     nodes: &Nodes,
     notes: Notes,
 ) -> Result<Measurement, Failure> {
@@ -128,7 +128,7 @@ async fn work(
 /// Reports the progress every second.
 async fn report_progress(
     schedule: &Schedule,
-    plan: &Plan,
+    plan: &LoadSchedule,
     tallies: &Tallies,
     notes: Notes,
 ) -> Result<(), Failure> {

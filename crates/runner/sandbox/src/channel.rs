@@ -14,7 +14,7 @@ use std::{
 
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{Error, Plan, Sockets, error::Context, sys};
+use crate::{Error, SandboxSpec, Sockets, error::Context, sys};
 
 pub(crate) const STARTING: &str = "starting the sandbox";
 
@@ -30,7 +30,7 @@ pub struct Started {
     pub sockets: Sockets,
     /// Bound to `127.0.0.1:53` inside.
     pub dns: UdpSocket,
-    /// One for each of [`Plan::ports`].
+    /// One for each of [`SandboxSpec::ports`].
     pub listeners: Vec<TcpListener>,
 }
 
@@ -44,7 +44,7 @@ impl Sandbox {
     }
 
     /// Blocks until the program is isolated. Spawn the helper and drop its `Command` first.
-    pub fn start(&self, plan: &Plan) -> Result<Started, Error> {
+    pub fn start(&self, plan: &SandboxSpec) -> Result<Started, Error> {
         send(&self.0, plan).during(STARTING)?;
         let (program, messages) = receive::<Result<_, Error>>(&self.0).during(STARTING)??;
         let socket = || sys::net::receive(&self.0).during(STARTING);

@@ -12,7 +12,7 @@ use std::{
 use glob::{MatchOptions, Pattern};
 
 use crate::{
-    Error, Plan,
+    Error, SandboxSpec,
     git::Git,
     layout::Layout,
     mounts::Namespaces,
@@ -60,7 +60,7 @@ pub(crate) fn matches(pattern: &Path) -> BTreeSet<PathBuf> {
 }
 
 /// The paths that the user's patterns match, without those that a pattern after `!` matches.
-pub(crate) fn expand(plan: &Plan, layout: &mut Layout) -> Vec<PathBuf> {
+pub(crate) fn expand(plan: &SandboxSpec, layout: &mut Layout) -> Vec<PathBuf> {
     let (mut hidden, mut excluded) = (BTreeSet::new(), BTreeSet::new());
     for (written, pattern) in &plan.hidden_patterns {
         let mut matching = matches(pattern);
@@ -113,7 +113,7 @@ pub(crate) fn report(
     layout: &mut Layout,
     found: &Found,
     named: &[PathBuf],
-    plan: &Plan,
+    plan: &SandboxSpec,
     git: &Git<'_>,
 ) {
     let shown = |path: &Path| {

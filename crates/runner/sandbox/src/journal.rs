@@ -11,7 +11,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Plan,
+    SandboxSpec,
     git::{Baseline, Guard},
     layout::{Layout, Mount},
     paths::{children, printable},
@@ -107,7 +107,7 @@ fn restore(mounts: Vec<(OsString, Access)>, baseline: Baseline) -> (Layout, Guar
 }
 
 /// The other sandboxes whose guards have not finished, as they began.
-pub(crate) fn others(plan: &Plan) -> Vec<(Layout, Guard)> {
+pub(crate) fn others(plan: &SandboxSpec) -> Vec<(Layout, Guard)> {
     let read = |path| match serde_json::from_slice(&fs::read(path).ok()?).ok()? {
         Entry::Running { mounts, baseline } => Some(restore(mounts, *baseline)),
         Entry::Finished(_) => None,

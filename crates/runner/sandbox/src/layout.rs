@@ -8,7 +8,7 @@ use std::{
 };
 
 use crate::{
-    Error, Plan,
+    Error, SandboxSpec,
     error::Context,
     git::{self, Git, Guard, Settings},
     hiding, journal,
@@ -74,7 +74,7 @@ pub(crate) struct Layout {
 
 impl Layout {
     pub(crate) fn new(
-        plan: &Plan,
+        plan: &SandboxSpec,
         user: &User,
         program: Option<&OsString>,
     ) -> Result<(Self, Guard), Error> {
@@ -199,7 +199,7 @@ impl Layout {
         Ok(resolved.path)
     }
 
-    fn add_system(&mut self, plan: &Plan, user: &User) {
+    fn add_system(&mut self, plan: &SandboxSpec, user: &User) {
         for path in system::DIRECTORIES
             .iter()
             .map(Path::new)
@@ -233,7 +233,7 @@ impl Layout {
     }
 
     /// Shares the paths that the user has chosen, and returns them.
-    fn add_named(&mut self, plan: &Plan) -> Result<Vec<PathBuf>, Error> {
+    fn add_named(&mut self, plan: &SandboxSpec) -> Result<Vec<PathBuf>, Error> {
         let repository = git::outside_directory(&plan.directory);
         let writable = [&plan.directory]
             .into_iter()

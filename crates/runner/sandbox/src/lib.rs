@@ -50,7 +50,7 @@ pub use self::{
 /// What the program can see, in addition to the system's directories and the toolchains in `PATH`.
 /// All paths are absolute, and appear at the same place inside.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub struct Plan {
+pub struct SandboxSpec {
     /// The working directory, which is writable.
     pub directory: PathBuf,
     /// The user's home directory, and the directory that takes its place.

@@ -12,7 +12,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    Error, Plan,
+    Error, SandboxSpec,
     channel::{STARTING, receive, send},
     error::Context,
     sys,
@@ -81,7 +81,7 @@ pub(crate) struct Network {
 impl Network {
     /// Enters a new network namespace. Also returns the caller's end of [`Sockets`], the DNS socket, and
     /// then a listener for each port.
-    pub(crate) fn create(plan: &Plan) -> Result<(Self, Vec<OwnedFd>), Error> {
+    pub(crate) fn create(plan: &SandboxSpec) -> Result<(Self, Vec<OwnedFd>), Error> {
         sys::process::unshare(libc::CLONE_NEWNET).during("creating a network namespace")?;
         sys::net::raise_loopback().during("configuring the loopback interface")?;
         let (channel, theirs) = UnixStream::pair().during(STARTING)?;

@@ -15,7 +15,7 @@ use std::{
 };
 
 use crate::{
-    Error, Plan,
+    Error, SandboxSpec,
     channel::{STARTING, receive, send},
     error::Context,
     git::Guard,
@@ -56,7 +56,7 @@ enum Role {
     Monitor(Box<Monitor>),
 }
 
-fn start(plan: &Plan, command: &[OsString]) -> Result<Role, Error> {
+fn start(plan: &SandboxSpec, command: &[OsString]) -> Result<Role, Error> {
     let (caller, user, terminal) = (parent_id(), User::current(), terminal_of_shell(command));
     refuse_directory_streams()?;
     user.enter_namespace().during("creating a user namespace")?;
@@ -164,7 +164,7 @@ fn start_init() -> Result<i32, Error> {
     }
 }
 
-fn confine(layout: &Layout, plan: &Plan, user: &User) -> Result<(), Error> {
+fn confine(layout: &Layout, plan: &SandboxSpec, user: &User) -> Result<(), Error> {
     mounts::enter(layout, user)?;
     hiding::check_spellings(layout)?;
     env::set_current_dir(&plan.directory).at(&plan.directory)?;

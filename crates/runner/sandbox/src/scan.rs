@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::{
-    Error, Plan,
+    Error, SandboxSpec,
     error::Context,
     layout::{Layout, Mount},
     paths::other_spelling,
@@ -47,7 +47,13 @@ pub(crate) struct Found {
 
 impl Found {
     /// Searches `root`, except what the layout replaces or hides.
-    pub(crate) fn search(&mut self, root: &Path, scope: Scope, layout: &Layout, plan: &Plan) {
+    pub(crate) fn search(
+        &mut self,
+        root: &Path,
+        scope: Scope,
+        layout: &Layout,
+        plan: &SandboxSpec,
+    ) {
         let (levels, is_system) = match scope {
             Scope::Whole | Scope::Directories => (usize::MAX, false),
             Scope::Shallow => (SHALLOW_LEVELS, false),

@@ -2,7 +2,7 @@
 
 use std::{fs::DirEntry, os::unix::fs::MetadataExt};
 
-use crate::{Plan, paths::read_regular};
+use crate::{SandboxSpec, paths::read_regular};
 
 const MAX_KEY_FILE_BYTES: u64 = 16 << 10;
 /// Down to this level, files are read whatever their mode and name.
@@ -32,7 +32,7 @@ pub(crate) enum Secret {
 }
 
 /// `level` is 1 for a file directly in the shared directory.
-pub(crate) fn examine(file: &DirEntry, level: usize, plan: &Plan) -> Option<Secret> {
+pub(crate) fn examine(file: &DirEntry, level: usize, plan: &SandboxSpec) -> Option<Secret> {
     let (name, metadata) = (
         file.file_name(),
         file.metadata().ok().filter(|it| it.len() > 0)?,

@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::{
-    Plan,
+    SandboxSpec,
     layout::{Layout, Mount},
     paths::{children, resolve},
 };
@@ -53,7 +53,7 @@ const DISTRIBUTION: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];
 /// Returns the directories of programs.
 pub(crate) fn share(
     layout: &mut Layout,
-    plan: &Plan,
+    plan: &SandboxSpec,
     program: Option<&OsString>,
 ) -> BTreeSet<PathBuf> {
     let mut toolchains = Toolchains {

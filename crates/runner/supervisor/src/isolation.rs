@@ -16,7 +16,7 @@ use chancery_client::{CLIENT_FILE, PlatformAccess};
 use chancery_credential::JOIN_TOKEN_PREFIX;
 use chancery_files::managed::create_private_directory;
 use chancery_proxy::HostPattern;
-use chancery_sandbox::Plan;
+use chancery_sandbox::SandboxSpec;
 
 use crate::{
     EnrolmentOptions, InstanceDir, PublishedPort, program::Launcher, recipe::Recipe,
@@ -118,7 +118,7 @@ impl IsolationOptions {
         principal: &str,
         enrolment: &EnrolmentOptions,
         notes: Notes,
-    ) -> Result<Plan, Failure> {
+    ) -> Result<SandboxSpec, Failure> {
         let directory = env::current_dir()
             .map_err(|error| Failure::local(format_args!("the working directory: {error}")))?;
         let absolute = |paths: &[PathBuf]| -> Vec<PathBuf> {
@@ -151,7 +151,7 @@ impl IsolationOptions {
         let secret_directories = SECRET_DIRECTORIES
             .iter()
             .map(|names| names.iter().map(|&it| it.to_owned()).collect());
-        let plan = Plan {
+        let plan = SandboxSpec {
             directory: directory.clone(),
             home: Some((home.clone(), private)),
             writable: absolute(&self.writable),
@@ -178,7 +178,7 @@ impl IsolationOptions {
             secret_prefixes: SECRET_PREFIXES.map(str::to_owned).to_vec(),
             secret_names: SECRET_NAMES.map(str::to_owned).to_vec(),
             git_variables: git_variables(),
-            ..Plan::default()
+            ..SandboxSpec::default()
         };
         if let Some(top) = unshared_repository(&plan).filter(|it| !home.starts_with(it)) {
             notes.note(&format!(
@@ -223,7 +223,7 @@ fn enrolment_files(options: &EnrolmentOptions) -> Vec<PathBuf> {
 }
 
 /// The top of the repository around the working directory, if the program cannot see it.
-fn unshared_repository(plan: &Plan) -> Option<&Path> {
+fn unshared_repository(plan: &SandboxSpec) -> Option<&Path> {
     let top = plan
         .directory
         .ancestors()
@@ -253,10 +253,10 @@ pub fn check_isolation() -> Result<(), Failure> {
     let spawned = command.stdin(Stdio::null()).stdout(Stdio::null()).spawn();
     drop(command);
     let mut helper = spawned.map_err(Failure::local)?;
-    let started = sandbox.start(&Plan {
+    let started = sandbox.start(&SandboxSpec {
         directory: directory.path.clone(),
         ports: vec![443],
-        ..Plan::default()
+        ..SandboxSpec::default()
     });
     let started = started.and_then(move |_| sandbox.release(|_| {}));
     let status = helper.wait().map_err(Failure::local)?;

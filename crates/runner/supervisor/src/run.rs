@@ -15,7 +15,7 @@ use std::{
 use chancery_admin::{Failure, Kind, Notes, Silent, run_history::LocalRun};
 use chancery_client::{Client, RUN_VARIABLE};
 use chancery_proxy::BUDGET_EXHAUSTED;
-use chancery_sandbox::{Plan, Running};
+use chancery_sandbox::{Running, SandboxSpec};
 use tokio::sync::oneshot;
 
 use crate::{
@@ -276,7 +276,7 @@ async fn start(
     let (mut egress, (record, history)) = (renewer.egress().zip(record))
         .ok_or_else(|| Failure::local("isolation needs the proxy"))?;
     egress.publish(&isolation.published)?;
-    let mut plan = Plan {
+    let mut plan = SandboxSpec {
         credentials: directories.map(|it| it.path.clone()).to_vec(),
         replaced: egress.plan.replaced.clone(),
         ports: egress.plan.ports.clone(),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chancery_budget::{Account, Reservation, Shortage};
+use chancery_budget::{LocalBudget, Reservation, Shortage};
 use chancery_wire::api::{SliceLease, SliceReport};
 use tokio::{
     sync::mpsc::{self, UnboundedReceiver, UnboundedSender},
@@ -41,7 +41,7 @@ struct Process {
     client: Client,
     gateway: usize,
     started: Instant,
-    account: Account,
+    account: LocalBudget,
     /// The last budget limit that this simulated gateway process saw, in calls.
     limit: u64,
     /// The slice of the latest report, and the responses to that report.
@@ -60,7 +60,7 @@ impl Process {
             client,
             gateway,
             started: Instant::now(),
-            account: Account::default(),
+            account: LocalBudget::default(),
             limit: 0,
             awaited: None,
             next_report_at: Duration::ZERO,

@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_budget::{ALL_CONNECTIONS, Account, Reservation, Shortage, Unit};
+use chancery_budget::{ALL_CONNECTIONS, LocalBudget, Reservation, Shortage, Unit};
 use chancery_client::api::{self, BudgetPeriod, ReservationRule, budget_key::Subject};
 use chancery_connection::{Refusal, digest};
 use chancery_credential::SpiffeId;
@@ -42,7 +42,7 @@ pub(super) struct Budget {
     is_removed: AtomicBool,
     /// Wakes the task that leases slices.
     pub(super) demand: Arc<Notify>,
-    pub(super) account: Mutex<Account>,
+    pub(super) account: Mutex<LocalBudget>,
     /// Notified when a waiting call may be able to proceed.
     pub(super) changed: Notify,
     spent: Counter,

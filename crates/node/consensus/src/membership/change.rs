@@ -17,7 +17,7 @@ use openraft::{
 use super::{
     ChangeError, ChangeRequest, Departure, Members, MembershipChange, PAUSE, Progress,
     departure::DepartureStep,
-    plan::{MembershipState, Plan, Refusal, plan},
+    plan::{MembershipState, MembershipStep, Refusal, plan},
     requested::check_requested,
 };
 use crate::{
@@ -118,7 +118,7 @@ impl Members {
     async fn check_requested(
         &self,
         change: MembershipChange,
-        plan: Plan,
+        plan: MembershipStep,
     ) -> Result<(), ChangeError> {
         self.catch_up().await?;
         let term_began = self.published.position.read().term_began;
@@ -139,7 +139,7 @@ impl Members {
     }
 
     /// Makes the plan once the membership is committed and every node has had time to answer.
-    async fn settled_plan(&self, change: MembershipChange) -> Result<Plan, ChangeError> {
+    async fn settled_plan(&self, change: MembershipChange) -> Result<MembershipStep, ChangeError> {
         self.complete_joint_change().await?;
         let began = self.clocks.boot();
         loop {
@@ -148,7 +148,7 @@ impl Members {
             let refusal = match plan(&self.membership_state(waited)?, change) {
                 // A leader that was just elected has not heard from any node yet, so it waits for
                 // a while before it takes one to be lost.
-                Ok(Plan::Remove(_)) if lost && waited < ANSWER_LIMIT => in_progress(),
+                Ok(MembershipStep::Remove(_)) if lost && waited < ANSWER_LIMIT => in_progress(),
                 Ok(plan) if self.is_decided() => return Ok(plan),
                 Ok(_) => in_progress(),
                 Err(refusal) if refusal.may_be_premature() && self.is_leader_changing() => {
@@ -236,7 +236,7 @@ impl Members {
 
     async fn carry_out(
         &self,
-        plan: Plan,
+        plan: MembershipStep,
         change: MembershipChange,
         look_only: bool,
     ) -> Result<Progress, ChangeError> {
@@ -245,18 +245,18 @@ impl Members {
         }
         let one = |node: NodeNumber| BTreeSet::from([node.0]);
         match plan {
-            Plan::Nothing => {}
-            Plan::Enrol(node) => {
+            MembershipStep::Nothing => {}
+            MembershipStep::Enrol(node) => {
                 let record = BTreeMap::from([(node.0, record_of(&*self.admitted(node)?))]);
                 self.write(ChangeMembers::AddNodes(record), true).await?;
                 self.departures.forget(node);
             }
-            Plan::Renew(node) => {
+            MembershipStep::Renew(node) => {
                 let record = BTreeMap::from([(node.0, record_of(&*self.admitted(node)?))]);
                 self.write(ChangeMembers::SetNodes(record), true).await?;
                 self.departures.forget(node);
             }
-            Plan::Promote(node) => {
+            MembershipStep::Promote(node) => {
                 if self.admitted(node)?.check_only {
                     return Err(refused(format!(
                         "node {node} is a check-only node, so it cannot become a voter: promote \
@@ -266,12 +266,12 @@ impl Members {
                 self.write(ChangeMembers::AddVoterIds(one(node)), true)
                     .await?;
             }
-            Plan::Demote(node) => {
+            MembershipStep::Demote(node) => {
                 self.write(ChangeMembers::RemoveVoters(one(node)), true)
                     .await?;
             }
-            Plan::Remove(node) => self.remove_member(node).await?,
-            Plan::HandOver(node) => {
+            MembershipStep::Remove(node) => self.remove_member(node).await?,
+            MembershipStep::HandOver(node) => {
                 self.hand_over(node).await?;
                 if !matches!(change, MembershipChange::Transfer(_)) {
                     return Err(ChangeError::NotLeader(leader_of(&self.raft)));
@@ -356,18 +356,18 @@ fn record_of(node: &NodeRecord) -> PeerRecord {
 }
 
 /// The answer to a request that only checks whether a change is possible.
-const fn expected(plan: Plan, change: MembershipChange) -> Progress {
+const fn expected(plan: MembershipStep, change: MembershipChange) -> Progress {
     let node = match (plan, change) {
-        (Plan::Nothing, _) => return Progress::Done,
+        (MembershipStep::Nothing, _) => return Progress::Done,
         // For a leader that leaves, the answer names that leader and not its successor.
         (_, MembershipChange::Demote(node) | MembershipChange::Remove(node, _))
         | (
-            Plan::HandOver(node)
-            | Plan::Enrol(node)
-            | Plan::Renew(node)
-            | Plan::Promote(node)
-            | Plan::Demote(node)
-            | Plan::Remove(node),
+            MembershipStep::HandOver(node)
+            | MembershipStep::Enrol(node)
+            | MembershipStep::Renew(node)
+            | MembershipStep::Promote(node)
+            | MembershipStep::Demote(node)
+            | MembershipStep::Remove(node),
             _,
         ) => node,
     };

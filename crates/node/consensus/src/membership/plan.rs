@@ -68,7 +68,7 @@ pub(crate) struct MembershipState {
 
 /// The Raft operation that the leader performs next for a requested membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Plan {
+pub(crate) enum MembershipStep {
     /// The membership is as requested already.
     Nothing,
     /// Add it as a learner.
@@ -255,7 +255,10 @@ impl fmt::Display for VoterCounts {
 ///
 /// # Errors
 /// [`Refusal`]: nothing may be changed.
-pub(crate) fn plan(members: &MembershipState, change: MembershipChange) -> Result<Plan, Refusal> {
+pub(crate) fn plan(
+    members: &MembershipState,
+    change: MembershipChange,
+) -> Result<MembershipStep, Refusal> {
     match change {
         MembershipChange::Enrol(node) => members.enrol(node),
         MembershipChange::Promote(node) => members.promote(node),
@@ -271,22 +274,22 @@ impl MembershipState {
         self.voters.contains(&node) || self.learners.contains(&node)
     }
 
-    fn enrol(&self, node: NodeNumber) -> Result<Plan, Refusal> {
+    fn enrol(&self, node: NodeNumber) -> Result<MembershipStep, Refusal> {
         if self.is_member(node) {
             // For a node that is leaving, this only checks whether it could be readmitted.
             if self.renewed.contains(&node) || self.is_leaving(node) {
                 return self.renew(node);
             }
-            return Ok(Plan::Nothing);
+            return Ok(MembershipStep::Nothing);
         }
         self.check_quorum()?;
-        Ok(Plan::Enrol(node))
+        Ok(MembershipStep::Enrol(node))
     }
 
     /// Plans the update of a member's record, such as a new peer key. The key applies once it is
     /// appended, and the node may not reconnect until it is committed, so the other voters must
     /// form a quorum.
-    fn renew(&self, node: NodeNumber) -> Result<Plan, Refusal> {
+    fn renew(&self, node: NodeNumber) -> Result<MembershipStep, Refusal> {
         self.check_quorum()?;
         if self.voters.contains(&node) {
             let now = self.count(&self.voters);
@@ -304,42 +307,42 @@ impl MembershipState {
         if node == self.leader {
             return self.hand_over();
         }
-        Ok(Plan::Renew(node))
+        Ok(MembershipStep::Renew(node))
     }
 
-    fn promote(&self, node: NodeNumber) -> Result<Plan, Refusal> {
+    fn promote(&self, node: NodeNumber) -> Result<MembershipStep, Refusal> {
         if !self.is_member(node) {
             return Err(Refusal::NoMember(node));
         }
         if self.voters.contains(&node) {
-            return Ok(Plan::Nothing);
+            return Ok(MembershipStep::Nothing);
         }
         if self.is_leaving(node) {
             return Err(Refusal::Leaving(node));
         }
         self.has_caught_up(node)?;
         self.check_quorum_after(VoterChange::With(node))?;
-        Ok(Plan::Promote(node))
+        Ok(MembershipStep::Promote(node))
     }
 
-    fn demote(&self, node: NodeNumber) -> Result<Plan, Refusal> {
+    fn demote(&self, node: NodeNumber) -> Result<MembershipStep, Refusal> {
         if !self.is_member(node) {
             return Err(Refusal::NoMember(node));
         }
         if !self.voters.contains(&node) {
-            return Ok(Plan::Nothing);
+            return Ok(MembershipStep::Nothing);
         }
         self.no_other_leaves(node)?;
         self.check_can_lose(node)?;
         if node == self.leader {
             return self.hand_over();
         }
-        Ok(Plan::Demote(node))
+        Ok(MembershipStep::Demote(node))
     }
 
-    fn remove(&self, node: NodeNumber, how: Departure) -> Result<Plan, Refusal> {
+    fn remove(&self, node: NodeNumber, how: Departure) -> Result<MembershipStep, Refusal> {
         if !self.is_member(node) {
-            return Ok(Plan::Nothing);
+            return Ok(MembershipStep::Nothing);
         }
         let answers = self.answering.contains(&node);
         match how {
@@ -363,12 +366,12 @@ impl MembershipState {
         if node == self.leader {
             return self.hand_over();
         }
-        Ok(Plan::Remove(node))
+        Ok(MembershipStep::Remove(node))
     }
 
-    fn transfer(&self, node: NodeNumber) -> Result<Plan, Refusal> {
+    fn transfer(&self, node: NodeNumber) -> Result<MembershipStep, Refusal> {
         if node == self.leader {
-            return Ok(Plan::Nothing);
+            return Ok(MembershipStep::Nothing);
         }
         if !self.voters.contains(&node) {
             return Err(Refusal::NoVote(node));
@@ -380,12 +383,12 @@ impl MembershipState {
             return Err(Refusal::ClockOff(node));
         }
         self.has_caught_up(node)?;
-        Ok(Plan::HandOver(node))
+        Ok(MembershipStep::HandOver(node))
     }
 
     /// Plans a leadership transfer to the eligible voter with the least lag. The lowest node number
     /// wins a tie.
-    fn hand_over(&self) -> Result<Plan, Refusal> {
+    fn hand_over(&self) -> Result<MembershipStep, Refusal> {
         let fit = |node: &&NodeNumber| {
             **node != self.leader
                 && !self.is_leaving(**node)
@@ -393,7 +396,7 @@ impl MembershipState {
                 && self.has_caught_up(**node).is_ok()
         };
         let best = (self.voters.iter().filter(fit)).min_by_key(|node| self.lag.get(node));
-        best.map(|node| Plan::HandOver(*node))
+        best.map(|node| MembershipStep::HandOver(*node))
             .ok_or(Refusal::NoSuccessor(self.leader))
     }
 

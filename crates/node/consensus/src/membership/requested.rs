@@ -5,7 +5,7 @@
 use chancery_authority::State;
 use chancery_credential::{NodeNumber, Revision};
 
-use super::{Departure, MembershipChange, plan::Plan};
+use super::{Departure, MembershipChange, plan::MembershipStep};
 
 /// No command in the applied state asks for the change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -42,7 +42,7 @@ pub(super) fn check_requested(
     state: &State,
     led_since: Revision,
     change: MembershipChange,
-    plan: Plan,
+    plan: MembershipStep,
 ) -> Result<(), NotRequested> {
     let node = |number| state.node(number).map(|node| &**node);
     let require = |condition: Option<bool>, error| {
@@ -59,7 +59,7 @@ pub(super) fn check_requested(
             };
             require(node(number).map(leaves), NotRequested::Removal(number))
         }
-        (_, Plan::Nothing) => Ok(()),
+        (_, MembershipStep::Nothing) => Ok(()),
         (MembershipChange::Enrol(number), _) => {
             let stands = node(number).map(chancery_authority::NodeRecord::stands);
             require(stands, NotRequested::Admission(number))
@@ -72,7 +72,7 @@ pub(super) fn check_requested(
             node(number).map(|node| !node.votes),
             NotRequested::Vote(number),
         ),
-        (MembershipChange::Transfer(_), Plan::HandOver(number)) => {
+        (MembershipChange::Transfer(_), MembershipStep::HandOver(number)) => {
             let asked = state.requested_leader();
             let asks = asked.is_some_and(|(node, at)| node == number && at > led_since);
             require(Some(asks), NotRequested::Lead(number))

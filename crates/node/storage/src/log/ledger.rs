@@ -40,7 +40,7 @@ pub(super) struct Ledger {
 }
 
 /// How to answer a read: entries to read from the disk, followed by entries from memory.
-pub(super) struct Plan {
+pub(super) struct ReadSources {
     pub(super) disk: Range<u64>,
     pub(super) tail: Entries,
     /// The count of truncations and purges when the read was planned, to detect a concurrent one.
@@ -178,7 +178,7 @@ impl Ledger {
 
     /// Plans a read of `range`. Takes entries from the tail until `max_bytes` are reached, but at
     /// least one.
-    pub(super) fn plan(&self, range: &Range<u64>, max_bytes: usize) -> Plan {
+    pub(super) fn plan(&self, range: &Range<u64>, max_bytes: usize) -> ReadSources {
         let start = range.start.max(self.first);
         let end = range.end.min(self.next).max(start);
         let from_tail = self.tail_first().clamp(start, end);
@@ -193,7 +193,7 @@ impl Ledger {
             })
             .map(|(index, entry)| (index, entry.clone()))
             .collect();
-        Plan {
+        ReadSources {
             disk: start..from_tail,
             tail,
             cuts: self.cuts,
@@ -211,7 +211,7 @@ mod tests {
             .collect()
     }
 
-    fn indexes(plan: &Plan) -> Vec<u64> {
+    fn indexes(plan: &ReadSources) -> Vec<u64> {
         plan.tail.iter().map(|(index, _)| *index).collect()
     }
 

@@ -10,7 +10,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use crate::{Plan, layout::Layout, paths::resolve, sys};
+use crate::{SandboxSpec, layout::Layout, paths::resolve, sys};
 
 const TIMEOUT_SECONDS: u32 = 3;
 const SYSTEM_PATH: &str = "/usr/local/bin:/usr/bin:/bin";
@@ -62,13 +62,13 @@ impl Setting {
 pub(crate) struct Git<'a> {
     /// `None` if git is not installed.
     program: Option<PathBuf>,
-    plan: &'a Plan,
+    plan: &'a SandboxSpec,
     has_timed_out: Cell<bool>,
 }
 
 impl<'a> Git<'a> {
     /// Finds a git that no program can have put there.
-    pub(crate) fn find(layout: &Layout, plan: &'a Plan) -> Self {
+    pub(crate) fn find(layout: &Layout, plan: &'a SandboxSpec) -> Self {
         let path = env::var_os("PATH").unwrap_or_default();
         let directories = env::split_paths(SYSTEM_PATH).chain(env::split_paths(&path));
         let mut programs = directories

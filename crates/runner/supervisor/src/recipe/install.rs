@@ -10,7 +10,7 @@ use std::{
 use chancery_admin::{Failure, Notes};
 use chancery_files::managed::{lock, read, replace_public};
 use chancery_sandbox::{
-    Plan,
+    SandboxSpec,
     outside::{HomeFile, follow},
 };
 use yaml_serde::{Mapping, Value};
@@ -26,7 +26,7 @@ impl Recipe {
     /// command. `has_key` says whether model calls go through a gateway.
     pub(crate) fn install(
         &self,
-        plan: &mut Plan,
+        plan: &mut SandboxSpec,
         command: &mut Command,
         has_key: bool,
         notes: Notes,
@@ -145,7 +145,7 @@ impl Recipe {
 
     /// For a run that does not use the recipe: sets only what the program cannot start without, and
     /// names the user's files that it will not see.
-    pub(crate) fn install_minimum(&self, plan: &Plan, notes: Notes) {
+    pub(crate) fn install_minimum(&self, plan: &SandboxSpec, notes: Notes) {
         let Some((_, private)) = &plan.home else {
             return;
         };

@@ -7,7 +7,7 @@ use chancery_credential::NodeNumber;
 use crate::membership::{
     Departure::{Compromised, Graceful, Lost},
     MembershipChange::{self, Demote, Enrol, Promote, Remove, Transfer},
-    plan::{MAX_LAG, MembershipState, Plan, Refusal, plan},
+    plan::{MAX_LAG, MembershipState, MembershipStep, Refusal, plan},
 };
 
 const SIZES: std::ops::RangeInclusive<u64> = 1..=7;
@@ -37,27 +37,27 @@ fn members(size: u64, answering: u64) -> MembershipState {
 }
 
 /// The membership that a step leads to.
-fn after(members: &MembershipState, step: Plan) -> MembershipState {
+fn after(members: &MembershipState, step: MembershipStep) -> MembershipState {
     let mut next = members.clone();
     match step {
-        Plan::Nothing => {}
-        Plan::Renew(node) => {
+        MembershipStep::Nothing => {}
+        MembershipStep::Renew(node) => {
             next.renewed.remove(&node);
         }
-        Plan::Enrol(node) => drop(next.learners.insert(node)),
-        Plan::Promote(node) => {
+        MembershipStep::Enrol(node) => drop(next.learners.insert(node)),
+        MembershipStep::Promote(node) => {
             assert!(next.learners.remove(&node), "of the learners");
             next.voters.insert(node);
         }
-        Plan::Demote(node) => {
+        MembershipStep::Demote(node) => {
             assert!(next.voters.remove(&node), "of the voters");
             next.learners.insert(node);
         }
-        Plan::Remove(node) => {
+        MembershipStep::Remove(node) => {
             assert!(next.voters.remove(&node) | next.learners.remove(&node));
             next.answering.remove(&node);
         }
-        Plan::HandOver(node) => {
+        MembershipStep::HandOver(node) => {
             assert!(next.voters.contains(&node) && node != next.leader);
             next.leader = node;
         }
@@ -161,7 +161,9 @@ fn every_plan_keeps_a_responsive_quorum_that_includes_the_leader() {
                 let context = format!("{size}/{answering}: {change:?} by {step:?}");
                 // Without a quorum, only a no-op or a leadership transfer is allowed.
                 assert!(
-                    step == Plan::Nothing || decides(&members) || matches!(change, Transfer(_)),
+                    step == MembershipStep::Nothing
+                        || decides(&members)
+                        || matches!(change, Transfer(_)),
                     "{context}"
                 );
                 if decides(&members) {
@@ -187,12 +189,16 @@ fn repeating_a_completed_change_is_a_no_op() {
                 continue;
             };
             let mut next = after(&members, step);
-            if matches!(step, Plan::HandOver(_)) && !matches!(change, Transfer(_)) {
+            if matches!(step, MembershipStep::HandOver(_)) && !matches!(change, Transfer(_)) {
                 // The new leader does the rest.
                 next = after(&next, plan(&next, change).unwrap());
             }
             if change != Transfer(None) {
-                assert_eq!(plan(&next, change), Ok(Plan::Nothing), "{size}: {change:?}");
+                assert_eq!(
+                    plan(&next, change),
+                    Ok(MembershipStep::Nothing),
+                    "{size}: {change:?}"
+                );
             }
         }
     }
@@ -246,7 +252,7 @@ fn a_leader_hands_over_before_it_loses_its_vote() {
             let step = plan(&members, change);
             assert_eq!(
                 step,
-                Ok(Plan::HandOver(NodeNumber(best))),
+                Ok(MembershipStep::HandOver(NodeNumber(best))),
                 "the least behind"
             );
         }
@@ -275,7 +281,7 @@ fn a_learner_can_be_promoted_once_it_has_caught_up() {
         members.lag.insert(LEARNER, lag);
         plan(&members, Promote(LEARNER))
     };
-    assert_eq!(behind(MAX_LAG), Ok(Plan::Promote(LEARNER)));
+    assert_eq!(behind(MAX_LAG), Ok(MembershipStep::Promote(LEARNER)));
     let lag = MAX_LAG + 1;
     let refusal = behind(lag).unwrap_err();
     assert_eq!(refusal, Refusal::Behind { node: LEARNER, lag });
@@ -310,10 +316,10 @@ fn a_responsive_node_cannot_be_removed_as_lost_nor_a_silent_one_gracefully() {
         Err(Refusal::Silent(SILENT_LEARNER))
     );
     let learner = plan(&members, Remove(SILENT_LEARNER, Lost));
-    assert_eq!(learner, Ok(Plan::Remove(SILENT_LEARNER)));
+    assert_eq!(learner, Ok(MembershipStep::Remove(SILENT_LEARNER)));
     assert_eq!(
         plan(&members, Remove(STRANGER, Graceful)),
-        Ok(Plan::Nothing)
+        Ok(MembershipStep::Nothing)
     );
 }
 
@@ -334,7 +340,7 @@ fn replacing_a_voters_key_requires_a_quorum_without_that_voter() {
         members.renewed.insert(node);
         let plan = plan(&members, Enrol(node));
         assert_eq!(
-            plan == Ok(Plan::Renew(node)),
+            plan == Ok(MembershipStep::Renew(node)),
             may,
             "{size}/{answering}: {plan:?}"
         );
@@ -350,18 +356,21 @@ fn replacing_a_voters_key_requires_a_quorum_without_that_voter() {
     // A learner is not needed for a quorum, a silent voter makes no difference, and a leader has
     // to hand over first.
     two.renewed.insert(LEARNER);
-    assert_eq!(plan(&two, Enrol(LEARNER)), Ok(Plan::Renew(LEARNER)));
+    assert_eq!(
+        plan(&two, Enrol(LEARNER)),
+        Ok(MembershipStep::Renew(LEARNER))
+    );
     let mut three = members(3, 2);
     three.renewed = BTreeSet::from([NodeNumber(3)]);
     assert_eq!(
         plan(&three, Enrol(NodeNumber(3))),
-        Ok(Plan::Renew(NodeNumber(3)))
+        Ok(MembershipStep::Renew(NodeNumber(3)))
     );
     let mut three = members(3, 3);
     three.renewed.insert(LEADER);
     assert_eq!(
         plan(&three, Enrol(LEADER)),
-        Ok(Plan::HandOver(NodeNumber(2)))
+        Ok(MembershipStep::HandOver(NodeNumber(2)))
     );
 }
 
@@ -381,16 +390,25 @@ fn nodes_are_removed_one_at_a_time_unless_lost_or_compromised() {
         Remove(NodeNumber(5), Lost),
         Remove(NodeNumber(5), Compromised),
     ] {
-        assert_eq!(plan(&members, change), Ok(Plan::Remove(NodeNumber(5))));
+        assert_eq!(
+            plan(&members, change),
+            Ok(MembershipStep::Remove(NodeNumber(5)))
+        );
     }
 }
 
 #[test]
 fn leadership_transfers_only_to_a_responsive_voter() {
     let mut members = members(3, 2);
-    assert_eq!(plan(&members, Transfer(Some(LEADER))), Ok(Plan::Nothing));
+    assert_eq!(
+        plan(&members, Transfer(Some(LEADER))),
+        Ok(MembershipStep::Nothing)
+    );
     let second = Transfer(Some(NodeNumber(2)));
-    assert_eq!(plan(&members, second), Ok(Plan::HandOver(NodeNumber(2))));
+    assert_eq!(
+        plan(&members, second),
+        Ok(MembershipStep::HandOver(NodeNumber(2)))
+    );
     assert_eq!(
         plan(&members, Transfer(Some(NodeNumber(3)))),
         Err(Refusal::Unheard(NodeNumber(3)))

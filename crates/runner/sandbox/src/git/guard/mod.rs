@@ -22,7 +22,7 @@ use super::{
     worktrees::Worktrees,
 };
 use crate::{
-    Plan,
+    SandboxSpec,
     layout::Layout,
     mounts::Namespaces,
     paths::{
@@ -317,7 +317,7 @@ impl Guard {
         let search = || {
             let mut found = Found::default();
             for root in layout.writable() {
-                found.search(root, Scope::Directories, layout, &Plan::default());
+                found.search(root, Scope::Directories, layout, &SandboxSpec::default());
             }
             found
         };

@@ -11,7 +11,7 @@ use super::{
     missing_path,
 };
 use crate::{
-    Plan,
+    SandboxSpec,
     git::{
         Guard, config,
         files::{create, in_place},
@@ -31,7 +31,7 @@ const AGENTS_FILE: &str = ".gitconfig.agent";
 
 impl Settings {
     /// Puts the files in place, and reports what differs.
-    pub(crate) fn install(mut self, layout: &mut Layout, guard: &Guard, plan: &Plan) {
+    pub(crate) fn install(mut self, layout: &mut Layout, guard: &Guard, plan: &SandboxSpec) {
         let Some((home, private)) = layout.home().map(|it| (it.0.to_owned(), it.1.to_owned()))
         else {
             return;
@@ -117,7 +117,7 @@ impl Settings {
         }
     }
 
-    fn report(&self, layout: &mut Layout, signing: &[&str], plan: &Plan) {
+    fn report(&self, layout: &mut Layout, signing: &[&str], plan: &SandboxSpec) {
         let mut left_out = BTreeSet::from_iter(signing.iter().map(|&it| it.to_owned()));
         for (scope, setting) in &self.effective {
             let is_users = scope == "global" || scope == "command";
@@ -177,7 +177,7 @@ impl Settings {
 }
 
 /// Ignore rules that keep `git add` from committing the empty stand-ins of hidden files.
-fn hidden_rules(layout: &Layout, plan: &Plan) -> String {
+fn hidden_rules(layout: &Layout, plan: &SandboxSpec) -> String {
     let mut rules = String::new();
     for path in layout.secrets.iter().filter(|it| it.is_file()) {
         let top = path

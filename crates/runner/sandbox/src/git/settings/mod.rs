@@ -18,7 +18,7 @@ use super::{
     remotes::{Address, Remotes},
 };
 use crate::{
-    Plan,
+    SandboxSpec,
     layout::{Layout, Mount},
     paths::{Resolved, quoted, read_regular, resolve},
 };
@@ -75,7 +75,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn derive(git: &Git<'_>, layout: &mut Layout, plan: &Plan) -> Self {
+    pub(crate) fn derive(git: &Git<'_>, layout: &mut Layout, plan: &SandboxSpec) -> Self {
         let effective = match plan.home {
             Some(_) => git.effective_settings(),
             None => Vec::new(),
@@ -107,7 +107,7 @@ impl Settings {
         settings
     }
 
-    fn read(&mut self, git: &Git<'_>, layout: &mut Layout, plan: &Plan) {
+    fn read(&mut self, git: &Git<'_>, layout: &mut Layout, plan: &SandboxSpec) {
         let in_scope = |scope: &str| {
             Vec::from_iter(
                 self.effective
