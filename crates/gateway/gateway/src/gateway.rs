@@ -12,8 +12,8 @@ use tokio_util::{
 };
 
 use crate::{
-    Config, Error, accounts, agents::Agents, approvals::Approvals, authorization::Authorizer,
-    connections::Connections, dial::Dialer, health, listener, peers::Peers, shared::Shared,
+    Config, Error, accounts, agents::Agents, authorization::Authorizer, connections::Connections,
+    dial::Dialer, health, held_calls::HeldCalls, listener, peers::Peers, shared::Shared,
     telemetry::Telemetry, workers::Workers,
 };
 
@@ -53,7 +53,7 @@ impl Gateway {
         let shared = Arc::new(Shared {
             limits: config.limits,
             authorizer: Authorizer::start(client.clone(), verifier.clone()),
-            approvals: Approvals::new(client.clone()),
+            held_calls: HeldCalls::new(client.clone()),
             verifier,
             client,
             connections,
@@ -108,7 +108,7 @@ impl Gateway {
         });
         background.spawn(sweep(shared.clone()));
         let poller = shared.clone();
-        background.spawn(async move { poller.approvals.poll().await });
+        background.spawn(async move { poller.held_calls.poll().await });
         background.spawn(maintain_accounts(shared.clone()));
         let leasing = AbortOnDropHandle::new(tokio::spawn(lease(shared.clone())));
         if let Some((listener, _)) = self.health {

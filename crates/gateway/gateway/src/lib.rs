@@ -8,7 +8,7 @@
 //!
 //! For a connection with a provider, `providers` fetches a short-lived credential instead.
 //! `accounts` refreshes the tokens of connections that sign in with OAuth.
-//! `approvals` holds the calls that a person must approve.
+//! `held_calls` holds the calls that a person must approve.
 //! `budgets` reserves a request's cost before it is sent, and `metering` reads what it used.
 //!
 //! Each request is authorized by itself. Each upstream socket belongs to one token, and is reset
@@ -19,7 +19,6 @@
 
 mod accounts;
 mod agents;
-mod approvals;
 mod authorization;
 mod body;
 mod budgets;
@@ -35,6 +34,7 @@ pub mod fuzz_targets;
 mod gateway;
 mod github;
 mod health;
+mod held_calls;
 mod hygiene;
 mod issued;
 mod listener;

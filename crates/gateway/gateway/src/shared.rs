@@ -9,10 +9,10 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::{
     Limits,
     agents::Agents,
-    approvals::Approvals,
     authorization::Authorizer,
     connections::Connections,
     dial::Dialer,
+    held_calls::HeldCalls,
     peers::Peers,
     telemetry::{Gauges, Telemetry},
 };
@@ -22,7 +22,7 @@ pub(crate) struct Shared {
     pub(crate) client: Client,
     pub(crate) verifier: Verifier,
     pub(crate) authorizer: Authorizer,
-    pub(crate) approvals: Approvals,
+    pub(crate) held_calls: HeldCalls,
     pub(crate) connections: Connections,
     pub(crate) agents: Agents,
     pub(crate) peers: Peers,

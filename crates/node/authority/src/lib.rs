@@ -29,7 +29,7 @@
 //! |---|---|
 //! | Identities | `agent`, `instance`, `principal`, `public_key`, `identity_provider`, `sso`, `person` |
 //! | Credentials | `signing_key`, `audience`, `workload_ca`, `trust_domain` |
-//! | Safeguards | `suspension`, `revocation`, `finding`, `approval`, `held_call` |
+//! | Safeguards | `suspension`, `revocation`, `finding`, `pending_change`, `held_call` |
 //! | Outside APIs | `connection`, `budget` |
 //! | Cluster | `cluster`, `node`, `settings` |
 //!
@@ -53,7 +53,6 @@
 mod access;
 mod agent;
 mod apply;
-mod approval;
 mod audience;
 mod bounds;
 mod budget;
@@ -66,6 +65,7 @@ mod held_call;
 mod identity_provider;
 mod instance;
 mod node;
+mod pending_change;
 mod person;
 mod principal;
 mod public_key;
@@ -84,10 +84,6 @@ pub use access::gains::{Effect, Gain, Grantee};
 pub use access::role::{Role, Roles};
 pub use access::{Operation, Rule, TABLE, Who};
 pub use agent::{AgentRecord, AgentSpec, AgentTerms, Limits};
-pub use approval::sensitive::Sensitivity;
-pub use approval::{
-    APPROVALS_SINCE, MAX_PENDING, MAX_TEAM_PENDING, PendingRecord, RESERVED_REMOVALS,
-};
 pub use audience::{ALGORITHMS_SINCE, AudienceRecord, STATUS_LISTS_SINCE};
 pub use bounds::*;
 pub use budget::{
@@ -141,6 +137,10 @@ pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
 pub use node::core_nodes::CORE_NODES_SINCE;
 pub use node::issuance_log_head::{CallLogHead, ISSUANCE_LOG_HEADS_SINCE, RecordsHead, SumsHead};
 pub use node::{NodeRecord, NodeSpec};
+pub use pending_change::sensitive::Sensitivity;
+pub use pending_change::{
+    APPROVALS_SINCE, MAX_PENDING, MAX_TEAM_PENDING, PendingRecord, RESERVED_REMOVALS,
+};
 pub use person::{
     LogIn, LoginRecord, MAX_CONFIRMED_AT_ONCE, MAX_LOGINS, MAX_OPERATOR_RUNS, MAX_PERSON_RUNS,
     Origin, Person, RUNS_FOR_PEOPLE_SINCE, RunStart,

@@ -5,7 +5,7 @@
 //! | `tokens` | `TokenService`, `CertificateService` |
 //! | `revocation` | `RevocationService`, polling, the certificate revocation list |
 //! | `oauth` | the OAuth endpoints |
-//! | `registry` | agents, instances, grant sets, audiences, principals, approvals, dry runs |
+//! | `registry` | agents, instances, grant sets, audiences, principals, pending changes, dry runs |
 //! | `federation` | identity providers, sign-in, people, trust domains, the SPIFFE bundle |
 //! | `cluster` | membership, settings, signing keys and the JWKS, backups |
 //! | `handover` | copies the logs of removed nodes between members; `ExportService` |

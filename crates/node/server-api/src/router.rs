@@ -54,8 +54,8 @@ use crate::{
     oauth::{self, Assertions, OauthContext},
     openapi,
     registry::{
-        agents::Agents, approvals::Approvals, audiences::Audiences, dry_run::Registry,
-        grant_sets::GrantSets, instances::Instances, principals::Principals,
+        agents::Agents, audiences::Audiences, dry_run::Registry, grant_sets::GrantSets,
+        instances::Instances, pending_changes::PendingChanges, principals::Principals,
     },
     revocation::{Revocations, checker::Checker, crl, polling},
     tokens::{TokenContext, Tokens, certificates::Certificates},
@@ -244,7 +244,7 @@ fn add_registry(grpc: &mut GrpcServices, node: &Components, provider_tokens: &Ar
             replica: replica.clone(),
             scheduler: scheduler.clone()
         }),
-        ApprovalServiceServer(Approvals {
+        ApprovalServiceServer(PendingChanges {
             replica: replica.clone()
         }),
         AudienceServiceServer(Audiences {

@@ -27,7 +27,6 @@ use chancery_credential::{
 };
 
 use crate::agent::{AgentSpec, CONDITIONS_SINCE, have_conditions};
-use crate::approval::APPROVALS_SINCE;
 use crate::audience::{ALGORITHMS_SINCE, STATUS_LISTS_SINCE};
 use crate::bounds::{CAPABILITIES_SINCE, PERSISTENT_KEYS_SINCE};
 use crate::budget::{BudgetKey, BudgetScope, BudgetSubject, BudgetUnit, PriceList, SliceReport};
@@ -40,6 +39,7 @@ use crate::identity_provider::{PEOPLE_SINCE, PLATFORMS_SINCE, PlatformEnrolment,
 use crate::instance::{EXCLUSIVE_RUNS_SINCE, EnrolmentSpec, INSTANCES_SINCE, RUNS_SINCE};
 use crate::node::NodeSpec;
 use crate::node::issuance_log_head::{ISSUANCE_LOG_HEADS_SINCE, RecordsHead};
+use crate::pending_change::APPROVALS_SINCE;
 use crate::person::{LogIn, Person, RUNS_FOR_PEOPLE_SINCE};
 use crate::principal::operator::{OperatorChange, OperatorSpec};
 use crate::principal::service::{ServiceChange, ServiceSpec};

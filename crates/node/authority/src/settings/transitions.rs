@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use chancery_credential::Revision;
 
-use crate::approval::{ADMINS_TO_APPROVE, MAX_SENSITIVE};
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
+use crate::pending_change::{ADMINS_TO_APPROVE, MAX_SENSITIVE};
 use crate::settings::{FormerSpans, Settings, SettingsChange};
 use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::row::Row;

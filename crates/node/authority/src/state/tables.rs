@@ -13,7 +13,6 @@ use chancery_credential::{
 };
 
 use crate::agent::{AgentRecord, AgentTerms};
-use crate::approval::PendingRecord;
 use crate::audience::AudienceRecord;
 use crate::budget::{BudgetKey, BudgetRecord, BudgetSubject, PriceList};
 use crate::cluster::{CalendarRecord, ClockRecord, MetaRecord, VersionRecord};
@@ -25,6 +24,7 @@ use crate::held_call::HeldCallRecord;
 use crate::identity_provider::{PlatformRecord, PlatformTokenRecord};
 use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::node::NodeRecord;
+use crate::pending_change::PendingRecord;
 use crate::person::LoginRecord;
 use crate::principal::operator::OperatorRecord;
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};

@@ -2,11 +2,11 @@
 
 pub(crate) mod agent_messages;
 pub(crate) mod agents;
-pub(crate) mod approvals;
 pub(crate) mod audiences;
 pub(crate) mod dry_run;
 mod gain_messages;
 pub(crate) mod grant_sets;
 pub(crate) mod instances;
 mod last_responder;
+pub(crate) mod pending_changes;
 pub(crate) mod principals;

@@ -17,6 +17,7 @@ mod nodes;
 mod on_call;
 mod ordering;
 mod owners;
+mod pending_changes;
 mod people;
 mod person;
 mod runs;

@@ -15,13 +15,12 @@ use http::StatusCode;
 use tokio::time::timeout;
 
 use super::{
-    Context,
-    approvals::Pending,
-    budgets,
+    Context, budgets,
     frame::{Frame, Nothing},
     held_calls::HeldCall,
     on_call::Finding,
     page,
+    pending_changes::PendingChange,
 };
 use crate::{
     actions::{APPROVAL_DURATIONS_S, OperatorAction, Progress, THROTTLE_DURATIONS_S, budget_of},
@@ -46,7 +45,7 @@ struct Asked {
     /// The description of the finding or the budget; empty for an action on an agent.
     finding: String,
     /// The change to approve or decline.
-    pending: Option<Pending>,
+    pending: Option<PendingChange>,
     /// The call to approve or decline.
     held: Option<HeldCall>,
     /// Why the operator may not submit this action; `None` if they may.
@@ -209,10 +208,14 @@ async fn form(context: &Context, order: OperatorAction, problem: Option<Problem>
     page(status, &asked)
 }
 
-async fn pending_change(context: &Context, frame: &Frame, number: u64) -> Result<Pending, Problem> {
+async fn pending_change(
+    context: &Context,
+    frame: &Frame,
+    number: u64,
+) -> Result<PendingChange, Problem> {
     let all = context.cluster.pending().await?;
     let found = all.iter().find(|pending| pending.number == number);
-    found.map(|it| Pending::of(it, frame)).ok_or_else(|| {
+    found.map(|it| PendingChange::of(it, frame)).ok_or_else(|| {
         let what = "This change is not pending. It may have been approved, declined or dropped.";
         Problem::new(what, "")
     })

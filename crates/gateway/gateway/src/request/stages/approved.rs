@@ -22,9 +22,9 @@ use super::{
     state::{BodyNeed, State},
 };
 use crate::{
-    approvals::{self, Content, Description, Dispatched},
     body::RequestBody,
     github::pull,
+    held_calls::{self, Content, Description, Dispatched},
     recording::Summary,
     refusals::{self, CANCELLED, NOT_APPROVABLE, NOT_READY},
     request::record::Record,
@@ -70,7 +70,7 @@ pub(super) async fn send<'a>(
         if let Some(number) = once {
             claim = Some(
                 shared
-                    .approvals
+                    .held_calls
                     .claim(number, &dispatched, &shared.tasks)
                     .await?,
             );
@@ -101,19 +101,19 @@ async fn await_approval(
     // With part of the body unread, the gateway would not notice that the client has given up.
     let can_wait = matches!(state.body, RequestBody::Buffered(_));
     let deadline = Instant::now() + state.context.limits.approval_wait * u32::from(can_wait);
-    let approvals = &via.shared.approvals;
+    let held_calls = &via.shared.held_calls;
     let mut bound = bind(state, via, summary, &operations, effect.as_ref()).await?;
     for _ in 0..MAX_ROUNDS {
-        let held = approvals.hold(&bound.request).await?;
+        let held = held_calls.hold(&bound.request).await?;
         let was_pending = held.0.state() == HeldCallState::Pending;
         summary.approval = recorded(&held.0);
-        let call = approvals.wait(held, deadline).await;
+        let call = held_calls.wait(held, deadline).await;
         summary.approval = recorded(&call);
         let once = match call.state() {
             HeldCallState::Approved => Some(call.number),
             HeldCallState::ApprovedForATime => None,
             HeldCallState::Unspecified => continue,
-            _ => return Err(approvals::refusal(&call)),
+            _ => return Err(held_calls::refusal(&call)),
         };
         if was_pending && bound.pinned_body.is_some() {
             // The pull request may have changed while the call waited.
@@ -130,7 +130,7 @@ async fn await_approval(
         }
         return Ok(once);
     }
-    Err(approvals::refusal(&api::HeldCall::default()))
+    Err(held_calls::refusal(&api::HeldCall::default()))
 }
 
 fn recorded(call: &api::HeldCall) -> Option<api::CallApproval> {

@@ -20,9 +20,9 @@ use super::{
     state::State,
 };
 use crate::{
-    approvals::Dispatched,
     body::RequestBody,
     budgets::Funds,
+    held_calls::Dispatched,
     hygiene,
     metering::{BodyMeter, Endpoint, FUNDING_INTERVAL, GRACE, Meter, stream_usage},
     providers::Caller,

@@ -17,10 +17,10 @@ use hyper::upgrade::OnUpgrade;
 use crate::{
     Limits,
     agents::{Agent, Agents, Reservation},
-    approvals::Dispatched,
     body::{RequestBody, Stream, buffer, read_at_least},
     budgets::CoveringBudgets,
     connections::{Connection, Connections, Upstream},
+    held_calls::Dispatched,
     mcp::Session,
     metering::{Endpoint, Estimate},
     peers::Peer,

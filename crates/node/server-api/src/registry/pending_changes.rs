@@ -10,12 +10,12 @@ use super::gain_messages::gain_messages;
 use crate::split;
 
 /// The `ApprovalService` of a node.
-pub(crate) struct Approvals {
+pub(crate) struct PendingChanges {
     pub replica: Replica,
 }
 
 #[tonic::async_trait]
-impl ApprovalService for Approvals {
+impl ApprovalService for PendingChanges {
     async fn list(
         &self,
         request: Request<api::ListPendingRequest>,

@@ -8,11 +8,11 @@ use chancery_credential::{PrincipalName, Revision};
 use crate::access::gains::Gain;
 use crate::access::role::Roles;
 use crate::agent::unlimited_last;
-use crate::approval::PendingRecord;
 use crate::bounds::EFFECTS_SINCE;
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::{Actor, Stamped};
+use crate::pending_change::PendingRecord;
 use crate::principal::operator::{OperatorChange, OperatorRecord};
 use crate::state::State;
 

@@ -38,7 +38,7 @@ const MAX_WAITERS: usize = 4;
 /// Keeps agents from using up the gateway's quota of calls to a node.
 const MAX_CONCURRENT_HOLDS: usize = 16;
 
-pub(crate) struct Approvals {
+pub(crate) struct HeldCalls {
     client: Client,
     holds: Semaphore,
     awaited: Mutex<BTreeMap<u64, Awaited>>,
@@ -52,7 +52,7 @@ struct Awaited {
     latest: watch::Sender<api::HeldCall>,
 }
 
-impl Approvals {
+impl HeldCalls {
     pub(crate) fn new(client: Client) -> Self {
         Self {
             client,

@@ -10,7 +10,7 @@ use chancery_connection::Refusal;
 use tokio::runtime::Handle;
 use tokio_util::task::TaskTracker;
 
-use super::{Approvals, refusal, unavailable};
+use super::{HeldCalls, refusal, unavailable};
 use crate::refusals::APPROVAL_UNAVAILABLE;
 
 /// Set just before the first byte of a request is written.
@@ -37,7 +37,7 @@ pub(crate) struct Claim {
     dispatched: Dispatched,
 }
 
-impl Approvals {
+impl HeldCalls {
     /// Claims an approved call for one attempt.
     pub(crate) async fn claim(
         &self,

@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use chancery_credential::Revision;
 
-use crate::approval::{MAX_PENDING_BYTES, PendingRecord, RESERVED_REMOVALS};
 use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Stamped;
+use crate::pending_change::{MAX_PENDING_BYTES, PendingRecord, RESERVED_REMOVALS};
 use crate::state::row::{Row, RowKey};
 use crate::transition::Transition;
 
