@@ -8,7 +8,7 @@ use std::{
     thread,
 };
 
-use chancery_admin::{Failure, run_history::cluster_key, time::DurationArg};
+use chancery_admin::{Failure, local_runs::cluster_key, time::DurationArg};
 use chancery_console::{Console, own_address};
 use chancery_files::managed::{create_private_directory, write_new_private};
 use clap::Args;

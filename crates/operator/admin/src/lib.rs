@@ -20,6 +20,7 @@ pub mod grant;
 pub mod held_call;
 pub mod http_rule;
 pub mod key_file;
+pub mod local_runs;
 pub mod new_file;
 #[cfg(feature = "node")]
 mod node_failures;
@@ -32,7 +33,6 @@ pub mod plain;
 pub mod price;
 pub mod profile;
 pub mod redaction;
-pub mod run_history;
 pub mod shell;
 pub mod similar_names;
 pub mod stop;

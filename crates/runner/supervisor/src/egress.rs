@@ -20,8 +20,8 @@ use tokio::{sync::watch, task::JoinSet, time::timeout};
 use crate::{
     PublishedPort,
     control::Listener,
-    history::History,
     identity::UNKNOWN_KEY,
+    local_run::LocalRunWriter,
     network_changes::{Ports, check_unused},
     published_port::Bound,
     run_record::RunDirectory,
@@ -83,15 +83,15 @@ impl Egress {
         &mut self,
         started: Started,
         record: &RunDirectory,
-        history: Option<History>,
+        local_run: Option<LocalRunWriter>,
         notes: Notes,
     ) -> Result<(), Failure> {
         let failed =
             |error| Failure::local(format_args!("cannot serve the program's network: {error}"));
         let (run, reported) = (record.id(), AtomicUsize::new(0));
         self.network.on_blocked(Box::new(move |host, option| {
-            if let Some(history) = history.as_ref().filter(|_| !is_link_local(host)) {
-                history.add_blocked(host, option);
+            if let Some(local_run) = local_run.as_ref().filter(|_| !is_link_local(host)) {
+                local_run.add_blocked(host, option);
             }
             if !is_link_local(host) && reported.fetch_add(1, Ordering::Relaxed) < MAX_REPORTED_AT_ONCE {
                 // A name lookup does not show the port.

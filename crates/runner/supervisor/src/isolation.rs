@@ -8,9 +8,8 @@ use std::{
 };
 
 use chancery_admin::{
-    Failure, Notes, directories,
+    Failure, Notes, directories, local_runs,
     profile::{IDENTITY_FILE, ROOT_FILE},
-    run_history,
 };
 use chancery_client::{CLIENT_FILE, PlatformAccess};
 use chancery_credential::JOIN_TOKEN_PREFIX;
@@ -164,7 +163,7 @@ impl IsolationOptions {
                     enrolment_files(enrolment),
                     vec![homes],
                     Vec::from_iter(directories::runs()),
-                    Vec::from_iter(run_history::directory()),
+                    Vec::from_iter(local_runs::directory()),
                     Vec::from_iter(directories::personal_cluster()),
                 ]
                 .concat(),

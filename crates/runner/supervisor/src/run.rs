@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{Failure, Kind, Notes, Silent, run_history::LocalRun};
+use chancery_admin::{Failure, Kind, Notes, Silent, local_runs::LocalRun};
 use chancery_client::{Client, RUN_VARIABLE};
 use chancery_proxy::BUDGET_EXHAUSTED;
 use chancery_sandbox::{Running, SandboxSpec};
@@ -21,10 +21,10 @@ use tokio::sync::oneshot;
 use crate::{
     EnrolmentOptions, Instance, InstanceDir, IsolationOptions, daemons,
     egress::Egress,
-    history::History,
     identity,
     isolation::cannot_isolate,
     last_run,
+    local_run::LocalRunWriter,
     program::{Launcher, Program, Signals, endpoint_url},
     recipe::Recipe,
     recovery::recover_killed_runs,
@@ -61,7 +61,7 @@ pub struct RunOptions {
     pub isolation: Option<IsolationOptions>,
     /// Whether to print what the program changed, was refused and spent.
     pub summary: bool,
-    /// Whether this machine's history stores the program's arguments.
+    /// Whether this machine's list of runs stores the program's arguments.
     pub records_command: bool,
     /// Whether the program reaches its model provider directly, with its user's own account.
     pub is_subscription: bool,
@@ -180,22 +180,22 @@ async fn run_in(
     }
     let summary = options.summary.then(|| Summary::begin(options, &prepared));
     let token_use = prepared.tokens.usage.clone();
-    let history = record.filter(|_| prepared.proxy.is_some()).map(|record| {
+    let local_run = record.filter(|_| prepared.proxy.is_some()).map(|record| {
         let run = LocalRun {
             id: record.id(),
             agent: prepared.principal().trim_start_matches("agent:").to_owned(),
             instance: number.load(Ordering::Relaxed),
             ..LocalRun::default()
         };
-        History::begin(options, instance, run)
+        LocalRunWriter::begin(options, instance, run)
     });
-    let end_history = |outcome: String| history.iter().for_each(|it| it.end(outcome.clone()));
-    let record = record.map(|it| (it, history.clone()));
+    let end_local_run = |outcome: String| local_run.iter().for_each(|it| it.end(outcome.clone()));
+    let record = record.map(|it| (it, local_run.clone()));
     let (mut program, isolated) = start(
         options, record, home, instance, &prepared, signals, terminal,
     )
     .await
-    .inspect_err(|failure| end_history(failure.message.clone()))?;
+    .inspect_err(|failure| end_local_run(failure.message.clone()))?;
     let traffic = prepared.proxy.as_ref().map(|it| it.traffic());
     let traffic = traffic.filter(|_| options.recipe().is_some());
     let futile = retries::until_futile(traffic.clone());
@@ -215,7 +215,7 @@ async fn run_in(
         Err(RunError::Terminated(cause))
     };
     let ended = terminal.share(running).await;
-    end_history(match &ended {
+    end_local_run(match &ended {
         Ok(status) => status.to_string(),
         Err(RunError::Terminated(cause) | RunError::Failed(cause)) => cause.message.clone(),
     });
@@ -255,7 +255,7 @@ async fn run_in(
 /// Starts the program. If it is isolated, also returns its sandbox and its network.
 async fn start(
     options: &RunOptions,
-    record: Option<(&RunDirectory, Option<History>)>,
+    record: Option<(&RunDirectory, Option<LocalRunWriter>)>,
     home: &InstanceDir,
     instance: &Instance,
     renewer: &CredentialRenewer,
@@ -273,7 +273,7 @@ async fn start(
         replaced_keys::conceal(&command);
         return Ok((Program::start(command, signals, &temporary).await?, None));
     };
-    let (mut egress, (record, history)) = (renewer.egress().zip(record))
+    let (mut egress, (record, local_run)) = (renewer.egress().zip(record))
         .ok_or_else(|| Failure::local("isolation needs the proxy"))?;
     egress.publish(&isolation.published)?;
     let mut plan = SandboxSpec {
@@ -304,7 +304,7 @@ async fn start(
         notes.note_always(message);
     }
     program.redirect_signals(started.program);
-    egress.serve(started, record, history, notes)?;
+    egress.serve(started, record, local_run, notes)?;
     let running = sandbox.release(move |it| notes.note_always(&format!("warning: {it}")));
     Ok((program, Some((running.map_err(cannot_isolate)?, egress))))
 }

@@ -5,8 +5,8 @@ use std::{cmp::Reverse, collections::BTreeMap, env, path::Path};
 use askama::Template;
 use axum::response::Response;
 use chancery_admin::{
+    local_runs::{self, LocalRun},
     plain::plain,
-    run_history::{self, LocalRun},
 };
 use chancery_client::api;
 use chancery_connection::digest::{Digest, cost};
@@ -46,7 +46,7 @@ impl Context {
     /// This machine's runs, newest first.
     pub(super) async fn local_runs(&self) -> Vec<LocalRun> {
         let key = self.cluster_key.clone();
-        let runs = tokio::task::spawn_blocking(move || run_history::list(&key));
+        let runs = tokio::task::spawn_blocking(move || local_runs::list(&key));
         runs.await.unwrap_or_default()
     }
 }

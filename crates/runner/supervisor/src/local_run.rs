@@ -1,4 +1,4 @@
-//! Keeps a run's entry in this machine's history, which the console shows.
+//! Keeps a run's entry in this machine's list of runs, which the console shows.
 
 use std::{
     env,
@@ -7,7 +7,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use chancery_admin::run_history::{self, LocalRun, cluster_key};
+use chancery_admin::local_runs::{self, LocalRun, cluster_key};
 use chancery_client::Profile;
 use parking_lot::Mutex;
 
@@ -15,9 +15,9 @@ use crate::{Instance, RunOptions};
 
 /// Clones are the same entry. A run works even if it cannot be saved.
 #[derive(Clone)]
-pub(crate) struct History(Arc<Mutex<LocalRun>>);
+pub(crate) struct LocalRunWriter(Arc<Mutex<LocalRun>>);
 
-impl History {
+impl LocalRunWriter {
     /// `run` has the fields that identify the run.
     pub(crate) fn begin(options: &RunOptions, instance: &Instance, run: LocalRun) -> Self {
         let words = options.command.iter();
@@ -53,7 +53,7 @@ impl History {
         let mut run = self.0.lock();
         (run.ended_ms, run.outcome) = (Some(now_ms()), outcome);
         let _ = run.save();
-        run_history::forget_oldest();
+        local_runs::forget_oldest();
     }
 }
 
