@@ -128,6 +128,6 @@ pub use chancery_revocation::{BootTime, Clock, Now, Proof, Reason, Standing};
 
 /// Today's types of the API, for Chancery's own tools. They are not part of the SDK.
 #[doc(hidden)]
-pub use chancery_wire::{UNKNOWN_OPERATION, api};
+pub use chancery_wire::{UNKNOWN_OPERATION, api, cause, released_messages};
 pub use chancery_wire::{headers, reasons, v1};
 pub use tonic::transport::Channel;

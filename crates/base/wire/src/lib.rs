@@ -13,10 +13,14 @@
 #![forbid(unsafe_code)]
 
 mod call_details;
+#[doc(hidden)]
+pub mod cause;
 mod conversions;
 pub mod headers;
 pub mod reasons;
 mod redaction;
+#[doc(hidden)]
+pub mod released_messages;
 
 /// Nested like the protobuf packages, since the generated code refers to other packages by this
 /// path.

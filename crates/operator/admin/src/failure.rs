@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write as _};
 
-use chancery_client::{Error, reasons};
+use chancery_client::{Error, reasons, released_messages::is_about_person};
 use chancery_files::FileError;
 use serde::{Deserialize, Serialize};
 
@@ -159,7 +159,7 @@ fn refused(refusal: chancery_client::Refusal) -> Failure {
         _ if refusal.reason == "NO_CERTIFICATE" => {
             format!("if you use single sign-on, run `chancery login`; otherwise {}", refusal.remedy)
         }
-        _ if refusal.reason == "METHOD_NOT_PERMITTED" && refusal.message.starts_with("person") => {
+        _ if refusal.reason == "METHOD_NOT_PERMITTED" && is_about_person(&refusal.message) => {
             "this command needs an operator's role, and you are logged in as a person: ask an operator".to_owned()
         }
         _ => refusal.remedy,
@@ -314,5 +314,19 @@ mod tests {
             with_instants(message),
             "the registration would end at 1970-01-01T00:01:00Z, which is past"
         );
+    }
+
+    #[test]
+    fn a_person_is_told_to_ask_an_operator_even_by_a_released_node() {
+        for (caller, is_person) in [("person:ann", true), ("agent:person", false)] {
+            let failure = refused(chancery_client::Refusal {
+                code: Code::PermissionDenied,
+                reason: "METHOD_NOT_PERMITTED".to_owned(),
+                message: format!("{caller} may not call /a"),
+                remedy: "authenticate".to_owned(),
+                retry_after: None,
+            });
+            assert_eq!(failure.next != "authenticate", is_person);
+        }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{Error, Refusal, reasons};
+use chancery_client::{Error, Refusal, cause, reasons, released_messages};
 use tonic::Code;
 
 use super::answer::Problem;
@@ -61,9 +61,14 @@ pub(super) fn is_stop(refusal: &Refusal) -> bool {
         | "UNKNOWN_KEY"
         | "REGISTRATION_EXPIRED"
         | "CERTIFICATE_REVOKED" => true,
-        // Each of these codes has several causes, and only the message tells them apart.
-        "SUBJECT_TOKEN_NOT_IN_FORCE" => refusal.message.contains("was revoked"),
-        "PERSON_NOT_GRANTED" => refusal.message.ends_with("is suspended"),
+        "SUBJECT_TOKEN_NOT_IN_FORCE" => match cause::of(&refusal.message) {
+            Some(cause) => cause.ends_with("_REVOKED"),
+            None => released_messages::is_revocation(&refusal.message),
+        },
+        "PERSON_NOT_GRANTED" => match cause::of(&refusal.message) {
+            Some(cause) => cause == reasons::GRANT_SET_SUSPENDED,
+            None => released_messages::is_suspension(&refusal.message),
+        },
         _ => false,
     }
 }
@@ -71,7 +76,6 @@ pub(super) fn is_stop(refusal: &Refusal) -> bool {
 #[cfg(test)]
 mod tests {
     use axum::response::IntoResponse as _;
-    use chancery_client::Reason;
     use http_body_util::BodyExt as _;
     use serde_json::Value;
 
@@ -81,14 +85,20 @@ mod tests {
     async fn only_suspensions_and_revocations_set_stopped_and_every_refusal_has_a_reason() {
         let (denied, exhausted) = (Code::PermissionDenied, Code::ResourceExhausted);
         let subject = "SUBJECT_TOKEN_NOT_IN_FORCE";
-        let revoked = Reason::TokenRevoked.to_string();
-        let expired = Reason::Expired { expires_at: 1 }.to_string();
+        let person = "PERSON_NOT_GRANTED";
         for (code, reason, message, status, stopped) in [
             (denied, "OWNER_SUSPENDED", "", 403, true),
             (denied, "GRANT_SET_SUSPENDED", "", 400, true),
             (Code::Unauthenticated, "UNKNOWN_KEY", "", 403, true),
-            (denied, subject, revoked.as_str(), 403, true),
-            (denied, subject, expired.as_str(), 403, false),
+            // The cause decides, whatever the words are.
+            (denied, subject, "no (AGENT_REVOKED): gone", 403, true),
+            (denied, subject, "no (EXPIRED): was revoked", 403, false),
+            (denied, person, "no (GRANT_SET_SUSPENDED): off", 403, true),
+            (denied, person, "no: `(GRANT_SET_SUSPENDED):`", 403, false),
+            // Released nodes may send no cause.
+            (denied, subject, "no: this token was revoked", 403, true),
+            (denied, subject, "no: the token expired at 1", 403, false),
+            (denied, person, "no: `staff` is suspended", 403, true),
             (denied, "MAY_NOT_ACT", "", 403, false),
             (exhausted, "RATE_LIMITED", "", 429, false),
             (exhausted, "TOO_MANY_REJECTIONS", "", 503, false),

@@ -6,6 +6,7 @@ use chancery_credential::UnverifiedToken;
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_minting::tokens::{AssertionError, AssertionRequest, takes_assertions};
 use chancery_server_replica::parse;
+use chancery_wire::cause;
 use tonic::{Code, Status};
 
 use super::Tokens;
@@ -57,7 +58,7 @@ fn invalid_token(reason: &str, why: impl Display) -> Status {
     refuse(
         Code::PermissionDenied,
         "SUBJECT_TOKEN_NOT_IN_FORCE",
-        format!("the agent's token is not valid ({reason}): {why}"),
+        cause::message("the agent's token is not valid", reason, why),
         "have the agent mint a new token",
     )
 }

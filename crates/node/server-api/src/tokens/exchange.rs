@@ -7,7 +7,7 @@ use chancery_server_federation::identity_providers::{MAY_ACT, ProviderToken, Pur
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_minting::tokens::{Delegator, SignedIn, TokenRequest};
 use chancery_server_replica::{command::rejected, parse};
-use chancery_wire::api;
+use chancery_wire::{api, cause};
 use tonic::{Code, Status};
 
 use super::{
@@ -112,7 +112,7 @@ impl Tokens {
                 return Err(refuse(
                     Code::PermissionDenied,
                     "SUBJECT_TOKEN_NOT_IN_FORCE",
-                    format!("the subject token is not valid ({reason}): {why}"),
+                    cause::message("the subject token is not valid", reason, why),
                     "get a new subject token from the delegating agent",
                 ));
             }

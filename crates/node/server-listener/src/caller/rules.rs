@@ -195,13 +195,19 @@ pub(super) fn registry_is_stale(evidence: &Evidence) -> Refusal {
 }
 
 fn not_permitted(route: &Route, caller: &Identity) -> Refusal {
+    let remedy = match caller {
+        Identity::Person { .. } => "this command needs an operator's role, and you are logged in \
+                                    as a person: ask an operator"
+            .to_owned(),
+        _ => format!(
+            "this method is restricted to {}; authenticate as one of them",
+            route.who
+        ),
+    };
     Refusal::new(
         Code::PermissionDenied,
         "METHOD_NOT_PERMITTED",
         format!("{caller} may not call {}", route.path),
-        format!(
-            "this method is restricted to {}; authenticate as one of them",
-            route.who
-        ),
+        remedy,
     )
 }

@@ -4,6 +4,7 @@ use chancery_credential::{
     Claims, MAX_ACTORS, MAX_ANCESTORS, MAX_GRANT_SETS, MAX_OWNERS, RuleKind, SpiffeId, ToolCalls,
 };
 use chancery_revocation::Reason;
+use chancery_wire::cause;
 use thiserror::Error;
 
 use super::authorize::{Bearer, MintRefusal, TokenRequest};
@@ -11,7 +12,7 @@ use super::authorize::{Bearer, MintRefusal, TokenRequest};
 /// Why a token is not exchanged.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum NotDelegated {
-    #[error("the subject token is not valid: {0}")]
+    #[error("{}", cause::message("the subject token is not valid", .0.code(), .0))]
     NotInForce(Reason),
     #[error("this agent may not exchange the subject token: {}", may_act(.0))]
     MayNotAct(Option<SpiffeId>),
@@ -41,8 +42,16 @@ pub enum NotDelegated {
          or grant set that the provider's earlier rules gave this person"
     )]
     PersonBarred(SpiffeId),
-    #[error("the person's grants do not allow this request: {0}")]
+    #[error("{}", not_granted_to_person(.0))]
     Person(Box<MintRefusal>),
+}
+
+fn not_granted_to_person(refusal: &MintRefusal) -> String {
+    let summary = "the person's grants do not allow this request";
+    match refusal {
+        MintRefusal::GrantSetSuspended(_) => cause::message(summary, refusal.code(), refusal),
+        _ => format!("{summary}: {refusal}"),
+    }
 }
 
 fn may_act(named: &Option<SpiffeId>) -> String {
@@ -218,6 +227,50 @@ pub(crate) fn add_missing<T: Clone + PartialEq>(names: &mut Vec<T>, more: &[T]) 
     for name in more {
         if !names.contains(name) {
             names.push(name.clone());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use chancery_credential::{IssuerNumber, Revision, Subject, TokenId};
+    use chancery_wire::released_messages;
+
+    use super::*;
+
+    fn suspension() -> String {
+        let refusal = MintRefusal::GrantSetSuspended("staff".to_owned());
+        NotDelegated::Person(Box::new(refusal)).to_string()
+    }
+
+    fn revocations() -> [String; 5] {
+        let issuer = IssuerNumber(1);
+        [
+            Reason::TokenRevoked,
+            Reason::IssuerRevoked(issuer),
+            Reason::AncestorRevoked(TokenId::new(issuer, Default::default())),
+            Reason::AncestorIssuerRevoked(issuer),
+            Reason::Watermark {
+                subject: Subject::Everything,
+                watermark: Revision(1),
+            },
+        ]
+        .map(|reason| NotDelegated::NotInForce(reason).to_string())
+    }
+
+    #[test]
+    fn a_suspension_or_revocation_is_sent_as_the_cause() {
+        assert_eq!(cause::of(&suspension()), Some("GRANT_SET_SUSPENDED"));
+        for message in revocations() {
+            assert!(cause::of(&message).unwrap().ends_with("_REVOKED"));
+        }
+    }
+
+    #[test]
+    fn the_wording_that_released_workload_agents_match_is_kept() {
+        assert!(released_messages::is_suspension(&suspension()));
+        for message in revocations() {
+            assert!(released_messages::is_revocation(&message), "{message}");
         }
     }
 }

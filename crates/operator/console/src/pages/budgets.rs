@@ -7,7 +7,10 @@ use askama::Template;
 use axum::{extract::State, response::Response};
 use chancery_admin::budget::syntax::{self, Measure};
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
-use chancery_client::api::{self, budget_key::Subject};
+use chancery_client::{
+    api::{self, budget_key::Subject},
+    released_messages,
+};
 use futures::future::try_join_all;
 use http::StatusCode;
 
@@ -210,32 +213,15 @@ pub(super) fn text(unit: Unit, amount: u64) -> String {
     }
 }
 
-/// Rewords a node's finding about budgets, which says "80 %" however much is spent, and has exact
-/// amounts without a currency before cluster version 19.
+/// A finding about budgets, with its amounts as the tables show them.
 pub(super) fn finding(what: &str) -> String {
-    let Some((head, rest)) = what.split_once(": ") else {
-        return what.to_owned();
-    };
-    let reword = |part: &str| {
-        let (spent, rest) = part.split_once(" of ")?;
-        let (limit, rest) = rest.split_once('/')?;
-        let (limit, unit) = limit.split_once(' ').unwrap_or((limit, "usd"));
+    released_messages::budget_finding(what, |spent, limit, unit| {
         let measure: Measure = format!("{unit}/day").parse().ok()?;
-        let [spent, limit] =
-            [spent, limit].map(|it| measure.limit(it.trim_start_matches('$')).ok());
-        let (spent, limit, unit) = (spent?, limit?, measure.unit());
-        let amounts = format!("{} of {}/{rest}", text(unit, spent), unit.quantity(limit));
+        let (spent, limit) = (measure.limit(spent).ok()?, measure.limit(limit).ok()?);
+        let unit = measure.unit();
+        let amounts = format!("{} of {}", text(unit, spent), unit.quantity(limit));
         Some((amounts, spent >= limit))
-    };
-    let parts = rest.split("; ");
-    let (parts, exhausted): (Vec<_>, Vec<_>) = parts
-        .map(|it| reword(it).unwrap_or_else(|| (it.to_owned(), false)))
-        .unzip();
-    let head = match exhausted.contains(&false) {
-        true => head.replace("reached 80 %", "used at least 80 %"),
-        false => head.replace("reached 80 % of", "exhausted"),
-    };
-    format!("{head}: {}", parts.join("; "))
+    })
 }
 
 fn percent(spent: u64, limit: u64) -> u64 {

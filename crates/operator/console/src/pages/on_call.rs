@@ -7,7 +7,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Redirect, Response},
 };
-use chancery_client::api;
+use chancery_client::{api, released_messages};
 use futures::future::join_all;
 use http::StatusCode;
 
@@ -73,10 +73,9 @@ impl Finding {
             number: finding.number,
             agent: (!finding.agent.is_empty()).then_some(AgentLink(finding.agent)),
             is_alert: finding.alert,
-            // On pages with findings, tokens are model tokens.
             what: match finding.signal.as_str() {
                 "budget" => budgets::finding(&finding.what),
-                _ => finding.what.replace(" token", " credential"),
+                _ => released_messages::finding_with_credentials(&finding.what),
             },
             raised: When::at(finding.raised_ms / 1_000, now),
             slowed_until: slowed

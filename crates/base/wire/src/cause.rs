@@ -1,0 +1,19 @@
+//! The cause of a refusal whose reason code has several: a second reason code.
+//!
+//! The SDK's `Refusal` cannot gain a field, so the code has a fixed position in the message:
+//! `summary (CAUSE): detail`. The words around it can change.
+
+use std::fmt::Display;
+
+/// A message with the reason code `cause`. `summary` must not contain a colon.
+#[must_use]
+pub fn message(summary: &str, cause: &str, detail: impl Display) -> String {
+    format!("{summary} ({cause}): {detail}")
+}
+
+/// The cause in a [`message`]. The detail is ignored, because it can quote the caller.
+#[must_use]
+pub fn of(message: &str) -> Option<&str> {
+    let (summary, _) = message.split_once(':')?;
+    Some(summary.strip_suffix(')')?.rsplit_once('(')?.1)
+}

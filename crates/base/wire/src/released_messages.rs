@@ -1,0 +1,56 @@
+//! Recognizes the sentences that released nodes send or store without a typed cause. No other code
+//! may depend on the wording of a message.
+
+/// Whether a `SUBJECT_TOKEN_NOT_IN_FORCE` message is about a revocation.
+#[must_use]
+pub fn is_revocation(message: &str) -> bool {
+    message.contains("was revoked")
+}
+
+/// Whether a `PERSON_NOT_GRANTED` message is about a suspension.
+#[must_use]
+pub fn is_suspension(message: &str) -> bool {
+    message.ends_with("is suspended")
+}
+
+/// Whether a `METHOD_NOT_PERMITTED` message is about a person.
+#[must_use]
+pub fn is_about_person(message: &str) -> bool {
+    message.starts_with("person")
+}
+
+/// Rewords a stored finding for a page on which tokens are model tokens.
+#[must_use]
+pub fn finding_with_credentials(what: &str) -> String {
+    what.replace(" token", " credential")
+}
+
+/// Rewords a stored finding about budgets, which says "80 %" however much is spent. Its text is
+/// replicated state, so it changes only with the cluster version.
+///
+/// `amounts` takes a budget's spent amount, limit and unit. It returns their text, and whether the
+/// budget is exhausted.
+pub fn budget_finding(
+    what: &str,
+    amounts: impl Fn(&str, &str, &str) -> Option<(String, bool)>,
+) -> String {
+    let Some((head, rest)) = what.split_once(": ") else {
+        return what.to_owned();
+    };
+    let reword = |part: &str| {
+        let (spent, rest) = part.split_once(" of ")?;
+        let (limit, rest) = rest.split_once('/')?;
+        let (limit, unit) = limit.split_once(' ').unwrap_or((limit, "usd"));
+        let [spent, limit] = [spent, limit].map(|it| it.trim_start_matches('$'));
+        let (text, is_exhausted) = amounts(spent, limit, unit)?;
+        Some((format!("{text}/{rest}"), is_exhausted))
+    };
+    let (parts, exhausted): (Vec<_>, Vec<_>) = (rest.split("; "))
+        .map(|it| reword(it).unwrap_or_else(|| (it.to_owned(), false)))
+        .unzip();
+    let head = match exhausted.contains(&false) {
+        true => head.replace("reached 80 %", "used at least 80 %"),
+        false => head.replace("reached 80 % of", "exhausted"),
+    };
+    format!("{head}: {}", parts.join("; "))
+}
