@@ -11,6 +11,8 @@ pub const PREFETCH: &str = "chancery-prefetch";
 /// Request header of a stopped agent, for the call log: the audience, method and tool of a call to a
 /// connection that it got no token for, separated by spaces.
 pub const ATTEMPTED_CALL: &str = "chancery-attempted-call";
+/// Response header of `/readyz`: present while the node is being removed.
+pub const LEAVING: &str = "chancery-leaving";
 /// Standard gRPC request header: the number of previous attempts.
 pub const PREVIOUS_ATTEMPTS: &str = "grpc-previous-rpc-attempts";
 /// Standard gRPC request header: the client's timeout.

@@ -12,6 +12,7 @@ use axum::{
 };
 use chancery_server_api::health::NodeStatus;
 use chancery_server_listener::caller::route::{LIVE_PATH, METRICS_PATH, READY_PATH};
+use chancery_wire::headers::LEAVING;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -81,6 +82,7 @@ async fn ready(State(admin): State<Admin>) -> Response {
     } else {
         (
             StatusCode::SERVICE_UNAVAILABLE,
+            health.leaving.then_some([(LEAVING, "true")]),
             format!("not ready: {}\n", missing.join("; ")),
         )
             .into_response()

@@ -4,6 +4,7 @@ use std::{fs, path::Path, time::Duration};
 
 use chancery_admin::{Failure, Notes, key_file::REQUEST_FILE};
 use chancery_admission::{ADMISSION_FILE, Admission, NodeRequest, data_directory};
+use chancery_client::headers::LEAVING;
 use chancery_files::managed::{create_private_directory, read, replace_public};
 use tokio::time::{sleep, timeout};
 
@@ -147,10 +148,5 @@ pub async fn leave(pod: PodName, namespace: &str) -> Result<(), Failure> {
 async fn is_being_removed() -> reqwest::Result<bool> {
     let client = reqwest::Client::builder().no_proxy().tls_certs_only([]);
     let request = client.timeout(ENDPOINT_DELAY).build()?.get(READY_URL);
-    Ok(request
-        .send()
-        .await?
-        .text()
-        .await?
-        .contains("being removed"))
+    Ok(request.send().await?.headers().contains_key(LEAVING))
 }
