@@ -15,6 +15,7 @@ use chancery_client::{
     api::{self, subject::Subject},
     reasons,
 };
+use chancery_credential::InstanceNumber;
 use clap::Args;
 use serde::Serialize;
 
@@ -230,7 +231,8 @@ pub async fn suspend_subject(
     let mut view = VerbView::new(name, SUSPENDED, false, committed, output);
     view.elsewhere = elsewhere;
     view.derived_agents = Some(answer.derived_agents).filter(|count| *count > 0);
-    let missed = unregistered.and_then(|found| view.note_unregistered(found, output).err());
+    let missed =
+        unregistered.and_then(|found| view.note_unregistered(&subject, found, output).err());
     let bypassed = view.note_other_clusters(others).err();
     view.show(output)?;
     if !view.elsewhere.not_yet.is_empty() {
@@ -432,6 +434,7 @@ impl VerbView {
     /// only in case, or if the lookup for such names failed.
     fn note_unregistered(
         &mut self,
+        subject: &Subject,
         found: Result<Unregistered, Failure>,
         output: Output,
     ) -> Result<(), Failure> {
@@ -440,7 +443,10 @@ impl VerbView {
             return Ok(());
         }
         (self.unknown, self.held) = (true, held(UNKNOWN, output));
-        if self.subject.starts_with("instance ") {
+        if let Subject::GrantSet(name) = subject
+            && let Ok(name) = name.parse()
+            && InstanceNumber::from_set_name(&name).is_some()
+        {
             self.warn(
                 "no running instance has that number; `chancery agent instances AGENT` lists \
                  the running instances",

@@ -72,6 +72,8 @@ pub struct Group {
     pub action: String,
     /// A reason code, a status such as `HTTP 200`, or `result unknown`. Empty without details.
     pub result: String,
+    /// Whether `result` is a status.
+    pub has_status: bool,
     /// Whether the upstream server answered with a status below 400.
     pub is_success: bool,
 }
@@ -125,7 +127,8 @@ impl Digest {
         };
         let details = record.details.as_ref();
         let effect = Effect::of(calls, details);
-        let result = match details.filter(|_| effect != Effect::Refusal) {
+        let forwarded = details.filter(|_| effect != Effect::Refusal);
+        let result = match forwarded {
             Some(details) if !details.error.is_empty() => details.error.clone(),
             Some(details) if details.status == 0 => "result unknown".to_owned(),
             Some(details) => format!("HTTP {}", details.status),
@@ -139,6 +142,7 @@ impl Digest {
             audience: token.audience.clone(),
             action: action(calls, details),
             result,
+            has_status: forwarded.is_some_and(|it| it.error.is_empty() && it.status != 0),
             is_success: details
                 .is_some_and(|it| it.error.is_empty() && (1..400).contains(&it.status)),
         };

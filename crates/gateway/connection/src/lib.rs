@@ -46,7 +46,7 @@ pub use spec::{
     set_api_kind,
 };
 pub use status::{CallError, ConnectionTest, GatewayCaller, GatewayStatus, error_message};
-pub use suggestion::{advice, advice_for_person, delegated_advice};
+pub use suggestion::{advice, advice_for_person, delegated_advice, exact_grant};
 pub use target::{Authority, InvalidTarget, MAX_TARGET_BYTES, Route, Target};
 pub use transport::{Received, enable_keepalive, is_unprocessed};
 

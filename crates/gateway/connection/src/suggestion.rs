@@ -21,7 +21,7 @@ pub fn advice(agent: &str, connection: &str, rules: &[ToolCalls], call: &Call<'_
     let Some(grant) = grant(connection, rules, call) else {
         return no_suggestion(connection);
     };
-    let fill = match grant.contains(&format!("={PLACEHOLDER}")) {
+    let fill = match has_placeholder(&grant) {
         true => format!("replace {PLACEHOLDER} and "),
         false => String::new(),
     };
@@ -64,6 +64,16 @@ pub fn advice_for_person(
         "This run acts for a person, so both the agent {agent} and the grant set `{grant_set}` must \
          allow '{grant}'. Ask a registrar to add it where it is missing"
     )
+}
+
+/// The grant that [`advice`] suggests, unless an operator must fill in a value.
+#[must_use]
+pub fn exact_grant(connection: &str, rules: &[ToolCalls], call: &Call<'_>) -> Option<String> {
+    grant(connection, rules, call).filter(|it| !has_placeholder(it))
+}
+
+fn has_placeholder(grant: &str) -> bool {
+    grant.contains(&format!("={PLACEHOLDER}"))
 }
 
 fn grant(connection: &str, rules: &[ToolCalls], call: &Call<'_>) -> Option<String> {

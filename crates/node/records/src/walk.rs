@@ -335,8 +335,8 @@ impl Walk<'_> {
                 }
                 Step::Deleted(_) | Step::Passed => {}
                 Step::End => break None,
-                Step::Torn => break Some(TORN.to_owned()),
-                Step::Damaged(why) => break Some(why),
+                Step::Torn => break Some(EarlyEnd::Torn),
+                Step::Damaged(why) => break Some(EarlyEnd::Damaged(why)),
             }
         };
         let standing = self.standing_at_end(&reader, next, wrong);
@@ -353,7 +353,7 @@ impl Walk<'_> {
         &mut self,
         reader: &SegmentReader,
         next: Option<&Opening>,
-        wrong: Option<String>,
+        wrong: Option<EarlyEnd>,
     ) -> Standing {
         let segment = reader.header().segment;
         match self.end(reader, next, wrong) {
@@ -369,7 +369,7 @@ impl Walk<'_> {
         &self,
         reader: &SegmentReader,
         next: Option<&Opening>,
-        wrong: Option<String>,
+        wrong: Option<EarlyEnd>,
     ) -> Result<Standing, String> {
         let behind = reader.file_bytes() - reader.offset();
         let Some(next) = next else {
@@ -378,13 +378,12 @@ impl Walk<'_> {
         if next.follows_rollback() {
             return match (reader.closed(), wrong) {
                 (Some(_), None) => Ok(Standing::Closed),
-                (None, None) => Ok(Standing::Cut),
-                (None, Some(why)) if why == TORN => Ok(Standing::Cut),
-                (_, Some(why)) => Err(why),
+                (None, None | Some(EarlyEnd::Torn)) => Ok(Standing::Cut),
+                (_, Some(why)) => Err(why.to_string()),
             };
         }
         if let Some(why) = wrong {
-            return Err(why);
+            return Err(why.to_string());
         }
         let length = next.header.previous.length;
         if reader.offset() < length {
@@ -414,18 +413,17 @@ impl Walk<'_> {
         &self,
         reader: &SegmentReader,
         behind: u64,
-        wrong: Option<String>,
+        wrong: Option<EarlyEnd>,
     ) -> Result<Standing, String> {
-        let torn = wrong.as_deref() == Some(TORN);
         match (reader.closed(), wrong) {
             (None, None) => Ok(Standing::Open { torn_bytes: 0 }),
-            (None, Some(_)) if torn => Ok(Standing::Open { torn_bytes: behind }),
+            (None, Some(EarlyEnd::Torn)) => Ok(Standing::Open { torn_bytes: behind }),
             // Only a start of the node can find out whether the machine went down.
             (None, Some(why)) => Err(format!(
                 "{why}: if the machine lost power, start the node, which then either records the \
                  missing part as a gap or reports it as damage"
             )),
-            (_, Some(why)) => Err(why),
+            (_, Some(why)) => Err(why.to_string()),
             (Some(close), None) if close.ending == Ending::Rotated && !self.is_partial => {
                 if await_segment(self.directory, reader.header().segment + 1, close.at_ms) {
                     return Ok(Standing::Closed);
@@ -459,5 +457,11 @@ pub(super) fn await_segment(directory: &Path, segment: u64, closed_ms: u64) -> b
 const ROTATION_MS: u64 = 5_000;
 const POLL_MS: u8 = 5;
 
-/// Why reading stopped, for a segment that ends within a frame.
-const TORN: &str = "the segment ends in the middle of a frame";
+/// Why a segment could not be read to its end.
+#[derive(Debug, thiserror::Error)]
+enum EarlyEnd {
+    #[error("the segment ends in the middle of a frame")]
+    Torn,
+    #[error("{0}")]
+    Damaged(String),
+}

@@ -102,13 +102,22 @@ impl Failure {
     /// The human-readable text. Control characters from the network are escaped, and secrets
     /// are removed.
     pub fn to_text(&self) -> String {
-        let mut text = format!("chancery: {}", self.kind.label());
+        format!("chancery: {}", self.joined_by("\n  "))
+    }
+
+    /// The same text on one line, without the program's name.
+    pub fn to_line(&self) -> String {
+        self.joined_by("; ")
+    }
+
+    fn joined_by(&self, separator: &str) -> String {
+        let mut text = self.kind.label().to_owned();
         if !self.reason.is_empty() {
             let _ = write!(text, " [{}]", plain(&self.reason));
         }
         let _ = write!(text, ": {}", plain(&self.message));
         if !self.next.is_empty() {
-            let _ = write!(text, "\n  next: {}", plain(&self.next));
+            let _ = write!(text, "{separator}next: {}", plain(&self.next));
         }
         redacted(&text)
     }

@@ -4,7 +4,8 @@
 use chancery_admin::{connection::Registry, evidence::is_active, grant::audience};
 use chancery_client::api;
 use chancery_connection::{
-    AUDIENCE_PREFIX, ApiKind, Authority, Call, Decision, advice, api_kind, decide, once_approved,
+    AUDIENCE_PREFIX, ApiKind, Authority, Call, Decision, api_kind, decide, exact_grant,
+    once_approved,
     operations::{Api, Operation},
     rule_from_message,
 };
@@ -45,10 +46,7 @@ pub(crate) fn remedy(
         if (held.iter()).any(|it| matches!(decide(&once_approved(it), &call), Decision::Allow(_))) {
             return Some(Remedy::Granted);
         }
-        // The gateway's own suggestion. One with a placeholder begins differently.
-        let advice = advice("agent", name, &held.concat(), &call);
-        let grant = advice.strip_prefix("To allow it, run: chancery allow agent '")?;
-        Some(Remedy::Grant(grant.strip_suffix('\'')?.to_owned()))
+        exact_grant(name, &held.concat(), &call).map(Remedy::Grant)
     };
     if api_kind(spec) == ApiKind::Mcp {
         let ([tool], "tools/call") = (details.operations.as_slice(), &*calls.method) else {

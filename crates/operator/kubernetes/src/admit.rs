@@ -20,7 +20,6 @@ use crate::{
     bundles::{self, Bundles},
     certificate_names,
     nodes::{NEEDS_APPROVAL, Nodes, View},
-    one_line,
     plan::{Action, Member, State, next_actions},
     stateful_set::{self, Phase, Pod, PodName, Request},
 };
@@ -141,7 +140,7 @@ pub async fn run(
             Err(failure) if !options.watch && failure.kind != Kind::Outage => {
                 return Err(failure.into());
             }
-            Err(failure) => (vec![one_line(&failure)], POLL),
+            Err(failure) => (vec![failure.to_line()], POLL),
         };
         if !options.watch && reasons.is_empty() {
             notes.note("no pod is waiting");
@@ -175,7 +174,7 @@ impl<A: NodeAdmin> Controller<'_, A> {
         }
         let view = match self.nodes.view(pods.iter()).await {
             Ok(view) => view,
-            Err(failure) => return Ok(Progress::Waiting(vec![one_line(&failure)], POLL)),
+            Err(failure) => return Ok(Progress::Waiting(vec![failure.to_line()], POLL)),
         };
         let state = State {
             replicas,
@@ -195,7 +194,7 @@ impl<A: NodeAdmin> Controller<'_, A> {
             if !self.options.watch && matches!(failure.kind, Kind::Local | Kind::Usage) {
                 return Err(failure);
             }
-            reasons.push(format!("{pod}: {}", one_line(&failure)));
+            reasons.push(format!("{pod}: {}", failure.to_line()));
             if failure.reason == NEEDS_APPROVAL {
                 pause = APPROVAL_POLL;
             }
@@ -213,12 +212,12 @@ impl<A: NodeAdmin> Controller<'_, A> {
             match renewed.and(self.renew_certificates(&state.pods).await) {
                 Ok(()) => self.renew_at = Instant::now() + RENEW_EVERY,
                 Err(failure) if self.options.watch => {
-                    reasons.push(format!("renewal: {}", one_line(&failure)));
+                    reasons.push(format!("renewal: {}", failure.to_line()));
                 }
                 // A node can be a voter before Kubernetes lets kubectl forward a port to its pod.
                 Err(failure) if state.pods.iter().any(|pod| pod.phase == Phase::Joined) => {
                     self.renew_at = Instant::now();
-                    reasons.push(format!("renewal: {}", one_line(&failure)));
+                    reasons.push(format!("renewal: {}", failure.to_line()));
                 }
                 Err(failure) => return Ok(Progress::Failed(failure)),
             }

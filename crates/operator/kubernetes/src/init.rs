@@ -20,7 +20,6 @@ use crate::{
     bundles::{self, Bundles},
     certificate_names,
     nodes::Nodes,
-    one_line,
     secrets::{self, Files},
     stateful_set::{self, Pod, PodName, Request},
 };
@@ -187,7 +186,7 @@ async fn into_secrets(options: &InitOptions<'_>, api: &Api, notes: Notes) -> Res
     let client = loop {
         match nodes.view(stateful_set::pods(api).await?.iter()).await {
             Ok(view) => break view.client,
-            Err(failure) => problems.set(vec![one_line(&failure)]),
+            Err(failure) => problems.set(vec![failure.to_line()]),
         }
         sleep(POLL).await;
     };

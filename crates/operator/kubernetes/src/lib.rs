@@ -57,12 +57,6 @@ impl Problems {
     }
 }
 
-/// A failure on one line.
-fn one_line(failure: &Failure) -> String {
-    let text = failure.to_text();
-    text.trim_start_matches("chancery: ").replace("\n  ", "; ")
-}
-
 /// The names in a node's server certificate: its pod's, the Service's, `localhost` for port
 /// forwarding, and `extra`.
 fn certificate_names(

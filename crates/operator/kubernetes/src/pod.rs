@@ -12,7 +12,6 @@ use crate::{
     POLL, Problems,
     api_server::Api,
     bundles::{self, Bundles},
-    one_line,
     stateful_set::{self, PodName, Report},
 };
 
@@ -116,7 +115,7 @@ pub async fn join(
             Ok(None) => problems.set(vec![format!(
                 "waiting for `chancery kubernetes admit`, with the peer key {key}"
             )]),
-            Err(failure) => problems.set(vec![one_line(&failure)]),
+            Err(failure) => problems.set(vec![failure.to_line()]),
         }
         sleep(POLL).await;
     }

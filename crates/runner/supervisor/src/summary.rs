@@ -196,7 +196,7 @@ fn sections(found: &Digest, traffic: &Traffic) -> Vec<String> {
         .into_iter()
         .partition(|it| it.0.is_success);
     let mut broken = found.groups(Effect::Read);
-    broken.retain(|it| !it.0.is_success && !it.0.result.starts_with("HTTP "));
+    broken.retain(|it| !it.0.is_success && !it.0.has_status);
     let interrupted = traffic.refusals.get(INTERRUPTED).map(|count| {
         format!(
             "{} got no answer from the gateway, and may have been executed and billed",

@@ -110,9 +110,10 @@ impl BudgetView {
         let (measure, usage) = (Measure::of(&key), budget.usage.unwrap_or_default());
         let number = |amount| match measure.unit() {
             _ if !has_usage => Value::Null,
-            Unit::Nanodollars if !output.is_json() => {
-                digest::dollars(amount).replace("under ", "<").into()
-            }
+            Unit::Nanodollars if !output.is_json() => match amount {
+                1..100_000 => "<$0.0001".into(),
+                _ => digest::dollars(amount).into(),
+            },
             unit => exact(unit, amount, output),
         };
         Self {

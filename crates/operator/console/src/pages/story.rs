@@ -220,7 +220,7 @@ fn row(group: &Group, totals: &Totals, connections: &Registry, now: u64) -> Vec<
 }
 
 fn result(group: &Group) -> Cell {
-    let result = match group.result.starts_with("HTTP ") {
+    let result = match group.has_status {
         true => group.result.clone(),
         false => spoken(&group.result),
     };
