@@ -27,11 +27,11 @@ use crate::{
     disk_room::DiskMonitor,
     disk_work::run_blocking,
     election_backoff::ElectionBackoff,
-    enforcement::{EnforcementClient, EnforcementWaits, Enforcer, Process, Reporter},
+    enforcement::{EnforcementClient, Enforcer, Process, Reporter},
     error::StartError,
     freshness::ReadLeases,
     heartbeats::Heartbeats,
-    history::{HistoryBounds, Readers},
+    history::Readers,
     leadership::Leadership,
     log_store::{FirstHeld, LogStore},
     membership::{Members, departure::Departures},
@@ -50,19 +50,18 @@ use crate::{
     propose::{Appender, Forwarder, LeaderLogTime, Proposer},
     published::Published,
     raft::{Raft, StoredMembership},
-    release::{Hold, pair},
+    release::{Hold, Released, pair},
     replication::network::Networks,
     skew::Skew,
     state_machine::{Loaded, StateMachine, load},
-    transfers::Transfers,
     versions::Versions,
 };
 
 /// The open data directory, and the state that was loaded from it.
 struct Opened {
-    directory: DataDirectory,
     log: Log,
     store: StateStore,
+    directory: DataDirectory,
     published: Arc<Published>,
     hold: Hold,
 }
@@ -77,257 +76,318 @@ impl Consensus {
         async move {
             let (hold, released) = pair();
             let opened = open(&options, hold).await?;
-            let node = options.identity.node;
             let membership = opened.published.position.read().membership.clone();
             check_own_key(&options, &membership)?;
-
-            let members = Vec::from_iter(membership.nodes().map(|(_, record)| record));
-            resolve_members(&*options.transport, &members).await;
-            if let Some(record) = membership.get_node(&node.0) {
-                let address = &record.peer_address;
-                if runs_elsewhere(&options.peer, &*options.transport, address).await {
-                    return Err(StartError::RunsElsewhere(node, address.clone()));
-                }
-            }
-
-            let book = Arc::new(PeerBook::new(options.admission, membership));
-            let dialer = Arc::new(Dialer::new(options.peer.clone(), options.transport.clone()));
-
-            let process = Process {
-                incarnation: options.identity.incarnation,
-                start: opened.directory.start(),
-                random: options.process,
-            };
-            let peers = known_peers(&opened.published, node);
-            let last = opened.log.last_index();
-            let last = last.unwrap_or(0).max(opened.published.revision().0);
-            if has_run_elsewhere(peers.into_iter(), &dialer, node, process, last).await {
-                opened.directory.mark_outdated()?;
-                let path = opened.directory.path().to_owned();
-                let node = node.0;
-                return Err(chancery_storage::Error::Outdated { path, node }.into());
-            }
-
-            let transfers = Arc::new(Transfers::default());
-            let awaited = Arc::new(EnforcementWaits::default());
-            let first_held = Arc::new(FirstHeld::of(&opened.log));
-            let election_backoff = ElectionBackoff::new(options.clocks.clone());
-            let stopping = watch::Sender::new(false);
-            let networks = Networks {
-                own: node,
-                first_held: first_held.clone(),
-                dialer: dialer.clone(),
-                book: book.clone(),
-                transfers: transfers.clone(),
-                awaited: awaited.clone(),
-                acceptances: Arc::default(),
-                is_silent: Arc::default(),
-                stopping: stopping.clone(),
-                election_backoff: election_backoff.clone(),
-            };
-            let is_silent = networks.is_silent.clone();
-            let raft = build_raft(
-                &opened,
-                &options.identity,
-                options.timing,
-                options.compaction,
-                options.history,
-                networks.clone(),
-                first_held,
-            )
-            .await?;
-            let leadership = Arc::new(Leadership::new(node, raft.clone(), networks));
-            book.follow(raft.metrics());
-            book.remember(opened.published.clone());
-
-            let Opened {
-                directory,
-                log,
-                store,
-                published,
-                hold,
-            } = opened;
-            let skew = Arc::new(Skew::default());
-            let room = Arc::new(DiskMonitor::new(options.directory));
-            let versions = Arc::new(Versions::default());
-            let enforcement = Arc::new(Enforcer {
-                own: node,
-                process,
-                raft: raft.clone(),
-                published: published.clone(),
-                clocks: options.clocks.clone(),
-                verifiers: options.verifiers,
-                awaited: awaited.clone(),
-                ledger: Mutex::default(),
-                reported: watch::Sender::default(),
-            });
-            let reporter = Arc::new(Reporter {
-                own: node,
-                enforcement: enforcement.clone(),
-                book: book.clone(),
-                dialer: dialer.clone(),
-                wanted: watch::Sender::new(Revision(0)),
-            });
-            let enforcement_client = EnforcementClient {
-                own: node,
-                enforcement: enforcement.clone(),
-                book: book.clone(),
-                dialer: dialer.clone(),
-            };
-            let read_leases = Arc::new(ReadLeases {
-                own: node,
-                enforcement: enforcement.clone(),
-                raft: raft.clone(),
-                leadership: leadership.clone(),
-                published: published.clone(),
-                book: book.clone(),
-                dialer: dialer.clone(),
-                clocks: options.clocks.clone(),
-                skew: skew.clone(),
-                room: room.clone(),
-                versions: versions.clone(),
-                comparison: Comparison::default(),
-                compare_at: Mutex::new(None),
-                default_tick: default_tick(options.timing),
-                proved: watch::Sender::new(None),
-                current_tick: watch::Sender::new(Duration::ZERO),
-                requested: Arc::default(),
-                awaited: Arc::default(),
-                last_failure: Mutex::new(None),
-                greatest_read_index: AtomicU64::new(0),
-                withdrawn: AtomicBool::new(false),
-            });
-            let (appender, appending) = Appender::new(raft.clone(), options.clocks.clone());
-            let (forwarder, forwarding) = Forwarder::new(options.clocks.clone());
-            let proposer = Arc::new(Proposer {
-                own: node,
-                raft: raft.clone(),
-                published: published.clone(),
-                book: book.clone(),
-                dialer: dialer.clone(),
-                clocks: options.clocks.clone(),
-                entropy: options.entropy,
-                skew: skew.clone(),
-                precheck: Precheck::new(published.clone(), read_leases.clone()),
-                awaited,
-                leadership: leadership.clone(),
-                budget: Budget::default(),
-                appender,
-                forwarder,
-                counted: LeaderLogTime::default(),
-                room: room.clone(),
-                versions: versions.clone(),
-            });
-            let heartbeat_ms = options.timing.heartbeat_ms;
-            let heartbeats = Heartbeats::new(
-                node,
-                raft.clone(),
-                published.clone(),
-                heartbeat_ms,
-                is_silent,
-            );
-            let heartbeats = Arc::new(heartbeats);
-            let members = Arc::new(Members {
-                own: node,
-                raft: raft.clone(),
-                leadership,
-                published: published.clone(),
-                book: book.clone(),
-                dialer: dialer.clone(),
-                clocks: options.clocks,
-                turn: tokio::sync::Mutex::new(()),
-                transferred: Mutex::default(),
-                departures: Departures::default(),
-                skew,
-                flushed: log.flushed().clone(),
-                heartbeats: heartbeats.clone(),
-            });
-            let connections = VoterConnections {
-                own: node,
-                raft: raft.clone(),
-                book: book.clone(),
-                dialer: dialer.clone(),
-            };
-            let introduction = Introduction {
-                own: node,
-                book: book.clone(),
-                dialer: dialer.clone(),
-                proved: read_leases.proved.subscribe(),
-            };
-            let history = Mutex::new(Some((store.clone(), hold.clone())));
-            let peers = Peers {
-                raft: raft.clone(),
-                book,
-                store,
-                flushed: log.flushed().clone(),
-                read_leases: read_leases.clone(),
-                proposer: proposer.clone(),
-                enforcement,
-                reporter: reporter.clone(),
-                election_backoff,
-                asking: Arc::default(),
-                members: members.clone(),
-                receiving: Arc::new(Semaphore::new(1)),
-                transfers: transfers.clone(),
-                handlers: options.handlers,
-                _hold: hold,
-            };
-            let server = serve(
-                peers,
-                &options.peer,
-                options.transport,
-                stopping.subscribe(),
-            )?;
-            raft.run();
-            let task_ended = watch::Sender::new(false);
-            let tasks = vec![
-                spawn_guarded(&task_ended, server),
-                spawn_guarded(&task_ended, appending),
-                spawn_guarded(&task_ended, forwarding),
-                spawn_guarded(&task_ended, read_leases.clone().run()),
-                spawn_guarded(&task_ended, reporter.clone().run()),
-                spawn_guarded(
-                    &task_ended,
-                    read_leases.enforcement.clone().begin_each_term(),
-                ),
-                spawn_guarded(&task_ended, introduction.run()),
-                spawn_guarded(&task_ended, connections.run()),
-                spawn_guarded(&task_ended, members.clone().complete_joint_changes()),
-                spawn_guarded(&task_ended, members.clone().step_down_when_unfit()),
-                spawn_guarded(&task_ended, heartbeats.run()),
-                spawn_guarded(&task_ended, room.watch()),
-                spawn_guarded(
-                    &task_ended,
-                    record_applied_revision(published.clone(), directory.reached()),
-                ),
-            ];
-            let inner = Inner {
-                node,
-                peer_public_key: options.peer.spki().to_vec(),
-                raft,
-                published,
-                read_leases,
-                proposer,
-                members,
-                reporter,
-                enforcement_client,
-                history,
-                readers: Readers::default(),
-                history_bounds: options.history,
-                dialer,
-                failure: directory.failure().clone(),
-                reached: directory.reached(),
-                log: log.gauge(),
-                transfers,
-                stopping,
-                task_ended,
-                running: Mutex::new(Some(Running { tasks, released })),
-            };
+            check_not_running(&options, &membership).await?;
+            let networks = networks(&options, &opened, membership);
+            check_not_outdated(&options, &opened, &networks.dialer).await?;
+            let raft = build_raft(&options, &opened, networks.clone()).await?;
+            let inner = Assembly::new(options, opened, networks, raft).run(released)?;
             Ok(Self {
                 inner: Shared::new(inner),
             })
         }
         .boxed()
+    }
+}
+
+/// What the components around Raft share.
+struct Assembly {
+    options: Options,
+    opened: Opened,
+    networks: Networks,
+    raft: Raft,
+    leadership: Arc<Leadership>,
+    skew: Arc<Skew>,
+    room: Arc<DiskMonitor>,
+    versions: Arc<Versions>,
+}
+
+impl Assembly {
+    fn new(options: Options, opened: Opened, networks: Networks, raft: Raft) -> Self {
+        let leadership = Leadership::new(networks.own, raft.clone(), networks.clone());
+        networks.book.follow(raft.metrics());
+        networks.book.remember(opened.published.clone());
+        Self {
+            leadership: Arc::new(leadership),
+            skew: Arc::default(),
+            room: Arc::new(DiskMonitor::new(options.directory.clone())),
+            versions: Arc::default(),
+            options,
+            opened,
+            networks,
+            raft,
+        }
+    }
+
+    /// Builds the components, and starts Raft and their tasks.
+    fn run(mut self, released: Released) -> Result<Inner, StartError> {
+        let enforcement = self.enforcer();
+        let reporter = self.reporter(&enforcement);
+        let read_leases = self.read_leases(&enforcement);
+        let (appender, appending) = Appender::new(self.raft.clone(), self.options.clocks.clone());
+        let (forwarder, forwarding) = Forwarder::new(self.options.clocks.clone());
+        let proposer = self.proposer(&read_leases, appender, forwarder);
+        let members = self.members();
+        let introduction = self.introduction(&read_leases);
+        let peers = self.peers(&read_leases, &proposer, &reporter, &members);
+        let (transport, stopping) = (
+            self.options.transport.clone(),
+            self.networks.stopping.subscribe(),
+        );
+        let server = serve(peers, &self.options.peer, transport, stopping)?;
+        self.raft.run();
+        let task_ended = watch::Sender::new(false);
+        let reached = self.opened.directory.reached();
+        let recording = record_applied_revision(self.opened.published.clone(), reached.clone());
+        let tasks = vec![
+            spawn_guarded(&task_ended, server),
+            spawn_guarded(&task_ended, appending),
+            spawn_guarded(&task_ended, forwarding),
+            spawn_guarded(&task_ended, read_leases.clone().run()),
+            spawn_guarded(&task_ended, reporter.clone().run()),
+            spawn_guarded(&task_ended, enforcement.clone().begin_each_term()),
+            spawn_guarded(&task_ended, introduction.run()),
+            spawn_guarded(&task_ended, self.voter_connections().run()),
+            spawn_guarded(&task_ended, members.clone().complete_joint_changes()),
+            spawn_guarded(&task_ended, members.clone().step_down_when_unfit()),
+            spawn_guarded(&task_ended, members.heartbeats.clone().run()),
+            spawn_guarded(&task_ended, self.room.watch()),
+            spawn_guarded(&task_ended, recording),
+        ];
+        Ok(Inner {
+            node: self.networks.own,
+            peer_public_key: self.options.peer.spki().to_vec(),
+            raft: self.raft,
+            published: self.opened.published,
+            read_leases,
+            proposer,
+            members,
+            reporter,
+            enforcement_client: EnforcementClient {
+                own: self.networks.own,
+                enforcement,
+                book: self.networks.book,
+                dialer: self.networks.dialer.clone(),
+            },
+            history: Mutex::new(Some((self.opened.store, self.opened.hold))),
+            readers: Readers::default(),
+            history_bounds: self.options.history,
+            dialer: self.networks.dialer,
+            failure: self.opened.directory.failure().clone(),
+            reached,
+            log: self.opened.log.gauge(),
+            transfers: self.networks.transfers,
+            stopping: self.networks.stopping,
+            task_ended,
+            running: Mutex::new(Some(Running { tasks, released })),
+        })
+    }
+
+    fn enforcer(&self) -> Arc<Enforcer> {
+        Arc::new(Enforcer {
+            own: self.networks.own,
+            process: process(&self.options, &self.opened),
+            raft: self.raft.clone(),
+            published: self.opened.published.clone(),
+            clocks: self.options.clocks.clone(),
+            verifiers: self.options.verifiers.clone(),
+            awaited: self.networks.awaited.clone(),
+            ledger: Mutex::default(),
+            reported: watch::Sender::default(),
+        })
+    }
+
+    fn reporter(&self, enforcement: &Arc<Enforcer>) -> Arc<Reporter> {
+        Arc::new(Reporter {
+            own: self.networks.own,
+            enforcement: enforcement.clone(),
+            book: self.networks.book.clone(),
+            dialer: self.networks.dialer.clone(),
+            wanted: watch::Sender::new(Revision(0)),
+        })
+    }
+
+    fn read_leases(&self, enforcement: &Arc<Enforcer>) -> Arc<ReadLeases> {
+        Arc::new(ReadLeases {
+            own: self.networks.own,
+            enforcement: enforcement.clone(),
+            raft: self.raft.clone(),
+            leadership: self.leadership.clone(),
+            published: self.opened.published.clone(),
+            book: self.networks.book.clone(),
+            dialer: self.networks.dialer.clone(),
+            clocks: self.options.clocks.clone(),
+            skew: self.skew.clone(),
+            room: self.room.clone(),
+            versions: self.versions.clone(),
+            comparison: Comparison::default(),
+            compare_at: Mutex::new(None),
+            default_tick: default_tick(self.options.timing),
+            proved: watch::Sender::new(None),
+            current_tick: watch::Sender::new(Duration::ZERO),
+            requested: Arc::default(),
+            awaited: Arc::default(),
+            last_failure: Mutex::new(None),
+            greatest_read_index: AtomicU64::new(0),
+            withdrawn: AtomicBool::new(false),
+        })
+    }
+
+    fn proposer(
+        &self,
+        read_leases: &Arc<ReadLeases>,
+        appender: Appender,
+        forwarder: Forwarder,
+    ) -> Arc<Proposer> {
+        Arc::new(Proposer {
+            own: self.networks.own,
+            raft: self.raft.clone(),
+            published: self.opened.published.clone(),
+            book: self.networks.book.clone(),
+            dialer: self.networks.dialer.clone(),
+            clocks: self.options.clocks.clone(),
+            entropy: self.options.entropy.clone(),
+            skew: self.skew.clone(),
+            precheck: Precheck::new(self.opened.published.clone(), read_leases.clone()),
+            awaited: self.networks.awaited.clone(),
+            leadership: self.leadership.clone(),
+            budget: Budget::default(),
+            appender,
+            forwarder,
+            counted: LeaderLogTime::default(),
+            room: self.room.clone(),
+            versions: self.versions.clone(),
+        })
+    }
+
+    fn members(&self) -> Arc<Members> {
+        let heartbeats = Heartbeats::new(
+            self.networks.own,
+            self.raft.clone(),
+            self.opened.published.clone(),
+            self.options.timing.heartbeat_ms,
+            self.networks.is_silent.clone(),
+        );
+        Arc::new(Members {
+            own: self.networks.own,
+            raft: self.raft.clone(),
+            leadership: self.leadership.clone(),
+            published: self.opened.published.clone(),
+            book: self.networks.book.clone(),
+            dialer: self.networks.dialer.clone(),
+            clocks: self.options.clocks.clone(),
+            turn: tokio::sync::Mutex::new(()),
+            transferred: Mutex::default(),
+            departures: Departures::default(),
+            skew: self.skew.clone(),
+            flushed: self.opened.log.flushed().clone(),
+            heartbeats: Arc::new(heartbeats),
+        })
+    }
+
+    fn voter_connections(&self) -> VoterConnections {
+        VoterConnections {
+            own: self.networks.own,
+            raft: self.raft.clone(),
+            book: self.networks.book.clone(),
+            dialer: self.networks.dialer.clone(),
+        }
+    }
+
+    fn introduction(&self, read_leases: &ReadLeases) -> Introduction {
+        Introduction {
+            own: self.networks.own,
+            book: self.networks.book.clone(),
+            dialer: self.networks.dialer.clone(),
+            proved: read_leases.proved.subscribe(),
+        }
+    }
+
+    /// The service for peers, which takes the handlers out of the options.
+    fn peers(
+        &mut self,
+        read_leases: &Arc<ReadLeases>,
+        proposer: &Arc<Proposer>,
+        reporter: &Arc<Reporter>,
+        members: &Arc<Members>,
+    ) -> Peers {
+        Peers {
+            raft: self.raft.clone(),
+            book: self.networks.book.clone(),
+            store: self.opened.store.clone(),
+            flushed: self.opened.log.flushed().clone(),
+            read_leases: read_leases.clone(),
+            proposer: proposer.clone(),
+            enforcement: reporter.enforcement.clone(),
+            reporter: reporter.clone(),
+            election_backoff: self.networks.election_backoff.clone(),
+            asking: Arc::default(),
+            members: members.clone(),
+            receiving: Arc::new(Semaphore::new(1)),
+            transfers: self.networks.transfers.clone(),
+            handlers: std::mem::take(&mut self.options.handlers),
+            _hold: self.opened.hold.clone(),
+        }
+    }
+}
+
+/// Checks that no other process answers as this node at its address.
+async fn check_not_running(
+    options: &Options,
+    membership: &StoredMembership,
+) -> Result<(), StartError> {
+    let node = options.identity.node;
+    let members = Vec::from_iter(membership.nodes().map(|(_, record)| record));
+    resolve_members(&*options.transport, &members).await;
+    if let Some(record) = membership.get_node(&node.0) {
+        let address = &record.peer_address;
+        if runs_elsewhere(&options.peer, &*options.transport, address).await {
+            return Err(StartError::RunsElsewhere(node, address.clone()));
+        }
+    }
+    Ok(())
+}
+
+/// Checks that no peer knows a later run of this node, and marks the data directory if one does.
+async fn check_not_outdated(
+    options: &Options,
+    opened: &Opened,
+    dialer: &Arc<Dialer>,
+) -> Result<(), StartError> {
+    let (node, process) = (options.identity.node, process(options, opened));
+    let peers = known_peers(&opened.published, node);
+    let last = opened.log.last_index();
+    let last = last.unwrap_or(0).max(opened.published.revision().0);
+    if has_run_elsewhere(peers.into_iter(), dialer, node, process, last).await {
+        opened.directory.mark_outdated()?;
+        let path = opened.directory.path().to_owned();
+        let node = node.0;
+        return Err(chancery_storage::Error::Outdated { path, node }.into());
+    }
+    Ok(())
+}
+
+fn process(options: &Options, opened: &Opened) -> Process {
+    Process {
+        incarnation: options.identity.incarnation,
+        start: opened.directory.start(),
+        random: options.process,
+    }
+}
+
+fn networks(options: &Options, opened: &Opened, membership: StoredMembership) -> Networks {
+    Networks {
+        own: options.identity.node,
+        book: Arc::new(PeerBook::new(options.admission.clone(), membership)),
+        dialer: Arc::new(Dialer::new(options.peer.clone(), options.transport.clone())),
+        first_held: Arc::new(FirstHeld::of(&opened.log)),
+        transfers: Arc::default(),
+        awaited: Arc::default(),
+        acceptances: Arc::default(),
+        is_silent: Arc::default(),
+        stopping: watch::Sender::new(false),
+        election_backoff: ElectionBackoff::new(options.clocks.clone()),
     }
 }
 
@@ -398,21 +458,18 @@ async fn open(options: &Options, hold: Hold) -> Result<Opened, StartError> {
 }
 
 async fn build_raft(
+    options: &Options,
     opened: &Opened,
-    identity: &crate::options::DirectoryIdentity,
-    timing: Timing,
-    compaction: crate::options::Compaction,
-    history: HistoryBounds,
     networks: Networks,
-    first_held: Arc<FirstHeld>,
 ) -> Result<Raft, StartError> {
+    let identity = options.identity;
     let settings = opened.published.directory.settings();
-    let timing = settings.map_or(timing, |settings| replicated(&settings));
-    let config = raft_config(identity.lineage, timing, compaction)?;
+    let timing = settings.map_or(options.timing, |settings| replicated(&settings));
+    let config = raft_config(identity.lineage, timing, options.compaction)?;
     let log_store = LogStore::new(
         opened.log.clone(),
         Some(opened.store.clone()),
-        first_held,
+        networks.first_held.clone(),
         networks.election_backoff.clone(),
         opened.hold.clone(),
     );
@@ -422,7 +479,7 @@ async fn build_raft(
         Some(opened.log.flushed().clone()),
         identity.lineage,
         not_before(opened),
-        history,
+        options.history,
         opened.hold.clone(),
     )?;
     Raft::build(
