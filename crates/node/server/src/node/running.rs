@@ -23,7 +23,7 @@ use chancery_server_federation::{
     trust_domains::{EndpointIdentity, refresh_bundles},
 };
 use chancery_server_listener::{
-    caller::Callers,
+    caller::{Callers, Quotas},
     listener::{Limits, Listener},
     rate_limit::Rates,
     scheduler::FairScheduler,
@@ -83,6 +83,34 @@ pub(crate) struct Running {
     single_use: Arc<SingleUse<SystemClock>>,
 }
 
+/// What the steps of [`Running::start`] share.
+struct Startup<'a> {
+    config: &'a Config,
+    installed: &'a InstalledNode,
+    process: u64,
+    followers: Followers,
+    threads: &'a Threads,
+}
+
+/// The components whose tasks start after the router has taken the rest.
+struct Background {
+    handover: Arc<Handover>,
+    provider_keys: Arc<ProviderKeys>,
+    certificates: Arc<Certificates>,
+    federated_clusters: Arc<FederatedClusters>,
+}
+
+impl Background {
+    fn of(components: &Components) -> Self {
+        Self {
+            handover: components.handover.clone(),
+            provider_keys: components.provider_keys.clone(),
+            certificates: components.certificates.clone(),
+            federated_clusters: components.federated_clusters.clone(),
+        }
+    }
+}
+
 impl Running {
     pub(crate) async fn start(
         config: &Config,
@@ -90,217 +118,33 @@ impl Running {
         process: u64,
         draw_seed: SeedSource,
         consensus: &Consensus,
-        Followers {
-            recent,
-            subscriptions,
-            single_use,
-            status_lists,
-            activity,
-            escrow,
-            forwarded,
-            calls: local_calls,
-            handover_requests,
-            previews,
-        }: Followers,
-        Threads { raft, api, reports }: &Threads,
+        followers: Followers,
+        threads: &Threads,
     ) -> Result<Self, ServeError> {
-        let task_ended = CancellationToken::new();
-        let records = start_records(config, process, consensus, &task_ended)?;
-        let records_heads = LogHeads::of(
-            consensus.clone(),
-            records.recorder().clone(),
-            config.data_dir.join(RECORDS_DIRECTORY),
-        );
-        let name = &installed.admission().name;
-        let directory = config.data_dir.join(CALLS_DIRECTORY);
-        let node = (consensus.node(), name.to_string());
-        let logs = LogStore::open(&config.data_dir, node.0, &config.records, &config.calls);
-        let logs = Arc::new(logs.map_err(|source| ServeError::System {
-            what: "access to `records/inherited` and `calls/inherited`",
-            source,
-        })?);
-        let searches = reports.handle().clone();
-        let opened = local_calls.open(&directory, &config.calls, node, logs.clone(), searches);
-        opened.map_err(|source| ServeError::System {
-            what: "threads",
-            source,
-        })?;
+        let startup = Startup {
+            config,
+            installed,
+            process,
+            followers,
+            threads,
+        };
+        let api = &threads.api;
         let scheduler = FairScheduler::new(config.api_threads);
-        let replica = Replica {
-            consensus: consensus.clone(),
-        };
-        let report_threads = reports.metrics().num_workers();
-        let calls = Calls::new(
-            replica.clone(),
-            scheduler.clone(),
-            report_threads,
-            local_calls.clone(),
-        );
-        let handover = Arc::new(Handover::new(replica.clone(), logs, api.handle().clone()));
-        handover_requests.serve(&handover);
-        let running = Self {
-            consensus: consensus.clone(),
-            draining: Draining::default(),
-            stop_listener: CancellationToken::new(),
-            stop_issuer: CancellationToken::new(),
-            stop_rest: CancellationToken::new(),
-            task_ended,
-            listener: TaskTracker::new(),
-            issuer: TaskTracker::new(),
-            rest: TaskTracker::new(),
-            records,
-            records_heads: Arc::new(records_heads),
-            activity: activity.clone(),
-            calls: Arc::new(calls),
-            records_directory: config.data_dir.join(RECORDS_DIRECTORY),
-            single_use: single_use.clone(),
-        };
-        let signer = Arc::new(Signer::default());
-        let stops_signer = signer.clone();
-        let status = NodeStatus {
-            consensus: consensus.clone(),
-            signer: signer.clone(),
-            records: running.records.recorder().clone(),
-            records_keep: Duration::from_secs(config.records.keep_seconds),
-            draining: running.draining.clone(),
-            established_issuers: EstablishedIssuers::default(),
-        };
+        let (running, handover) = Self::open_logs(&startup, consensus, &scheduler)?;
         let identity = tls::ServerIdentity::load(installed.server_identity_files())?;
         let (limits, bounds) = open_files::bounds(config.service_share_percent);
         let public = bind_public(config, &identity, limits).await?;
-        let callers = Callers::new(
-            Arc::new(Principals(
-                consensus.clone(),
-                activity.clone(),
-                local_calls.clone(),
-            )),
-            Arc::new(SystemClock),
-            bounds,
-            process,
-        );
-        subscriptions.serve(consensus.view().clone(), SystemClock::boot());
-        let kubernetes = Arc::new(KubernetesAccess {
-            server: config.kubernetes_server.clone(),
-            token_file: config.kubernetes_token.clone(),
-        });
-        let provider_keys = Arc::new(ProviderKeys::new(kubernetes.clone()));
-        let records_directory = config.data_dir.join(RECORDS_DIRECTORY);
-        let certificates = Arc::new(Certificates::new(&config.data_dir, consensus)?);
-        let federated_clusters = Arc::new(FederatedClusters::default());
-        let has_new_key = federated_clusters.has_new_key.clone();
-        let components = Components {
-            replica,
-            minter: Arc::new(Minter {
-                view: consensus.view().clone(),
-                directory: consensus.directory().clone(),
-                signer: signer.clone(),
-                records: running.records.recorder().clone(),
-                rates: Rates::new(SystemClock),
-                throttles: Throttles::default(),
-                single_use: single_use.clone(),
-                status_lists: status_lists.clone(),
-                clock: SystemClock,
-            }),
-            scheduler,
-            callers: callers.clone(),
-            status: status.clone(),
-            recent: recent.clone(),
-            subscriptions: subscriptions.clone(),
-            provider_keys: provider_keys.clone(),
-            reviewer: TokenReviewer(kubernetes),
-            assertions_for_endpoints: config.assertions_for_endpoints,
-            federated_clusters,
-            certificates: certificates.clone(),
-            directory: config.data_dir.clone(),
-            activity,
-            calls: running.calls.clone(),
-            handover: handover.clone(),
-            previews,
-            records_heads: running.records_heads.clone(),
-            checkpoint_key: CheckpointKey::load(&config.data_dir)?,
-            forwarded,
-            runtime: api.handle().clone(),
-            reports_runtime: reports.handle().clone(),
-        };
-        let prometheus = metrics::install()?;
-        running.spawn(api, metrics::run_upkeep(prometheus.clone()));
-        running.spawn(api, peer_names::keep_resolved(consensus.clone()));
-        if let Some(exporter) = traces::install(&config.traces, name.as_str()) {
-            let sending = exporter.run(running.stop_rest.clone());
-            running.rest.spawn_on(sending, api.handle());
-        }
-        let admin = Admin {
-            status: status.clone(),
-            prometheus,
-            gauges: Gauges {
-                consensus: consensus.clone(),
-                data_dir: config.data_dir.clone(),
-                status: status.clone(),
-                recent,
-                subscriptions,
-                callers: callers.clone(),
-            },
-        };
+        let components = running.components(&startup, scheduler, handover, bounds)?;
+        let admin = running.start_telemetry(&startup, &components)?;
+        let (callers, status) = (components.callers.clone(), components.status.clone());
         running
             .serve_bundle(config, &components, callers.clone(), api)
             .await?;
+        let background = Background::of(&components);
         let (routes, reporter) = router(components, admin::routes(admin.clone()))?;
         running.serve_admin(config, admin, api).await?;
-
-        let commands = || -> Result<_, AdmissionError> {
-            Ok(IssuerCommands {
-                consensus: consensus.clone(),
-                peer_key: installed.peer_signing_key()?,
-                process,
-            })
-        };
-        let sealing = Sealing {
-            data_dir: config.data_dir.clone(),
-            outside_key: config.sealing_key()?,
-        };
-        let seeds = start::seeds();
-        let lasting = PersistentIssuers::new(commands()?, signer.clone(), escrow, seeds, sealing);
-        let lasting = running.guarded(lasting.run(running.stop_issuer.clone()));
-        running.issuer.spawn_on(lasting, api.handle());
-        let manager = IssuerManager {
-            commands: commands()?,
-            signer,
-            draw_seed,
-            started: SystemClock::boot(),
-        };
-        let issuing = running.guarded(manager.run(running.stop_issuer.clone()));
-        running.issuer.spawn_on(issuing, raft.handle());
-        running.spawn(raft, maintenance::run(consensus.clone()));
-        running.spawn(api, instance_renewal::run(consensus.clone()));
-        running.spawn(api, running.records_heads.clone().run());
-        running.spawn(api, running.calls.clone().run());
-        let recorder = running.records.recorder().clone();
-        let heads = running.records_heads.clone();
-        running.spawn(api, handover.run(recorder.clone(), heads, local_calls));
-        running.spawn(api, follow_cluster_version(consensus.clone(), recorder));
-        let following = running.activity.clone().run(
-            consensus.clone(),
-            running.records.recorder().clone(),
-            process,
-            running.records_directory.clone(),
-        );
-        running.spawn(api, following);
-        let stopping =
-            propagate_suspensions(consensus.clone(), stops_signer, provider_keys.clone());
-        running.spawn(api, stopping);
-        running.spawn(api, provider_keys.run(consensus.clone()));
-        let recalled = status_lists.run(records_directory.clone(), consensus.clone());
-        running.spawn(api, recalled);
-        running.spawn(api, refresh_bundles(consensus.clone(), has_new_key));
-        running.spawn(api, certificates.run(records_directory, consensus.clone()));
-        running.spawn(
-            api,
-            registry::revalidate_streams(consensus.clone(), callers.clone()),
-        );
-        running.spawn(
-            api,
-            status.established_issuers.clone().run(consensus.clone()),
-        );
+        running.start_signing_keys(&startup, status.signer.clone(), draw_seed)?;
+        running.start_background(&startup, background, &status, &callers);
         running.spawn(api, health::grpc::report(status, reporter));
         running.spawn(api, tls::follow_files(identity));
         let stop = running.stop_listener.clone();
@@ -313,6 +157,266 @@ impl Running {
         chancery_keystore::disable_prompts();
         info!(api = %config.api_listen, peers = %config.peer_listen, "serving");
         Ok(running)
+    }
+
+    /// Opens the issuance log, the call log and the logs that removed nodes handed over.
+    fn open_logs(
+        startup: &Startup<'_>,
+        consensus: &Consensus,
+        scheduler: &FairScheduler,
+    ) -> Result<(Self, Arc<Handover>), ServeError> {
+        let (config, followers) = (startup.config, &startup.followers);
+        let Threads { api, reports, .. } = startup.threads;
+        let task_ended = CancellationToken::new();
+        let records = start_records(config, startup.process, consensus, &task_ended)?;
+        let records_heads = LogHeads::of(
+            consensus.clone(),
+            records.recorder().clone(),
+            config.data_dir.join(RECORDS_DIRECTORY),
+        );
+        let name = &startup.installed.admission().name;
+        let directory = config.data_dir.join(CALLS_DIRECTORY);
+        let node = (consensus.node(), name.to_string());
+        let logs = LogStore::open(&config.data_dir, node.0, &config.records, &config.calls);
+        let logs = Arc::new(logs.map_err(|source| ServeError::System {
+            what: "access to `records/inherited` and `calls/inherited`",
+            source,
+        })?);
+        let searches = reports.handle().clone();
+        let opened = followers
+            .calls
+            .open(&directory, &config.calls, node, logs.clone(), searches);
+        opened.map_err(|source| ServeError::System {
+            what: "threads",
+            source,
+        })?;
+        let replica = Replica {
+            consensus: consensus.clone(),
+        };
+        let report_threads = reports.metrics().num_workers();
+        let calls = Calls::new(
+            replica.clone(),
+            scheduler.clone(),
+            report_threads,
+            followers.calls.clone(),
+        );
+        let handover = Arc::new(Handover::new(replica.clone(), logs, api.handle().clone()));
+        followers.handover_requests.serve(&handover);
+        let running = Self {
+            consensus: consensus.clone(),
+            draining: Draining::default(),
+            stop_listener: CancellationToken::new(),
+            stop_issuer: CancellationToken::new(),
+            stop_rest: CancellationToken::new(),
+            task_ended,
+            listener: TaskTracker::new(),
+            issuer: TaskTracker::new(),
+            rest: TaskTracker::new(),
+            records,
+            records_heads: Arc::new(records_heads),
+            activity: followers.activity.clone(),
+            calls: Arc::new(calls),
+            records_directory: config.data_dir.join(RECORDS_DIRECTORY),
+            single_use: followers.single_use.clone(),
+        };
+        Ok((running, handover))
+    }
+
+    /// Builds the parts that the API's handlers use.
+    fn components(
+        &self,
+        startup: &Startup<'_>,
+        scheduler: FairScheduler,
+        handover: Arc<Handover>,
+        bounds: Quotas,
+    ) -> Result<Components, ServeError> {
+        let (config, followers, consensus) = (startup.config, &startup.followers, &self.consensus);
+        let signer = Arc::new(Signer::default());
+        let status = NodeStatus {
+            consensus: consensus.clone(),
+            signer: signer.clone(),
+            records: self.records.recorder().clone(),
+            records_keep: Duration::from_secs(config.records.keep_seconds),
+            draining: self.draining.clone(),
+            established_issuers: EstablishedIssuers::default(),
+        };
+        let callers = Callers::new(
+            Arc::new(Principals(
+                consensus.clone(),
+                followers.activity.clone(),
+                followers.calls.clone(),
+            )),
+            Arc::new(SystemClock),
+            bounds,
+            startup.process,
+        );
+        followers
+            .subscriptions
+            .serve(consensus.view().clone(), SystemClock::boot());
+        let kubernetes = Arc::new(KubernetesAccess {
+            server: config.kubernetes_server.clone(),
+            token_file: config.kubernetes_token.clone(),
+        });
+        Ok(Components {
+            replica: Replica {
+                consensus: consensus.clone(),
+            },
+            minter: Arc::new(Minter {
+                view: consensus.view().clone(),
+                directory: consensus.directory().clone(),
+                signer,
+                records: self.records.recorder().clone(),
+                rates: Rates::new(SystemClock),
+                throttles: Throttles::default(),
+                single_use: followers.single_use.clone(),
+                status_lists: followers.status_lists.clone(),
+                clock: SystemClock,
+            }),
+            scheduler,
+            callers,
+            status,
+            recent: followers.recent.clone(),
+            subscriptions: followers.subscriptions.clone(),
+            provider_keys: Arc::new(ProviderKeys::new(kubernetes.clone())),
+            reviewer: TokenReviewer(kubernetes),
+            assertions_for_endpoints: config.assertions_for_endpoints,
+            federated_clusters: Arc::default(),
+            certificates: Arc::new(Certificates::new(&config.data_dir, consensus)?),
+            directory: config.data_dir.clone(),
+            activity: followers.activity.clone(),
+            calls: self.calls.clone(),
+            handover,
+            previews: followers.previews.clone(),
+            records_heads: self.records_heads.clone(),
+            checkpoint_key: CheckpointKey::load(&config.data_dir)?,
+            forwarded: followers.forwarded.clone(),
+            runtime: startup.threads.api.handle().clone(),
+            reports_runtime: startup.threads.reports.handle().clone(),
+        })
+    }
+
+    /// Starts metrics, lookups of peers' names and traces. Returns the state of the admin routes.
+    fn start_telemetry(
+        &self,
+        startup: &Startup<'_>,
+        components: &Components,
+    ) -> Result<Admin, ServeError> {
+        let (config, api, consensus) = (startup.config, &startup.threads.api, &self.consensus);
+        let name = &startup.installed.admission().name;
+        let prometheus = metrics::install()?;
+        self.spawn(api, metrics::run_upkeep(prometheus.clone()));
+        self.spawn(api, peer_names::keep_resolved(consensus.clone()));
+        if let Some(exporter) = traces::install(&config.traces, name.as_str()) {
+            let sending = exporter.run(self.stop_rest.clone());
+            self.rest.spawn_on(sending, api.handle());
+        }
+        Ok(Admin {
+            status: components.status.clone(),
+            prometheus,
+            gauges: Gauges {
+                consensus: consensus.clone(),
+                data_dir: config.data_dir.clone(),
+                status: components.status.clone(),
+                recent: components.recent.clone(),
+                subscriptions: components.subscriptions.clone(),
+                callers: components.callers.clone(),
+            },
+        })
+    }
+
+    /// Starts the tasks that register and rotate this node's signing keys.
+    fn start_signing_keys(
+        &self,
+        startup: &Startup<'_>,
+        signer: Arc<Signer>,
+        draw_seed: SeedSource,
+    ) -> Result<(), ServeError> {
+        let (config, escrow) = (startup.config, startup.followers.escrow.clone());
+        let Threads { raft, api, .. } = startup.threads;
+        let commands = || -> Result<_, AdmissionError> {
+            Ok(IssuerCommands {
+                consensus: self.consensus.clone(),
+                peer_key: startup.installed.peer_signing_key()?,
+                process: startup.process,
+            })
+        };
+        let sealing = Sealing {
+            data_dir: config.data_dir.clone(),
+            outside_key: config.sealing_key()?,
+        };
+        let seeds = start::seeds();
+        let lasting = PersistentIssuers::new(commands()?, signer.clone(), escrow, seeds, sealing);
+        let lasting = self.guarded(lasting.run(self.stop_issuer.clone()));
+        self.issuer.spawn_on(lasting, api.handle());
+        let manager = IssuerManager {
+            commands: commands()?,
+            signer,
+            draw_seed,
+            started: SystemClock::boot(),
+        };
+        let issuing = self.guarded(manager.run(self.stop_issuer.clone()));
+        self.issuer.spawn_on(issuing, raft.handle());
+        Ok(())
+    }
+
+    /// Starts the tasks that maintain the state, the logs, federation and certificates.
+    fn start_background(
+        &self,
+        startup: &Startup<'_>,
+        parts: Background,
+        status: &NodeStatus,
+        callers: &Callers,
+    ) {
+        let Threads { raft, api, .. } = startup.threads;
+        let (consensus, directory) = (&self.consensus, &self.records_directory);
+        let local_calls = startup.followers.calls.clone();
+        let status_lists = startup.followers.status_lists.clone();
+        self.spawn(raft, maintenance::run(consensus.clone()));
+        self.spawn(api, instance_renewal::run(consensus.clone()));
+        self.spawn(api, self.records_heads.clone().run());
+        self.spawn(api, self.calls.clone().run());
+        let recorder = self.records.recorder().clone();
+        let heads = self.records_heads.clone();
+        self.spawn(
+            api,
+            parts.handover.run(recorder.clone(), heads, local_calls),
+        );
+        self.spawn(api, follow_cluster_version(consensus.clone(), recorder));
+        let following = self.activity.clone().run(
+            consensus.clone(),
+            self.records.recorder().clone(),
+            startup.process,
+            directory.clone(),
+        );
+        self.spawn(api, following);
+        let stopping = propagate_suspensions(
+            consensus.clone(),
+            status.signer.clone(),
+            parts.provider_keys.clone(),
+        );
+        self.spawn(api, stopping);
+        self.spawn(api, parts.provider_keys.run(consensus.clone()));
+        let recalled = status_lists.run(directory.clone(), consensus.clone());
+        self.spawn(api, recalled);
+        self.spawn(
+            api,
+            refresh_bundles(
+                consensus.clone(),
+                parts.federated_clusters.has_new_key.clone(),
+            ),
+        );
+        self.spawn(
+            api,
+            parts.certificates.run(directory.clone(), consensus.clone()),
+        );
+        self.spawn(
+            api,
+            registry::revalidate_streams(consensus.clone(), callers.clone()),
+        );
+        self.spawn(
+            api,
+            status.established_issuers.clone().run(consensus.clone()),
+        );
     }
 
     /// Spawns an essential background task, which is cancelled at shutdown. If it ends earlier, the
