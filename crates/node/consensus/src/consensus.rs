@@ -2,7 +2,7 @@
 
 use std::{borrow::Borrow, future::Future, io, ops::Deref, sync::Arc, time::Duration};
 
-use chancery_authority::{Directory, RequestId, State};
+use chancery_authority::{Actor, Command, Directory, Evidence, RequestId, State};
 use chancery_credential::{NodeNumber, Revision};
 use chancery_revocation::View;
 use chancery_storage::{Failure, Footprint, LogGauge, LogStatistics, Reached, StateStore};
@@ -264,6 +264,39 @@ impl Consensus {
             self.inner.proposer.propose(proposal, within).await
         }
         .boxed()
+    }
+
+    /// A proposal with this node as its actor, and a new request id.
+    ///
+    /// # Errors
+    /// As [`Self::new_request`].
+    pub fn own_proposal(&self, command: Command, reason: &str) -> io::Result<Proposal> {
+        Ok(Proposal {
+            command,
+            actor: Actor::Node(self.node()),
+            evidence: Evidence::Nothing,
+            authorised_at: self.view().revision(),
+            reason: reason.to_owned(),
+            request: self.new_request()?,
+            retried: false,
+            awaited: false,
+        })
+    }
+
+    /// Proposes a command once, with this node as its actor.
+    ///
+    /// # Errors
+    /// Why the command was rejected or has no known outcome, for the node's log.
+    pub async fn propose_own(
+        &self,
+        command: Command,
+        reason: &str,
+        within: Duration,
+    ) -> Result<(), String> {
+        let proposal = (self.own_proposal(command, reason)).map_err(|error| error.to_string())?;
+        let outcome = self.propose(proposal, within).await;
+        let verdict = outcome.map_err(|error| error.to_string())?.verdict;
+        verdict.map(drop).map_err(|rejection| rejection.to_string())
     }
 
     /// Waits until the change at `revision` is enforced to the level `wait`, or until `within` has

@@ -5,10 +5,10 @@ use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use chancery_activity::{AgentActivity, AgentAnomaly, Kind, Level, Signal};
 use chancery_authority::{
-    Actor, Command, Evidence, FINDINGS_SINCE, FindingRecord, FindingSpec, IDLE, MAX_FINDING_BYTES,
-    MAX_FINDINGS, Slowing, State,
+    Command, FINDINGS_SINCE, FindingRecord, FindingSpec, IDLE, MAX_FINDING_BYTES, MAX_FINDINGS,
+    Slowing, State,
 };
-use chancery_consensus::{Consensus, HistoryQuery, Proposal};
+use chancery_consensus::{Consensus, HistoryQuery};
 use chancery_credential::{Revision, SpiffeId};
 use tracing::warn;
 
@@ -225,24 +225,8 @@ fn of_many(signal: &Signal, agents: usize) -> FindingSpec {
 }
 
 pub(crate) async fn propose(consensus: &Consensus, spec: FindingSpec) {
-    let Ok(request) = consensus.new_request() else {
-        return;
-    };
-    let proposal = Proposal {
-        command: Command::RaiseFinding(spec),
-        actor: Actor::Node(consensus.node()),
-        evidence: Evidence::Nothing,
-        authorised_at: consensus.view().revision(),
-        reason: "noticed".to_owned(),
-        request,
-        retried: false,
-        awaited: false,
-    };
-    let why = match consensus.propose(proposal, PROPOSAL_WAIT).await {
-        Ok(outcome) => outcome.verdict.err().map(|rejection| rejection.to_string()),
-        Err(error) => Some(error.to_string()),
-    };
-    if let Some(why) = why {
+    let raised = consensus.propose_own(Command::RaiseFinding(spec), "noticed", PROPOSAL_WAIT);
+    if let Err(why) = raised.await {
         warn!(
             why,
             "an anomaly was detected, but could not be raised as a finding"

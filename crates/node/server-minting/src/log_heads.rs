@@ -10,8 +10,8 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::{Actor, Command, Evidence, ISSUANCE_LOG_HEADS_SINCE, RecordsHead, State};
-use chancery_consensus::{Consensus, Proposal};
+use chancery_authority::{Command, ISSUANCE_LOG_HEADS_SINCE, RecordsHead, State};
+use chancery_consensus::Consensus;
 use chancery_records::{HeadPosition, Recorder, next_head};
 use tokio::{
     sync::{Mutex, oneshot},
@@ -177,22 +177,8 @@ impl LogHeads {
     }
 
     async fn propose(&self, head: RecordsHead) -> Result<(), String> {
-        let request = self.consensus.new_request();
-        let proposal = Proposal {
-            command: Command::NoteRecords(head),
-            actor: Actor::Node(self.consensus.node()),
-            evidence: Evidence::Nothing,
-            authorised_at: self.consensus.view().revision(),
-            reason: "periodic checkpoint of the issuance log".to_owned(),
-            request: request.map_err(|error| error.to_string())?,
-            retried: false,
-            awaited: false,
-        };
-        let outcome = self.consensus.propose(proposal, WAIT).await;
-        let outcome = outcome.map_err(|error| error.to_string())?;
-        outcome
-            .verdict
-            .map(drop)
-            .map_err(|rejection| rejection.to_string())
+        let command = Command::NoteRecords(head);
+        let reason = "periodic checkpoint of the issuance log";
+        self.consensus.propose_own(command, reason, WAIT).await
     }
 }

@@ -3,10 +3,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use chancery_authority::{
-    Actor, Command, Evidence, MAX_CONFIRMED_AT_ONCE, MAX_RENEWED_AT_ONCE, Person,
-};
-use chancery_consensus::{Consensus, Proposal};
+use chancery_authority::{Command, MAX_CONFIRMED_AT_ONCE, MAX_RENEWED_AT_ONCE, Person};
+use chancery_consensus::Consensus;
 use chancery_credential::InstanceNumber;
 use parking_lot::Mutex;
 use tracing::warn;
@@ -47,19 +45,8 @@ async fn renew(consensus: &Consensus, instances: &[InstanceNumber]) {
 }
 
 async fn propose(consensus: &Consensus, command: Command) -> Result<(), String> {
-    let proposal = Proposal {
-        command,
-        actor: Actor::Node(consensus.node()),
-        evidence: Evidence::Nothing,
-        authorised_at: consensus.view().revision(),
-        reason: "the instances are active".to_owned(),
-        request: consensus.new_request().map_err(|error| error.to_string())?,
-        retried: false,
-        awaited: false,
-    };
-    let outcome = consensus.propose(proposal, PROPOSAL_WAIT).await;
-    let verdict = outcome.map_err(|error| error.to_string())?.verdict;
-    verdict.map(drop).map_err(|rejection| rejection.to_string())
+    let reason = "the instances are active";
+    consensus.propose_own(command, reason, PROPOSAL_WAIT).await
 }
 
 /// The confirmations of people that wait for a command. Those that arrive together share one, so a node

@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Actor, CallLogHead, Command, Evidence};
+use chancery_authority::{CallLogHead, Command};
 use chancery_calls::Head;
-use chancery_consensus::Proposal;
 
 use super::Calls;
 
@@ -29,29 +28,15 @@ impl Calls {
         if Some(head) == last || !self.has_details() || consensus.status().leader.is_none() {
             return None;
         }
-        let proposal = Proposal {
-            command: Command::NoteCalls(CallLogHead {
-                node: consensus.node(),
-                segment: head.segment,
-                length: head.length,
-                hash: head.hash,
-            }),
-            actor: Actor::Node(consensus.node()),
-            evidence: Evidence::Nothing,
-            authorised_at: consensus.view().revision(),
-            reason: "periodic checkpoint of the call log".to_owned(),
-            request: consensus.new_request().ok()?,
-            retried: false,
-            awaited: false,
-        };
-        let why = match consensus
-            .propose(proposal, TIMEOUT)
-            .await
-            .map(|it| it.verdict)
-        {
-            Ok(Ok(_)) => return Some(head),
-            Ok(Err(rejection)) => rejection.to_string(),
-            Err(error) => error.to_string(),
+        let command = Command::NoteCalls(CallLogHead {
+            node: consensus.node(),
+            segment: head.segment,
+            length: head.length,
+            hash: head.hash,
+        });
+        let reason = "periodic checkpoint of the call log";
+        let Err(why) = consensus.propose_own(command, reason, TIMEOUT).await else {
+            return Some(head);
         };
         tracing::warn!(
             why,

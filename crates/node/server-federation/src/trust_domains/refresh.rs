@@ -6,10 +6,10 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, BundleProfile, BundleRenewal, Command, Evidence, MAX_REFRESH_FAILURE_BYTES, State,
-    TrustBundle, TrustDomainRecord,
+    BundleProfile, BundleRenewal, Command, MAX_REFRESH_FAILURE_BYTES, State, TrustBundle,
+    TrustDomainRecord,
 };
-use chancery_consensus::{Consensus, Proposal};
+use chancery_consensus::Consensus;
 use chancery_credential::{Revision, TrustDomain};
 use chancery_machine::SystemClock;
 use chancery_outbound::fetch::Fetcher;
@@ -223,22 +223,7 @@ fn shortened(mut why: String) -> String {
 }
 
 async fn propose(consensus: &Consensus, renewal: BundleRenewal) -> Result<(), String> {
-    let request = consensus.new_request().map_err(|error| error.to_string())?;
-    let proposal = Proposal {
-        command: Command::RenewTrustBundle(renewal),
-        actor: Actor::Node(consensus.node()),
-        evidence: Evidence::Nothing,
-        authorised_at: consensus.view().revision(),
-        reason: "periodic refresh of the trust bundle".to_owned(),
-        request,
-        retried: false,
-        awaited: false,
-    };
-    match consensus.propose(proposal, PROPOSAL_WAIT).await {
-        Ok(outcome) => match outcome.verdict {
-            Ok(_) => Ok(()),
-            Err(rejection) => Err(rejection.to_string()),
-        },
-        Err(error) => Err(error.to_string()),
-    }
+    let command = Command::RenewTrustBundle(renewal);
+    let reason = "periodic refresh of the trust bundle";
+    consensus.propose_own(command, reason, PROPOSAL_WAIT).await
 }

@@ -8,10 +8,8 @@ use std::{
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use chancery_admission::{AdmissionError, IssuingCaKey};
-use chancery_authority::{
-    Actor, CERTIFICATES_SINCE, Command, Evidence, IssuingCaRecord, State, WorkloadRootRecord,
-};
-use chancery_consensus::{Consensus, Proposal};
+use chancery_authority::{CERTIFICATES_SINCE, Command, IssuingCaRecord, State, WorkloadRootRecord};
+use chancery_consensus::Consensus;
 use chancery_credential::{CertificateStatement, PeerPublicKey};
 use chancery_keystore::CertificateKey;
 use chancery_machine::SystemClock;
@@ -200,30 +198,12 @@ impl IssuingCa {
 }
 
 async fn offer(consensus: &Consensus, key: &PeerPublicKey) {
-    let Ok(request) = consensus.new_request() else {
-        return;
+    let command = Command::OfferIssuingCa {
+        node: consensus.node(),
+        key: key.clone(),
     };
-    let node = consensus.node();
-    let proposal = Proposal {
-        command: Command::OfferIssuingCa {
-            node,
-            key: key.clone(),
-        },
-        actor: Actor::Node(node),
-        evidence: Evidence::Nothing,
-        authorised_at: consensus.view().revision(),
-        reason: "its issuing CA".to_owned(),
-        request,
-        retried: false,
-        awaited: false,
-    };
-    let why = match consensus.propose(proposal, OFFER_WAIT).await {
-        Ok(outcome) => match outcome.verdict {
-            Ok(_) => return,
-            Err(rejection) => rejection.to_string(),
-        },
-        Err(error) => error.to_string(),
-    };
+    let offered = consensus.propose_own(command, "its issuing CA", OFFER_WAIT);
+    let Err(why) = offered.await else { return };
     warn!(
         why,
         "could not register the key of this node's issuing CA; trying again"

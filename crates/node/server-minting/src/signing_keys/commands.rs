@@ -2,10 +2,8 @@
 
 use std::time::Duration;
 
-use chancery_authority::{
-    Actor, Answer, Command, Evidence, OpenIssuer, ProvedP256Key, open_issuer_message,
-};
-use chancery_consensus::{Consensus, Outcome, Proposal};
+use chancery_authority::{Answer, Command, OpenIssuer, ProvedP256Key, open_issuer_message};
+use chancery_consensus::{Consensus, Outcome};
 use chancery_credential::{
     EpochNumber, IssuerNumber, P256SigningKey, PeerSigningKey, Revision, SigningKey,
 };
@@ -110,17 +108,8 @@ impl IssuerCommands {
     /// Sends a command, with the same request id for every try, so that a command whose response
     /// was lost is answered and not repeated.
     async fn propose(&self, command: Command, reason: &str) -> Result<Outcome, OpenError> {
-        let request = self.consensus.new_request();
-        let mut proposal = Proposal {
-            command,
-            actor: Actor::Node(self.consensus.node()),
-            evidence: Evidence::Nothing,
-            authorised_at: self.consensus.view().revision(),
-            reason: reason.to_owned(),
-            request: request.map_err(|_| OpenError::Unavailable)?,
-            retried: false,
-            awaited: false,
-        };
+        let proposal = self.consensus.own_proposal(command, reason);
+        let mut proposal = proposal.map_err(|_| OpenError::Unavailable)?;
         for _ in 0..3 {
             match self
                 .consensus

@@ -12,8 +12,8 @@ mod seen;
 
 use std::time::Duration;
 
-use chancery_authority::{Actor, Command, Evidence};
-use chancery_consensus::{Consensus, Missed, Proposal, Step};
+use chancery_authority::Command;
+use chancery_consensus::{Consensus, Missed, Step};
 use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, Clock};
 use tracing::{info, warn};
@@ -120,19 +120,9 @@ async fn run_once(
 
 /// Sends a command, and returns whether it was accepted.
 async fn send(consensus: &Consensus, command: Command) -> bool {
-    let Ok(request) = consensus.new_request() else {
+    // Programs may look for this reason in the audit log: released nodes write it, too.
+    let Ok(proposal) = consensus.own_proposal(command.clone(), "keeper") else {
         return false;
-    };
-    let proposal = Proposal {
-        command: command.clone(),
-        actor: Actor::Node(consensus.node()),
-        evidence: Evidence::Nothing,
-        authorised_at: consensus.view().revision(),
-        // Programs may look for this word in the audit log: released nodes write it, too.
-        reason: "keeper".to_owned(),
-        request,
-        retried: false,
-        awaited: false,
     };
     let quiet = matches!(command, Command::Tick | Command::CompareState { .. });
     match consensus.propose(proposal, PROPOSAL_WAIT).await {

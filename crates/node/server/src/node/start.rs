@@ -4,10 +4,10 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_admission::InstalledNode;
-use chancery_authority::{Actor, CLUSTER_VERSION, Command, Evidence, Inequality, Settings};
+use chancery_authority::{CLUSTER_VERSION, Command, Inequality, Settings};
 use chancery_consensus::{
     Admission, Clocks, Compaction, Consensus, Entropy, HistoryBounds, Options, PeerHandlers,
-    PeerIdentity, PeerRecord, Proposal, SystemClocks, TcpTransport, Timing,
+    PeerIdentity, PeerRecord, SystemClocks, TcpTransport, Timing,
 };
 use chancery_machine::SystemClock;
 use chancery_server_activity::AgentsActivity;
@@ -239,26 +239,9 @@ async fn bootstrap(installed: &InstalledNode, consensus: &Consensus) -> Result<(
 /// Raises a new cluster to the version of this build: no member has a previous build to go back to.
 /// If it fails, the leader does it after a day.
 async fn raise_version(consensus: &Consensus) {
-    let Ok(request) = consensus.new_request() else {
-        return;
-    };
-    let proposal = Proposal {
-        command: Command::RaiseVersion(CLUSTER_VERSION),
-        actor: Actor::Node(consensus.node()),
-        evidence: Evidence::Nothing,
-        authorised_at: consensus.view().revision(),
-        reason: "a new cluster".to_owned(),
-        request,
-        retried: false,
-        awaited: false,
-    };
-    let why = match consensus.propose(proposal, BOOTSTRAP_WAIT).await {
-        Ok(outcome) => match outcome.verdict {
-            Ok(_) => return,
-            Err(rejection) => rejection.to_string(),
-        },
-        Err(error) => error.to_string(),
-    };
+    let command = Command::RaiseVersion(CLUSTER_VERSION);
+    let raised = consensus.propose_own(command, "a new cluster", BOOTSTRAP_WAIT);
+    let Err(why) = raised.await else { return };
     warn!(
         why,
         "the cluster version was not upgraded; run `chancery cluster upgrade` to upgrade it"
