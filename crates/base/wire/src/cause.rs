@@ -17,3 +17,9 @@ pub fn of(message: &str) -> Option<&str> {
     let (summary, _) = message.split_once(':')?;
     Some(summary.strip_suffix(')')?.rsplit_once('(')?.1)
 }
+
+/// The detail of a message, or all of it if it has no summary. It is only for display.
+#[must_use]
+pub fn detail(message: &str) -> &str {
+    message.split_once(": ").map_or(message, |it| it.1)
+}

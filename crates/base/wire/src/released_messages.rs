@@ -54,3 +54,13 @@ pub fn budget_finding(
     };
     format!("{head}: {}", parts.join("; "))
 }
+
+/// Ends an account's stored `detail` if its next refresh waits only while the access token works.
+/// Gateways of different releases write and read it.
+pub const REFRESH_POSTPONED: &str = "; the next attempt waits while the access token works";
+
+/// Whether an account's stored `detail` says that the provider has rejected its refresh token.
+#[must_use]
+pub fn is_invalid_grant(detail: &str) -> bool {
+    detail.ends_with("invalid_grant")
+}

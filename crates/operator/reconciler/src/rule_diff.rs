@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chancery_admin::grant::GrantView;
+use chancery_admin::{agent::normalized, grant::GrantView};
 use chancery_client::api;
 
 use crate::{
@@ -24,9 +24,18 @@ pub struct RuleDiff {
 
 impl RuleDiff {
     pub(crate) fn of(step: &Planned, found: &Registered) -> Option<Self> {
-        let before = match &step.change {
-            Change::Update { spec, .. } => &found.agents.get(&spec.id)?.spec.as_ref()?.grants,
-            Change::PutGrantSet { name, .. } => found.grant_sets.get(name)?,
+        let (before, is_only_grants) = match &step.change {
+            Change::Update { spec, .. } => {
+                let previous = found.agents.get(&spec.id)?.spec.as_ref()?;
+                let rest = |it: &api::AgentSpec| {
+                    normalized(api::AgentSpec {
+                        grants: Vec::new(),
+                        ..it.clone()
+                    })
+                };
+                (&previous.grants, rest(previous) == rest(spec))
+            }
+            Change::PutGrantSet { name, .. } => (found.grant_sets.get(name)?, true),
             _ => return None,
         };
         let (old_text, new_text) = (lines(before), lines(step.grants()));
@@ -34,18 +43,10 @@ impl RuleDiff {
         if old == new || old_text.len() + new_text.len() <= MAX_INLINE_BYTES {
             return None;
         }
-        let mut summary = step
-            .view
-            .difference
-            .replace(&old_text, "[…]")
-            .replace(&new_text, "[…]");
-        if summary
-            .trim_start_matches("grants: ")
-            .split_once(" → ")
-            .is_some_and(|(a, b)| a == b)
-        {
-            "grants, as listed below".clone_into(&mut summary);
-        }
+        let summary = match is_only_grants {
+            true => "grants, as listed below".to_owned(),
+            false => (step.view.difference.replace(&old_text, "[…]")).replace(&new_text, "[…]"),
+        };
         let removed = old.difference(&new).map(|it| format!("- {it}"));
         let added = new.difference(&old).map(|it| format!("+ {it}"));
         Some(Self {

@@ -4,7 +4,7 @@ use chancery_admin::{
     Failure,
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, api, cause::detail, reasons};
 use clap::Args;
 use serde::Serialize;
 
@@ -64,7 +64,7 @@ pub(super) async fn promote(
             Err(failure) if failure.reason == reasons::CATCHING_UP => failure,
             Err(failure) => return Err(failure),
         };
-        let what = cause(&failure);
+        let what = detail(&failure.message).to_owned();
         let given_up = || {
             failure.next(
                 "check that the node is running with `chancery node status`; to keep waiting, \
@@ -83,7 +83,9 @@ pub(super) async fn promotion_problem(
 ) -> Result<Option<String>, Failure> {
     match once(client, write, node).await {
         Ok(_) => Ok(None),
-        Err(failure) if failure.reason == reasons::CATCHING_UP => Ok(Some(cause(&failure))),
+        Err(failure) if failure.reason == reasons::CATCHING_UP => {
+            Ok(Some(detail(&failure.message).to_owned()))
+        }
         Err(failure) => Err(failure),
     }
 }
@@ -99,12 +101,6 @@ pub(super) async fn catch_up_problem(client: &Client, number: u64) -> Option<Str
         Ok(_) => Some(format!("node {number} is catching up")),
         Err(_) => Some(format!("node {number} does not respond yet")),
     }
-}
-
-/// Extracts the reason from a refused promotion's message: the text after the first `: `.
-fn cause(failure: &Failure) -> String {
-    let parts = failure.message.split_once(": ");
-    parts.map_or(&*failure.message, |(_, why)| why).to_owned()
 }
 
 async fn once(

@@ -4,7 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::api::{self, AccountState, AccountStep};
+use chancery_client::{
+    api::{self, AccountState, AccountStep},
+    released_messages::REFRESH_POSTPONED,
+};
 use chancery_connection::account::{ACCOUNT_CHANGED, Binding, Tokens, now_ms, update_request};
 use chancery_oauth::{Grant, error_code, token_object};
 use http::{Method, Response};
@@ -14,7 +17,7 @@ use super::{
     Context,
     endpoint::{Endpoint, Failure, summary},
     settle,
-    view::{MAX_WAIT_MS, POSTPONED, View},
+    view::{MAX_WAIT_MS, View},
 };
 use crate::{issued::retry_after, telemetry::Meters};
 
@@ -270,7 +273,7 @@ fn uncertain(view: &View, sent: &Tokens, cause: &str, wait: Option<Duration>) ->
     let left = Duration::from_millis(sent.expires_ms().saturating_sub(now_ms()));
     match is_reusable(view) || view.is_rejected() || left <= wait.unwrap_or_default() {
         true => Outcome::Retry(cause.to_owned(), wait),
-        false => Outcome::Retry(format!("{cause}{POSTPONED}"), Some(left)),
+        false => Outcome::Retry(format!("{cause}{REFRESH_POSTPONED}"), Some(left)),
     }
 }
 

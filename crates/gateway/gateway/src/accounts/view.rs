@@ -2,15 +2,16 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use chancery_client::api::{self, AccountState};
+use chancery_client::{
+    api::{self, AccountState},
+    released_messages::REFRESH_POSTPONED,
+};
 use chancery_connection::{PublicSealingKey, account::Binding};
 
 use super::{endpoint::REFRESH_TIMEOUT, generation::Generation};
 
 /// The longest wait after a failed refresh.
 pub(super) const MAX_WAIT_MS: u32 = 15 * 60_000;
-/// Ends the detail of a wait that a 401 cuts short.
-pub(super) const POSTPONED: &str = "; the next attempt waits while the access token works";
 
 #[derive(Clone, Default)]
 pub(super) struct View {
@@ -67,7 +68,7 @@ impl View {
         let wait_ms = self.record.until_ms.saturating_sub(now_ms);
         // A much longer wait comes from a wrong clock.
         let is_plausible = wait_ms <= 2 * u64::from(MAX_WAIT_MS);
-        let is_over = self.record.detail.ends_with(POSTPONED) && self.is_rejected();
+        let is_over = self.record.detail.ends_with(REFRESH_POSTPONED) && self.is_rejected();
         if self.record.state() == AccountState::SignedIn && is_plausible && !is_over {
             wait_ms
         } else {

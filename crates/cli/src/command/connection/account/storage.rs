@@ -5,7 +5,7 @@ use chancery_admin::{
     connection::{Registry, accounts},
     write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, api, released_messages::is_invalid_grant};
 use chancery_connection::{
     MAX_SECRET_BYTES, PublicSealingKey, SealError,
     account::{Binding, Tokens},
@@ -32,7 +32,7 @@ pub async fn check_supported(
     let is_revoked = previous
         .is_some_and(|it| it.get("client-id").is_none() && it.get("revocation-url").is_some());
     let is_valid = (registry.account(&spec.name))
-        .is_some_and(|it| it.tokens.is_some() && !it.detail.ends_with("invalid_grant"));
+        .is_some_and(|it| it.tokens.is_some() && !is_invalid_grant(&it.detail));
     if is_valid && !is_revoked {
         output.note_always(
             "this sign-in does not revoke the previous one. To end that, revoke the access in the \

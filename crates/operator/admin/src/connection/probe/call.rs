@@ -71,7 +71,7 @@ impl Check {
     pub fn of_gateway(view: &TestView, connection: &str) -> Self {
         let place = format!("{} at {}", view.gateway, view.address);
         match &view.error {
-            Some(error) if error.ends_with("(PROVIDER_UNAVAILABLE)") => Self::failed(
+            Some(error) if view.is_provider_down => Self::failed(
                 "gateway",
                 format!("{place}: {error}"),
                 "check the provider's status, and try again",

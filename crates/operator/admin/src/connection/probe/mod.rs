@@ -6,7 +6,7 @@ pub mod requests;
 pub mod temporary_agent;
 
 use chancery_client::{Client, Minted, api};
-use chancery_connection::{GatewayCaller, audience};
+use chancery_connection::{CallError, GatewayCaller, audience};
 use futures::future::join_all;
 use serde::Serialize;
 
@@ -22,6 +22,8 @@ pub struct TestView {
     issued: Option<String>,
     expires_in_seconds: Option<u64>,
     pub error: Option<String>,
+    #[serde(skip)]
+    is_provider_down: bool,
 }
 
 /// Asks each gateway, at each of its addresses, to fetch the connection's credential for the agent.
@@ -102,6 +104,7 @@ async fn fetch_credential(caller: GatewayCaller<'_>, name: &str) -> TestView {
         ok: passed.is_some(),
         issued: passed.map(|it| it.issued.clone()),
         expires_in_seconds: passed.and_then(|it| it.expires_in_seconds),
+        is_provider_down: matches!(&tested, Err(CallError::Refused { reason, .. }) if reason == "PROVIDER_UNAVAILABLE"),
         error: tested.err().map(|it| it.to_string()),
     }
 }
