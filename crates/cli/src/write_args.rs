@@ -3,7 +3,7 @@
 use chancery_admin::{
     ClusterAccess, Failure,
     stop::Stop,
-    write::{CommittedView, RequestId, Stage, WaitOptions, WriteRequest},
+    write::{CommittedView, RequestId, Stage, WaitOptions, WriteOptions, WriteRequest},
 };
 use clap::{Args, ValueEnum};
 use serde::Serialize;
@@ -32,7 +32,16 @@ pub struct WriteArgs {
 
 impl WriteArgs {
     pub fn request(&self) -> Result<WriteRequest, Failure> {
-        WriteRequest::new(&self.reason, self.request_id.as_ref(), self.waits.into())
+        self.options().request()
+    }
+
+    pub fn options(&self) -> WriteOptions {
+        WriteOptions {
+            reason: self.reason.clone(),
+            request_id: self.request_id.clone(),
+            waits: self.waits.into(),
+            is_step: false,
+        }
     }
 
     /// Whether `--at-most` is given.

@@ -1,6 +1,6 @@
-//! Reads and compares agents' registrations.
+//! Reads, compares and replaces agents' registrations.
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, api, reasons};
 use chancery_credential::KeyThumbprint;
 use prost::Message;
 
@@ -82,5 +82,31 @@ pub async fn add_owner(write: &WriteRequest, client: &Client, name: &str) -> Res
     match added {
         Err(failure) if failure.reason != OWNER_EXISTS => Err(failure),
         added => Ok(added.is_ok()),
+    }
+}
+
+/// Replaces a registration, unless it has changed since `changed_at`.
+pub async fn update(
+    client: &Client,
+    write: &WriteRequest,
+    spec: api::AgentSpec,
+    changed_at: u64,
+    keeps_tokens: bool,
+) -> Result<api::UpdateResponse, Failure> {
+    let request = api::UpdateRequest {
+        meta: write.meta(),
+        agent: Some(spec),
+        keep_held: keeps_tokens,
+        changed_at,
+        ..Default::default()
+    };
+    write.send(client.send(request)).await
+}
+
+/// Whether an agent is registered.
+pub async fn exists(client: &Client, name: &str) -> Result<bool, Failure> {
+    match get_agent(client, name, String::new()).await {
+        Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(false),
+        found => found.map(|_| true),
     }
 }

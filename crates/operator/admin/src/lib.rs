@@ -1,5 +1,5 @@
-//! Client-side building blocks for the tools that administer a cluster: profiles, idempotent write
-//! requests, the syntax of grants, budgets and connections, and errors that carry a remedy.
+//! The operator [`actions`], and their building blocks: profiles, idempotent write requests, the syntax
+//! of grants, budgets and connections, and errors that carry a remedy.
 //!
 //! Nothing here parses a command line or prints. Messages for the user go to a [`Reporter`].
 
@@ -43,5 +43,5 @@ pub mod write;
 pub use self::{
     cluster::ClusterAccess,
     failure::{Failure, Kind, is_unsupported},
-    notes::{Notes, Reporter, Silent},
+    notes::{Notes, Reporter, Silent, Warning},
 };

@@ -1,11 +1,49 @@
 //! Lets library code send messages to the user without printing them itself.
 
+/// Why an action may not have the effect that the user expects.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Warning {
+    CommaInScope,
+    AudienceIsNoUrl,
+    /// A rule, scope or value in a grant probably matches no call.
+    IneffectiveRule,
+    /// Another grant allows what this one limits.
+    BypassedLimits,
+    /// Another grant allows calls that this one holds for approval, or that was not checked.
+    BypassedApproval,
+    /// Other grants or grant sets remain after a removal.
+    RemainingAccess,
+    /// An owner was created for a name that may be misspelt.
+    NewOwner,
+    UnknownConnection,
+    UnknownSubject,
+    /// A budget for all model APIs leaves out other connections.
+    NotCovered,
+    /// A budget refuses calls, because their usage or price is unknown.
+    Unmetered,
+    /// A gateway cannot enforce the change yet.
+    GatewayBehind,
+    /// Grants already name a new connection.
+    AlreadyGranted,
+    /// Replacing a connection changes a setting or its sealing key.
+    ChangedSetting,
+    PlainHttp,
+    DoubtfulSecret,
+}
+
 /// Receives messages for the user while an operation runs.
 pub trait Reporter: Sync {
     /// Reports progress or advice, which machine-readable output may omit.
     fn note(&self, text: &str);
     /// Reports a warning, which must be shown in every output format.
     fn note_always(&self, text: &str);
+    /// Reports a warning of an [action](crate::actions). Callers select warnings by `cause`, never by `text`.
+    fn warn(&self, cause: Warning, text: &str) {
+        match cause {
+            Warning::CommaInScope | Warning::AudienceIsNoUrl => self.note(text),
+            _ => self.note_always(text),
+        }
+    }
     /// Gives an instruction or a reason for waiting, which must be shown in every output format.
     fn tell(&self, text: &str) {
         self.note_always(text);

@@ -10,8 +10,8 @@ use chancery_client::{Client, api};
 use chancery_connection::api_kind;
 
 use crate::{
-    Failure, Notes, budget::list_budgets, connection::Registry, plain::plain, time::instant,
-    write::WriteRequest,
+    Failure, Reporter, Warning, budget::list_budgets, connection::Registry, plain::plain,
+    time::instant, write::WriteRequest,
 };
 
 const MAX_FILE_BYTES: usize = 32 << 20;
@@ -73,7 +73,7 @@ impl Source {
         &self,
         provider: &str,
         list: &mut api::PriceList,
-        notes: Notes,
+        notes: &dyn Reporter,
     ) -> Result<Vec<(String, String)>, Failure> {
         // With a fixed time, the same source always gives the same list.
         let imported = self
@@ -197,7 +197,7 @@ impl Stored {
     pub fn request(
         &self,
         mut next: api::PriceList,
-        notes: Notes,
+        notes: &dyn Reporter,
     ) -> Result<Option<api::PutPricesRequest>, Failure> {
         if !self.supports_details {
             edit::remove_details(&mut next);
@@ -251,7 +251,7 @@ pub async fn is_covered_only_by_prices(
 
 /// Imports the bundled prices at each of these connections that has none, because a money budget would
 /// refuse every call there. It only warns if that fails, as it does for a team's registrar.
-pub async fn import_missing(client: &Client, specs: &[&api::ConnectionSpec], notes: Notes) {
+pub async fn import_missing(client: &Client, specs: &[&api::ConnectionSpec], notes: &dyn Reporter) {
     for spec in specs {
         let name = &spec.name;
         let advice = match import_if_missing(client, spec, notes).await {
@@ -259,14 +259,18 @@ pub async fn import_missing(client: &Client, specs: &[&api::ConnectionSpec], not
             Ok(false) => "run `chancery price import` or `chancery price set`".to_owned(),
             Err(failure) => format!("importing them failed: {}", failure.message),
         };
-        notes.note_always(&format!(
+        notes.warn(Warning::Unmetered, &format!(
             "warning: {name} has no prices, so a money budget refuses model calls there: {advice}"
         ));
     }
 }
 
 /// Like [`import_missing`], for those of some new connections that a budget across all covers.
-pub async fn import_if_budgeted(client: &Client, specs: &[&api::ConnectionSpec], notes: Notes) {
+pub async fn import_if_budgeted(
+    client: &Client,
+    specs: &[&api::ConnectionSpec],
+    notes: &dyn Reporter,
+) {
     let specs = Vec::from_iter(
         specs
             .iter()
@@ -294,7 +298,7 @@ pub fn covered_by<'a>(registry: &'a Registry, connection: &str) -> Vec<&'a api::
 async fn import_if_missing(
     client: &Client,
     spec: &api::ConnectionSpec,
-    notes: Notes,
+    notes: &dyn Reporter,
 ) -> Result<bool, Failure> {
     let stored = Stored::read(client, &spec.name, String::new()).await?;
     let models = &stored.list.models;

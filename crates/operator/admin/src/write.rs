@@ -17,12 +17,39 @@ use crate::{Failure, Kind};
 pub use self::gateways::{GatewayWait, await_gateways_after_steps, present_state};
 
 /// How long a command waits for its change to take effect.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone, Copy, Default)]
 pub struct WaitOptions {
     /// The stage to wait for. By default, it depends on the command.
     pub until: Option<Stage>,
     /// The timeout in seconds; by default [`WriteRequest::DEFAULT_WAIT`].
     pub at_most: Option<u16>,
+}
+
+/// What the user has chosen for a write. Request IDs expire, so each request is made just before it is sent.
+#[derive(Debug, Clone, Default)]
+pub struct WriteOptions {
+    pub reason: String,
+    /// The ID of an earlier attempt that this one retries.
+    pub request_id: Option<RequestId>,
+    pub waits: WaitOptions,
+    /// Whether this is one step of a multi-step command, which the user retries as a whole.
+    pub is_step: bool,
+}
+
+impl WriteOptions {
+    pub fn step(reason: &str) -> Self {
+        Self {
+            reason: reason.to_owned(),
+            is_step: true,
+            ..Self::default()
+        }
+    }
+
+    pub fn request(&self) -> Result<WriteRequest, Failure> {
+        let mut write = WriteRequest::new(&self.reason, self.request_id.as_ref(), self.waits)?;
+        write.is_step = self.is_step;
+        Ok(write)
+    }
 }
 
 /// The stage of a change that a command waits for.
@@ -72,13 +99,7 @@ impl WriteRequest {
 
     /// Creates a request for one step of a multi-step command, with the default wait options.
     pub fn step(reason: &str) -> Result<Self, Failure> {
-        let waits = WaitOptions {
-            until: None,
-            at_most: None,
-        };
-        let mut write = Self::new(reason, None, waits)?;
-        write.is_step = true;
-        Ok(write)
+        WriteOptions::step(reason).request()
     }
 
     /// Creates a request. `repeated` is the ID of an earlier attempt that this request retries.

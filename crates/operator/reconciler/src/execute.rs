@@ -3,7 +3,7 @@
 
 use chancery_admin::{
     Failure, Notes,
-    agent::{MAX_AGENTS, MAX_BYTES},
+    agent::{self, MAX_AGENTS, MAX_BYTES},
     budget::send_budget,
     write::WriteRequest,
 };
@@ -120,14 +120,7 @@ async fn update(
 ) -> Result<(), Failure> {
     let id = spec.id.clone();
     let write = WriteRequest::step(reason)?;
-    let request = api::UpdateRequest {
-        meta: write.meta(),
-        agent: Some(spec),
-        keep_held: false,
-        changed_at,
-        ..Default::default()
-    };
-    let updated = write.send(client.send(request)).await?;
+    let updated = agent::update(client, &write, spec, changed_at, false).await?;
     let is_suspended = (updated.agent.iter().flat_map(|agent| &agent.suspensions))
         .any(|it| matches!(it.subject, Some(Subject::Agent(_))));
     if !updated.no_longer_suspended_by.is_empty() && !is_suspended {

@@ -4,13 +4,13 @@ use std::time::SystemTime;
 
 use chancery_admin::{
     Failure,
-    agent::get_agent,
+    agent::{self, get_agent},
     caller::agent_id,
     connection::bypassed_approvals,
     stop::{self, agent_id_to_stop},
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::{Client, api, reasons};
+use chancery_client::api;
 use clap::Args;
 use serde::Serialize;
 
@@ -143,28 +143,20 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         bypassed_approvals::warn_across_sets(&client, &[&next], &[], output.notes()).await;
     }
     let has_new_key = (next.public_keys.iter()).any(|key| !spec.public_keys.contains(key));
-    let request = api::UpdateRequest {
-        meta: write.meta(),
-        agent: Some(next),
-        keep_held: args.keep_tokens,
-        changed_at: former.changed_at,
-        ..Default::default()
-    };
-    replace(&client, &write, request, output).await?;
+    let updated = agent::update(&client, &write, next, former.changed_at, args.keep_tokens);
+    show_update(&write, updated.await?, output).await?;
     if has_new_key {
         output.note(crate::key_files::RESTART_WITH_KEY);
     }
     Ok(())
 }
 
-/// Replaces a registration, and shows the result.
-pub async fn replace(
-    client: &Client,
+/// Waits for an update to take effect, and shows the result.
+pub async fn show_update(
     write: &WriteRequest,
-    request: api::UpdateRequest,
+    updated: api::UpdateResponse,
     output: Output,
 ) -> Result<(), Failure> {
-    let updated = write.send(client.send(request)).await?;
     let view = ChangeView {
         agent: updated.agent.map(AgentView::from),
         held_killed: Some(updated.held_killed),
@@ -185,10 +177,7 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
             ..Default::default()
         })
     };
-    let is_gone = async || match get_agent(&client, &id, String::new()).await {
-        Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(true),
-        found => found.map(|_| false),
-    };
+    let is_gone = async || Ok(!agent::exists(&client, &id).await?);
     let (committed, answer) = stop::remove(&client, begin, call, is_gone).await?;
     let api::RemoveResponse {
         suspensions,

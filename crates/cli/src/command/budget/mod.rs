@@ -4,22 +4,14 @@ pub(super) mod read;
 
 use chancery_admin::{
     Failure,
-    actions::budget::{has_known_subject, warn},
-    budget::{
-        list_budgets, require_rules, send_budget,
-        syntax::{Measure, RULES, describe, subject_of},
-    },
+    actions::budget::SetBudget,
+    budget::syntax::{Measure, RULES, describe},
     caller::agent_id,
-    connection::{
-        Registry,
-        delivery::{self, Delivery},
-    },
-    people::require_support,
+    connection::delivery::{self, Delivery},
     person::find_person,
-    price,
     write::CommittedView,
 };
-use chancery_budget::{ALL_CONNECTIONS, Unit};
+use chancery_budget::Unit;
 use chancery_client::api::{self, budget_key::Subject};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -190,77 +182,36 @@ async fn change(
     output: Output,
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let registry = Registry::read(&client, String::new()).await?;
-    if key.connection != ALL_CONNECTIONS {
-        registry.get(&key.connection)?;
+    let is_person = args.person.is_some();
+    if let Some(Subject::Agent(id)) = &mut key.subject {
+        *id = match is_person {
+            true => find_person(&client, id).await?,
+            false => agent_id(&client, id).await?,
+        };
     }
-    if limit.is_some() {
-        warn(&registry, &key, output.notes());
-    }
-    if rule.is_some() {
-        require_rules(&client).await?;
-    }
-    let mut same = api::ListBudgetsRequest {
-        connection: key.connection.clone(),
-        ..api::ListBudgetsRequest::default()
+    let (budget, unit) = (describe(&key), Unit::of(&key));
+    let check = |exists| match Verb::typed("budget") {
+        Some(verb) => verb.check("budget", &budget, exists, &args.write),
+        None => Ok(()),
     };
-    match &mut key.subject {
-        Some(Subject::Agent(id)) => {
-            *id = match args.person {
-                Some(_) => find_person(&client, id).await?,
-                None => agent_id(&client, id).await?,
-            };
-            same.agent.clone_from(id);
-        }
-        Some(Subject::Owner(name)) => same.owner.clone_from(name),
-        Some(Subject::EachPerson(_)) => require_support(&client, "--each-person").await?,
-        None => {}
-    }
-    // Warn before sending, so that the warning also appears if the change has to wait for approval.
-    if limit.is_some() && args.person.is_none() && !has_known_subject(&client, &key).await? {
-        output.note_always(&format!(
-            "warning: {} is not registered, so check the name",
-            subject_of(&key)
-        ));
-    }
-    let same = list_budgets(&client, same).await?;
-    let previous = same
-        .iter()
-        .flat_map(|it| &it.budget)
-        .find(|it| it.key.as_ref() == Some(&key) && !it.is_default());
-    let (budget, previous_limit) = (describe(&key), previous.map(|it| it.limit));
-    if let Some(verb) = Verb::typed("budget") {
-        verb.check("budget", &budget, previous.is_some(), &args.write)?;
-    }
-    if limit.is_some() && Unit::of(&key) == Unit::Nanodollars {
-        price::import_missing(
-            &client,
-            &price::covered_by(&registry, &key.connection),
-            output.notes(),
-        )
-        .await;
-    }
-    let write = args.write.request()?;
-    let committed = send_budget(&client, &write, key.clone(), limit, rule).await?;
-    let committed = write.committed(Some(committed)).await?;
-    // Gateways are sent nothing if nothing has changed.
-    let awaited = match previous_limit == limit
-        && rule.is_none_or(|rule| previous.is_some_and(|it| it.reservation() == rule))
-    {
-        true => "",
-        false => committed.consistency_token.as_str(),
+    let set = SetBudget {
+        key,
+        limit,
+        rule,
+        is_person,
     };
-    let gateways = delivery::wait_for_budget(&client, &key.connection, awaited).await?;
+    let write = args.write.options();
+    let done = set.run(&client, &write, check, &output).await?;
     let view = ChangeView {
         budget,
-        limit: limit.map(|it| read::exact(Unit::of(&key), it, output)),
-        previous_limit: previous_limit.map(|it| read::exact(Unit::of(&key), it, output)),
+        limit: limit.map(|it| read::exact(unit, it, output)),
+        previous_limit: done.previous_limit.map(|it| read::exact(unit, it, output)),
         reserve: RULES
             .iter()
             .find(|(_, known)| rule == Some(*known))
             .map(|(name, _)| *name),
-        committed: delivery::qualify(committed, &gateways),
-        gateways,
+        committed: done.committed,
+        gateways: done.gateways,
     };
     output.record(&view, &COLUMNS)?;
     delivery::report(&view.gateways, output.notes())

@@ -1,13 +1,13 @@
 //! `chancery connection`: the outside APIs whose keys gateways hold for agents.
 
 mod account;
-mod change;
 mod operations;
 mod options;
 mod provider_policy;
 mod put;
 mod read;
 mod recording;
+mod sealing;
 mod setup;
 mod test_command;
 

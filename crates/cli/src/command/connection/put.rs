@@ -4,21 +4,22 @@ use std::collections::BTreeMap;
 
 use chancery_admin::{
     Failure,
+    actions::connection::PutView,
     connection::{
         Registry, confirmed,
-        definition::{Definition, has_secret, lost_coverage, match_token_kind, settings_of},
+        definition::{Definition, has_secret},
         delivery, grants, sealing_key,
     },
 };
-use chancery_client::api;
-use chancery_connection::{account::has_account, audience, is_plain_http};
+use chancery_connection::account::has_account;
 use clap::Args;
+use serde::Serialize;
 use serde_json::json;
 
 use super::{
-    account::{self, BrowserArgs, ProviderRootsArgs},
-    change::{Change, SealingArgs, no_account},
+    account::{self, no_account},
     options::ApiArgs,
+    sealing::{BrowserArgs, ProviderRootsArgs, SealingArgs},
     setup::Setup,
 };
 use crate::{
@@ -95,6 +96,14 @@ pub struct SealArgs {
     cluster: ClusterArgs,
 }
 
+#[derive(Serialize)]
+struct AddView<'a> {
+    #[serde(flatten)]
+    put: &'a PutView,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    setup: Option<&'a Setup>,
+}
+
 const COLUMNS: [Column; 6] = [
     ("audience", "/audience"),
     ("hosts", "/hosts"),
@@ -104,62 +113,55 @@ const COLUMNS: [Column; 6] = [
     ("consistency token", "/committed/consistency_token"),
 ];
 
+/// The API that the options describe, with an account's discovered settings.
+async fn definition(
+    api: &ApiArgs,
+    sealing: &SealingArgs,
+    trust: &ProviderRootsArgs,
+    output: Output,
+) -> Result<Definition, Failure> {
+    let mut entry = api.definition()?.completed();
+    if api.login {
+        let (choice, roots) = (api.oauth_provider.as_deref(), trust.roots.as_deref());
+        let has_secret = sealing.secret.input().has_file();
+        account::complete(&mut entry, choice, has_secret, roots, output).await?;
+    }
+    Ok(entry)
+}
+
 /// Runs `connection add`, or `connection update`, for which the connection must exist.
 pub async fn add(args: &AddArgs, is_update: bool, output: Output) -> Result<(), Failure> {
     let replaces = args.replace || is_update;
     args.sealing.secret.refuse_arguments()?;
-    let mut entry = args.api.definition()?.completed();
-    match args.api.login {
-        true => {
-            let (secret, trust) = (&args.sealing.secret.input(), &args.browser.trust);
-            account::complete(&mut entry, &args.api, secret, trust, output).await?;
-        }
-        false => args.browser.refuse()?,
+    let entry = definition(&args.api, &args.sealing, &args.browser.trust, output).await?;
+    if !args.api.login {
+        args.browser.refuse()?;
     }
     let spec = entry.spec(&args.name).map_err(Failure::usage)?;
     let key = args.sealing.key_for(&spec, &args.cluster)?;
-    let mut change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
-    change.browser = args.api.login.then_some(&args.browser);
+    let change = args
+        .sealing
+        .begin(&args.write, &args.cluster, output)
+        .await?;
+
     if is_update {
         change.registry.get(&args.name)?;
     }
-    let exists = change.registry.find(&args.name).is_some();
-    // A retry with `--request-id` may have been applied already, and must still return its result.
-    if exists && !replaces && !args.write.request()?.is_repeated() {
-        return Err(
-            Failure::refused(format_args!("connection `{}` already exists", args.name)).next(
-                "`chancery connection rotate` replaces its secret, and `chancery connection login` \
-                 signs in again; add --replace to change its settings too",
-            ),
-        );
-    }
-    let granted_to = match exists {
-        true => Vec::new(),
-        false => grants::holders(&change.client, &audience(&args.name)).await,
-    };
-    // Warn before sending, so that the warning also appears if the change has to wait for approval.
-    if !granted_to.is_empty() {
-        output.note_always(&format!(
-            "existing grants already name this connection, including those of {}",
-            granted_to.join(", ")
-        ));
-    }
-    if let Some(previous) = change.registry.specs().find(|it| it.name == spec.name) {
-        note_differences(previous, &spec, output);
-    }
-    if spec.upstreams.iter().any(is_plain_http) {
-        output.note_always(
-            "plain HTTP encrypts neither requests nor secrets. Gateways use it only for addresses \
-             within their --allow-network",
-        );
-    }
+
     let setup = Setup::read(&change.client, &spec).await?;
-    let mut view = change.put(&spec, key, replaces, output).await?;
-    (view.granted_to, view.setup) = (granted_to, setup);
-    output.record(&view, &COLUMNS)?;
-    view.setup.iter().try_for_each(|it| it.print(output))?;
+    let secret = &args.sealing.secret;
+    let view = match args.api.login {
+        true => {
+            let sign_in = args.browser.sign_in(secret, output);
+            change.add(&spec, key, sign_in, replaces).await?
+        }
+        false => change.add(&spec, key, secret.input(), replaces).await?,
+    };
+    let (put, setup) = (&view, setup.as_ref());
+    output.record(&AddView { put, setup }, &COLUMNS)?;
+    setup.iter().try_for_each(|it| it.print(output))?;
     delivery::report(&view.gateways, output.notes())?;
-    if !exists {
+    if change.registry.find(&args.name).is_none() {
         output.note(&format!(
             "\nnext: allow an agent to use it, and run a program as that agent:\n  \
              chancery allow AGENT '{}'\n  chancery agent run AGENT -- COMMAND",
@@ -169,25 +171,12 @@ pub async fn add(args: &AddArgs, is_update: bool, output: Output) -> Result<(), 
     Ok(())
 }
 
-/// Reports the settings that a replacement changes, because omitted options are not carried over.
-fn note_differences(previous: &api::ConnectionSpec, spec: &api::ConnectionSpec, output: Output) {
-    if let Some(consequence) = lost_coverage(previous, spec) {
-        output.note_always(&format!("warning: {consequence}"));
-    }
-    // The secret, which has not been read yet, decides between GitHub's prefixes.
-    let mut spec = spec.clone();
-    match_token_kind(&mut spec.placeholder_prefix, &previous.placeholder_prefix);
-    let (previous, new) = (settings_of(previous), settings_of(&spec));
-    for (verb, these, others) in [("removes", &previous, &new), ("adds", &new, &previous)] {
-        for setting in these.iter().filter(|it| !others.contains(it)) {
-            output.note_always(&format!("the replacement {verb} {setting}"));
-        }
-    }
-}
-
 pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
     args.sealing.secret.refuse_arguments()?;
-    let change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
+    let change = args
+        .sealing
+        .begin(&args.write, &args.cluster, output)
+        .await?;
     let spec = change.registry.get(&args.name)?.spec.as_ref();
     let spec = spec.ok_or_else(|| Failure::unexpected("connection"))?;
     if has_account(spec) {
@@ -207,7 +196,8 @@ pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
     }
     let key = args.sealing.key_for(spec, &args.cluster)?;
     confirmed::require(&args.cluster, spec, args.confirm.as_deref())?;
-    let view = change.put(spec, key, true, output).await?;
+    let secret = args.sealing.secret.input();
+    let view = change.put(spec, key, secret, true).await?;
     output.record(&view, &COLUMNS)?;
     delivery::report(&view.gateways, output.notes())?;
     output.note(
@@ -221,8 +211,11 @@ pub async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
 pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
     let (added_scopes, browser, args) = (&args.added_scopes, &args.browser, &args.connection);
     args.sealing.secret.refuse_arguments()?;
-    let mut change = Change::begin(&args.sealing, &args.write, &args.cluster).await?;
-    change.browser = Some(browser);
+    let change = args
+        .sealing
+        .begin(&args.write, &args.cluster, output)
+        .await?;
+
     let spec = change.registry.spec(&args.name)?;
     if !has_account(spec) {
         return Err(no_account(&args.name));
@@ -230,7 +223,8 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
     let key = args.sealing.key_for(spec, &args.cluster)?;
     confirmed::require(&args.cluster, spec, args.confirm.as_deref())?;
     let next = account::with_scopes(spec, added_scopes, output)?;
-    let view = change.put(&next, key, true, output).await?;
+    let sign_in = browser.sign_in(&args.sealing.secret, output);
+    let view = change.put(&next, key, sign_in, true).await?;
     output.record(&view, &COLUMNS)?;
     if next != *spec {
         output.note(
@@ -243,11 +237,7 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
 
 pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
     args.sealing.secret.refuse_arguments()?;
-    let mut entry = args.api.definition()?.completed();
-    if args.api.login {
-        let secret = &args.sealing.secret.input();
-        account::complete(&mut entry, &args.api, secret, &args.trust, output).await?;
-    }
+    let mut entry = definition(&args.api, &args.sealing, &args.trust, output).await?;
     let mut spec = entry.spec(&args.name).map_err(Failure::usage)?;
     let key = match args.api.login {
         true => None,
@@ -269,7 +259,8 @@ pub async fn seal(args: &SealArgs, output: Output) -> Result<(), Failure> {
                 registry.trust_domain
             }
         };
-        let secret = args.sealing.seal(key, &trust_domain, &mut spec, output)?;
+        let input = args.sealing.secret.input();
+        let secret = input.seal_for(key, &trust_domain, &mut spec, output.notes())?;
         entry
             .placeholder_prefix
             .clone_from(&spec.placeholder_prefix);

@@ -41,6 +41,7 @@ pub(super) struct Proposal {
 
 /// A key of the user's.
 pub(super) struct Import {
+    pub(super) spec: api::ConnectionSpec,
     pub(super) host: String,
     /// Where it was found, for the user.
     pub(super) source: String,
@@ -197,8 +198,14 @@ impl Proposal {
                 )
             })?;
         let host = host.to_owned();
-        self.imports
-            .insert(name.to_owned(), Import { host, source, key });
+        let spec = preset.completed().spec(name)?;
+        let import = Import {
+            spec,
+            host,
+            source,
+            key,
+        };
+        self.imports.insert(name.to_owned(), import);
         Ok(name.to_owned())
     }
 

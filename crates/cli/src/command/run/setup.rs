@@ -1,28 +1,54 @@
-//! Carries out a confirmed proposal with the ordinary commands. Repeating it is harmless.
+//! Carries out a confirmed proposal with the ordinary operator actions. Repeating it is harmless.
 
 use chancery_admin::{
-    Failure, Kind,
-    agent::{add_owner, own_name},
+    ClusterAccess, Failure, Kind, Reporter, Warning,
+    actions::{
+        allow::{Allow, IfNew, register},
+        budget::SetBudget,
+        connection::Change,
+        disallow::Disallow,
+    },
     caller::agent_id,
-    connection::Registry,
-    write::WriteRequest,
+    connection::{Registry, delivery, sealing_key, secret::SecretInput},
+    write::{Stage, WriteOptions, WriteRequest},
 };
-use chancery_budget::Unit;
-use chancery_client::{Client, api};
 use chancery_supervisor::recipe::Recipe;
 
 use super::{
     Request,
     plan::{Plan, digest},
-    proposal::Proposal,
-    state::BUDGET_MEASURE,
+    proposal::{Import, Proposal},
+    state::budget_key,
 };
-use crate::{command::dev::personal, output::Output, subcommand::Subcommand};
+use crate::{command::dev::personal, output::Output};
 
 const REASON: &str = "chancery run";
-/// The commands still wait for the gateways that answer. A node that has just started would also wait
+
+/// Passes on only those warnings that concern the user of `chancery run`.
+struct Warnings(Output);
+
+impl Reporter for Warnings {
+    fn note(&self, _: &str) {}
+
+    fn note_always(&self, text: &str) {
+        self.0.note_always(text);
+    }
+
+    fn warn(&self, cause: Warning, text: &str) {
+        // Nobody expects a budget for models to cover the repository.
+        if cause != Warning::NotCovered {
+            self.0.notes().warn(cause, text);
+        }
+    }
+}
+
+/// The actions still wait for the gateways that answer. A node that has just started would also wait
 /// five seconds for any that it does not know yet.
-const COMMITTED: &str = "--until=committed";
+fn until_committed() -> WriteOptions {
+    let mut write = WriteOptions::step(REASON);
+    write.waits.until = Some(Stage::Committed);
+    write
+}
 
 pub(super) async fn apply(
     request: &Request<'_>,
@@ -36,53 +62,31 @@ pub(super) async fn apply(
     let access = request.cluster.access();
     let client = access.client()?;
     plan.profile = (access.profile().unwrap_or_default().canonicalize()).map_err(Failure::local)?;
-    let (profile, agent) = (plan.profile.clone(), plan.agent.clone());
-    let step = async |arguments: &[&str], input: Option<&str>| {
-        let mut command = Subcommand::new(arguments)?;
-        command
-            .0
-            .args(["--reason", REASON, "--profile"])
-            .arg(&profile);
-        // Nobody expects a budget for models to cover the repository.
-        let mut notes = command.run(input).await?;
-        notes.retain(|it| !it.starts_with("not covered"));
-        notes.iter().for_each(|it| output.note_always(it));
-        Ok::<_, Failure>(())
-    };
+    let (agent, warnings) = (plan.agent.clone(), &Warnings(output));
+    let id = agent_id(&client, &agent).await?;
     let previous = request.previous().filter(|_| proposal.is_registered);
     let held = Vec::from_iter(previous.into_iter().flat_map(Plan::grants));
     for old in held
         .iter()
         .filter(|old| !plan.grants().any(|it| it == **old))
     {
-        match step(&["disallow", &agent, &old.to_string()], None).await {
+        let (old, write) = ([old.to_string()], WriteRequest::step(REASON)?);
+        let disallow = Disallow::new(&agent, &old, false)?;
+        match disallow.run(&client, &write, warnings).await {
             // The user has removed it already.
             Err(failure) if failure.kind == Kind::Usage => {}
-            done => done?,
+            done => drop(write.committed(done?.committed).await?),
         }
     }
     if !proposal.is_registered {
-        register(&client, &agent).await?;
+        register(&client, &id, None, Vec::new(), REASON, warnings).await?;
     }
     // This reserves the name. A complete plan stays in force until the new one is complete too.
     if previous.is_none_or(|it| !it.is_complete) {
         plan.save()?;
     }
     for (name, import) in &proposal.imports {
-        let add = [
-            "connection",
-            "add",
-            name,
-            "--preset",
-            name,
-            "--secret-file=-",
-            COMMITTED,
-        ];
-        step(&add, Some(&import.key)).await?;
-        let revision = Registry::read(&client, String::new())
-            .await?
-            .get(name)?
-            .changed_revision;
+        let revision = add_connection(&access, import, warnings).await?;
         plan.keys
             .insert(name.clone(), (revision, digest(&import.key)));
     }
@@ -93,30 +97,36 @@ pub(super) async fn apply(
     if let Some(budget) = proposal.budget
         && (has_new_model || is_repeated || Some(budget) != proposal.previous_budget)
     {
-        let amount = Unit::Nanodollars.amount(budget);
-        step(
-            &["budget", "set", &agent, &amount, BUDGET_MEASURE, COMMITTED],
-            None,
-        )
-        .await?;
+        let set = SetBudget {
+            key: budget_key(id)?,
+            limit: Some(budget),
+            rule: None,
+            is_person: false,
+        };
+        let write = until_committed();
+        let done = set.run(&client, &write, |_| Ok(()), warnings).await?;
+        delivery::report(&done.gateways, warnings)?;
     }
     // What the user has removed since stays removed.
     let new = plan.grants().filter(|it| is_repeated || !held.contains(it));
-    let new = Vec::from_iter(new.map(ToString::to_string));
+    let new = new.map(|it| it.to_string().parse().map_err(Failure::usage));
+    let new = new.collect::<Result<Vec<_>, _>>()?;
     if !new.is_empty() {
-        let words = ["allow", &agent]
-            .into_iter()
-            .chain(new.iter().map(String::as_str));
-        let allowed = step(&Vec::from_iter(words), None).await;
-        allowed.map_err(
-            |failure| match (failure.kind, Recipe::file_of(&plan.program)) {
+        let allow = Allow {
+            agent: &agent,
+            grants: &new,
+            if_new: IfNew::Refuse,
+            reason: REASON,
+        };
+        allow.run(&client, warnings).await.map_err(|failure| {
+            match (failure.kind, Recipe::file_of(&plan.program)) {
                 (Kind::Usage, Some(file)) if file.exists() => Failure {
                     message: format!("`models` in `{}`: {}", file.display(), failure.message),
                     ..failure
                 },
                 _ => failure,
-            },
-        )?;
+            }
+        })?;
     }
     plan.is_complete = true;
     plan.save()?;
@@ -128,18 +138,20 @@ pub(super) async fn apply(
     Ok(plan)
 }
 
-/// Registers an agent without grants. The caller is its owner.
-async fn register(client: &Client, agent: &str) -> Result<(), Failure> {
-    let owner = own_name(client).await?;
-    add_owner(&WriteRequest::step(REASON)?, client, &owner).await?;
-    let write = WriteRequest::step(REASON)?;
-    let request = api::RegisterRequest {
-        meta: write.meta(),
-        agent: Some(api::AgentSpec {
-            id: agent_id(client, agent).await?,
-            owners: vec![owner],
-            ..api::AgentSpec::default()
-        }),
+/// Adds a connection with the user's key, and returns its revision.
+async fn add_connection(
+    access: &ClusterAccess,
+    import: &Import,
+    warnings: &Warnings,
+) -> Result<u64, Failure> {
+    let key = sealing_key::choose(None, access)?;
+    let secret = SecretInput {
+        file: None,
+        text: Some(import.key.clone()),
     };
-    write.send(client.send(request)).await.map(drop)
+    let change = Change::begin(access, until_committed(), warnings).await?;
+    let added = change.add(&import.spec, Some(key), secret, false).await?;
+    delivery::report(&added.gateways, warnings)?;
+    let registry = Registry::read(&change.client, String::new()).await?;
+    Ok(registry.get(&import.spec.name)?.changed_revision)
 }

@@ -3,9 +3,8 @@
 use std::{net::TcpStream, path::PathBuf};
 
 use chancery_admin::{
-    ClusterAccess, Failure,
-    agent::get_agent,
-    budget::{list_budgets, syntax::Measure},
+    ClusterAccess, Failure, agent,
+    budget::{self, syntax::Measure},
     caller::in_domain,
     connection::{Registry, definition::hosts_of},
 };
@@ -13,7 +12,6 @@ use chancery_budget::ALL_CONNECTIONS;
 use chancery_client::{
     Client,
     api::{self, budget_key::Subject},
-    reasons,
 };
 use chancery_connection::{ApiKind, api_kind};
 use chancery_supervisor::{logged_in, outside};
@@ -24,7 +22,11 @@ use crate::command::{
     is_person,
 };
 
-pub(super) const BUDGET_MEASURE: &str = "usd/day";
+/// The key of an agent's daily budget for all models.
+pub(super) fn budget_key(agent: String) -> Result<api::BudgetKey, Failure> {
+    let measure: Measure = "usd/day".parse().map_err(Failure::local)?;
+    Ok(measure.key(Subject::Agent(agent), ALL_CONNECTIONS))
+}
 
 pub(super) struct ClusterState {
     /// The profile's real path.
@@ -110,10 +112,7 @@ impl ClusterState {
             return Ok(false);
         };
         let id = in_domain(&self.registry.trust_domain, name)?;
-        match get_agent(client, &id, String::new()).await {
-            Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(false),
-            found => found.map(|_| true),
-        }
+        agent::exists(client, &id).await
     }
 
     /// The agent's daily budget for all models, in nanodollars.
@@ -121,15 +120,7 @@ impl ClusterState {
         let Some(client) = &self.client else {
             return Ok(None);
         };
-        let agent = in_domain(&self.registry.trust_domain, name)?;
-        let measure: Measure = BUDGET_MEASURE.parse().map_err(Failure::local)?;
-        let key = measure.key(Subject::Agent(agent.clone()), ALL_CONNECTIONS);
-        let request = api::ListBudgetsRequest {
-            agent,
-            ..Default::default()
-        };
-        let statuses = list_budgets(client, request).await?.into_iter();
-        let mut budgets = statuses.filter_map(|it| it.budget);
-        Ok((budgets.find(|it| it.key.as_ref() == Some(&key))).map(|it| it.limit))
+        let key = budget_key(in_domain(&self.registry.trust_domain, name)?)?;
+        Ok(budget::find(client, &key).await?.map(|it| it.limit))
     }
 }

@@ -1,21 +1,174 @@
 //! Adds grants to an agent, and registers it if it is new.
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, api, reasons};
 use chancery_connection::rule_from_message;
 use chancery_credential::{ToolCalls, is_provider_operation};
 
 use crate::{
-    Notes,
-    connection::{bypassed_approvals, grants::connection_of},
-    grant::{Grant, audience, needs_approval},
+    Failure, Reporter, Warning,
+    agent::{add_owner, get_agent, own_name, update},
+    caller::agent_id,
+    connection::{
+        bypassed_approvals,
+        grants::{self, connection_of},
+    },
+    grant::{Grant, GrantView, audience, needs_approval},
+    write::WriteRequest,
 };
 
+/// Grants to add to an agent. No access is removed, so its tokens stay valid.
+pub struct Allow<'a> {
+    /// The agent's name or SPIFFE ID.
+    pub agent: &'a str,
+    pub grants: &'a [Grant],
+    pub if_new: IfNew<'a>,
+    pub reason: &'a str,
+}
+
+/// What to do if the agent is not registered.
+#[derive(Clone, Copy)]
+pub enum IfNew<'a> {
+    Refuse,
+    /// With this owner, or else with the caller as its owner.
+    Register(Option<&'a str>),
+}
+
+pub struct Allowed {
+    pub agent: api::Agent,
+    pub is_new: bool,
+}
+
+impl Allow<'_> {
+    pub async fn run(&self, client: &Client, notes: &dyn Reporter) -> Result<Allowed, Failure> {
+        let id = agent_id(client, self.agent).await?;
+        let mut grants = Vec::from_iter(self.grants.iter().map(granted));
+        grants::resolve(client, &mut grants, notes).await?;
+        let (agent, is_new) = match (get_agent(client, &id, String::new()).await, self.if_new) {
+            (Ok(previous), _) => {
+                warn_of_bypassed_approvals(client, &previous, &grants, notes).await;
+                (self.extend(client, previous, &grants, notes).await?, false)
+            }
+            (Err(failure), IfNew::Register(owner)) if failure.reason == reasons::AGENT_UNKNOWN => {
+                warn_of_mistakes(&grants, &grants, notes);
+                (
+                    register(client, &id, owner, grants, self.reason, notes).await?,
+                    true,
+                )
+            }
+            (Err(failure), _) => return Err(failure),
+        };
+        Ok(Allowed { agent, is_new })
+    }
+
+    async fn extend(
+        &self,
+        client: &Client,
+        previous: api::Agent,
+        grants: &[api::Grant],
+        notes: &dyn Reporter,
+    ) -> Result<api::Agent, Failure> {
+        let mut spec = previous.spec.clone().unwrap_or_default();
+        check_effective(self.agent, &spec.grants, grants)?;
+        grants.iter().for_each(|grant| add(&mut spec.grants, grant));
+        warn_of_mistakes(&spec.grants, grants, notes);
+        if Some(&spec) == previous.spec.as_ref() {
+            return Ok(previous);
+        }
+        let write = WriteRequest::step(self.reason)?;
+        let updated = update(client, &write, spec, previous.changed_at, false).await?;
+        updated.agent.ok_or_else(|| Failure::unexpected("agent"))
+    }
+}
+
+/// Registers an agent, and its owner if that is missing. The default owner is the caller.
+pub async fn register(
+    client: &Client,
+    id: &str,
+    owner: Option<&str>,
+    grants: Vec<api::Grant>,
+    reason: &str,
+    notes: &dyn Reporter,
+) -> Result<api::Agent, Failure> {
+    let name = match owner {
+        Some(owner) => owner.to_owned(),
+        None => own_name(client).await?,
+    };
+    if add_owner(&WriteRequest::step(reason)?, client, &name).await? && owner.is_some() {
+        let text = format!(
+            "created the new owner {name}. If the name is misspelt, suspending the intended \
+             owner will not suspend this agent"
+        );
+        notes.warn(Warning::NewOwner, &text);
+    }
+    let write = WriteRequest::step(reason)?;
+    let request = api::RegisterRequest {
+        meta: write.meta(),
+        agent: Some(api::AgentSpec {
+            id: id.to_owned(),
+            owners: vec![name],
+            grants,
+            ..api::AgentSpec::default()
+        }),
+    };
+    let registered = write.send(client.send(request)).await?;
+    registered.agent.ok_or_else(|| Failure::unexpected("agent"))
+}
+
+/// Fails if one of the `held` grants makes the conditions of an `added` one ineffective.
+pub fn check_effective(
+    holder: &str,
+    held: &[api::Grant],
+    added: &[api::Grant],
+) -> Result<(), Failure> {
+    let Some(wider) = added.iter().find_map(|new| wider(held, new)) else {
+        return Ok(());
+    };
+    Err(Failure::usage(format_args!(
+        "`{holder}` already has a broader grant, so the conditions in this command would have no \
+         effect. The existing grant is {}",
+        serde_json::to_string(&GrantView::from(wider.clone())).unwrap_or_default()
+    ))
+    .next(
+        "`chancery allow` only adds access; to restrict the agent, remove that grant with \
+         `chancery disallow`, or replace all with `chancery agent update --grant`",
+    ))
+}
+
+/// Warns about the `added` ones among `all` the grants that an agent or a grant set will have.
+pub fn warn_of_mistakes(all: &[api::Grant], added: &[api::Grant], notes: &dyn Reporter) {
+    let mut pairs = all
+        .iter()
+        .flat_map(|held| added.iter().flat_map(move |new| [(held, new), (new, held)]));
+    if let Some((broader, _)) = pairs.find(|(broad, limited)| may_bypass_limits(broad, limited)) {
+        let text = format!(
+            "rules only add access, so one rule's limits do not restrict what another in `{}` \
+             allows; to remove a rule, use `chancery disallow`",
+            GrantView::from(broader.clone())
+        );
+        notes.warn(Warning::BypassedLimits, &text);
+    }
+    let mut scopes = added.iter().flat_map(|grant| &grant.scopes);
+    if let Some(scope) = scopes.find(|scope| scope.contains(',')) {
+        let text = format!(
+            "`{scope}` is treated as one scope; separate several scopes with spaces, not commas"
+        );
+        notes.warn(Warning::CommaInScope, &text);
+    }
+    let mut audiences = added.iter().map(audience);
+    if let Some(named) = audiences.find(|it| it.contains('/') && !it.contains("://")) {
+        let text = format!(
+            "the audience `{named}` is not a URL, so this grant does not cover `https://{named}`"
+        );
+        notes.warn(Warning::AudienceIsNoUrl, &text);
+    }
+}
+
 /// Compares the added grants with the agent's others, including those of its grant sets.
-pub async fn warn_of_bypassed_approvals(
+async fn warn_of_bypassed_approvals(
     client: &Client,
     agent: &api::Agent,
     added: &[api::Grant],
-    notes: Notes,
+    notes: &dyn Reporter,
 ) {
     let Some(spec) = agent
         .spec
@@ -49,7 +202,7 @@ pub fn granted(grant: &Grant) -> api::Grant {
 
 /// Finds an existing grant that covers `new` with fewer conditions, which would make the new
 /// conditions ineffective.
-pub fn wider<'a>(grants: &'a [api::Grant], new: &api::Grant) -> Option<&'a api::Grant> {
+fn wider<'a>(grants: &'a [api::Grant], new: &api::Grant) -> Option<&'a api::Grant> {
     let end = |until: u64| if until == 0 { u64::MAX } else { until };
     let depth = |grant: &api::Grant| grant.depth.unwrap_or(u32::MAX);
     // A grant without rules allows nothing at a connection.
@@ -79,7 +232,7 @@ pub fn wider<'a>(grants: &'a [api::Grant], new: &api::Grant) -> Option<&'a api::
 
 /// Whether `broad` has a path rule, or a wider rule, beside which the argument limits of `limited`
 /// may have no effect.
-pub fn may_bypass_limits(broad: &api::Grant, limited: &api::Grant) -> bool {
+fn may_bypass_limits(broad: &api::Grant, limited: &api::Grant) -> bool {
     let [wide, narrow] = [broad, limited]
         .map(|it| Vec::from_iter(it.tool_calls.iter().filter_map(rule_from_message)));
     let is_bypassed = |narrow: &ToolCalls| {
@@ -101,7 +254,7 @@ pub fn may_bypass_limits(broad: &api::Grant, limited: &api::Grant) -> bool {
 
 /// Adds a grant, merging its scopes into a grant with the same audience and conditions, so that one
 /// token can carry them all. A grant that differs only by a later expiry extends the existing one.
-pub fn add(grants: &mut Vec<api::Grant>, new: &api::Grant) {
+fn add(grants: &mut Vec<api::Grant>, new: &api::Grant) {
     let prolonged = grants.iter_mut().find(|grant| {
         let until = grant.until;
         **grant

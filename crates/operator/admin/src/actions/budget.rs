@@ -4,13 +4,106 @@ use chancery_budget::{ALL_CONNECTIONS, Unit};
 use chancery_client::{
     Client,
     api::{self, budget_key::Subject},
-    reasons,
 };
 
-use crate::{Failure, Notes, agent::get_agent, connection::Registry};
+use crate::{
+    Failure, Reporter, Warning, agent,
+    budget::{find, require_rules, send_budget, syntax::subject_of},
+    connection::{
+        Registry,
+        delivery::{self, Delivery},
+    },
+    pages,
+    people::require_support,
+    price,
+    write::{CommittedView, WriteOptions},
+};
+
+/// A change to one budget.
+pub struct SetBudget {
+    /// An agent in it has its full SPIFFE ID.
+    pub key: api::BudgetKey,
+    /// `None` removes the budget.
+    pub limit: Option<u64>,
+    /// `None` keeps the rule for reservations.
+    pub rule: Option<api::ReservationRule>,
+    /// Whether the subject is a person. People are not registered.
+    pub is_person: bool,
+}
+
+pub struct BudgetSet {
+    pub previous_limit: Option<u64>,
+    pub committed: CommittedView,
+    /// For [`delivery::report`].
+    pub gateways: Vec<Delivery>,
+}
+
+impl SetBudget {
+    /// Sends the change, and waits for the gateways. `check` is told whether the budget exists, and may refuse.
+    pub async fn run(
+        &self,
+        client: &Client,
+        write: &WriteOptions,
+        check: impl FnOnce(bool) -> Result<(), Failure>,
+        notes: &dyn Reporter,
+    ) -> Result<BudgetSet, Failure> {
+        let (key, limit, rule) = (&self.key, self.limit, self.rule);
+        let registry = Registry::read(client, String::new()).await?;
+        if key.connection != ALL_CONNECTIONS {
+            registry.get(&key.connection)?;
+        }
+        if limit.is_some() {
+            warn_of_coverage(&registry, key, notes);
+        }
+        if rule.is_some() {
+            require_rules(client).await?;
+        }
+        if let Some(Subject::EachPerson(_)) = key.subject {
+            require_support(client, "--each-person").await?;
+        }
+        if limit.is_some() && !self.is_person && !has_known_subject(client, key).await? {
+            let subject = subject_of(key);
+            let text = format!("warning: {subject} is not registered, so check the name");
+            notes.warn(Warning::UnknownSubject, &text);
+        }
+        let previous = find(client, key).await?.filter(|it| !it.is_default());
+        check(previous.is_some())?;
+        if limit.is_some() && Unit::of(key) == Unit::Nanodollars {
+            let covered = price::covered_by(&registry, &key.connection);
+            price::import_missing(client, &covered, notes).await;
+        }
+        let write = write.request()?;
+        let committed = send_budget(client, &write, key.clone(), limit, rule).await?;
+        let committed = write.committed(Some(committed)).await?;
+        let previous_limit = previous.as_ref().map(|it| it.limit);
+        let keeps_rule = rule.is_none() || rule == previous.map(|it| it.reservation());
+        // Gateways are sent nothing if nothing has changed.
+        let awaited = match previous_limit == limit && keeps_rule {
+            true => "",
+            false => committed.consistency_token.as_str(),
+        };
+        let gateways = delivery::wait_for_budget(client, &key.connection, awaited).await?;
+        Ok(BudgetSet {
+            previous_limit,
+            committed: delivery::qualify(committed, &gateways),
+            gateways,
+        })
+    }
+}
+
+async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool, Failure> {
+    match &key.subject {
+        Some(Subject::Agent(id)) => agent::exists(client, id).await,
+        Some(Subject::Owner(name)) => {
+            let owners = pages::all(client, api::ListOwnersRequest::default()).await?;
+            Ok(owners.iter().any(|it| it.name == *name))
+        }
+        subject => Ok(subject.is_some()),
+    }
+}
 
 /// Warns if a budget will refuse calls whatever is left of it, or covers less than it may seem to.
-pub fn warn(registry: &Registry, key: &api::BudgetKey, notes: Notes) {
+pub fn warn_of_coverage(registry: &Registry, key: &api::BudgetKey, notes: &dyn Reporter) {
     if key.connection == ALL_CONNECTIONS {
         let names = registry
             .specs()
@@ -18,40 +111,22 @@ pub fn warn(registry: &Registry, key: &api::BudgetKey, notes: Notes) {
             .map(|it| it.name.as_str());
         let others = Vec::from_iter(names.filter(|name| !registry.is_model_api(name)));
         if !others.is_empty() {
-            notes.note_always(&format!(
-                "not covered, because they are not known as model APIs and have no prices: {}",
-                others.join(", ")
-            ));
+            notes.warn(
+                Warning::NotCovered,
+                &format!(
+                    "not covered, because they are not known as model APIs and have no prices: {}",
+                    others.join(", ")
+                ),
+            );
         }
     } else if Unit::of(key) == Unit::Tokens
         && !registry.requirements.is_empty()
         && !registry.is_model_api(&key.connection)
     {
-        notes.note_always(
+        notes.warn(
+            Warning::Unmetered,
             "warning: this connection is not known as a model API. Calls whose usage cannot be \
              counted are refused",
         );
-    }
-}
-
-pub async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool, Failure> {
-    match &key.subject {
-        Some(Subject::Agent(id)) => match get_agent(client, id, String::new()).await {
-            Err(failure) if failure.reason == reasons::AGENT_UNKNOWN => Ok(false),
-            found => found.map(|_| true),
-        },
-        Some(Subject::EachPerson(_)) => Ok(true),
-        Some(Subject::Owner(name)) => {
-            let mut request = api::ListOwnersRequest::default();
-            loop {
-                let page = client.send(request.clone()).await?;
-                let is_known = page.owners.iter().any(|owner| owner.name == *name);
-                if is_known || page.next_page_token.is_empty() {
-                    return Ok(is_known);
-                }
-                request.page_token = page.next_page_token;
-            }
-        }
-        None => Ok(false),
     }
 }

@@ -1,15 +1,80 @@
 //! Removes some of an agent's grants, rules or scopes.
 
-use chancery_client::api;
+use chancery_client::{Client, api};
 
 use crate::{
-    Failure,
-    connection::grants::connection_of,
+    Failure, Reporter, Warning,
+    agent::{get_agent, update},
+    connection::{Registry, grants::connection_of, operations::Catalog},
     grant::{Grant, GrantView, audience},
+    write::WriteRequest,
 };
 
+/// Grants, or parts of grants, to remove from an agent.
+pub struct Disallow<'a> {
+    agent: &'a str,
+    grants: &'a [String],
+    named: Vec<api::Grant>,
+    keeps_tokens: bool,
+}
+
+impl<'a> Disallow<'a> {
+    pub fn new(agent: &'a str, grants: &'a [String], keeps_tokens: bool) -> Result<Self, Failure> {
+        let named = grants.iter().map(|it| selector(it));
+        Ok(Self {
+            agent,
+            grants,
+            named: named.collect::<Result<_, _>>()?,
+            keeps_tokens,
+        })
+    }
+
+    /// Fails with a usage error if the agent lacks one of the grants.
+    pub async fn run(
+        &self,
+        client: &Client,
+        write: &WriteRequest,
+        notes: &dyn Reporter,
+    ) -> Result<api::UpdateResponse, Failure> {
+        let agent = get_agent(client, self.agent, String::new()).await?;
+        let mut spec = agent
+            .spec
+            .ok_or_else(|| Failure::unexpected("registration"))?;
+        let registry = Registry::read_if_supported(client, String::new()).await?;
+        let catalog = Catalog::of(&registry.unwrap_or_default());
+        let held = listed(spec.grants.iter());
+        for (mut grant, text) in self.named.iter().cloned().zip(self.grants) {
+            // A rule must stay removable after its operation or its connection is gone.
+            let _ = catalog.expand(&mut grant);
+            if !remove(&mut spec.grants, grant) && !write.is_repeated() {
+                return Err(Failure::usage(format_args!("`{}` has no grant of its own with `{text}`; nothing was changed. Its grants: {held}", self.agent))
+                .next("name one of these, or some of its rules or scopes. To narrow a wider rule, remove it and use `chancery allow`. For a grant set, use `chancery grant-set put`"));
+            }
+        }
+        let left = Vec::from_iter(spec.grants.iter().filter(|it| {
+            self.named
+                .iter()
+                .any(|named| audience(named) == audience(it))
+        }));
+        let mut remaining = Vec::from_iter(
+            (!left.is_empty()).then(|| format!("still allowed: {}", listed(left.into_iter()))),
+        );
+        if !spec.grant_sets.is_empty() {
+            remaining.push(format!(
+                "the agent keeps what its grant sets allow: {}",
+                spec.grant_sets.join(", ")
+            ));
+        }
+        let updated = update(client, write, spec, agent.changed_at, self.keeps_tokens).await?;
+        for text in remaining {
+            notes.warn(Warning::RemainingAccess, &text);
+        }
+        Ok(updated)
+    }
+}
+
 /// A grant, or an audience alone.
-pub fn selector(text: &str) -> Result<api::Grant, Failure> {
+fn selector(text: &str) -> Result<api::Grant, Failure> {
     match text.split_ascii_whitespace().count() {
         1 => Ok(api::Grant {
             audience: text.trim().to_owned(),
@@ -19,7 +84,7 @@ pub fn selector(text: &str) -> Result<api::Grant, Failure> {
     }
 }
 
-pub fn listed<'a>(grants: impl Iterator<Item = &'a api::Grant>) -> String {
+fn listed<'a>(grants: impl Iterator<Item = &'a api::Grant>) -> String {
     let texts = Vec::from_iter(grants.map(|it| format!("'{}'", GrantView::from(it.clone()))));
     if texts.is_empty() {
         "none".to_owned()
@@ -29,7 +94,7 @@ pub fn listed<'a>(grants: impl Iterator<Item = &'a api::Grant>) -> String {
 }
 
 /// Removes what `named` names, and returns whether all of it was found.
-pub fn remove(grants: &mut Vec<api::Grant>, mut named: api::Grant) -> bool {
+fn remove(grants: &mut Vec<api::Grant>, mut named: api::Grant) -> bool {
     named.tool_calls = named.tool_calls.iter().map(sorted).collect();
     let options = |it: &api::Grant| (it.max_ttl_seconds, it.from, it.until, it.depth);
     let has_options = options(&named) != options(&api::Grant::default());

@@ -5,4 +5,5 @@
 
 pub mod allow;
 pub mod budget;
+pub mod connection;
 pub mod disallow;

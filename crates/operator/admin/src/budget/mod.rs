@@ -2,7 +2,10 @@
 
 pub mod syntax;
 
-use chancery_client::{Client, api};
+use chancery_client::{
+    Client,
+    api::{self, budget_key::Subject},
+};
 
 use crate::{Failure, is_unsupported, pages, price::Stored, write::WriteRequest};
 
@@ -20,6 +23,20 @@ pub async fn list_budgets(
         Err(error) if !(is_unsupported(&error) && budgets.is_empty()) => Err(error.into()),
         _ => Ok(budgets),
     }
+}
+
+/// The budget with this key. For a person, it may be their copy of the budget for each person.
+pub async fn find(client: &Client, key: &api::BudgetKey) -> Result<Option<api::Budget>, Failure> {
+    let mut request = api::ListBudgetsRequest::default();
+    request.connection.clone_from(&key.connection);
+    match key.subject.clone() {
+        Some(Subject::Agent(id)) => request.agent = id,
+        Some(Subject::Owner(name)) => request.owner = name,
+        Some(Subject::EachPerson(_)) | None => {}
+    }
+    let statuses = list_budgets(client, request).await?;
+    let mut budgets = statuses.into_iter().filter_map(|it| it.budget);
+    Ok(budgets.find(|it| it.key.as_ref() == Some(key)))
 }
 
 /// Refuses to set a rule for reservations that an older node would ignore.

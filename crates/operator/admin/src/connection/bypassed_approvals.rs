@@ -9,7 +9,7 @@ use chancery_credential::{RuleKind, ToolCalls, may_bypass_approval};
 
 use super::grants::connection_of;
 use crate::{
-    Failure, Notes,
+    Failure, Reporter, Warning,
     grant::{GrantView, audience, needs_approval},
     pages::ListRequest as _,
     people::require_support,
@@ -20,8 +20,8 @@ use crate::{
 const MAX_PAGES: usize = 10;
 
 /// Compares the grants of one agent or grant set with each other.
-pub fn warn_within(grants: &[api::Grant], notes: Notes) {
-    warnings(grants, grants).for_each(|it| notes.note_always(&it));
+pub fn warn_within(grants: &[api::Grant], notes: &dyn Reporter) {
+    warnings(grants, grants).for_each(|it| notes.warn(Warning::BypassedApproval, &it));
 }
 
 /// Compares the grants that agents have from different sources, as they will be once `agents` and
@@ -30,7 +30,7 @@ pub async fn warn_across_sets(
     client: &Client,
     agents: &[&api::AgentSpec],
     sets: &[(&str, &[api::Grant])],
-    notes: Notes,
+    notes: &dyn Reporter,
 ) {
     let sets_after = sets
         .iter()
@@ -43,18 +43,24 @@ pub async fn warn_across_sets(
     let outcome = comparison.of_write(agents, sets).await;
     for (warning, agents) in comparison.found {
         let first = agents.first().map_or("", String::as_str);
-        notes.note_always(&match agents.len().saturating_sub(1) {
-            0 => format!("agent {first}: {warning}"),
-            more => format!("agent {first} and {more} more: {warning}"),
-        });
+        notes.warn(
+            Warning::BypassedApproval,
+            &match agents.len().saturating_sub(1) {
+                0 => format!("agent {first}: {warning}"),
+                more => format!("agent {first} and {more} more: {warning}"),
+            },
+        );
     }
     if let Err(failure) = outcome
         && require_support(client, "approval").await.is_ok()
     {
-        notes.note_always(&format!(
-            "not every agent was checked for grants that bypass `approval=required`: {}",
-            failure.message
-        ));
+        notes.warn(
+            Warning::BypassedApproval,
+            &format!(
+                "not every agent was checked for grants that bypass `approval=required`: {}",
+                failure.message
+            ),
+        );
     }
 }
 

@@ -11,7 +11,7 @@ use prost::Message;
 use sha2::{Digest, Sha256};
 
 use super::definition::settings_of;
-use crate::{ClusterAccess, Failure, Notes};
+use crate::{ClusterAccess, Failure, Reporter};
 
 /// The directory in a profile, with one file for each connection.
 const DIRECTORY: &str = "connections";
@@ -61,7 +61,7 @@ pub fn require(
 
 /// Saves the digest of the connection's settings in the profile. A write error only causes a
 /// warning.
-pub fn remember(cluster: &ClusterAccess, spec: &api::ConnectionSpec, notes: Notes) {
+pub fn remember(cluster: &ClusterAccess, spec: &api::ConnectionSpec, notes: &dyn Reporter) {
     let (Some(profile), Some(file)) = (cluster.profile(), file(cluster, spec)) else {
         return;
     };

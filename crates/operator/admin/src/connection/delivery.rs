@@ -11,7 +11,7 @@ use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
 use super::Registry;
-use crate::{Failure, Notes, write::CommittedView};
+use crate::{Failure, Reporter, Warning, write::CommittedView};
 
 /// How long a gateway may take to receive a change.
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -199,9 +199,10 @@ pub fn qualify(mut committed: CommittedView, deliveries: &[Delivery]) -> Committ
 }
 
 /// Warns about each gateway that lacks the change, and fails if one cannot open a secret.
-pub fn report(deliveries: &[Delivery], notes: Notes) -> Result<(), Failure> {
+pub fn report(deliveries: &[Delivery], notes: &dyn Reporter) -> Result<(), Failure> {
     if deliveries.is_empty() {
-        notes.note_always(
+        notes.warn(
+            Warning::GatewayBehind,
             "no gateway is registered, so agents cannot use connections yet: see `chancery \
              gateway --help`",
         );
@@ -224,7 +225,10 @@ pub fn report(deliveries: &[Delivery], notes: Notes) -> Result<(), Failure> {
             ),
         };
         let Delivery { name, address, .. } = delivery;
-        notes.note_always(&format!("gateway {name} at {address} {problem}"));
+        notes.warn(
+            Warning::GatewayBehind,
+            &format!("gateway {name} at {address} {problem}"),
+        );
     }
     if deliveries.iter().any(|it| it.state == State::CannotOpen) {
         return Err(Failure::needs_attention(

@@ -8,7 +8,7 @@ use chancery_credential::{Alternatives, ToolCalls, are_extended_rules};
 
 use super::{Registry, bypassed_approvals, definition::hosts_of, delivery, operations::Catalog};
 use crate::{
-    Failure, Notes,
+    Failure, Reporter, Warning,
     grant::{audience, is_like_limit, needs_approval, sort_arguments},
     http_rule::{is_methods, is_path},
 };
@@ -30,7 +30,7 @@ pub fn connection_of(grant: &api::Grant) -> Option<&str> {
 pub async fn resolve(
     client: &Client,
     grants: &mut [api::Grant],
-    notes: Notes,
+    notes: &dyn Reporter,
 ) -> Result<(), Failure> {
     let registry = match grants.iter().any(|it| connection_of(it).is_some()) {
         true => Registry::read_if_supported(client, String::new()).await?,
@@ -52,7 +52,7 @@ pub async fn resolve(
 pub async fn warn_of_old_gateways<'a>(
     registry: &Registry,
     grants: impl Iterator<Item = &'a api::Grant>,
-    notes: Notes,
+    notes: &dyn Reporter,
 ) {
     let grants = Vec::from_iter(grants);
     let needs_operations = grants.iter().any(|grant| {
@@ -77,7 +77,7 @@ pub async fn warn_of_old_gateways<'a>(
             .status
             .is_ok_and(|it| !it.capabilities.iter().any(|it| it == capability))
         {
-            notes.note_always(&format!(
+            notes.warn(Warning::GatewayBehind, &format!(
                 "gateway {} at {} is too old for these rules, and refuses their calls until you \
                  upgrade it",
                 probe.gateway.name, probe.address
@@ -90,7 +90,7 @@ pub async fn warn_of_old_gateways<'a>(
 pub fn check_against<'a>(
     catalog: &Catalog,
     grants: impl IntoIterator<Item = &'a api::Grant>,
-    notes: Notes,
+    notes: &dyn Reporter,
 ) -> Result<(), Failure> {
     let mut unknown = BTreeSet::new();
     let mut suspect = BTreeSet::new();
@@ -98,11 +98,14 @@ pub fn check_against<'a>(
     for grant in grants {
         let Some(name) = connection_of(grant) else {
             if let Some(rule) = rule_in_scopes(&grant.scopes) {
-                notes.note_always(&format!(
-                    "`{rule}` is stored as two scopes of the audience `{}`, and allows no call \
+                notes.warn(
+                    Warning::IneffectiveRule,
+                    &format!(
+                        "`{rule}` is stored as two scopes of the audience `{}`, and allows no call \
                      through a gateway. For that, write 'connection:NAME {rule}'",
-                    audience(grant)
-                ));
+                        audience(grant)
+                    ),
+                );
             }
             continue;
         };
@@ -135,18 +138,22 @@ pub fn check_against<'a>(
         }
     }
     for warning in suspect {
-        notes.note_always(&warning);
+        notes.warn(Warning::IneffectiveRule, &warning);
     }
     for scope in ignored {
-        notes.note_always(&format!(
-            "the scope `{scope}` has no effect: gateways check only rules"
-        ));
+        notes.warn(
+            Warning::IneffectiveRule,
+            &format!("the scope `{scope}` has no effect: gateways check only rules"),
+        );
     }
     for name in unknown {
-        notes.note_always(&format!(
-            "there is no connection `{name}`, so no gateway accepts this grant yet; `chancery \
+        notes.warn(
+            Warning::UnknownConnection,
+            &format!(
+                "there is no connection `{name}`, so no gateway accepts this grant yet; `chancery \
              connection list` shows the connections"
-        ));
+            ),
+        );
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use chancery_connection::PublicSealingKey;
 use chancery_files::managed::{read, replace_public};
 
 use super::{Registry, delivery};
-use crate::{ClusterAccess, Failure, Notes};
+use crate::{ClusterAccess, Failure, Reporter};
 
 /// The file with the public key, in a profile and in a gateway's directory.
 pub const FILE: &str = "sealing-key.pub";
@@ -82,7 +82,7 @@ pub fn write(directory: &Path, key: &PublicSealingKey) -> Result<(), Failure> {
 }
 
 /// Saves `key` as the profile's default sealing key. A write error only causes a warning.
-pub fn remember(cluster: &ClusterAccess, key: &PublicSealingKey, notes: Notes) {
+pub fn remember(cluster: &ClusterAccess, key: &PublicSealingKey, notes: &dyn Reporter) {
     let Some(profile) = cluster.profile() else {
         return;
     };

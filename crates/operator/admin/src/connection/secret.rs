@@ -9,15 +9,15 @@ use std::{
 
 use chancery_client::api::{self, upstream::Credential};
 use chancery_connection::{
-    ApiKind, MAX_SECRET_BYTES, api_kind,
+    ApiKind, MAX_SECRET_BYTES, PublicSealingKey, api_kind,
     provider::{self, Kind},
     secret_count, secret_indexes,
 };
 use chancery_files::read_text_from;
 use zeroize::Zeroizing;
 
-use super::definition::header_name;
-use crate::Failure;
+use super::definition::{header_name, match_token_kind};
+use crate::{Failure, Reporter, Warning};
 
 /// Enough for the longest secret in UTF-16.
 const MAX_INPUT_BYTES: usize = 32 << 10;
@@ -26,9 +26,12 @@ const MAX_INPUT_BYTES: usize = 32 << 10;
 const MIN_SECRET_BYTES: usize = 8;
 
 /// Where the user supplies a secret.
+#[derive(Default)]
 pub struct SecretInput {
     /// With `-` or `None`, it is read from a hidden prompt or from standard input.
     pub file: Option<PathBuf>,
+    /// The secret itself, if the caller has found it.
+    pub text: Option<Zeroizing<String>>,
 }
 
 impl SecretInput {
@@ -42,6 +45,25 @@ impl SecretInput {
             return Ok(());
         }
         Err(Failure::usage("this connection has no secret").next("leave out --secret-file"))
+    }
+
+    /// Reads and seals the secret, after adapting the placeholder in `spec` to it.
+    pub fn seal_for(
+        &self,
+        key: &PublicSealingKey,
+        trust_domain: &str,
+        spec: &mut api::ConnectionSpec,
+        notes: &dyn Reporter,
+    ) -> Result<api::SealedSecret, Failure> {
+        let secret = self.read(spec)?;
+        if let Some(why) = doubt(&secret) {
+            let text = format!("warning: the secret {why}. It is used exactly as given");
+            notes.warn(Warning::DoubtfulSecret, &text);
+        }
+        if spec.provider.is_none() {
+            match_token_kind(&mut spec.placeholder_prefix, &secret);
+        }
+        (key.seal(trust_domain, spec, secret.as_bytes())).map_err(Failure::local)
     }
 
     /// Reads and validates the secret from `--secret-file`, a prompt or standard input.
@@ -99,7 +121,9 @@ impl SecretInput {
 
     fn prompts(&self) -> bool {
         let path = self.file.as_deref();
-        path.is_none_or(|it| it.as_os_str() == "-") && io::stdin().is_terminal()
+        self.text.is_none()
+            && path.is_none_or(|it| it.as_os_str() == "-")
+            && io::stdin().is_terminal()
     }
 
     /// Reads a GitHub App's private key from a file or a pipe. It has too many lines for a prompt.
@@ -121,6 +145,9 @@ impl SecretInput {
     }
 
     fn text(&self, name: &str) -> Result<Zeroizing<String>, Failure> {
+        if let Some(text) = &self.text {
+            return Ok(text.clone());
+        }
         let path = self.file.as_deref();
         let (file, path) = match path.filter(|path| path.as_os_str() != "-") {
             Some(path) => (File::open(path), path),
@@ -201,7 +228,7 @@ fn decoration(secret: &str) -> Option<&'static str> {
 
 /// Why an accepted secret may have been copied wrongly. A password can be any text, and some APIs
 /// expect `token=…`, so these are not errors.
-pub fn doubt(secret: &str) -> Option<&'static str> {
+fn doubt(secret: &str) -> Option<&'static str> {
     let is_setting = |line: &str| {
         let split = line.split_once(": ").or_else(|| line.split_once('='));
         split.is_some_and(|(name, value)| {
@@ -257,6 +284,7 @@ mod tests {
     fn from(file: &Path) -> SecretInput {
         SecretInput {
             file: Some(file.to_owned()),
+            text: None,
         }
     }
 

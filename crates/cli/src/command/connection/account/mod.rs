@@ -7,7 +7,7 @@ mod scopes;
 mod settings;
 mod storage;
 
-use std::{path::PathBuf, time::Duration};
+use std::{path::Path, time::Duration};
 
 use chancery_admin::{
     Failure,
@@ -21,76 +21,54 @@ use chancery_connection::{
 };
 use chancery_oauth::{OAuthClient, Reply, error_code, providers, token_object};
 use chancery_outbound::fetch::Fetcher;
-use clap::Args;
 use url::Url;
 
 use crate::{command::login::redirect::Redirect, output::Output};
 
-pub use self::{
-    scopes::with_scopes,
-    settings::complete,
-    storage::{check_supported, seal},
-};
+pub use self::{scopes::with_scopes, settings::complete, storage::no_account};
 
 const GIVE_SECRET: &str =
     "this provider needs your OAuth client's secret: give it with --secret-file FILE";
 const TRY_AGAIN: &str = "nothing was changed. If the provider rejects a scope or another setting \
     above, correct it; `connection add --oauth-provider none` adds no defaults. Then run the command again";
 
-/// How this machine reaches the authorization server and the browser.
-#[derive(Debug, Args)]
-pub struct BrowserArgs {
-    /// Sign in with a browser on another machine, for example over SSH, and paste the address that
-    /// it is redirected to
-    #[arg(long)]
+/// A client that trusts the root certificates in a file, or else the system's.
+fn fetcher(roots: Option<&Path>) -> Result<Fetcher, Failure> {
+    let roots = roots.map(chancery_files::managed::read).transpose()?;
+    Fetcher::new(roots.as_ref().map_or("", |it| it)).map_err(Failure::local)
+}
+
+/// One sign-in to an account.
+pub struct SignIn<'a> {
+    /// Whether the browser is on another machine.
     paste: bool,
-    #[command(flatten)]
-    pub trust: ProviderRootsArgs,
+    roots: Option<&'a Path>,
+    /// The secret of the user's own OAuth client.
+    secret: SecretInput,
+    output: Output,
+    tokens: Option<Tokens>,
 }
 
-/// The certificates that this machine trusts for a sign-in.
-#[derive(Debug, Args)]
-pub struct ProviderRootsArgs {
-    /// For a sign-in, the root certificates (PEM) of the MCP server and the authorization server
-    /// [default: the system's]
-    #[arg(long, value_name = "FILE")]
-    roots: Option<PathBuf>,
-}
-
-impl ProviderRootsArgs {
-    fn fetcher(&self) -> Result<Fetcher, Failure> {
-        match &self.roots {
-            Some(file) => Fetcher::new(&chancery_files::managed::read(file)?),
-            None => Fetcher::new(""),
-        }
-        .map_err(Failure::local)
-    }
-}
-
-impl BrowserArgs {
-    /// Fails if an option is given. Call it when there is no sign-in.
-    pub fn refuse(&self) -> Result<(), Failure> {
-        match self.paste || self.trust.roots.is_some() {
-            true => Err(
-                Failure::usage("--paste and --roots apply only to a sign-in").next("add --login"),
-            ),
-            false => Ok(()),
+impl<'a> SignIn<'a> {
+    pub fn new(paste: bool, roots: Option<&'a Path>, secret: SecretInput, output: Output) -> Self {
+        Self {
+            paste,
+            roots,
+            secret,
+            output,
+            tokens: None,
         }
     }
 
     /// Signs in at the endpoints that `spec` pins.
-    pub async fn sign_in(
-        &self,
-        spec: &api::ConnectionSpec,
-        secret: &SecretInput,
-        output: Output,
-    ) -> Result<Tokens, Failure> {
+    async fn sign_in(&self, spec: &api::ConnectionSpec) -> Result<Tokens, Failure> {
+        let (secret, output) = (&self.secret, self.output);
         let provider = spec
             .provider
             .as_ref()
             .ok_or_else(|| Failure::unexpected("provider"))?;
         let settings = Settings::parse(provider).map_err(Failure::usage)?;
-        let fetcher = self.trust.fetcher()?;
+        let fetcher = fetcher(self.roots)?;
         output.notes().tell(&summary(spec, provider));
         let given = settings.get("redirect-uri");
         // Nothing here can receive an https:// redirect, so the user pastes that too.

@@ -1,15 +1,13 @@
 //! Completes an account's settings. The user's take precedence over those of the provider's table,
 //! and those over discovered ones. An empty value leaves a setting out.
 
-use chancery_admin::{
-    Failure,
-    connection::{definition::Definition, secret::SecretInput},
-};
+use std::path::Path;
+
+use chancery_admin::{Failure, connection::definition::Definition};
 use chancery_oauth::providers::{Provider, Values};
 use url::Url;
 
 use super::{
-    ProviderRootsArgs,
     discovery::{
         GIVE_ENDPOINTS, canonical, resource_settings, server_metadata, set_default, unusable,
     },
@@ -18,19 +16,16 @@ use super::{
     scopes,
 };
 use crate::{
-    command::{
-        connection::options::ApiArgs,
-        login::metadata::{ServerMetadata, has},
-    },
+    command::login::metadata::{ServerMetadata, has},
     output::Output,
 };
 
-/// Adds the settings that were not given.
+/// Adds the settings that were not given. `choice` is the value of `--oauth-provider`.
 pub async fn complete(
     api: &mut Definition,
-    options: &ApiArgs,
-    secret: &SecretInput,
-    trust: &ProviderRootsArgs,
+    choice: Option<&str>,
+    has_client_secret: bool,
+    roots: Option<&Path>,
     output: Output,
 ) -> Result<(), Failure> {
     let host = api.upstreams.first().map_or("", |it| &it.host);
@@ -38,8 +33,8 @@ pub async fn complete(
     let server = Url::parse(&format!("https://{host}{}", api.mcp_path))
         .ok()
         .filter(|_| is_discoverable);
-    let (fetcher, settings) = (trust.fetcher()?, &mut api.settings);
-    let (choice, has_client_secret) = (options.oauth_provider.as_deref(), secret.has_file());
+    let (fetcher, settings) = (super::fetcher(roots)?, &mut api.settings);
+
     let chosen = choice.map(provider_file::chosen).transpose()?;
     for (name, value) in chosen.iter().flat_map(|it| &it.settings) {
         // A file may spare the user these options.

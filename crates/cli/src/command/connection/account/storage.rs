@@ -2,21 +2,22 @@
 
 use chancery_admin::{
     Failure, Kind,
+    actions::connection::{Change, Credential},
     connection::{Registry, accounts},
     write::SECOND_PERSON_NEEDED,
 };
 use chancery_client::{Client, api, released_messages::is_invalid_grant};
 use chancery_connection::{
     MAX_SECRET_BYTES, PublicSealingKey, SealError,
-    account::{Binding, Tokens},
+    account::{Binding, Tokens, has_account},
     provider::Settings,
 };
 
-use super::BrowserArgs;
+use super::{SignIn, fetcher};
 use crate::output::Output;
 
 /// Fails if the cluster cannot store an account, and warns if a sign-in would leave another valid.
-pub async fn check_supported(
+async fn check_supported(
     client: &Client,
     registry: &Registry,
     spec: &api::ConnectionSpec,
@@ -43,7 +44,7 @@ pub async fn check_supported(
 }
 
 /// Seals the first generation of a sign-in.
-pub fn seal(
+fn seal(
     registry: &Registry,
     spec: &api::ConnectionSpec,
     key: &PublicSealingKey,
@@ -66,29 +67,46 @@ pub fn seal(
     })
 }
 
-impl BrowserArgs {
-    /// Handles the cluster's answer to a sign-in, unless it may have been stored.
-    pub async fn after_failure(
-        &self,
-        failure: &Failure,
-        spec: &api::ConnectionSpec,
-        tokens: &Tokens,
-        output: Output,
-    ) {
-        if failure.reason == SECOND_PERSON_NEEDED {
-            output.note_always("if this sign-in is declined, revoke it in the provider's settings");
-        } else if matches!(failure.kind, Kind::Refused | Kind::Usage) {
-            self.discard(spec, tokens, output).await;
+impl Credential for SignIn<'_> {
+    async fn seal(
+        &mut self,
+        change: &Change<'_>,
+        spec: &mut api::ConnectionSpec,
+        key: &PublicSealingKey,
+    ) -> Result<api::SealedSecret, Failure> {
+        let registry = &change.registry;
+        if registry.spec(&spec.name).is_ok_and(|it| !has_account(it)) {
+            return Err(no_account(&spec.name));
         }
+        check_supported(&change.client, registry, spec, self.output).await?;
+        let tokens = self.sign_in(spec).await?;
+        let sealed = seal(registry, spec, key, self.tokens.insert(tokens));
+        if sealed.is_err() {
+            self.discard(spec).await;
+        }
+        sealed
     }
 
+    /// Handles the cluster's answer to a sign-in, unless it may have been stored.
+    async fn after_failure(&self, failure: &Failure, spec: &api::ConnectionSpec) {
+        if failure.reason == SECOND_PERSON_NEEDED {
+            self.output
+                .note_always("if this sign-in is declined, revoke it in the provider's settings");
+        } else if matches!(failure.kind, Kind::Refused | Kind::Usage) {
+            self.discard(spec).await;
+        }
+    }
+}
+
+impl SignIn<'_> {
     /// Revokes the tokens of a sign-in that was not stored. Those of the user's own client are left,
     /// because a provider may revoke a grant that another connection shares.
-    pub async fn discard(&self, spec: &api::ConnectionSpec, tokens: &Tokens, output: Output) {
+    async fn discard(&self, spec: &api::ConnectionSpec) {
         let revoke = async {
+            let tokens = self.tokens.as_ref()?;
             let settings = Settings::parse(spec.provider.as_ref()?).ok()?;
             settings.get("client-id").is_none().then_some(())?;
-            let (url, fetcher) = (settings.get("revocation-url")?, self.trust.fetcher().ok()?);
+            let (url, fetcher) = (settings.get("revocation-url")?, fetcher(self.roots).ok()?);
             for token in [&tokens.refresh, &tokens.access] {
                 if !token.is_empty() {
                     let request = tokens.client.post(url, &[("token", token)]).ok()?;
@@ -98,9 +116,16 @@ impl BrowserArgs {
             }
             Some(())
         };
-        output.note_always(match revoke.await {
+        self.output.note_always(match revoke.await {
             Some(()) => "the sign-in was not stored, and its tokens were revoked",
             None => "the sign-in was not stored. You can revoke it in the provider's settings",
         });
     }
+}
+
+pub fn no_account(name: &str) -> Failure {
+    Failure::usage(format_args!(
+        "connection `{name}` does not sign in with OAuth"
+    ))
+    .next("run `chancery connection add --login` with another name")
 }

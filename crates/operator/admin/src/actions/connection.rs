@@ -1,0 +1,247 @@
+//! Adds or replaces a connection: seals its secret or tokens, sends it, and waits for the gateways.
+
+use chancery_client::{Client, api};
+use chancery_connection::{PublicSealingKey, audience, is_plain_http};
+use serde::Serialize;
+
+use crate::{
+    ClusterAccess, Failure, Reporter, Warning,
+    connection::{
+        Registry, confirmed,
+        definition::{hosts_of, lost_coverage, match_token_kind, settings_of},
+        delivery::{self, Delivery},
+        grants, key_id_of, sealing_key,
+        secret::SecretInput,
+    },
+    is_unsupported,
+    write::{CommittedView, SECOND_PERSON_NEEDED, WriteOptions},
+};
+
+/// The source of what a connection seals for gateways: a secret, or the tokens of a sign-in.
+#[expect(async_fn_in_trait, reason = "no caller needs the futures to be `Send`")]
+pub trait Credential {
+    /// Obtains and seals the credential. It may adapt the placeholder in `spec`.
+    async fn seal(
+        &mut self,
+        change: &Change<'_>,
+        spec: &mut api::ConnectionSpec,
+        key: &PublicSealingKey,
+    ) -> Result<api::SealedSecret, Failure>;
+
+    /// Cleans up after the cluster has not confirmed that it stored the credential.
+    async fn after_failure(&self, _: &Failure, _: &api::ConnectionSpec) {}
+}
+
+impl Credential for SecretInput {
+    async fn seal(
+        &mut self,
+        change: &Change<'_>,
+        spec: &mut api::ConnectionSpec,
+        key: &PublicSealingKey,
+    ) -> Result<api::SealedSecret, Failure> {
+        self.seal_for(key, &change.registry.trust_domain, spec, change.notes)
+    }
+}
+
+/// A connection that was added or replaced.
+#[derive(Serialize)]
+pub struct PutView {
+    name: String,
+    audience: String,
+    hosts: Vec<String>,
+    sealing_key_id: Option<String>,
+    committed: CommittedView,
+    pub gateways: Vec<Delivery>,
+    /// For a new connection: agents and grant sets whose grants already name it.
+    pub granted_to: Vec<String>,
+}
+
+/// The client, options and current registry with which a connection is added or rotated.
+pub struct Change<'a> {
+    write: WriteOptions,
+    notes: &'a dyn Reporter,
+    cluster: &'a ClusterAccess,
+    pub client: Client,
+    pub registry: Registry,
+    /// Whether the user has named the sealing key, which then need not be in use yet.
+    pub is_key_given: bool,
+}
+
+impl<'a> Change<'a> {
+    pub async fn begin(
+        cluster: &'a ClusterAccess,
+        write: WriteOptions,
+        notes: &'a dyn Reporter,
+    ) -> Result<Self, Failure> {
+        let client = cluster.client()?;
+        let registry = Registry::read(&client, String::new()).await?;
+        Ok(Self {
+            write,
+            notes,
+            cluster,
+            client,
+            registry,
+            is_key_given: false,
+        })
+    }
+
+    /// Like [`Self::put`], for settings that the user has just given, about which it warns.
+    pub async fn add(
+        &self,
+        spec: &api::ConnectionSpec,
+        key: Option<PublicSealingKey>,
+        credential: impl Credential,
+        replaces: bool,
+    ) -> Result<PutView, Failure> {
+        let notes = self.notes;
+        let exists = self.registry.find(&spec.name).is_some();
+        // A retry with `--request-id` may have been applied already, and must still return its result.
+        if exists && !replaces && self.write.request_id.is_none() {
+            return Err(Failure::refused(format_args!(
+                "connection `{}` already exists",
+                spec.name
+            ))
+            .next(
+                "`chancery connection rotate` replaces its secret, and `chancery connection login` \
+                 signs in again; add --replace to change its settings too",
+            ));
+        }
+        let granted_to = match exists {
+            true => Vec::new(),
+            false => grants::holders(&self.client, &audience(&spec.name)).await,
+        };
+        if !granted_to.is_empty() {
+            notes.warn(
+                Warning::AlreadyGranted,
+                &format!(
+                    "existing grants already name this connection, including those of {}",
+                    granted_to.join(", ")
+                ),
+            );
+        }
+        if let Some(previous) = self.registry.specs().find(|it| it.name == spec.name) {
+            note_differences(previous, spec, notes);
+        }
+        if spec.upstreams.iter().any(is_plain_http) {
+            let text = "plain HTTP encrypts neither requests nor secrets. Gateways use it only for \
+                        addresses within their --allow-network";
+            notes.warn(Warning::PlainHttp, text);
+        }
+        let view = self.put(spec, key, credential, replaces).await?;
+        Ok(PutView { granted_to, ..view })
+    }
+
+    /// A node of an earlier release reports the kinds of connection that it lacks as invalid.
+    async fn with_upgrade_hint(&self, failure: Failure) -> Failure {
+        if !matches!(&*failure.reason, "CONNECTION_INVALID" | "INVALID_FIELD") {
+            return failure;
+        }
+        let request = api::ListRequirementsRequest::default();
+        match self.client.send(request).await {
+            Err(error) if is_unsupported(&error) => failure.next(
+                "this node runs an earlier release, which lacks some presets and options. If the \
+                 values are right, upgrade every node and run `chancery cluster upgrade`",
+            ),
+            _ => failure,
+        }
+    }
+
+    /// Seals the secret if there is a key, sends the connection, and waits for the gateways.
+    pub async fn put(
+        &self,
+        spec: &api::ConnectionSpec,
+        key: Option<PublicSealingKey>,
+        mut credential: impl Credential,
+        replaces: bool,
+    ) -> Result<PutView, Failure> {
+        let (registry, notes) = (&self.registry, self.notes);
+        self.registry.check_supports(spec)?;
+        let key_id = key.as_ref().map(|key| key.id());
+        let mut spec = spec.clone();
+        let mut secret = None;
+        if let Some(key) = &key {
+            delivery::require_key(&delivery::probe(&registry.gateways).await, &key.id())?;
+            sealing_key::require_current(self.is_key_given, key, registry, &spec.name).await?;
+            secret = Some(credential.seal(self, &mut spec, key).await?);
+        }
+        let spec = &spec;
+        let previous = self.registry.find(&spec.name).filter(|_| replaces);
+        // Request IDs expire, so this one is generated after prompting for the secret.
+        let write = self.write.request()?;
+        let request = api::PutConnectionRequest {
+            meta: write.meta(),
+            spec: Some(spec.clone()),
+            secret,
+            replaces_revision: previous.map_or(0, |it| it.changed_revision),
+            may_unset_api_kind: Some(true),
+            ..Default::default()
+        };
+        let sent = write.send(self.client.send(request)).await;
+        if (sent.as_ref().err()).is_none_or(|it| it.reason == SECOND_PERSON_NEEDED) {
+            if let Some(key) = &key {
+                sealing_key::remember(self.cluster, key, notes);
+            }
+            confirmed::remember(self.cluster, spec, notes);
+        }
+        if let Err(failure) = &sent {
+            credential.after_failure(failure, spec).await;
+        }
+        let committed = match sent {
+            Ok(response) => write.committed(response.committed).await?,
+            Err(failure) => return Err(self.with_upgrade_hint(failure).await),
+        };
+        if let (Some(other), Some(key_id)) = (previous.map(key_id_of), &key_id)
+            && !other.is_empty()
+            && other != key_id
+        {
+            notes.warn(
+                Warning::ChangedSetting,
+                &format!(
+                    "the previous secret was sealed to key {other}, and this one to {key_id}: keep \
+                 {key_id} on the gateways, or run `chancery gateway reseal`"
+                ),
+            );
+        }
+        let changed = Registry::read(&self.client, committed.consistency_token.clone()).await;
+        let changed = changed.map_err(|_| {
+            Failure::needs_attention(
+                "the change was made, but the gateways could not be listed afterwards",
+            )
+            .next("run `chancery doctor` to check the nodes and the gateways")
+        })?;
+        crate::price::import_if_budgeted(&self.client, &[spec], notes).await;
+        let gateways = delivery::wait(&changed, &[&spec.name]).await;
+        Ok(PutView {
+            name: spec.name.clone(),
+            audience: audience(&spec.name),
+            hosts: hosts_of(spec),
+            sealing_key_id: key_id,
+            committed: delivery::qualify(committed, &gateways),
+            gateways,
+            granted_to: Vec::new(),
+        })
+    }
+}
+
+/// Reports the settings that a replacement changes, because omitted options are not carried over.
+fn note_differences(
+    previous: &api::ConnectionSpec,
+    spec: &api::ConnectionSpec,
+    notes: &dyn Reporter,
+) {
+    if let Some(consequence) = lost_coverage(previous, spec) {
+        notes.warn(Warning::ChangedSetting, &format!("warning: {consequence}"));
+    }
+    // The secret, which has not been read yet, decides between GitHub's prefixes.
+    let mut spec = spec.clone();
+    match_token_kind(&mut spec.placeholder_prefix, &previous.placeholder_prefix);
+    let (previous, new) = (settings_of(previous), settings_of(&spec));
+    for (verb, these, others) in [("removes", &previous, &new), ("adds", &new, &previous)] {
+        for setting in these.iter().filter(|it| !others.contains(it)) {
+            notes.warn(
+                Warning::ChangedSetting,
+                &format!("the replacement {verb} {setting}"),
+            );
+        }
+    }
+}
