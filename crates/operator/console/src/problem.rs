@@ -1,6 +1,7 @@
 //! Error messages for pages.
 
 use askama::{Template, filters::HtmlSafe};
+use chancery_admin::Failure;
 use chancery_client::{Error, reasons};
 
 use crate::text::sentence;
@@ -56,6 +57,16 @@ impl From<Error> for Problem {
                 Self::new(sentence([format!("no node has answered: {last}")]), "")
             }
             other => Self::new(sentence([other.to_string()]), ""),
+        }
+    }
+}
+
+impl From<Failure> for Problem {
+    fn from(failure: Failure) -> Self {
+        Self {
+            what: sentence([failure.message]),
+            next: sentence([failure.next]),
+            reason: failure.reason,
         }
     }
 }

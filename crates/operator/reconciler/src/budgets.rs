@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_admin::{
     Failure, Notes,
+    actions::budget::warn_of_coverage,
     budget::{
         list_budgets, require_rules,
         syntax::{Measure, RULES, describe, rule_of, subject_of},
@@ -84,6 +85,7 @@ pub async fn extend(
     client: &Client,
     desired: &DesiredState,
     planned: &mut Vec<Planned>,
+    notes: Notes,
 ) -> Result<(), Failure> {
     if lists(desired).next().is_none() {
         return Ok(());
@@ -108,6 +110,21 @@ pub async fn extend(
     let found = list_budgets(client, api::ListBudgetsRequest::default()).await?;
     let found: Vec<_> = found.into_iter().filter_map(|it| it.budget).collect();
     insert(desired, &found, planned);
+    let written = desired.connections.values().map(|it| &it.spec);
+    let specs = BTreeMap::from_iter(registry.specs().chain(written).map(|it| (&it.name, it)));
+    let has_prices = |name: &str| registry.is_model_api(name) || desired.prices.contains_key(name);
+    let mut warned = BTreeSet::new();
+    for step in planned {
+        if let Change::Budget {
+            key,
+            limit: Some(_),
+            ..
+        } = &step.change
+            && warned.insert((&key.connection, Unit::of(key) == Unit::Tokens))
+        {
+            warn_of_coverage(key, specs.values().copied(), has_prices, notes);
+        }
+    }
     Ok(())
 }
 

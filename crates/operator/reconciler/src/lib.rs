@@ -86,14 +86,14 @@ impl Plan {
         let mut planned = plan::plan(&desired, &found);
         removed_keys::mark(client, &mut planned).await?;
         operations.extend(&desired, &mut planned, notes).await?;
-        operations::warn_of_bypassed_approvals(client, &planned, notes).await;
+        operations::warn_of_grants(client, &planned, &found, notes).await;
         connections::extend(client, &desired, &mut planned).await?;
         let mut limits = desired.agents.values().flat_map(|it| it.spec.limits);
         if desired.person_budgets.is_some() || limits.any(|it| it.people_only()) {
             chancery_admin::people::require_support(client, "`[each-person]` or `people-only`")
                 .await?;
         }
-        budgets::extend(client, &desired, &mut planned).await?;
+        budgets::extend(client, &desired, &mut planned, notes).await?;
         prices::extend(client, &desired, &mut planned, notes).await?;
         if planned.iter().any(Planned::removes) {
             let siblings = Siblings::of(path, &desired);

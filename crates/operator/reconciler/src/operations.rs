@@ -1,7 +1,8 @@
 //! Expands the bundles in the files' grants, and plans changes to route files.
 
 use chancery_admin::{
-    Failure, Notes,
+    Failure, Notes, Warning,
+    actions::allow,
     connection::{
         Registry, bypassed_approvals, grants,
         operations::{Catalog, api_of, warn},
@@ -12,6 +13,7 @@ use chancery_client::{Client, api};
 use crate::{
     files::DesiredState,
     plan::{Change, Planned},
+    registered::Registered,
 };
 
 /// The connections as they will be once the files are applied.
@@ -115,16 +117,34 @@ fn difference(before: &str, after: &str) -> String {
     }
 }
 
-/// Warns about planned grants that would let an agent skip the approval of a call.
-pub async fn warn_of_bypassed_approvals(client: &Client, planned: &[Planned], notes: Notes) {
+/// Gives the warnings of `chancery allow` about the planned grants.
+pub async fn warn_of_grants(
+    client: &Client,
+    planned: &[Planned],
+    found: &Registered,
+    notes: Notes,
+) {
     let (mut agents, mut sets) = (Vec::new(), Vec::new());
     for step in planned {
-        bypassed_approvals::warn_within(step.grants(), notes);
-        match &step.change {
-            Change::Register(spec) | Change::Update { spec, .. } => agents.push(spec),
-            Change::PutGrantSet { name, grants } => sets.push((name.as_str(), grants.as_slice())),
-            _ => {}
+        let previous = match &step.change {
+            Change::Register(spec) | Change::Update { spec, .. } => {
+                agents.push(spec);
+                (found.agents.get(&spec.id)).and_then(|it| Some(&it.spec.as_ref()?.grants))
+            }
+            Change::PutGrantSet { name, grants } => {
+                sets.push((name.as_str(), grants.as_slice()));
+                found.grant_sets.get(name)
+            }
+            _ => continue,
+        };
+        let (all, mut added) = (step.grants(), step.grants().to_vec());
+        added.retain(|grant| previous.is_none_or(|it| !it.contains(grant)));
+        bypassed_approvals::warn_within(all, notes);
+        // A file that an earlier release accepted must still apply, so this is no error.
+        if let Err(failure) = allow::check_effective(&step.view.name, all, &added) {
+            notes.warn(Warning::BypassedLimits, &failure.message);
         }
+        allow::warn_of_mistakes(all, &added, notes);
     }
     bypassed_approvals::warn_across_sets(client, &agents, &sets, notes).await;
 }

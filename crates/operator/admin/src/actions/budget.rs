@@ -5,6 +5,7 @@ use chancery_client::{
     Client,
     api::{self, budget_key::Subject},
 };
+use chancery_connection::api_kind;
 
 use crate::{
     Failure, Reporter, Warning, agent,
@@ -52,8 +53,9 @@ impl SetBudget {
         if key.connection != ALL_CONNECTIONS {
             registry.get(&key.connection)?;
         }
-        if limit.is_some() {
-            warn_of_coverage(&registry, key, notes);
+        // A cluster with a node of an earlier release does not say which connections have prices.
+        if limit.is_some() && !registry.requirements.is_empty() {
+            warn_of_coverage(key, registry.specs(), |it| registry.is_model_api(it), notes);
         }
         if rule.is_some() {
             require_rules(client).await?;
@@ -103,13 +105,19 @@ async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool
 }
 
 /// Warns if a budget will refuse calls whatever is left of it, or covers less than it may seem to.
-pub fn warn_of_coverage(registry: &Registry, key: &api::BudgetKey, notes: &dyn Reporter) {
+pub fn warn_of_coverage<'a>(
+    key: &api::BudgetKey,
+    connections: impl Iterator<Item = &'a api::ConnectionSpec>,
+    has_prices: impl Fn(&str) -> bool,
+    notes: &dyn Reporter,
+) {
+    let mut others = connections.filter(|it| !api_kind(it).is_model_api() && !has_prices(&it.name));
     if key.connection == ALL_CONNECTIONS {
-        let names = registry
-            .specs()
-            .filter(|it| it.mcp_path.is_empty())
-            .map(|it| it.name.as_str());
-        let others = Vec::from_iter(names.filter(|name| !registry.is_model_api(name)));
+        let others = Vec::from_iter(
+            others
+                .filter(|it| it.mcp_path.is_empty())
+                .map(|it| &*it.name),
+        );
         if !others.is_empty() {
             notes.warn(
                 Warning::NotCovered,
@@ -119,10 +127,7 @@ pub fn warn_of_coverage(registry: &Registry, key: &api::BudgetKey, notes: &dyn R
                 ),
             );
         }
-    } else if Unit::of(key) == Unit::Tokens
-        && !registry.requirements.is_empty()
-        && !registry.is_model_api(&key.connection)
-    {
+    } else if Unit::of(key) == Unit::Tokens && others.any(|it| it.name == key.connection) {
         notes.warn(
             Warning::Unmetered,
             "warning: this connection is not known as a model API. Calls whose usage cannot be \

@@ -1,12 +1,27 @@
-//! Prepares the requests that add a grant and raise a budget.
+//! Adds a grant and raises a budget, with the actions of the command line.
 
-use chancery_admin::{budget::syntax::Measure, grant::Grant};
+use chancery_admin::{
+    Failure, Reporter,
+    actions::{
+        allow::{Allow, IfNew},
+        budget::SetBudget,
+    },
+    budget::{self, syntax::Measure},
+    connection::delivery,
+    person::spellings,
+    write::{SECOND_PERSON_NEEDED, WriteOptions},
+};
 use chancery_client::{
     Client,
     api::{self, budget_key::Subject},
 };
+use parking_lot::Mutex;
 
-use crate::problem::Problem;
+use super::{PENDING, Progress};
+use crate::{
+    problem::Problem,
+    text::{sentence, short},
+};
 
 /// Reads a budget's name, as `syntax::describe` writes it.
 pub(super) fn key_of(name: &str) -> Option<api::BudgetKey> {
@@ -25,26 +40,46 @@ pub(crate) async fn budget_of(
     client: &Client,
     key: &api::BudgetKey,
 ) -> Result<api::Budget, Problem> {
-    let mut request = api::ListBudgetsRequest::default();
-    request.connection.clone_from(&key.connection);
-    request.with_defaults = Some(true);
-    match key.subject.clone() {
-        Some(Subject::Agent(id)) => request.agent = id,
-        Some(Subject::Owner(name)) => request.owner = name,
-        Some(Subject::EachPerson(_)) | None => {}
-    }
-    let listed = client.current_budget_page(request).await?.statuses;
-    let mut budgets = listed.into_iter().filter_map(|it| it.budget);
-    let found = budgets.find(|it| it.key.as_ref() == Some(key));
+    let found = budget::find(client, key).await?;
     found.ok_or_else(|| Problem::new("This budget no longer exists.", ""))
 }
 
-/// The request that raises a limit. It leaves out the rule for reservations, which therefore stays.
+/// Collects what an action reports, for the page that shows its outcome.
+#[derive(Default)]
+struct Warnings(Mutex<String>);
+
+impl Reporter for Warnings {
+    fn note(&self, text: &str) {
+        self.note_always(text);
+    }
+
+    fn note_always(&self, text: &str) {
+        self.0.lock().extend([" ", &sentence([text.to_owned()])]);
+    }
+}
+
+impl Warnings {
+    /// The warnings also follow a change that waits for approval.
+    fn follow(self, outcome: Result<String, Failure>) -> Result<Progress, Problem> {
+        let warnings = self.0.into_inner();
+        Ok(match outcome {
+            Ok(done) if warnings.is_empty() => Progress::Done(done),
+            Ok(done) => Progress::Warning(format!("{}.{warnings}", done.trim_end_matches('.'))),
+            Err(it) if it.reason == SECOND_PERSON_NEEDED => {
+                Progress::Warning(format!("{PENDING}{warnings}"))
+            }
+            Err(failure) => return Err(failure.into()),
+        })
+    }
+}
+
+/// Raises a limit, and keeps the rule for reservations.
 pub(super) async fn raise(
     client: &Client,
     key: &api::BudgetKey,
     limit: &str,
-) -> Result<api::PutBudgetRequest, Problem> {
+    reason: &str,
+) -> Result<Progress, Problem> {
     let (measure, budget) = (Measure::of(key), budget_of(client, key).await?);
     let limit = measure.limit(limit).map_err(|why| Problem::new(why, ""))?;
     if limit <= budget.limit {
@@ -52,32 +87,38 @@ pub(super) async fn raise(
         let what = format!("Nothing was done: the limit is already {held}.");
         return Err(Problem::new(what, "“chancery budget set” can lower it."));
     }
-    Ok(api::PutBudgetRequest {
-        key: Some(key.clone()),
-        limit,
-        ..Default::default()
-    })
+    let platforms = client
+        .send(api::ListPlatformsRequest::default())
+        .await
+        .unwrap_or_default();
+    let is_person =
+        matches!(&key.subject, Some(Subject::Agent(id)) if spellings(&platforms, id).contains(id));
+    let set = SetBudget {
+        key: key.clone(),
+        limit: Some(limit),
+        rule: None,
+        is_person,
+    };
+    let (write, warnings) = (WriteOptions::step(reason), Warnings::default());
+    let done = set.run(client, &write, |_| Ok(()), &warnings).await;
+    let done = done.and_then(|it| delivery::report(&it.gateways, &warnings));
+    let (limit, period) = (measure.unit().quantity(limit), measure.period());
+    warnings.follow(done.map(|()| format!("The limit is now {limit} per {period}.")))
 }
 
-/// The request that adds a grant, unless the agent changes in the meantime.
 pub(super) async fn allow(
     client: &Client,
     agent: &str,
     grant: &str,
-) -> Result<api::UpdateRequest, Problem> {
-    let Grant(grant) = grant.parse().map_err(|why: String| Problem::new(why, ""))?;
-    let request = api::GetRequest {
-        id: agent.to_owned(),
-        ..Default::default()
+    reason: &str,
+) -> Result<Progress, Problem> {
+    let allow = Allow {
+        agent,
+        grants: &[grant.parse().map_err(|why: String| Problem::new(why, ""))?],
+        if_new: IfNew::Refuse,
+        reason,
     };
-    let former = client.send(request).await?.agent.unwrap_or_default();
-    let mut spec = former.spec.unwrap_or_default();
-    if !spec.grants.contains(&grant) {
-        spec.grants.push(grant);
-    }
-    Ok(api::UpdateRequest {
-        agent: Some(spec),
-        changed_at: former.changed_at,
-        ..Default::default()
-    })
+    let warnings = Warnings::default();
+    let done = allow.run(client, &warnings).await;
+    warnings.follow(done.map(|_| format!("{} now has the grant {grant}", short(agent))))
 }

@@ -27,6 +27,9 @@ const KEPT: usize = 100;
 /// How long a page waits for an action before showing it as in progress.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
+const PENDING: &str =
+    "Nothing has changed yet: another operator must approve this, under Approvals.";
+
 /// The progress of an action.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Progress {
@@ -35,7 +38,7 @@ pub(crate) enum Progress {
     Waits(Problem),
     Done(String),
     /// The action awaits approval. Or it was applied, but its enforcement is unconfirmed, its agent
-    /// is unregistered, or the agent has since been resumed.
+    /// is unregistered, or the agent has since been resumed, or the action has warnings.
     Warning(String),
     Failed(Problem),
 }
@@ -90,15 +93,11 @@ impl Actions {
                 sender.send_replace(Progress::Waits(Problem::from(error.clone())));
                 begun.elapsed()
             });
-            let outcome =
-                outcome.await.unwrap_or_else(|problem| {
-                    match &*problem.reason {
-                SECOND_PERSON_NEEDED => Progress::Warning(
-                    "Nothing has changed yet: another operator must approve this, under Approvals."
-                        .to_owned(),
-                ),
-                _ => Progress::Failed(problem),
-            }
+            let outcome = outcome
+                .await
+                .unwrap_or_else(|problem| match &*problem.reason {
+                    SECOND_PERSON_NEEDED => Progress::Warning(PENDING.to_owned()),
+                    _ => Progress::Failed(problem),
                 });
             info!(order = order.title(), ?outcome, "ended");
             sender.send_replace(outcome);

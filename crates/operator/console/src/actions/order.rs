@@ -5,9 +5,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_admin::{budget::syntax::Measure, grant::Grant};
+use chancery_admin::actions::allow::granted;
 use chancery_client::{
-    Client, Error,
+    Client, Error, RetryPolicy,
     api::{self, subject::Subject},
     meta,
 };
@@ -90,7 +90,7 @@ impl OperatorAction {
             "resume" => Self::Resume { agent },
             "allow" => {
                 // The page shows what the text means, which a link cannot disguise.
-                let grant = grant::typed(&fields.get("grant").parse::<Grant>().ok()?.0);
+                let grant = grant::typed(&granted(&fields.get("grant").parse().ok()?));
                 Self::Allow { agent, grant }
             }
             "raise" => {
@@ -240,6 +240,12 @@ impl OperatorAction {
             true => ControlFlow::Continue(()),
             false => ControlFlow::Break(()),
         };
+        let retrying = || {
+            client.with_retry(RetryPolicy {
+                deadline: longest,
+                ..RetryPolicy::default()
+            })
+        };
         let meta = meta(reason)?.map(Into::into);
         let done: Result<String, Problem> = match self {
             Self::Slow { agent, seconds } => {
@@ -305,21 +311,10 @@ impl OperatorAction {
                 })
             }
             Self::Allow { agent, grant } => {
-                let mut request = access::allow(client, agent, grant).await?;
-                request.meta = meta;
-                client.send(request).until_answered(waits).await?;
-                Ok(format!("{} now has the grant {grant}", short(agent)))
+                return access::allow(&retrying(), agent, grant, reason).await;
             }
             Self::Raise { key, limit } => {
-                let mut request = access::raise(client, key, limit).await?;
-                let (measure, limit) = (Measure::of(key), request.limit);
-                request.meta = meta;
-                client.send(request).until_answered(waits).await?;
-                let limit = measure.unit().quantity(limit);
-                Ok(format!(
-                    "The limit is now {limit} per {}.",
-                    measure.period()
-                ))
+                return access::raise(&retrying(), key, limit, reason).await;
             }
             Self::Safe { finding } => {
                 let request = api::CloseFindingRequest {
