@@ -2,13 +2,11 @@
 
 use chancery_admin::{ClusterAccess, Failure, people::require_support, person::find_person};
 use chancery_client::Client;
+use chancery_signin::login::person::is_person;
 use clap::Args;
 use serde::Serialize;
 
-use crate::{
-    command::is_person,
-    output::{Column, Output},
-};
+use crate::output::{Column, Output};
 
 /// The options of commands that read.
 #[derive(Debug, Clone, Args)]

@@ -3,17 +3,15 @@
 use std::{
     io::{self, BufRead as _},
     net::SocketAddr,
-    path::PathBuf,
-    process::Stdio,
     thread,
 };
 
 use chancery_admin::{Failure, local_runs::cluster_key, time::DurationArg};
 use chancery_console::{Console, own_address};
-use chancery_files::managed::{create_private_directory, write_new_private};
+use chancery_signin::browser::OpeningPage;
 use clap::Args;
 use serde::Serialize;
-use tokio::{net::TcpListener, process::Command};
+use tokio::net::TcpListener;
 
 use super::signals;
 use crate::{
@@ -81,7 +79,7 @@ pub async fn run(args: &ConsoleArgs, output: Output) -> Result<(), Failure> {
     let link = print_link(&console, output)?;
     output.note("\nPress Enter for a link for another browser, or Ctrl-C to stop the console.");
     let _page = match args.open {
-        true => Some(OpeningPage::show(&link, output)?),
+        true => Some(OpeningPage::show(&link, output.notes())?),
         false => None,
     };
     print_more_links(console.clone(), output);
@@ -106,39 +104,4 @@ fn print_more_links(console: Console, output: Output) {
             }
         }
     });
-}
-
-/// A temporary HTML file that redirects to the console's secret link. It keeps the link out of the
-/// browser's arguments, which every local user can read.
-pub struct OpeningPage(PathBuf);
-
-impl OpeningPage {
-    pub fn show(link: &str, output: Output) -> Result<Self, Failure> {
-        let mut random = [0; 8];
-        getrandom::fill(&mut random).map_err(Failure::local)?;
-        let name = format!("chancery-console-{}", hex::encode(random));
-        let page = Self(std::env::temp_dir().join(name));
-        create_private_directory(&page.0)?;
-        let file = page.0.join("open.html");
-        let text =
-            format!("<!DOCTYPE html><meta http-equiv=\"refresh\" content=\"0; url={link}\">\n");
-        write_new_private(&file, text.as_bytes())?;
-        let mut browser = Command::new("xdg-open");
-        browser.arg(&file).stdin(Stdio::null());
-        browser.stdout(Stdio::null()).stderr(Stdio::null());
-        tokio::spawn(async move {
-            if !browser.status().await.is_ok_and(|status| status.success()) {
-                output.note_always(
-                    "could not start a browser with `xdg-open`; open the link yourself",
-                );
-            }
-        });
-        Ok(page)
-    }
-}
-
-impl Drop for OpeningPage {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
 }

@@ -64,8 +64,6 @@ mod whoami;
 mod workload;
 mod workload_root;
 
-pub use self::login::person::is_person;
-
 use chancery_admin::Failure;
 use clap::Subcommand;
 

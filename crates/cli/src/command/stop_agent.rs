@@ -15,6 +15,7 @@ use chancery_client::{
     api::{self, subject::Subject},
     reasons,
 };
+use chancery_signin::login::person::is_person;
 use clap::Args;
 
 use super::verb;
@@ -76,7 +77,7 @@ async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
 }
 
 pub async fn run(args: &StopArgs, output: Output) -> Result<(), Failure> {
-    if super::is_person(&args.cluster) {
+    if is_person(&args.cluster) {
         return end_own_runs(args, output).await;
     }
     let agents = match &args.agent {

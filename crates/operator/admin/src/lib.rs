@@ -19,6 +19,7 @@ pub mod federated_status;
 pub mod grant;
 pub mod held_call;
 pub mod http_rule;
+pub mod jwt;
 pub mod key_file;
 pub mod local_runs;
 pub mod new_file;

@@ -13,12 +13,13 @@ use chancery_admin::{
     write::SECOND_PERSON_NEEDED,
 };
 use chancery_client::{CLIENT_FILE, Error, PlatformAccess, api};
+use chancery_signin::login::person::{Login, Starter};
 
 use crate::{
     enrolment::{self, machine_name},
     instance_dir::{EXCLUSIVE_PROFILE_FILE, Instance, lock_enrolment},
     last_run::{self, LastRun},
-    person::{Login, first_token, logged_in},
+    person::{first_token, logged_in},
 };
 
 /// The reason code for an unregistered key. Here it means that the instance expired or was removed.
@@ -48,21 +49,13 @@ pub struct EnrolmentOptions {
     pub cluster: ClusterAccess,
 }
 
-/// Who starts an interactive run. The run ends when they lose their access.
-#[derive(Clone)]
-pub enum Starter {
-    Operator,
-    /// The run acts for this person.
-    Person(Arc<dyn Login>),
-}
-
 impl EnrolmentOptions {
     pub(crate) fn starter(&self) -> Option<&Starter> {
         let has_credential = self.secret.is_some() || self.platform.is_some();
         self.starter.as_ref().filter(|_| !has_credential)
     }
 
-    pub(crate) fn login(&self) -> Option<&Arc<dyn Login>> {
+    pub(crate) fn login(&self) -> Option<&Arc<Login>> {
         match self.starter()? {
             Starter::Operator => None,
             Starter::Person(login) => Some(login),
@@ -252,7 +245,7 @@ async fn enrol_by_secret(
             }
             if let Some(login) = options.login() {
                 let grace_s = logged_in(&client).await?.grace_s;
-                terms.id_token = Some(first_token(&**login, grace_s).await?.text.to_string());
+                terms.id_token = Some(first_token(login, grace_s).await?.text.to_string());
             }
             match enrolment::add(&client, &options.cluster, agent, &options.reason, terms).await? {
                 (_, Some(waits)) => {

@@ -44,10 +44,10 @@ pub use chancery_sandbox::outside;
 
 pub use self::{
     control::{IsolatedRun, NetworkStatus, RunChange, isolated_runs},
-    identity::{EnrolmentOptions, Starter, describe},
+    identity::{EnrolmentOptions, describe},
     instance_dir::{Instance, InstanceDir},
     isolation::{IsolationOptions, check_isolation},
-    person::{IdToken, Login, logged_in, login_required},
+    person::logged_in,
     published_port::PublishedPort,
     recovery::{finish_journal, recover_killed_runs},
     run::{RunError, RunOptions, as_instance, run},

@@ -15,13 +15,12 @@ use std::{
 
 use chancery_admin::{Failure, Kind, Notes, caller::who_am_i, time::DurationArg};
 use chancery_client::{Client, api, reasons};
-use futures::future::BoxFuture;
+use chancery_signin::login::person::{IdToken, Login, login_required};
 use tokio::{
     sync::watch,
     task::JoinHandle,
     time::{Instant, timeout},
 };
-use zeroize::Zeroizing;
 
 /// Timers stand still while a machine sleeps, so the wall clock is checked this often.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -37,34 +36,6 @@ const FINAL_REASONS: [&str; 4] = [
     reasons::PERSON_SUSPENDED,
 ];
 
-/// An ID token of a person.
-pub struct IdToken {
-    pub text: Zeroizing<String>,
-    /// When it was requested, by this machine's clock.
-    pub obtained_at: SystemTime,
-}
-
-/// A person's session at their identity provider.
-pub trait Login: Send + Sync {
-    /// The person's SPIFFE ID.
-    fn person(&self) -> &str;
-
-    /// Returns an ID token that is younger than `max_age`. The reason `LOGIN_REQUIRED` means that only
-    /// a new login helps. Its kind is `Refused` if the session has ended.
-    fn id_token(&self, max_age: Duration) -> BoxFuture<'_, Result<IdToken, Failure>>;
-
-    /// Waits until a refresh in progress is saved. Exiting earlier would lose a rotated refresh token.
-    fn settle(&self) -> BoxFuture<'_, ()>;
-}
-
-/// A failure that a new login resolves.
-pub fn login_required(message: impl std::fmt::Display) -> Failure {
-    Failure {
-        reason: reasons::LOGIN_REQUIRED.to_owned(),
-        ..Failure::refused(message).next("run `chancery login`")
-    }
-}
-
 /// The person of a login key, as the cluster knows them.
 pub async fn logged_in(client: &Client) -> Result<api::Person, Failure> {
     match who_am_i(client).await.map_err(Failure::from) {
@@ -77,7 +48,7 @@ pub async fn logged_in(client: &Client) -> Result<api::Person, Failure> {
 }
 
 /// An ID token to start a run with. If the provider cannot issue a new one, any valid one will do.
-pub(crate) async fn first_token(login: &dyn Login, grace_s: u64) -> Result<IdToken, Failure> {
+pub(crate) async fn first_token(login: &Login, grace_s: u64) -> Result<IdToken, Failure> {
     let grace = Duration::from_secs(grace_s);
     match login.id_token(grace / TOKENS_PER_GRACE).await {
         Err(failure) if failure.kind != Kind::Refused => {
@@ -100,14 +71,14 @@ pub(crate) struct Confirmer {
 impl Confirmer {
     /// `is_saved`: the instance is from an earlier run, so it needs a confirmation before it can mint.
     pub(crate) async fn start(
-        login: Arc<dyn Login>,
+        login: Arc<Login>,
         subject: Subject,
         is_saved: bool,
         notes: Notes,
     ) -> Result<Self, Failure> {
         let (client, person) = &subject;
         let confirmed_at = if is_saved {
-            let token = first_token(&*login, person.grace_s).await?;
+            let token = first_token(&login, person.grace_s).await?;
             present(client, &token).await?;
             token.obtained_at
         } else {
@@ -172,7 +143,7 @@ enum Problem {
 }
 
 struct Confirmations {
-    login: Arc<dyn Login>,
+    login: Arc<Login>,
     latest: watch::Receiver<Subject>,
     /// When the last ID token that the cluster accepted was obtained.
     confirmed_at: SystemTime,

@@ -11,6 +11,7 @@ use chancery_admin::{
 };
 use chancery_client::{Client, Error, api};
 use chancery_files::managed::write_new_private;
+use chancery_signin::login::person::is_person;
 use chancery_supervisor::enrolment::{add, enrol_in, machine_name, read};
 use clap::Args;
 use serde::Serialize;
@@ -18,7 +19,6 @@ use tonic::Code;
 
 use crate::{
     cluster_args::ClusterArgs,
-    command::is_person,
     output::{Column, Output, print},
     read::person_filter,
     write_args::{ReasonArgs, StopWriteArgs},

@@ -7,6 +7,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Notes, time::DurationArg};
+use chancery_signin::login::person::starter;
 use chancery_supervisor::{
     EnrolmentOptions, HostPattern, IsolationOptions, RunOptions, describe, program::exit_like,
 };
@@ -14,10 +15,7 @@ use clap::{Arg, Args, ValueEnum};
 
 use super::isolation::{HEADING, IsolationArgs, saved_file};
 use crate::{
-    cluster_args::ClusterArgs,
-    command::{login::person::starter, run::named_recipe},
-    output::Output,
-    write_args::ReasonArgs,
+    cluster_args::ClusterArgs, command::run::named_recipe, output::Output, write_args::ReasonArgs,
 };
 
 /// Arguments of `agent run`.

@@ -1,6 +1,5 @@
 //! `chancery connection`: the outside APIs whose keys gateways hold for agents.
 
-mod account;
 mod operations;
 mod options;
 mod provider_policy;

@@ -12,12 +12,12 @@ use chancery_admin::{
     },
 };
 use chancery_connection::account::has_account;
+use chancery_signin::account::{self, no_account};
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
 
 use super::{
-    account::{self, no_account},
     options::ApiArgs,
     sealing::{BrowserArgs, ProviderRootsArgs, SealingArgs},
     setup::Setup,
@@ -124,7 +124,7 @@ async fn definition(
     if api.login {
         let (choice, roots) = (api.oauth_provider.as_deref(), trust.roots.as_deref());
         let has_secret = sealing.secret.input().has_file();
-        account::complete(&mut entry, choice, has_secret, roots, output).await?;
+        account::complete(&mut entry, choice, has_secret, roots, output.notes()).await?;
     }
     Ok(entry)
 }
@@ -222,7 +222,7 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
     }
     let key = args.sealing.key_for(spec, &args.cluster)?;
     confirmed::require(&args.cluster, spec, args.confirm.as_deref())?;
-    let next = account::with_scopes(spec, added_scopes, output)?;
+    let next = account::with_scopes(spec, added_scopes, output.notes())?;
     let sign_in = browser.sign_in(&args.sealing.secret, output);
     let view = change.put(&next, key, sign_in, true).await?;
     output.record(&view, &COLUMNS)?;

@@ -9,9 +9,9 @@ use chancery_admin::{
 };
 use chancery_client::api;
 use chancery_connection::{PublicSealingKey, account::has_account};
+use chancery_signin::account::SignIn;
 use clap::Args;
 
-use super::account::SignIn;
 use crate::{output::Output, write_args::WriteArgs};
 
 /// A secret, and the key to seal it to.
@@ -126,7 +126,7 @@ impl BrowserArgs {
             self.paste,
             self.trust.roots.as_deref(),
             secret.input(),
-            output,
+            output.notes(),
         )
     }
 }

@@ -23,6 +23,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, budget::syntax::dollars};
+use chancery_signin::login::person::starter;
 use chancery_supervisor::{
     EnrolmentOptions, HostPattern, RunOptions, check_isolation, describe, outside,
     program::exit_like,
@@ -36,7 +37,7 @@ use self::{
     proposal::Proposal,
     state::ClusterState,
 };
-use super::{agent::isolation::IsolationArgs, login::person::starter};
+use super::agent::isolation::IsolationArgs;
 use crate::output::Output;
 
 const GRACE_PERIOD: Duration = Duration::from_secs(10);

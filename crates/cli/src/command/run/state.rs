@@ -14,13 +14,11 @@ use chancery_client::{
     api::{self, budget_key::Subject},
 };
 use chancery_connection::{ApiKind, api_kind};
+use chancery_signin::login::person::is_person;
 use chancery_supervisor::{logged_in, outside};
 
 use super::project::GITHUB;
-use crate::command::{
-    dev::{self, personal},
-    is_person,
-};
+use crate::command::dev::{self, personal};
 
 /// The key of an agent's daily budget for all models.
 pub(super) fn budget_key(agent: String) -> Result<api::BudgetKey, Failure> {

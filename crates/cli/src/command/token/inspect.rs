@@ -1,7 +1,6 @@
 //! `chancery token inspect`: decodes a token locally. It verifies nothing, and its output says so.
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
-use chancery_admin::{Failure, time::instant};
+use chancery_admin::{Failure, jwt::decode, time::instant};
 use chancery_credential::UnverifiedToken;
 use clap::Args;
 use serde::Serialize;
@@ -106,17 +105,10 @@ fn actors(claims: &Value) -> Vec<String> {
     ids.map(str::to_owned).collect()
 }
 
-pub fn decode(what: &str, part: &str) -> Result<Value, Failure> {
-    let no_json =
-        |why: String| Failure::refused(format_args!("the token's {what} cannot be read: {why}"));
-    let bytes = URL_SAFE_NO_PAD
-        .decode(part)
-        .map_err(|error| no_json(error.to_string()))?;
-    serde_json::from_slice(&bytes).map_err(|error| no_json(error.to_string()))
-}
-
 #[cfg(test)]
 mod tests {
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD;
+
     use super::*;
 
     #[test]

@@ -7,14 +7,12 @@ use std::{
 };
 
 use chancery_admin::{
-    ClusterAccess, Failure,
+    ClusterAccess, Failure, Notes,
     profile::{certificate_beside, read_pin, write_pin},
 };
 use chancery_client::{CLIENT_FILE, ClusterId, ClusterPin, Identity, Profile, api};
 use chancery_files::managed::{create_private_directory, replace_public, write_new_private};
 use zeroize::Zeroizing;
-
-use crate::output::Output;
 
 pub const KEY_FILE: &str = "login.key";
 const ROOT_FILE: &str = "root.pem";
@@ -72,13 +70,13 @@ impl KeyFiles {
 pub fn pin(
     directory: &Path,
     committed: Option<&api::Committed>,
-    output: Output,
+    notes: Notes,
 ) -> Result<(), Failure> {
     let cluster = committed.and_then(|it| ClusterId::of_consistency_token(&it.consistency_token));
     let cluster = cluster.ok_or_else(|| Failure::unexpected("consistency token"))?;
     match read_pin(directory)?.map(|pin| pin.cluster_id) {
         Some(before) if before == cluster => return Ok(()),
-        Some(before) => output.note_always(&format!(
+        Some(before) => notes.note_always(&format!(
             "the profile `{}` was switched to cluster {cluster} from cluster {before}",
             directory.display()
         )),

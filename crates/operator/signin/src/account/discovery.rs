@@ -10,7 +10,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use url::Url;
 
 use super::no_response;
-use crate::command::login::metadata::ServerMetadata;
+use crate::metadata::ServerMetadata;
 
 pub(super) const GIVE_ENDPOINTS: &str =
     "give --set issuer-url=URL, or --set authorization-url=URL --set token-url=URL";

@@ -3,7 +3,7 @@
 
 use std::{fmt, time::Duration};
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, Notes, jwt::decode};
 use chancery_client::api;
 use chancery_oauth::{Grant, Reply, providers};
 use chancery_outbound::fetch::Fetcher;
@@ -11,12 +11,11 @@ use serde_json::{Map, Value, json};
 use tokio::time::{sleep, timeout};
 use url::Url;
 
-use super::{
+use super::token_endpoint::{Response, TokenEndpoint};
+use crate::{
     metadata::{ServerMetadata, has},
     redirect::{Redirect, WAIT_TIMEOUT},
-    refresh::{Response, TokenEndpoint},
 };
-use crate::{command::token::inspect::decode, output::Output};
 
 /// The scopes that are requested if the provider supports them, with the claims that rules commonly use.
 const SCOPES: [(&str, &[&str]); 3] = [
@@ -161,12 +160,12 @@ impl Provider {
     pub async fn sign_in_by_redirect(
         &self,
         mut redirect: Redirect,
-        output: Output,
+        notes: Notes,
     ) -> Result<SignedIn, Failure> {
         let (metadata, endpoint) = (&self.metadata, &self.endpoint);
         let page = Url::parse_with_params(&metadata.authorization_endpoint, self.parameters());
         let answer =
-            redirect.authorize(page.map_err(Failure::refused)?, &endpoint.client_id, output);
+            redirect.authorize(page.map_err(Failure::refused)?, &endpoint.client_id, notes);
         let needs_issuer = metadata.authorization_response_iss_parameter_supported == Some(true);
         let code = (answer.await?).code(|it| it == metadata.issuer, needs_issuer)?;
         let form = redirect.grant(&code).form();
@@ -174,7 +173,7 @@ impl Provider {
     }
 
     /// Gets an ID token by the device flow.
-    pub async fn sign_in_by_device(&self, output: Output) -> Result<SignedIn, Failure> {
+    pub async fn sign_in_by_device(&self, notes: Notes) -> Result<SignedIn, Failure> {
         let url = self.metadata.device_authorization_endpoint.as_ref();
         let url = url.ok_or_else(|| {
             Failure::refused("the identity provider does not support the device flow (RFC 8628)")
@@ -195,7 +194,7 @@ impl Provider {
              code\n  {}",
             field("user_code")?
         );
-        output.notes().tell(&text);
+        notes.tell(&text);
         let response = poll(&device, async || endpoint.post(&endpoint.url, &form).await);
         self.id_token(&self.accepted(response.await)?)
     }

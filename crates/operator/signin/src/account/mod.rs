@@ -10,7 +10,7 @@ mod storage;
 use std::{path::Path, time::Duration};
 
 use chancery_admin::{
-    Failure,
+    Failure, Notes,
     connection::{definition::hosts_of, secret::SecretInput},
     time::{DurationArg, instant},
 };
@@ -23,7 +23,7 @@ use chancery_oauth::{OAuthClient, Reply, error_code, providers, token_object};
 use chancery_outbound::fetch::Fetcher;
 use url::Url;
 
-use crate::{command::login::redirect::Redirect, output::Output};
+use crate::redirect::Redirect;
 
 pub use self::{scopes::with_scopes, settings::complete, storage::no_account};
 
@@ -45,31 +45,31 @@ pub struct SignIn<'a> {
     roots: Option<&'a Path>,
     /// The secret of the user's own OAuth client.
     secret: SecretInput,
-    output: Output,
+    notes: Notes,
     tokens: Option<Tokens>,
 }
 
 impl<'a> SignIn<'a> {
-    pub fn new(paste: bool, roots: Option<&'a Path>, secret: SecretInput, output: Output) -> Self {
+    pub fn new(paste: bool, roots: Option<&'a Path>, secret: SecretInput, notes: Notes) -> Self {
         Self {
             paste,
             roots,
             secret,
-            output,
+            notes,
             tokens: None,
         }
     }
 
     /// Signs in at the endpoints that `spec` pins.
     async fn sign_in(&self, spec: &api::ConnectionSpec) -> Result<Tokens, Failure> {
-        let (secret, output) = (&self.secret, self.output);
+        let (secret, notes) = (&self.secret, self.notes);
         let provider = spec
             .provider
             .as_ref()
             .ok_or_else(|| Failure::unexpected("provider"))?;
         let settings = Settings::parse(provider).map_err(Failure::usage)?;
         let fetcher = fetcher(self.roots)?;
-        output.notes().tell(&summary(spec, provider));
+        notes.tell(&summary(spec, provider));
         let given = settings.get("redirect-uri");
         // Nothing here can receive an https:// redirect, so the user pastes that too.
         let port = given.map_or(Some(0), loopback_port).filter(|_| !self.paste);
@@ -103,12 +103,10 @@ impl<'a> SignIn<'a> {
         };
         let page = authorization_url(&settings)?;
         if port.is_some() {
-            output
-                .notes()
-                .tell("if your browser is on another machine, run the command again with --paste");
+            notes.tell("if your browser is on another machine, run the command again with --paste");
         }
         let authorize = async {
-            let response = redirect.authorize(page, &client.id, output).await?;
+            let response = redirect.authorize(page, &client.id, notes).await?;
             let Some(issuer) = settings.get("issuer-url") else {
                 return response.code(|_| true, false);
             };
@@ -117,7 +115,7 @@ impl<'a> SignIn<'a> {
                 false => discovery::announces_issuer(&fetcher, issuer).await?,
             };
             let needs_issuer = needs_issuer.unwrap_or_else(|| {
-                output.note_always(&format!(
+                notes.note_always(&format!(
                     "warning: `{issuer}` publishes no metadata, and the response names no issuer, so \
                      its origin was not checked"
                 ));
@@ -135,7 +133,7 @@ impl<'a> SignIn<'a> {
         let (tokens, granted) = redeem(&fetcher, &settings, &client, &form).await?;
         let missing = scopes::not_granted(settings.get("scope").unwrap_or_default(), &granted);
         if !missing.is_empty() {
-            output.note_always(&format!(
+            notes.note_always(&format!(
                 "warning: the provider did not confirm the scopes {}. If calls fail, run `chancery \
                  connection login {}`, and allow them",
                 missing.join(" "),
@@ -143,7 +141,7 @@ impl<'a> SignIn<'a> {
             ));
         }
         if tokens.refresh.is_empty() {
-            output.note_always(&without_refresh_token(&tokens, &spec.name));
+            notes.note_always(&without_refresh_token(&tokens, &spec.name));
         }
         Ok(tokens)
     }

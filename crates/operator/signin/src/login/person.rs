@@ -11,12 +11,11 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Kind};
+use chancery_client::reasons;
 use chancery_files::{
     managed::{replace_private, write_new_private},
     read_secret,
 };
-use chancery_supervisor::{IdToken, Login, Starter, login_required};
-use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Mutex,
@@ -25,9 +24,9 @@ use tokio::{
 use zeroize::Zeroizing;
 
 use super::{
+    profile::{KEY_FILE, remove},
     provider::claims,
-    refresh::{RefreshError, TokenEndpoint},
-    session::{KEY_FILE, remove},
+    token_endpoint::{RefreshError, TokenEndpoint},
 };
 
 const FILE: &str = "person.json";
@@ -171,13 +170,13 @@ async fn lock(directory: &Path, wait: Duration) -> Result<Option<File>, Failure>
 
 /// The session in one profile, for as long as it is the same person's.
 #[derive(Clone)]
-struct ProfileLogin {
+pub struct Login {
     directory: PathBuf,
     person: String,
     refreshing: Arc<Mutex<()>>,
 }
 
-impl ProfileLogin {
+impl Login {
     fn session(&self) -> Result<Session, Failure> {
         let session = Session::read(&self.directory)?.filter(|it| it.person == self.person);
         session.ok_or_else(|| login_required(format_args!("{} has logged out", self.person)))
@@ -208,27 +207,27 @@ impl ProfileLogin {
             ))
         })
     }
-}
 
-impl Login for ProfileLogin {
-    fn person(&self) -> &str {
+    /// The person's SPIFFE ID.
+    pub fn person(&self) -> &str {
         &self.person
     }
 
-    fn id_token(&self, max_age: Duration) -> BoxFuture<'_, Result<IdToken, Failure>> {
-        Box::pin(async move {
-            match self.session()?.answer(max_age) {
-                Some(answer) => answer,
-                // The task saves the new refresh token even if the caller gives up.
-                None => {
-                    (tokio::spawn(self.clone().refreshed(max_age)).await).map_err(Failure::local)?
-                }
+    /// Returns an ID token that is younger than `max_age`. The reason `LOGIN_REQUIRED` means that only
+    /// a new login helps. Its kind is `Refused` if the session has ended.
+    pub async fn id_token(&self, max_age: Duration) -> Result<IdToken, Failure> {
+        match self.session()?.answer(max_age) {
+            Some(answer) => answer,
+            // The task saves the new refresh token even if the caller gives up.
+            None => {
+                (tokio::spawn(self.clone().refreshed(max_age)).await).map_err(Failure::local)?
             }
-        })
+        }
     }
 
-    fn settle(&self) -> BoxFuture<'_, ()> {
-        Box::pin(async { drop(self.refreshing.lock().await) })
+    /// Waits until a refresh in progress is saved. Exiting earlier would lose a rotated refresh token.
+    pub async fn settle(&self) {
+        drop(self.refreshing.lock().await);
     }
 }
 
@@ -245,7 +244,7 @@ pub fn starter(cluster: &ClusterAccess) -> Result<Starter, Failure> {
     };
     Ok(
         Session::read(&directory)?.map_or(Starter::Operator, |session| {
-            Starter::Person(Arc::new(ProfileLogin {
+            Starter::Person(Arc::new(Login {
                 directory,
                 person: session.person,
                 refreshing: Arc::default(),
@@ -257,6 +256,29 @@ pub fn starter(cluster: &ClusterAccess) -> Result<Starter, Failure> {
 /// Whether a person is logged in with this profile.
 pub fn is_person(cluster: &ClusterAccess) -> bool {
     matches!(starter(cluster), Ok(Starter::Person(_)))
+}
+
+/// An ID token of a person.
+pub struct IdToken {
+    pub text: Zeroizing<String>,
+    /// When it was requested, by this machine's clock.
+    pub obtained_at: SystemTime,
+}
+
+/// A failure that a new login resolves.
+pub fn login_required(message: impl std::fmt::Display) -> Failure {
+    Failure {
+        reason: reasons::LOGIN_REQUIRED.to_owned(),
+        ..Failure::refused(message).next("run `chancery login`")
+    }
+}
+
+/// Who starts an interactive run. The run ends when they lose their access.
+#[derive(Clone)]
+pub enum Starter {
+    Operator,
+    /// The run acts for this person.
+    Person(Arc<Login>),
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Prepares a sign-in's tokens for the cluster, and cleans up if it does not take them.
 
 use chancery_admin::{
-    Failure, Kind,
+    Failure, Kind, Notes,
     actions::connection::{Change, Credential},
     connection::{Registry, accounts},
     write::SECOND_PERSON_NEEDED,
@@ -14,14 +14,13 @@ use chancery_connection::{
 };
 
 use super::{SignIn, fetcher};
-use crate::output::Output;
 
 /// Fails if the cluster cannot store an account, and warns if a sign-in would leave another valid.
 async fn check_supported(
     client: &Client,
     registry: &Registry,
     spec: &api::ConnectionSpec,
-    output: Output,
+    notes: Notes,
 ) -> Result<(), Failure> {
     if !accounts::list(client, &spec.name, "").await?.is_supported {
         return Err(Failure::refused("OAuth accounts need cluster version 16")
@@ -35,7 +34,7 @@ async fn check_supported(
     let is_valid = (registry.account(&spec.name))
         .is_some_and(|it| it.tokens.is_some() && !is_invalid_grant(&it.detail));
     if is_valid && !is_revoked {
-        output.note_always(
+        notes.note_always(
             "this sign-in does not revoke the previous one. To end that, revoke the access in the \
              provider's settings before you continue",
         );
@@ -78,7 +77,7 @@ impl Credential for SignIn<'_> {
         if registry.spec(&spec.name).is_ok_and(|it| !has_account(it)) {
             return Err(no_account(&spec.name));
         }
-        check_supported(&change.client, registry, spec, self.output).await?;
+        check_supported(&change.client, registry, spec, self.notes).await?;
         let tokens = self.sign_in(spec).await?;
         let sealed = seal(registry, spec, key, self.tokens.insert(tokens));
         if sealed.is_err() {
@@ -90,7 +89,7 @@ impl Credential for SignIn<'_> {
     /// Handles the cluster's answer to a sign-in, unless it may have been stored.
     async fn after_failure(&self, failure: &Failure, spec: &api::ConnectionSpec) {
         if failure.reason == SECOND_PERSON_NEEDED {
-            self.output
+            self.notes
                 .note_always("if this sign-in is declined, revoke it in the provider's settings");
         } else if matches!(failure.kind, Kind::Refused | Kind::Usage) {
             self.discard(spec).await;
@@ -116,7 +115,7 @@ impl SignIn<'_> {
             }
             Some(())
         };
-        self.output.note_always(match revoke.await {
+        self.notes.note_always(match revoke.await {
             Some(()) => "the sign-in was not stored, and its tokens were revoked",
             None => "the sign-in was not stored. You can revoke it in the provider's settings",
         });

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use chancery_admin::{Failure, connection::definition::Definition};
+use chancery_admin::{Failure, Notes, connection::definition::Definition};
 use chancery_oauth::providers::{Provider, Values};
 use url::Url;
 
@@ -15,10 +15,7 @@ use super::{
     registration::needs_client,
     scopes,
 };
-use crate::{
-    command::login::metadata::{ServerMetadata, has},
-    output::Output,
-};
+use crate::metadata::{ServerMetadata, has};
 
 /// Adds the settings that were not given. `choice` is the value of `--oauth-provider`.
 pub async fn complete(
@@ -26,7 +23,7 @@ pub async fn complete(
     choice: Option<&str>,
     has_client_secret: bool,
     roots: Option<&Path>,
-    output: Output,
+    notes: Notes,
 ) -> Result<(), Failure> {
     let host = api.upstreams.first().map_or("", |it| &it.host);
     let is_discoverable = !api.mcp_path.is_empty() && !host.contains("://");
@@ -138,9 +135,7 @@ pub async fn complete(
     settings.retain(|_, value| !value.is_empty());
     if !provider.name.is_empty() {
         let name = &provider.name;
-        output
-            .notes()
-            .tell(&format!("using the defaults for the OAuth provider {name}"));
+        notes.tell(&format!("using the defaults for the OAuth provider {name}"));
     }
     check_complete(settings, &provider)
 }

@@ -10,7 +10,7 @@ use axum::{
     routing::get,
 };
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use chancery_admin::Failure;
+use chancery_admin::{Failure, Notes};
 use chancery_oauth::Grant;
 use sha2::{Digest, Sha256};
 use tokio::{
@@ -20,7 +20,7 @@ use tokio::{
 };
 use url::Url;
 
-use crate::{command::console::OpeningPage, output::Output};
+use crate::browser::OpeningPage;
 
 /// How long a person may take to sign in.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(10 * 60);
@@ -120,7 +120,7 @@ impl Redirect {
         &mut self,
         mut page: Url,
         client_id: &str,
-        output: Output,
+        notes: Notes,
     ) -> Result<Answer, Failure> {
         let expected = Expected {
             state: random_text()?,
@@ -136,10 +136,10 @@ impl Redirect {
             ("code_challenge_method", "S256"),
         ]);
         if let Some(listener) = self.listener.take() {
-            output.notes().tell(&format!(
+            notes.tell(&format!(
                 "to sign in, open this URL in your browser:\n  {page}"
             ));
-            let _page = OpeningPage::show(page.as_str(), output)?;
+            let _page = OpeningPage::show(page.as_str(), notes)?;
             received_answer(listener, expected).await
         } else {
             let text = format!(
@@ -147,7 +147,7 @@ impl Redirect {
                  fails to load a page at {}. Paste that page's full address here:",
                 self.url
             );
-            output.notes().tell(&text);
+            notes.tell(&text);
             pasted_answer(&expected).await
         }
     }

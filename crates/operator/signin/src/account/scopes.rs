@@ -1,10 +1,8 @@
 //! Lists of OAuth scopes.
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, Notes};
 use chancery_client::api;
 use url::Url;
-
-use crate::output::Output;
 
 pub(super) const OFFLINE: &str = "offline_access";
 const OPENID_CONNECT: [&str; 4] = [OFFLINE, "openid", "email", "profile"];
@@ -49,7 +47,7 @@ pub(super) fn confine(list: &str, resource: &str, server: &Url) -> Result<String
 pub fn with_scopes(
     spec: &api::ConnectionSpec,
     more: &[String],
-    output: Output,
+    notes: Notes,
 ) -> Result<api::ConnectionSpec, Failure> {
     let mut spec = spec.clone();
     if let Some(provider) = spec.provider.as_mut().filter(|_| !more.is_empty()) {
@@ -57,7 +55,7 @@ pub fn with_scopes(
         let own = settings.iter().position(|it| it.name == "scope");
         let own = own.map(|at| settings.remove(at).value).unwrap_or_default();
         if own.is_empty() {
-            output.note_always(
+            notes.note_always(
                 "warning: the account had the provider's default scopes, which these replace. To keep \
                  those, name them with --add-scope too",
             );

@@ -1,0 +1,42 @@
+//! Opens a link in the user's browser.
+
+use std::{path::PathBuf, process::Stdio};
+
+use chancery_admin::{Failure, Notes};
+use chancery_files::managed::{create_private_directory, write_new_private};
+use tokio::process::Command;
+
+/// A temporary HTML file that redirects to a secret link. It keeps the link out of the
+/// browser's arguments, which every local user can read.
+pub struct OpeningPage(PathBuf);
+
+impl OpeningPage {
+    pub fn show(link: &str, notes: Notes) -> Result<Self, Failure> {
+        let mut random = [0; 8];
+        getrandom::fill(&mut random).map_err(Failure::local)?;
+        let name = format!("chancery-console-{}", hex::encode(random));
+        let page = Self(std::env::temp_dir().join(name));
+        create_private_directory(&page.0)?;
+        let file = page.0.join("open.html");
+        let text =
+            format!("<!DOCTYPE html><meta http-equiv=\"refresh\" content=\"0; url={link}\">\n");
+        write_new_private(&file, text.as_bytes())?;
+        let mut browser = Command::new("xdg-open");
+        browser.arg(&file).stdin(Stdio::null());
+        browser.stdout(Stdio::null()).stderr(Stdio::null());
+        tokio::spawn(async move {
+            if !browser.status().await.is_ok_and(|status| status.success()) {
+                notes.note_always(
+                    "could not start a browser with `xdg-open`; open the link yourself",
+                );
+            }
+        });
+        Ok(page)
+    }
+}
+
+impl Drop for OpeningPage {
+    fn drop(&mut self) {
+        let _ = std::fs::remove_dir_all(&self.0);
+    }
+}
