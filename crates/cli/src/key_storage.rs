@@ -2,6 +2,7 @@
 
 use chancery_admin::Failure;
 use chancery_keystore::{KeyStorage, Passphrase};
+use chancery_provision::ChooseStorage;
 use clap::Args;
 
 /// A passphrase, a token, or neither.
@@ -24,6 +25,11 @@ impl KeyStorageArgs {
     /// Whether neither `--key-passphrase` nor `--key-token` is given.
     pub const fn is_default(&self) -> bool {
         !self.key_passphrase && self.key_token.is_none()
+    }
+
+    pub fn chooser(&self) -> ChooseStorage {
+        let args = self.clone();
+        Box::new(move || args.storage())
     }
 
     /// The selected key storage. With `--key-passphrase`, prompts for a new passphrase.

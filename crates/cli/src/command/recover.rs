@@ -10,11 +10,10 @@ use chancery_admin::{Failure, profile, shell::shell_word, time::Moment};
 use chancery_admission::{Admission, data_directory};
 use chancery_backup::{Survivor, complete_recovery, recover};
 use chancery_client::ClusterId;
+use chancery_provision::{cluster::next_cluster_id, node::CONFIG_FILE};
 use clap::Args;
 
 use super::{
-    init::next_cluster_id,
-    node::request::CONFIG_FILE,
     profile::Successor,
     restore::{COLUMNS, NewClusterView, restorer},
 };

@@ -12,6 +12,11 @@ use chancery_admission::{
 use chancery_backup::{Archive, BackupLocation, FirstNode, Restored, first_node_after, restore};
 use chancery_client::{ClusterId, Profile};
 use chancery_credential::{KeyThumbprint, Revision};
+use chancery_provision::{
+    bundle::{check_root, load_root},
+    cluster::next_cluster_id,
+    node::{CONFIG_FILE, make},
+};
 use chancery_server::CLUSTER_VERSION;
 use clap::Args;
 use serde::Serialize;
@@ -19,11 +24,7 @@ use tokio::runtime::Handle;
 
 use super::{
     backup::{OpenArgs, progress::ProgressLine},
-    init::next_cluster_id,
-    node::{
-        check_root, load_root,
-        request::{self, CONFIG_FILE, RequestArgs},
-    },
+    node::request::RequestArgs,
     profile::{ProfileOutcome, Successor},
 };
 use crate::output::{Column, Output};
@@ -223,7 +224,7 @@ impl RestoreArgs {
     fn node(&self) -> Result<NodeRequest, Failure> {
         let file = self.request.dir.join(REQUEST_FILE);
         if !file.exists() {
-            return request::make(&self.request);
+            return make(&self.request.options());
         }
         let found = NodeRequest::read(&file)?;
         let given = (&self.request.name, &*self.request.api, &*self.request.peer);

@@ -10,9 +10,9 @@ use chancery_admission::{FORMER_FILE, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root
 use chancery_client::{Error, api};
 use chancery_files::managed::replace_public;
 use chancery_keystore::{KeyStorage, StoredKey};
+use chancery_provision::bundle::load_root;
 use clap::{Args, Subcommand};
 
-use super::node::load_root;
 use crate::{cluster_args::ClusterArgs, key_storage::KeyStorageArgs, output::Output};
 
 /// How long a node may take to answer.

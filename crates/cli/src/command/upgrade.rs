@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use chancery_admin::{Failure, people, time::DurationArg, write::CommittedView};
+use chancery_admin::{
+    Failure, membership::is_member, people, time::DurationArg, write::CommittedView,
+};
 use chancery_client::{Client, api};
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 use serde::Serialize;
 
-use super::node::is_member;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},

@@ -8,13 +8,11 @@ use chancery_connection::{
     assertion_audience,
     provider::{Kind, Settings},
 };
+use chancery_provision::discovery::{NOT_PUBLIC_REMEDY, is_private, settings};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use crate::{
-    command::discovery::{self, NOT_PUBLIC_REMEDY, is_private},
-    output::{Output, print},
-};
+use crate::output::{Output, print};
 
 /// Instructions for configuring a connection's provider of short-lived credentials.
 #[derive(Debug, Serialize)]
@@ -50,7 +48,7 @@ impl Setup {
         if provider.kind == Kind::Account {
             return Ok(None);
         }
-        let cluster = discovery::settings(client).await?;
+        let cluster = settings(client).await?;
         let claims = Claims {
             issuer: cluster.issuer_url,
             audience: assertion_audience(&spec.name),

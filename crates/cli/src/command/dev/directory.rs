@@ -4,9 +4,8 @@ use std::path::{Path, PathBuf};
 
 use chancery_admin::Failure;
 use chancery_admission::ADMISSION_FILE;
+use chancery_provision::{node::CONFIG_FILE, serve::unusable};
 use chancery_server::Config;
-
-use crate::command::{node::request::CONFIG_FILE, serve};
 
 /// Keeps the keys out of a project's repository. `*` would also ignore the user's own files.
 const GITIGNORE: &str = "/.gitignore\n/ca/\n/dev-node-*\n/dev-upstream-ca.pem\n/dev.json\n/dev.log\n/dev.pid\n\
@@ -73,7 +72,7 @@ impl DevDirectory {
     pub(super) fn config(&self, number: u16) -> Result<Config, Failure> {
         let file = self.node(number).join(CONFIG_FILE);
         // A copy of a development directory uses its own files, not those of the original.
-        Config::from_file_in_place(&file).map_err(|error| serve::unusable(&file, error))
+        Config::from_file_in_place(&file).map_err(|error| unusable(&file, error))
     }
 
     pub(super) fn profile(&self) -> PathBuf {

@@ -20,6 +20,7 @@ use chancery_admin::{
 use chancery_client::{Client, api};
 use chancery_connection::GatewayStatus;
 use chancery_files::managed;
+use chancery_provision::gateway::create;
 use clap::Args;
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
@@ -36,10 +37,7 @@ use super::{
     options::{ROOTS_FILE, Remembered},
     ports::{Ports, loopback},
 };
-use crate::{
-    command::gateway::{directory, run::UpstreamArgs},
-    output::Output,
-};
+use crate::{command::gateway::run::UpstreamArgs, output::Output};
 
 const NAME: &str = "dev-gateway";
 const DEFAULT_PORT: u16 = 7443;
@@ -145,7 +143,7 @@ impl DevGateway {
             // An interrupted start leaves no incomplete directory.
             let staging = tempfile::tempdir_in(&dev.path).map_err(Failure::local)?;
             let staged = staging.path().join("gateway");
-            directory::create(&staged, &cluster, None)?;
+            create(&staged, &cluster, None)?;
             chancery_files::durable::rename(&staged, &path).map_err(Failure::local)?;
         }
         if is_wanted && !dev.profile().join(sealing_key::FILE).exists() {

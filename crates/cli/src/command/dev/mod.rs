@@ -17,12 +17,19 @@ use std::{
 };
 
 use chancery_admin::{
-    ClusterAccess, Failure, caller::who_am_i, key_file::REQUEST_FILE, shell::shell_word,
-    time::DurationArg, write::WriteRequest,
+    ClusterAccess, Failure, caller::who_am_i, key_file::REQUEST_FILE, membership::members,
+    shell::shell_word, time::DurationArg, write::WriteRequest,
 };
-use chancery_admission::host_of;
+use chancery_admission::{BootstrapSettings, host_of};
 use chancery_client::api;
 use chancery_credential::PrincipalName;
+use chancery_keystore::KeyStorage;
+use chancery_provision::{
+    cluster::NewCluster,
+    node::{CONFIG_FILE, NodeOptions, install, make},
+    serve::serve_until,
+    workload_root::certify_nodes,
+};
 use chancery_server::Config;
 use clap::Args;
 
@@ -34,17 +41,10 @@ use self::{
     ports::{Ports, loopback},
 };
 use super::{
-    init::{self, InitArgs, SettingsArgs},
-    join,
-    node::{
-        self,
-        request::{self, CONFIG_FILE, RequestArgs},
-    },
     serve::{self, LogArgs},
     signals,
-    workload_root::certify_nodes,
 };
-use crate::{key_storage::KeyStorageArgs, output::Output};
+use crate::output::Output;
 
 pub use self::pid_file::{directory_of, restart_advice, with_restart_advice};
 
@@ -123,7 +123,7 @@ async fn run_cluster(args: &DevArgs, startup: &Startup) -> Result<(), Failure> {
         if !signals::follow_parent(args.parent).map_err(Failure::local)? {
             return Ok(());
         }
-        return serve::serve_until(directory.config(number)?, stopped).await;
+        return serve_until(directory.config(number)?, stopped).await;
     }
     let existing = directory.node_count();
     let count = args.nodes.unwrap_or(existing.max(1));
@@ -183,7 +183,7 @@ async fn run_cluster(args: &DevArgs, startup: &Startup) -> Result<(), Failure> {
             guide.abort();
             gateway.stop().await;
         };
-        let served = serve::serve_until(config, stopped).await;
+        let served = serve_until(config, stopped).await;
         guide.abort();
         gateway.stop().await;
         return served;
@@ -253,24 +253,17 @@ fn name(name: &str) -> Result<PrincipalName, Failure> {
 
 /// Creates the keys, the configuration and the join request of a node.
 fn request_node(number: u16, ports: Ports, directory: &DevDirectory) -> Result<(), Failure> {
-    request::make(&RequestArgs {
+    make(&NodeOptions {
         dir: directory.node(number),
         name: name(&format!("node-{number}"))?,
         api: loopback(ports.api).to_string(),
         peer: loopback(ports.peer).to_string(),
-        listen: request::ListenArgs {
-            api_listen: None,
-            peer_listen: None,
-            admin_listen: loopback(ports.admin),
-        },
-        key_storage: KeyStorageArgs::default(),
-    })?;
-    Ok(())
-}
 
-/// Installs a node's join bundle.
-fn install(node: &Path, bundle: &Path) -> Result<(), Failure> {
-    join::install(node, bundle, SystemTime::now())?;
+        api_listen: None,
+        peer_listen: None,
+        admin_listen: loopback(ports.admin),
+        key_storage: Box::new(|| Ok(KeyStorage::Plain)),
+    })?;
     Ok(())
 }
 
@@ -279,23 +272,21 @@ fn create_cluster(ports: Ports, directory: &DevDirectory) -> Result<(), Failure>
     request_node(1, ports, directory)?;
     let api = loopback(ports.api).to_string();
     let bundle = directory.join_bundle(1);
-    init::create_cluster(
-        &InitArgs {
-            request: Some(directory.node(1).join(REQUEST_FILE)),
-            node: super::node::invitation::InviteeArgs::default(),
-            names: vec![host_of(&api)?, "localhost".parse()?],
-            trust_domain: TRUST_DOMAIN.to_owned(),
-            issuer_url: format!("https://{api}"),
-            operator: name("developer")?,
-            ca: directory.path.join("ca"),
-            profile: directory.profile(),
-            admission: Some(bundle.clone()),
-            key_storage: KeyStorageArgs::default(),
-            settings: SettingsArgs::default(),
-        },
+    let cluster = NewCluster {
+        settings: BootstrapSettings::new(TRUST_DOMAIN, &format!("https://{api}"))?,
+        operator: name("developer")?,
+        ca: directory.path.join("ca"),
+        profile: directory.profile(),
+        admission: Some(bundle.clone()),
+        key_storage: Box::new(|| Ok(KeyStorage::Plain)),
+    };
+    let request = directory.node(1).join(REQUEST_FILE);
+    cluster.create(
+        &request,
+        &[host_of(&api)?, "localhost".parse()?],
         SystemTime::now(),
     )?;
-    install(&directory.node(1), &bundle)
+    install(&directory.node(1), &bundle, SystemTime::now()).map(drop)
 }
 
 /// Once the cluster answers its operator, enables certificates for agents, starts the gateway and
@@ -338,7 +329,7 @@ async fn try_guide(
         let _ = certify_nodes(&client, &directory.join("ca"), false, &write).await;
     }
     let gateway = gateway.start(&client, startup).await?;
-    let what = match node::members(&client).await {
+    let what = match members(&client).await {
         _ if count > 1 => format!("{count} nodes on loopback"),
         Ok(all) if all > 1 => format!("one of {all} nodes, this one on loopback"),
         _ => "one node on loopback".to_owned(),

@@ -7,9 +7,11 @@ use std::{
     io,
     pin::pin,
     process::Stdio,
+    time::SystemTime,
 };
 
 use chancery_admin::{Failure, key_file::REQUEST_FILE, shell::shell_word};
+use chancery_provision::node::install;
 use futures::{FutureExt as _, future::select_all};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -196,7 +198,7 @@ impl<'a> Cluster<'a> {
             }
             self.as_operator(&add).await?;
         }
-        super::install(&node, &bundle)
+        install(&node, &bundle, SystemTime::now()).map(drop)
     }
 
     async fn as_operator(&self, arguments: &[&OsStr]) -> Result<(), Failure> {

@@ -7,15 +7,13 @@ use std::{
 
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg, write::WriteRequest};
 use chancery_admission::{Admission, NodeKeys};
+use chancery_provision::{
+    bundle::load_root,
+    workload_root::{certify_nodes, is_due},
+};
 
 use super::directory::DevDirectory;
-use crate::{
-    command::{
-        node::{load_root, renew::RENEW_WITHIN},
-        workload_root::{certify_nodes, is_due},
-    },
-    output::Output,
-};
+use crate::{command::node::renew::RENEW_WITHIN, output::Output};
 
 const CHECK_EVERY: Duration = Duration::from_secs(3_600);
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(60));

@@ -1,13 +1,11 @@
 //! Finds the clients that depend on a single node.
 
+use chancery_admin::membership::dependents::{Dependents, REMEDY};
 use chancery_client::{Client, api};
 use futures::future::join_all;
 
 use super::{examination::NodeReport, finding::Finding};
-use crate::{
-    command::node::dependents::{Dependents, REMEDY},
-    output::Output,
-};
+use crate::output::Output;
 
 pub(super) async fn check(client: &Client, nodes: &[NodeReport], output: Output) -> Vec<Finding> {
     let answered = nodes.iter().filter_map(|node| {

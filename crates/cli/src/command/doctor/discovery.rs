@@ -3,13 +3,13 @@
 use api::issuer::State;
 use chancery_client::{Client, api};
 use chancery_outbound::fetch::Fetcher;
+use chancery_provision::discovery::{
+    DISCOVERY_PATH, Destination, Issuer, JWKS_PATH, NOT_PUBLIC_REMEDY, is_private,
+};
 use chancery_server::MAX_ES256_KEYS;
 use serde::Deserialize;
 
 use super::finding::Finding;
-use crate::command::discovery::{
-    DISCOVERY_PATH, Destination, Issuer, JWKS_PATH, NOT_PUBLIC_REMEDY, is_private,
-};
 
 const PUBLISH: &str = "run `chancery discovery publish DESTINATION --watch` as a service, and \
     check that DESTINATION is served at the issuer URL";

@@ -6,12 +6,11 @@ use std::{
 };
 
 use api::node::Standing;
-use chancery_admin::Failure;
+use chancery_admin::{Failure, membership::is_member};
 use chancery_client::{Client, Error, Metrics, api};
 use chancery_credential::ConsistencyToken;
 
 use super::{finding::Finding, providers, quorum::Cluster};
-use crate::command::node::is_member;
 
 /// The clock skew that causes a warning. At 2 s, a node stops serving.
 const CLOCK_WARNING_MS: u64 = 500;

@@ -8,9 +8,10 @@ use chancery_admin::connection::{
     operations::{api_of, warnings},
 };
 use chancery_client::Client;
+use chancery_provision::discovery::Destination;
 
 use super::{accounts, budgets, discovery, finding::Finding, upgrades};
-use crate::{command::discovery::Destination, output::Output};
+use crate::output::Output;
 
 /// Asks a serving node for the gateways, and each gateway for its status. Also checks the budgets
 /// and the published documents, if connections depend on them.

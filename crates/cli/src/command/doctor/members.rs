@@ -1,15 +1,15 @@
 //! Collects a report from every member: directly where the profile lists it, and otherwise through
 //! a node that answers.
 
-use chancery_admin::Failure;
+use chancery_admin::{
+    Failure,
+    membership::{forwarder, is_from_older_release, is_member},
+};
 use chancery_client::{Client, Metrics, api};
 use futures::future::join_all;
 
 use super::{examination::NodeReport, finding::Finding};
-use crate::{
-    command::node::{forwarder, is_from_older_release, is_member},
-    output::Output,
-};
+use crate::output::Output;
 
 /// Adds reports for the members that are missing in `nodes`. Returns a finding for each listed node
 /// that only other nodes can reach.

@@ -22,17 +22,19 @@ use std::time::Duration;
 
 use chancery_admin::{
     Failure, Kind,
+    membership::upgrade_note,
     other_clusters::{self, ProbedNode},
     people,
     time::DurationArg,
 };
 use chancery_client::OTHER_CLUSTER;
+use chancery_provision::discovery::Destination;
 use chancery_supervisor::check_isolation;
 use clap::Args;
 use futures::future::join_all;
 
 use self::finding::{Finding, Severity};
-use super::{dev, discovery::Destination, node::status::upgrade_note};
+use super::dev;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},

@@ -1,11 +1,10 @@
 //! Diagnoses the cluster as a whole. Whether it has a quorum decides which remedies work.
 
 use api::node::Standing;
-use chancery_admin::{Failure, Kind};
+use chancery_admin::{Failure, Kind, membership::is_member};
 use chancery_client::{Error, api};
 
 use super::{examination::NodeReport, finding::Finding};
-use crate::command::node::is_member;
 
 /// The leader refuses to remove a node as lost if it has heard from it this recently.
 const HEARD_MS: u64 = 2_000;

@@ -1,17 +1,16 @@
 //! A gateway's directory: a profile with sealing keys. `gateway init`, `gateway keys` and `gateway
 //! new-key`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use chancery_admin::{
-    ClusterAccess, Failure,
+    Failure,
     connection::sealing_key,
-    profile::{self, IDENTITY_FILE, public_key_beside},
+    profile::{IDENTITY_FILE, public_key_beside},
     shell::shell_word,
 };
-use chancery_client::Identity;
-use chancery_connection::{PublicSealingKey, SealingKey};
-use chancery_files::managed::{create_private_directory, write_new_private};
+use chancery_connection::SealingKey;
+use chancery_provision::gateway::{KEYS_DIRECTORY, create, read_keys, write_key};
 use clap::Args;
 use serde_json::json;
 
@@ -19,8 +18,6 @@ use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
 };
-
-const KEYS_DIRECTORY: &str = "sealing-keys";
 
 /// An existing gateway directory.
 #[derive(Debug, Args)]
@@ -93,50 +90,6 @@ pub fn init(args: &InitArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Creates a gateway's directory, and returns its identity and the key to seal secrets to. The
-/// profile is not pinned to a cluster ID, so that it keeps working after a restore.
-pub fn create(
-    directory: &Path,
-    cluster: &ClusterAccess,
-    keys_from: Option<&Path>,
-) -> Result<(Identity, PublicSealingKey), Failure> {
-    let (endpoints, root) = cluster.endpoints_and_root()?;
-    if endpoints.is_empty() {
-        return Err(Failure::usage("no node was given").next("add --endpoint HOST:PORT"));
-    }
-    let keys = match keys_from {
-        Some(other) => read_keys(&other.join(KEYS_DIRECTORY))?,
-        None => vec![SealingKey::generate().map_err(Failure::local)?],
-    };
-    let newest = keys_from.and_then(|it| sealing_key::from_file(&it.join(sealing_key::FILE)).ok());
-    let mut public = keys.iter().map(SealingKey::public);
-    let current = public.clone().find(|key| Some(*key) == newest.as_ref());
-    let current = current.or(public.next()).cloned();
-    let current = current.ok_or_else(|| Failure::local("there is no sealing key to copy"))?;
-
-    let identity = Identity::generate().map_err(Failure::local)?;
-    create_private_directory(directory)?;
-    if directory.join(KEYS_DIRECTORY).symlink_metadata().is_ok() {
-        return Err(Failure::local(format_args!(
-            "`{}` already has a gateway's sealing keys, which will not be overwritten",
-            directory.display()
-        ))
-        .next(
-            "keep them: nothing else can decrypt the secrets. Use this directory as it is, or give \
-             a new one with --sealing-key-from for another gateway. `chancery gateway new-key` \
-             adds a key",
-        ));
-    }
-    profile::write_identity(directory, &identity)?;
-    create_private_directory(&directory.join(KEYS_DIRECTORY))?;
-    for key in &keys {
-        write_key(&directory.join(KEYS_DIRECTORY), key)?;
-    }
-    sealing_key::write(directory, &current)?;
-    profile::create(directory, &endpoints, &root)?;
-    Ok((identity, current))
-}
-
 pub fn keys(args: &DirectoryArgs, output: Output) -> Result<(), Failure> {
     let keys = args.read_keys()?;
     let public = keys.iter().map(SealingKey::public);
@@ -171,14 +124,4 @@ pub fn new_key(args: &DirectoryArgs, output: Output) -> Result<(), Failure> {
         shell_word(&args.dir)
     ));
     Ok(())
-}
-
-fn read_keys(directory: &Path) -> Result<Vec<SealingKey>, Failure> {
-    chancery_gateway::read_sealing_keys(directory).map_err(Failure::local)
-}
-
-fn write_key(directory: &Path, key: &SealingKey) -> Result<PathBuf, Failure> {
-    let file = directory.join(format!("{}.key", key.public().id()));
-    write_new_private(&file, key.to_secret_text().as_bytes())?;
-    Ok(file)
 }

@@ -3,22 +3,18 @@
 use std::time::{Duration, SystemTime};
 
 use chancery_admin::{
-    ClusterAccess, Failure, shell::shell_word, time::DurationArg, write::WriteRequest,
+    ClusterAccess, Failure,
+    membership::deadline::{Deadline, RETRY_PAUSE},
+    shell::shell_word,
+    time::DurationArg,
+    write::WriteRequest,
 };
 use chancery_admission::JoinAnswer;
 use chancery_client::api;
+use chancery_provision::workload_root::certify_after_join;
 
-use super::{InitArgs, admission_path, generate_root, store_cluster};
-use crate::{
-    command::{
-        node::{
-            deadline::{Deadline, RETRY_PAUSE},
-            invitation::Invitation,
-        },
-        workload_root::certify_after_join,
-    },
-    output::Output,
-};
+use super::InitArgs;
+use crate::{command::node::invitation::Invitation, output::Output};
 
 /// How long the node may take to start after it has joined.
 const START_TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10 * 60));
@@ -27,13 +23,13 @@ const CALL_TIMEOUT: DurationArg = DurationArg(Duration::from_secs(3));
 /// Prints a join token, creates the cluster when the first node presents it, and waits until that
 /// node serves. Until the node presents the token, no file is written.
 pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
-    let settings = args.checked_settings()?;
+    let cluster = args.cluster()?;
     let invitee = args.node.checked(&args.names)?;
-    let new = generate_root(args, &settings, &invitee.name, SystemTime::now())?;
+    let new = cluster.generate_root(&invitee.name, SystemTime::now())?;
     let invitation = Invitation::print(&invitee, &new.root, None, output).await?;
     let request = invitation.request(output).await?;
     let now = SystemTime::now();
-    let admission = store_cluster(args, settings, &new, &request, &invitee.names, now)?;
+    let admission = cluster.store(&new, &request, &invitee.names, now)?;
     let answer = invitation.sign(&request, &JoinAnswer::Admitted(Box::new(admission)))?;
 
     let client = ClusterAccess::for_profile(&args.profile, CALL_TIMEOUT).client()?;
@@ -44,10 +40,10 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
              and `{}`, and run this command again",
             args.ca.display(),
             args.profile.display(),
-            admission_path(args, &invitee.name).display()
+            cluster.admission_path(&invitee.name).display()
         ))
     };
-    let mut deadline = Deadline::ending(Some(START_TIMEOUT), output);
+    let mut deadline = Deadline::ending(Some(START_TIMEOUT), output.notes());
     let mut is_delivered = false;
     loop {
         is_delivered = is_delivered || invitation.deliver(&answer).await.map_err(unfinished)?;
@@ -60,7 +56,7 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
             .wait_for(&not_started, RETRY_PAUSE, given_up)
             .await?;
     }
-    certify_after_join(&client, &args.ca, &WriteRequest::step("")?, output).await;
+    certify_after_join(&client, &args.ca, &WriteRequest::step("")?, output.notes()).await;
     output.note(&format!(
         "{} has joined as node 1, and you are the operator {}.\n\
          `{}` contains the root CA's private key. Keep it safe, and do not store it on a node.\n\n\

@@ -3,21 +3,12 @@
 
 mod by_token;
 
-use std::{
-    path::{Path, PathBuf},
-    time::{Duration, SystemTime, UNIX_EPOCH},
-};
+use std::{path::PathBuf, time::SystemTime};
 
-use chancery_admin::{
-    Failure,
-    profile::{self, write_identity},
-    time::DurationArg,
-};
-use chancery_admission::{
-    Admission, Bootstrap, BootstrapSettings, FirstOperator, NewRoot, NodeRequest, SubjectName,
-};
-use chancery_client::{ClusterId, ClusterPin, Identity};
-use chancery_credential::{Lineage, NodeNumber, PrincipalName, Revision};
+use chancery_admin::{Failure, time::DurationArg};
+use chancery_admission::{BootstrapSettings, SubjectName};
+use chancery_credential::PrincipalName;
+use chancery_provision::cluster::NewCluster;
 use clap::Args;
 use serde::Serialize;
 
@@ -113,7 +104,11 @@ pub fn check_issuer(url: &str) -> Result<(), Failure> {
 }
 
 impl SettingsArgs {
-    fn settings(&self, trust_domain: &str, issuer_url: &str) -> Result<BootstrapSettings, Failure> {
+    pub fn settings(
+        &self,
+        trust_domain: &str,
+        issuer_url: &str,
+    ) -> Result<BootstrapSettings, Failure> {
         check_issuer(issuer_url)?;
         let mut settings = BootstrapSettings::new(trust_domain, issuer_url)?;
         if let Some(duration) = self.freshness {
@@ -174,10 +169,11 @@ const COLUMNS: [Column; 10] = [
 ];
 
 pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
-    if args.request.is_none() {
+    let Some(request) = &args.request else {
         return by_token::run(args, output).await;
-    }
-    let admission = create_cluster(args, SystemTime::now())?;
+    };
+    let cluster = args.cluster()?;
+    let admission = cluster.create(request, &args.names, SystemTime::now())?;
     output.record(
         &InitView {
             lineage: admission.lineage.to_string(),
@@ -186,7 +182,7 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
             name: admission.name.to_string(),
             peer_key_thumbprint: admission.peer_key.thumbprint().to_string(),
             server_key_thumbprint: admission.server_key()?.thumbprint().to_string(),
-            admission: admission_path(args, &admission.name),
+            admission: cluster.admission_path(&admission.name),
             ca: args.ca.clone(),
             profile: args.profile.clone(),
             operator: args.operator.to_string(),
@@ -200,147 +196,31 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
          DIR/node.toml\n\
          Then run on this machine:\n  export CHANCERY_PROFILE={}\n  chancery node status\n\
          Do not store `{}` on a node: it contains the root CA's private key.",
-        admission_path(args, &admission.name).display(),
+        cluster.admission_path(&admission.name).display(),
         args.profile.display(),
         args.ca.display(),
     ));
     Ok(())
 }
 
-/// Creates a cluster from the join request file in `args`.
-pub fn create_cluster(args: &InitArgs, now: SystemTime) -> Result<Admission, Failure> {
-    let settings = args.checked_settings()?;
-    let request = NodeRequest::read(&args.request.clone().unwrap_or_default())?;
-    let new = generate_root(args, &settings, request.name(), now)?;
-    store_cluster(args, settings, &new, &request, &args.names, now)
-}
-
 impl InitArgs {
-    fn checked_settings(&self) -> Result<BootstrapSettings, Failure> {
-        self.settings.settings(&self.trust_domain, &self.issuer_url)
+    pub fn cluster(&self) -> Result<NewCluster, Failure> {
+        Ok(NewCluster {
+            settings: self
+                .settings
+                .settings(&self.trust_domain, &self.issuer_url)?,
+            operator: self.operator.clone(),
+            ca: self.ca.clone(),
+            profile: self.profile.clone(),
+            admission: self.admission.clone(),
+            key_storage: self.key_storage.chooser(),
+        })
     }
-}
-
-/// Checks that the CA, profile and bundle paths are unused, and generates the root CA in memory.
-fn generate_root(
-    args: &InitArgs,
-    settings: &BootstrapSettings,
-    node: &PrincipalName,
-    now: SystemTime,
-) -> Result<NewRoot, Failure> {
-    for path in [&args.ca, &args.profile, &admission_path(args, node)] {
-        must_be_free(path)?;
-    }
-    let trust_domain = settings.checked()?.trust_domain;
-    Ok(NewRoot::generate(
-        &trust_domain,
-        &args.key_storage.storage()?,
-        now,
-    )?)
-}
-
-/// Writes the root CA, the profile and the join bundle. Everything else that can fail comes first.
-fn store_cluster(
-    args: &InitArgs,
-    settings: BootstrapSettings,
-    new: &NewRoot,
-    request: &NodeRequest,
-    names: &[SubjectName],
-    now: SystemTime,
-) -> Result<Admission, Failure> {
-    let trust_domain = settings.checked()?.trust_domain;
-    let root = &new.root;
-    let operator = Identity::generate().map_err(Failure::local)?;
-    let admission = Admission {
-        lineage: random_cluster_id(1)?,
-        trust_domain,
-        node: NodeNumber(1),
-        name: request.name().clone(),
-        api_address: request.api_address().to_owned(),
-        peer_address: request.peer_address().to_owned(),
-        peer_key: request.peer_key().clone(),
-        server_certificate_chain: root.sign(request, names, now)?,
-        root_certificate: root.certificate_pem().to_owned(),
-        peers: Vec::new(),
-        as_of: Revision(0),
-        bootstrap: Some(Bootstrap {
-            settings,
-            operators: vec![FirstOperator {
-                name: args.operator.clone(),
-                public_keys: vec![operator.public_key().to_vec()],
-            }],
-        }),
-        readmitted: false,
-    };
-    new.store(&args.ca)?;
-    write_identity(&args.profile, &operator)?;
-    let endpoints = [admission.api_address.clone()];
-    profile::create(&args.profile, &endpoints, root.certificate_pem())?;
-    let pin = ClusterPin::new(ClusterId(admission.lineage));
-    profile::write_pin(&args.profile, &pin)?;
-    admission.write_new(&admission_path(args, request.name()))?;
-    Ok(admission)
-}
-
-fn admission_path(args: &InitArgs, name: &PrincipalName) -> PathBuf {
-    args.admission
-        .clone()
-        .unwrap_or_else(|| format!("{name}.admission.json").into())
-}
-
-fn must_be_free(path: &Path) -> Result<(), Failure> {
-    if path.symlink_metadata().is_err() {
-        return Ok(());
-    }
-    Err(
-        Failure::local(format_args!("`{}` already exists", path.display())).next(
-            "`chancery init` never overwrites files: choose other paths, or move the \
-                 existing files away",
-        ),
-    )
-}
-
-/// Generates the cluster ID for a restore. Its generation is a timestamp, so the later of two
-/// restores from one cluster is newer; verifiers never switch to an older ID.
-///
-/// The timestamp has whole seconds, so this waits for the next second to begin. Consecutive restores
-/// then differ, and every earlier record is older than the timestamp, which the exporter relies on.
-pub fn next_cluster_id(former: u64) -> Result<Lineage, Failure> {
-    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
-    let next_second = now.as_secs().saturating_add(1);
-    std::thread::sleep(Duration::from_secs(next_second).saturating_sub(now));
-    random_cluster_id(next_second.max(former.saturating_add(1)))
-}
-
-/// Generates a random cluster ID with this generation.
-fn random_cluster_id(generation: u64) -> Result<Lineage, Failure> {
-    let mut random = [0; 8];
-    getrandom::fill(&mut random).map_err(|error| {
-        Failure::local(format_args!(
-            "the operating system's random number generator failed: {error}"
-        ))
-    })?;
-    Ok(Lineage {
-        generation,
-        random: u64::from_be_bytes(random),
-    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn each_restore_gets_a_newer_generation_that_separates_earlier_from_later_records() {
-        let generations = [(); 2].map(|()| {
-            let before = SystemTime::now();
-            let generation = next_cluster_id(1).unwrap().generation;
-            let restored_at = UNIX_EPOCH + Duration::from_secs(generation);
-            assert!(before < restored_at && restored_at <= SystemTime::now());
-            generation
-        });
-        assert!(generations[0] < generations[1]);
-    }
 
     #[test]
     fn a_too_short_read_lease_is_a_usage_error() {

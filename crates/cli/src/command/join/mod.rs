@@ -2,23 +2,16 @@
 
 mod token;
 
-use std::{
-    os::unix::process::CommandExt as _,
-    path::{Path, PathBuf},
-    process::Command,
-    time::SystemTime,
-};
+use std::{os::unix::process::CommandExt as _, path::PathBuf, process::Command, time::SystemTime};
 
 use chancery_admin::{Failure, shell::shell_word};
-use chancery_admission::{Admission, AdmissionError, Installation, NodeKeys};
+use chancery_admission::{Admission, Installation};
 use chancery_machine::stderr;
+use chancery_provision::node::{CONFIG_FILE, install};
 use clap::Args;
 use serde::Serialize;
 
-use super::{
-    node::request::{CONFIG_FILE, ListenArgs},
-    serve,
-};
+use super::{node::request::ListenArgs, serve};
 use crate::{
     key_storage::KeyStorageArgs,
     output::{Column, Output},
@@ -131,28 +124,4 @@ fn print(admission: &Admission, installed: Installation, output: Output) -> Resu
         },
         &COLUMNS,
     )
-}
-
-/// Installs the join bundle in the node's directory.
-pub fn install(
-    dir: &Path,
-    bundle: &Path,
-    now: SystemTime,
-) -> Result<(Admission, Installation), Failure> {
-    let keys = NodeKeys::load(dir)?;
-    let admission = Admission::read(bundle)?;
-    let installed = admission.install(dir, &keys, now).map_err(|error| {
-        let lacks_its_data =
-            admission.readmitted && matches!(error, AdmissionError::DataGone { .. });
-        let failure = Failure::from(error);
-        if lacks_its_data {
-            return failure.next(format_args!(
-                "stop the node's old process, move the `data` directory from the node's previous \
-                 directory to `{}`, and run the same command again",
-                dir.join("data").display()
-            ));
-        }
-        failure
-    })?;
-    Ok((admission, installed))
 }

@@ -10,20 +10,17 @@ use chancery_admin::Failure;
 use chancery_admission::{
     ADMISSION_FILE, Admission, Installation, JoinAnswer, JoinConnection, JoinToken,
 };
+use chancery_provision::{
+    node::{CONFIG_FILE, NewNode},
+    serve::unusable,
+};
 use chancery_server::Config;
 use futures::{StreamExt as _, stream};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 
 use super::JoinArgs;
-use crate::{
-    command::{
-        node::request::{CONFIG_FILE, NewNode, RequestArgs},
-        serve,
-    },
-    output::Output,
-    secret_input::TokenInput,
-};
+use crate::{command::node::request::RequestArgs, output::Output, secret_input::TokenInput};
 
 /// The most connections that a joining node handles concurrently while it waits for its bundle.
 const CONNECTIONS: usize = 64;
@@ -41,14 +38,15 @@ pub async fn join(
         return already_joined(args, &token, output).map(|()| None);
     }
     let mut valid_for = Some(token.remaining(SystemTime::now()).ok_or_else(expired)?);
-    let node = NewNode::prepare(&RequestArgs {
+    let request = RequestArgs {
         dir: args.dir.clone(),
         name: token.name.clone(),
         api: token.api_address.clone(),
         peer: token.peer_address.clone(),
         listen: args.listen.clone(),
         key_storage: args.key_storage.clone(),
-    })?;
+    };
+    let node = NewNode::prepare(&request.options())?;
     let message = token.request_message(&node.request)?;
     let (api, peer) = listen_addresses(args, &node)?;
     let (api, peer) = (bind(api, "api").await?, bind(peer, "peer").await?);
@@ -125,7 +123,7 @@ fn listen_addresses(args: &JoinArgs, node: &NewNode) -> Result<(SocketAddr, Sock
     if !path.exists() {
         return Ok((node.config.api_listen, node.config.peer_listen));
     }
-    let config = Config::from_file(&path).map_err(|error| serve::unusable(&path, error))?;
+    let config = Config::from_file(&path).map_err(|error| unusable(&path, error))?;
     Ok((config.api_listen, config.peer_listen))
 }
 

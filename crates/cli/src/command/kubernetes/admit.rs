@@ -9,15 +9,16 @@ use chancery_kubernetes::{
     admit::{self, AdmitOptions, CALL_TIMEOUT, NewNode, NodeAdmin},
     stateful_set::PodName,
 };
+use chancery_provision::{
+    add::admit,
+    workload_root::{certify_nodes, is_due},
+};
 use clap::Args;
 use serde_json::json;
 
 use super::{NamesArgs, NamespaceArgs, arguments, option};
 use crate::{
-    command::{
-        node::{add, admission::AdmissionArgs, renew},
-        workload_root::{certify_nodes, is_due},
-    },
+    command::node::{admission::AdmissionArgs, renew},
     output::Output,
 };
 
@@ -93,7 +94,7 @@ impl NodeAdmin for NodeCommands<'_> {
         );
         let draft = arguments::<AdmissionArgs>(options)?.draft(self.cluster)?;
         let write = WriteRequest::step("its pod is waiting")?;
-        let added = add::admit(client, &write, &draft.request, false).await?;
+        let added = admit(client, &write, &draft.request, false).await?;
         let number = added.number;
         on_commit(added.committed.clone());
         draft.write(client, added, false).await?;

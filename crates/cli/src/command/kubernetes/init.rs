@@ -5,6 +5,7 @@ use std::{path::PathBuf, time::SystemTime};
 use chancery_admin::Failure;
 use chancery_credential::PrincipalName;
 use chancery_kubernetes::init::{CA, FirstNode, InitOptions, PROFILE};
+use chancery_provision::cluster::NewCluster;
 use clap::Args;
 
 use super::{NamesArgs, NamespaceArgs};
@@ -49,20 +50,17 @@ pub struct InitArgs {
 pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
     init::check_issuer(&args.issuer_url)?;
     let create_cluster = |first: FirstNode| {
-        let init = init::InitArgs {
-            node: crate::command::node::invitation::InviteeArgs::default(),
-            request: Some(first.request),
-            names: first.names,
-            trust_domain: args.trust_domain.clone(),
-            issuer_url: args.issuer_url.clone(),
+        let cluster = NewCluster {
+            settings: args
+                .settings
+                .settings(&args.trust_domain, &args.issuer_url)?,
             operator: args.operator.clone(),
             ca: first.ca,
             profile: first.profile,
             admission: Some(first.bundle),
-            key_storage: args.key_storage.clone(),
-            settings: args.settings.clone(),
+            key_storage: args.key_storage.chooser(),
         };
-        init::create_cluster(&init, SystemTime::now())
+        cluster.create(&first.request, &first.names, SystemTime::now())
     };
     let options = InitOptions {
         namespace: &args.namespace.namespace,

@@ -7,13 +7,11 @@ use std::{
 
 use chancery_admin::Failure;
 use chancery_kubernetes::{pod, stateful_set::PodName};
+use chancery_provision::node::{install, make};
 use clap::Args;
 
 use super::{arguments, object_name, option};
-use crate::{
-    command::{join, node::request},
-    output::Output,
-};
+use crate::{command::node::request, output::Output};
 
 /// The options that identify a pod.
 #[derive(Debug, Args)]
@@ -55,12 +53,13 @@ pub struct JoinArgs {
 pub fn request(args: &RequestArgs, output: Output) -> Result<(), Failure> {
     let (pod, namespace) = (args.pod.pod, &args.pod.namespace);
     let create = || {
-        request::make(&arguments([
+        let request: request::RequestArgs = arguments([
             option("dir", &args.dir),
             option("name", pod.to_string()),
             option("api", pod.api_address(namespace)),
             option("peer", pod.peer_address(namespace)),
-        ])?)?;
+        ])?;
+        make(&request.options())?;
         Ok(())
     };
     pod::request(
@@ -74,7 +73,7 @@ pub fn request(args: &RequestArgs, output: Output) -> Result<(), Failure> {
 }
 
 pub async fn join(args: &JoinArgs, output: Output) -> Result<(), Failure> {
-    let install = |bundle: &Path| Ok(join::install(&args.dir, bundle, SystemTime::now())?.0);
+    let install = |bundle: &Path| Ok(install(&args.dir, bundle, SystemTime::now())?.0);
     pod::join(
         args.pod.pod,
         &args.pod.namespace,

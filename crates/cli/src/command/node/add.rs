@@ -3,13 +3,8 @@
 
 use std::path::PathBuf;
 
-use chancery_admin::{
-    Failure, Kind, profile,
-    write::{CommittedView, WriteRequest},
-};
-use chancery_admission::NodeRequest;
-use chancery_client::{Client, api};
-use chancery_credential::{ConsistencyToken, Revision};
+use chancery_admin::{Failure, write::CommittedView};
+use chancery_provision::add::add_node;
 use clap::Args;
 use serde::Serialize;
 
@@ -60,24 +55,16 @@ const COLUMNS: [Column; 9] = [
 
 pub async fn run(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let draft = args.admission.draft(&args.cluster)?;
-    draft.check_path()?;
-    let client = args.cluster.client()?;
-    let write = args.write.request()?;
 
-    let request = &draft.request;
-    let known = status(&client)
-        .await
-        .map_or_else(|_| Vec::new(), |it| it.nodes);
-    note_shared_address(&known, request.peer_address(), output);
-    let added = admit(&client, &write, request, args.check_only).await?;
-    let (number, committed) = (added.number, added.committed.clone());
-    draft
-        .write(&client, added, false)
-        .await
-        .map_err(not_written)?;
-    if let Some(profile) = args.cluster.profile_of_endpoints() {
-        profile::add_endpoint(&profile, request.api_address())?;
-    }
+    let (request, write) = (&draft.request, args.write.request()?);
+    let added = add_node(
+        &args.cluster,
+        &draft,
+        &write,
+        args.check_only,
+        output.notes(),
+    );
+    let (number, committed) = added.await?;
     output.record(
         &AddView {
             node: number,
@@ -101,67 +88,4 @@ pub async fn run(args: &AddArgs, output: Output) -> Result<(), Failure> {
     };
     output.note(&format!("\nnext: {}{last}", draft.steps_at_the_node()));
     Ok(())
-}
-
-/// Warns if a member already has the new node's peer address.
-pub(super) fn note_shared_address(nodes: &[api::Node], peer_address: &str, output: Output) {
-    let mut members = nodes.iter().filter(|node| is_member(node));
-    if let Some(other) = members.find(|node| node.peer_address == peer_address) {
-        output.note_always(&format!(
-            "node {} ({}) already has the same peer address as the new node, {peer_address}; \
-             unless the existing node is permanently lost, remove the new node and add it again \
-             with different addresses",
-            other.number, other.name
-        ));
-    }
-}
-
-pub async fn admit(
-    client: &Client,
-    write: &WriteRequest,
-    request: &NodeRequest,
-    check_only: bool,
-) -> Result<api::AddNodeResponse, Failure> {
-    let message = api::AddNodeRequest {
-        meta: write.meta(),
-        name: request.name().to_string(),
-        api_address: request.api_address().to_owned(),
-        peer_address: request.peer_address().to_owned(),
-        peer_public_key: request.peer_key().spki().to_vec(),
-        check_only,
-        ..Default::default()
-    };
-    write.send(client.send(message)).await
-}
-
-pub(super) async fn status(client: &Client) -> Result<api::StatusResponse, chancery_client::Error> {
-    client.send(api::StatusRequest::default()).await
-}
-
-/// Whether the node is a voter or a learner.
-pub fn is_member(node: &api::Node) -> bool {
-    use api::node::Standing;
-    matches!(node.standing(), Standing::Voter | Standing::Learner)
-}
-
-/// Extracts the revision from a response's consistency token.
-pub(super) fn as_of(consistency_token: Option<&String>) -> Result<Revision, Failure> {
-    consistency_token
-        .and_then(|token| token.parse::<ConsistencyToken>().ok())
-        .map(|token| token.revision)
-        .ok_or_else(|| Failure::unexpected("consistency token"))
-}
-
-/// The error for a node that was added, but whose join bundle was not written. Repeating the
-/// command writes it.
-pub(super) fn not_written(failure: Failure) -> Failure {
-    Failure {
-        kind: Kind::Unknown,
-        message: format!(
-            "the node was added, but its join bundle was not written: {}",
-            failure.message
-        ),
-        ..failure
-    }
-    .next("fix the problem and run the same command again; it resumes where it stopped")
 }

@@ -1,21 +1,11 @@
-//! Creates a node's join bundle from its join request and the cluster's response.
+//! The options from which a node's join bundle is created.
 
-use std::{
-    collections::BTreeMap,
-    path::{Path, PathBuf},
-    time::SystemTime,
-};
+use std::path::PathBuf;
 
 use chancery_admin::{ClusterAccess, Failure};
-use chancery_admission::{
-    Admission, AdmissionError, AdmittedPeer, NodeRequest, ROOT_CERTIFICATE_FILE, Root, SubjectName,
-};
-use chancery_client::{Client, api};
-use chancery_credential::{Lineage, NodeNumber, PeerPublicKey};
-use chancery_files::{managed::read, spki_from_pem};
+use chancery_admission::SubjectName;
+use chancery_provision::bundle::Draft;
 use clap::Args;
-
-use super::add::{as_of, status};
 
 /// The options for making an admission file on the operator's machine.
 #[derive(Debug, Args)]
@@ -35,197 +25,14 @@ pub struct AdmissionArgs {
     admission: Option<PathBuf>,
 }
 
-/// The parts of a join bundle that can be prepared before the cluster is called.
-pub struct Draft {
-    pub request: NodeRequest,
-    pub path: PathBuf,
-    chain: String,
-    root_certificate: String,
-}
-
 impl AdmissionArgs {
-    /// Reads the join request, checks the root CA and signs the node's certificate, so that local
-    /// errors appear before the cluster is called.
     pub fn draft(&self, cluster: &ClusterAccess) -> Result<Draft, Failure> {
-        let request = NodeRequest::read(&self.request)?;
-        let root = load_root(&self.ca)?;
-        check_root(&root, &self.ca, &cluster.root_file()?)?;
-        let chain = root.sign(&request, &self.names, SystemTime::now())?;
-        let path = self
-            .admission
-            .clone()
-            .unwrap_or_else(|| PathBuf::from(format!("{}.admission.json", request.name())));
-        Ok(Draft {
-            request,
-            path,
-            chain,
-            root_certificate: root.certificate_pem().to_owned(),
-        })
-    }
-}
-
-/// Loads the root CA's certificate and private key from the `--ca` directory.
-pub fn load_root(ca: &Path) -> Result<Root, Failure> {
-    Root::load(ca).map_err(|error| {
-        let is_missing = matches!(
-            error,
-            AdmissionError::File(chancery_files::FileError::Read { .. })
-        );
-        let failure = Failure::from(error);
-        if is_missing {
-            return failure.next(
-                "set --ca to the directory with the root CA's private key: the directory that \
-                 `chancery init` created, or DIR/ca for `chancery dev DIR`",
-            );
-        }
-        failure
-    })
-}
-
-/// Checks that `root` has the same key as the root certificate in the file `trusted`. Otherwise no
-/// client would trust the node certificates that it signs.
-pub fn check_root(root: &Root, ca: &Path, trusted: &Path) -> Result<(), Failure> {
-    let key = |pem: &str| spki_from_pem(pem).map_err(Failure::local);
-    if key(root.certificate_pem())? == key(&read(trusted)?)? {
-        return Ok(());
-    }
-    Err(Failure::usage(format_args!(
-        "`{}` is not this cluster's root certificate (`{}`), so clients would not trust the node",
-        ca.join(ROOT_CERTIFICATE_FILE).display(),
-        trusted.display(),
-    ))
-    .next(
-        "set --ca to the directory that `chancery init` created for this cluster; if the root CA \
-         was replaced, copy its new `root.pem` into your profile",
-    ))
-}
-
-impl Draft {
-    /// Checks that the join bundle's path is free, or holds this node's bundle from an earlier run.
-    pub fn check_path(&self) -> Result<(), Failure> {
-        self.existing().map(drop)
-    }
-
-    /// The join bundle that an earlier run wrote for this node.
-    ///
-    /// # Errors
-    /// The path holds another file, or an incomplete bundle.
-    fn existing(&self) -> Result<Option<Admission>, Failure> {
-        if self.path.symlink_metadata().is_err() {
-            return Ok(None);
-        }
-        let other = |why: &str| {
-            Failure::local(format_args!("`{}` {why}", self.path.display()))
-                .next("remove the file, or choose another path with --admission")
-        };
-        let request = &self.request;
-        match Admission::read(&self.path) {
-            Ok(admission)
-                if admission.peer_key == *request.peer_key()
-                    && admission.name == *request.name()
-                    && admission.root_certificate == self.root_certificate
-                    && admission.server_key().ok().as_ref() == Some(request.server_key()) =>
-            {
-                Ok(Some(admission))
-            }
-            Ok(_) => Err(other("already exists and contains a different join bundle")),
-            Err(_) => Err(other("already exists and is not a complete join bundle")),
-        }
-    }
-
-    /// Writes the join bundle, unless an earlier run wrote it.
-    pub async fn write(
-        &self,
-        client: &Client,
-        added: api::AddNodeResponse,
-        readmitted: bool,
-    ) -> Result<(), Failure> {
-        if let Some(existing) = self.existing()?
-            && existing.node.0 == added.number
-            && existing.readmitted == readmitted
-        {
-            return Ok(());
-        }
-        let (chain, root) = (self.chain.clone(), &self.root_certificate);
-        let admission = Admission {
-            readmitted,
-            ..bundle(client, &self.request, chain, root, added).await?
-        };
-        Ok(admission.write_new(&self.path)?)
-    }
-
-    /// What the operator has to do at the node.
-    pub fn steps_at_the_node(&self) -> String {
-        format!(
-            "check that the thumbprints match those that the node printed. Copy the join bundle\n\
-             to the node, and run there:\n  chancery join --dir DIR {}\n  chancery serve \
-             --config DIR/node.toml",
-            self.path.display()
+        Draft::new(
+            &self.request,
+            &self.names,
+            &self.ca,
+            self.admission.clone(),
+            cluster,
         )
     }
-}
-
-/// The join bundle of a new node that the cluster has added.
-pub(super) async fn bundle(
-    client: &Client,
-    request: &NodeRequest,
-    chain: String,
-    root_certificate: &str,
-    added: api::AddNodeResponse,
-) -> Result<Admission, Failure> {
-    let names = addresses(client).await;
-    Ok(Admission {
-        lineage: Lineage {
-            generation: added.lineage_generation,
-            random: added.lineage_random,
-        },
-        trust_domain: added
-            .trust_domain
-            .parse()
-            .map_err(|_| Failure::unexpected("trust domain"))?,
-        node: NodeNumber(added.number),
-        name: request.name().clone(),
-        api_address: request.api_address().to_owned(),
-        peer_address: request.peer_address().to_owned(),
-        peer_key: request.peer_key().clone(),
-        server_certificate_chain: chain,
-        root_certificate: root_certificate.to_owned(),
-        peers: peers(added.peers, &names)?,
-        as_of: as_of(
-            added
-                .committed
-                .as_ref()
-                .map(|committed| &committed.consistency_token),
-        )?,
-        bootstrap: None,
-        readmitted: false,
-    })
-}
-
-/// The nodes by number. Their names and API addresses only make the join bundle easier to read, so
-/// an error is ignored.
-async fn addresses(client: &Client) -> BTreeMap<u64, api::Node> {
-    let nodes = status(client).await.map(|status| status.nodes);
-    let nodes = nodes.unwrap_or_default();
-    nodes.into_iter().map(|node| (node.number, node)).collect()
-}
-
-fn peers(
-    peers: Vec<api::Peer>,
-    names: &BTreeMap<u64, api::Node>,
-) -> Result<Vec<AdmittedPeer>, Failure> {
-    let admitted = |peer: api::Peer| {
-        let node = names.get(&peer.number);
-        Ok(AdmittedPeer {
-            number: NodeNumber(peer.number),
-            name: node.map(|node| node.name.clone()).unwrap_or_default(),
-            peer_address: peer.peer_address,
-            api_address: node
-                .map(|node| node.api_address.clone())
-                .unwrap_or_default(),
-            public_key: PeerPublicKey::from_spki(&peer.peer_public_key)
-                .map_err(|_| Failure::unexpected("usable peer key"))?,
-        })
-    };
-    peers.into_iter().map(admitted).collect()
 }

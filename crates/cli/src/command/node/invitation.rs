@@ -2,16 +2,23 @@
 
 use std::time::{Duration, SystemTime};
 
-use chancery_admin::{Failure, Kind, time::DurationArg};
+use chancery_admin::{
+    Failure, Kind,
+    membership::{
+        deadline::{Deadline, RETRY_PAUSE},
+        is_from_older_release,
+    },
+    time::DurationArg,
+};
 use chancery_admission::{
     JoinAnswer, JoinToken, NodeRequest, Root, SubjectName, contact_joining_node, host_of,
 };
 use chancery_client::{Client, RetryPolicy, api};
 use chancery_credential::PrincipalName;
+use chancery_provision::node::same_address;
 use clap::Args;
 use serde_json::json;
 
-use super::deadline::{Deadline, RETRY_PAUSE};
 use crate::output::{Output, print};
 
 const VALID_FOR: Duration = Duration::from_secs(15 * 60);
@@ -65,7 +72,7 @@ impl InviteeArgs {
         };
         host_of(&peer)?;
         if api == peer {
-            return Err(super::request::same_address(&peer));
+            return Err(same_address(&peer));
         }
         let valid_for = self.valid_for.map_or(VALID_FOR, |it| it.0);
         if !(Duration::from_secs(1)..=VALID_FOR_AT_MOST).contains(&valid_for) {
@@ -140,7 +147,7 @@ impl<'a> Invitation<'a> {
 
     /// Waits until the new node presents its join request with this token.
     pub async fn request(&self, output: Output) -> Result<NodeRequest, Failure> {
-        let mut progress = Deadline::ending(None, output);
+        let mut progress = Deadline::ending(None, output.notes());
         let (name, address) = (&self.token.name, self.address());
         loop {
             let what = match self.contact(None).await {
@@ -215,7 +222,7 @@ impl<'a> Invitation<'a> {
         };
         let relayed = relay.send(request).await.map_err(|error| {
             let failure = Failure::from(error);
-            match super::is_from_older_release(&failure) {
+            match is_from_older_release(&failure) {
                 true => failure.next(
                     "upgrade the nodes to use join tokens, or add the node with `chancery node \
                      request` and `chancery node add`",

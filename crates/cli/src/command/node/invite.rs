@@ -7,22 +7,28 @@ use std::{
 };
 
 use api::node::Standing;
-use chancery_admin::{Failure, Kind, profile, time::DurationArg, write::SECOND_PERSON_NEEDED};
+use chancery_admin::{
+    Failure, Kind,
+    membership::{
+        deadline::{Deadline, RETRY_PAUSE},
+        promotion::{catch_up_problem, promotion_problem},
+        status,
+    },
+    profile,
+    time::DurationArg,
+    write::SECOND_PERSON_NEEDED,
+};
 use chancery_admission::{JoinAnswer, NodeRequest, SubjectName};
 use chancery_client::{Client, api};
+use chancery_provision::{
+    add::{admit, note_shared_address},
+    bundle::{bundle, check_root, load_root},
+    workload_root::certify_after_join,
+};
 use clap::Args;
 
-use super::{
-    add::{admit, note_shared_address, status},
-    admission::{bundle, check_root, load_root},
-    deadline::{Deadline, RETRY_PAUSE},
-    invitation::{Invitation, Invitee, InviteeArgs},
-    promote::{catch_up_problem, promotion_problem},
-};
-use crate::{
-    cluster_args::ClusterArgs, command::workload_root::certify_after_join, output::Output,
-    write_args::ReasonArgs,
-};
+use super::invitation::{Invitation, Invitee, InviteeArgs};
+use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
 
 const APPROVAL_PAUSE: Duration = Duration::from_secs(1);
 
@@ -82,7 +88,7 @@ pub async fn run(args: &InviteArgs, output: Output) -> Result<(), Failure> {
     started.map_err(|failure| unfinished(failure, number))?;
 
     if !args.check_only {
-        certify_after_join(&client, &ca, &args.reason.request()?, output).await;
+        certify_after_join(&client, &ca, &args.reason.request()?, output.notes()).await;
     }
     let nodes = status(&client).await?.nodes;
     let voters = nodes.iter().filter(|it| it.standing() == Standing::Voter);
@@ -125,7 +131,7 @@ fn added_earlier(
 ) -> Result<Option<u64>, Failure> {
     let mut present = nodes.iter().filter(|it| it.standing() != Standing::Removed);
     let Some(node) = present.find(|node| node.name == invitee.name.as_str()) else {
-        note_shared_address(nodes, &invitee.peer, output);
+        note_shared_address(nodes, &invitee.peer, output.notes());
         return Ok(None);
     };
     let api::Node { number, name, .. } = node;
@@ -218,7 +224,7 @@ async fn start(
     number: u64,
     output: Output,
 ) -> Result<(), Failure> {
-    let mut deadline = Deadline::ending(Some(args.wait), output);
+    let mut deadline = Deadline::ending(Some(args.wait), output.notes());
     loop {
         if let Some(undelivered) = &answer
             && invitation.deliver(undelivered).await?

@@ -4,8 +4,6 @@ pub mod add;
 pub mod admission;
 pub mod deadline;
 mod demote;
-pub mod dependents;
-mod handover;
 pub mod invitation;
 mod invite;
 mod list;
@@ -18,37 +16,10 @@ pub mod request;
 pub mod status;
 mod transfer;
 
-pub use add::is_member;
-pub use admission::{check_root, load_root};
-
-use std::time::Duration;
-
 use chancery_admin::Failure;
-use chancery_client::{Client, RetryPolicy, api, reasons};
 use clap::Subcommand;
 
 use crate::output::Output;
-
-/// The number of nodes in the cluster, without the removed ones.
-pub(super) async fn members(client: &Client) -> Result<usize, chancery_client::Error> {
-    let nodes = add::status(client).await?.nodes;
-    let removed = |node: &&api::Node| node.standing() == api::node::Standing::Removed;
-    Ok(nodes.len() - nodes.iter().filter(removed).count())
-}
-
-/// A client for requests that a node forwards to another member, which take longer to fail.
-pub fn forwarder(client: &Client) -> Client {
-    client.with_retry(RetryPolicy {
-        try_timeout: Duration::from_secs(5),
-        deadline: Duration::from_secs(6),
-        ..RetryPolicy::default()
-    })
-}
-
-/// Whether a call failed because a node's release does not have the method.
-pub fn is_from_older_release(failure: &Failure) -> bool {
-    ["METHOD_NOT_IN_TABLE", reasons::FORWARDING_UNSUPPORTED].contains(&failure.reason.as_str())
-}
 
 /// Nodes.
 #[derive(Debug, Subcommand)]

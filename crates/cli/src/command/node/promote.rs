@@ -1,17 +1,10 @@
 //! `chancery node promote`: promotes a learner to a voter once it has caught up.
 
-use chancery_admin::{
-    Failure,
-    write::{CommittedView, WriteRequest},
-};
-use chancery_client::{Client, api, cause::detail, reasons};
+use chancery_admin::{Failure, membership::promotion::promote, write::CommittedView};
 use clap::Args;
 use serde::Serialize;
 
-use super::{
-    deadline::{Deadline, RETRY_PAUSE, WaitArgs},
-    forwarder,
-};
+use super::deadline::WaitArgs;
 use crate::{
     cluster_args::ClusterArgs,
     output::Output,
@@ -40,7 +33,7 @@ struct PromoteView {
 pub async fn run(args: &PromoteArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut deadline = args.wait.begin(output);
-    let committed = promote(&client, &args.write, args.node, &mut deadline).await?;
+    let committed = promote(&client, &args.write.options(), args.node, &mut deadline).await?;
     output.record(
         &PromoteView {
             node: args.node,
@@ -48,71 +41,4 @@ pub async fn run(args: &PromoteArgs, output: Output) -> Result<(), Failure> {
         },
         &COMMITTED,
     )
-}
-
-/// Retries the promotion until the learner has caught up. Earlier refusals change nothing, and are
-/// not in the audit log.
-pub(super) async fn promote(
-    client: &Client,
-    write: &WriteArgs,
-    node: u64,
-    deadline: &mut Deadline,
-) -> Result<CommittedView, Failure> {
-    loop {
-        let failure = match once(client, &write.request()?, node).await {
-            Ok(committed) => return Ok(committed),
-            Err(failure) if failure.reason == reasons::CATCHING_UP => failure,
-            Err(failure) => return Err(failure),
-        };
-        let what = detail(&failure.message).to_owned();
-        let given_up = || {
-            failure.next(
-                "check that the node is running with `chancery node status`; to keep waiting, \
-                 run the same command again or use a longer --wait",
-            )
-        };
-        deadline.wait_for(&what, RETRY_PAUSE, given_up).await?;
-    }
-}
-
-/// Tries once to promote a learner. Returns `None` on success, or the reason if it is still behind.
-pub(super) async fn promotion_problem(
-    client: &Client,
-    write: &WriteRequest,
-    node: u64,
-) -> Result<Option<String>, Failure> {
-    match once(client, write, node).await {
-        Ok(_) => Ok(None),
-        Err(failure) if failure.reason == reasons::CATCHING_UP => {
-            Ok(Some(detail(&failure.message).to_owned()))
-        }
-        Err(failure) => Err(failure),
-    }
-}
-
-/// Returns `None` if the node serves requests, or else whether it is catching up or unreachable.
-pub(super) async fn catch_up_problem(client: &Client, number: u64) -> Option<String> {
-    let inspected = forwarder(client).send(api::InspectNodeRequest {
-        number,
-        ..Default::default()
-    });
-    match inspected.await.map(|it| it.status.unwrap_or_default()) {
-        Ok(status) if status.fresh => None,
-        Ok(_) => Some(format!("node {number} is catching up")),
-        Err(_) => Some(format!("node {number} does not respond yet")),
-    }
-}
-
-async fn once(
-    client: &Client,
-    write: &WriteRequest,
-    number: u64,
-) -> Result<CommittedView, Failure> {
-    let request = api::PromoteRequest {
-        meta: write.meta(),
-        number,
-        ..Default::default()
-    };
-    let promoted = write.send(client.send(request)).await?;
-    CommittedView::of(promoted.committed)
 }

@@ -3,15 +3,13 @@
 
 use std::path::PathBuf;
 
-use chancery_admin::{Failure, write::CommittedView};
+use chancery_admin::{Failure, membership::status, write::CommittedView};
 use chancery_client::api;
+use chancery_provision::{add::not_written, bundle::Draft};
 use clap::Args;
 use serde::Serialize;
 
-use super::{
-    add::{not_written, status},
-    admission::{AdmissionArgs, Draft},
-};
+use super::admission::AdmissionArgs;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},

@@ -4,7 +4,14 @@
 use std::time::Duration;
 
 use chancery_admin::{
-    ClusterAccess, Failure, Kind, profile,
+    ClusterAccess, Failure, Kind,
+    membership::{
+        deadline::{Deadline, RETRY_PAUSE},
+        dependents,
+        handover::warn_of_gap,
+        is_member, status,
+    },
+    profile,
     stop::{Stop, interrupted},
     write::CommittedView,
 };
@@ -16,12 +23,7 @@ use chancery_client::{
 use clap::Args;
 use serde::Serialize;
 
-use super::{
-    add::{is_member, status},
-    deadline::{Deadline, RETRY_PAUSE, WaitArgs},
-    dependents,
-    handover::warn_of_gap,
-};
+use super::deadline::WaitArgs;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
@@ -70,7 +72,7 @@ impl RemovalModeArgs {
     ) -> Result<(), Failure> {
         match self.departure() {
             Departure::Graceful => {
-                dependents::check(client, (node, self.force), deadline, output).await
+                dependents::check(client, (node, self.force), deadline, output.notes()).await
             }
             Departure::Lost | Departure::Compromised => Ok(()),
         }
@@ -126,7 +128,7 @@ pub async fn run(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         removing.await?
     };
     forget_endpoint(&args.cluster, &client, args.node).await?;
-    warn_of_gap(&client, args.node, output).await;
+    warn_of_gap(&client, args.node, output.notes()).await;
     output.record(
         &RemoveView {
             node: args.node,

@@ -7,14 +7,18 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use chancery_admin::{Failure, time::DurationArg};
+use chancery_admin::{
+    Failure,
+    membership::{forwarder, is_from_older_release, is_member, status},
+    time::DurationArg,
+};
 use chancery_admission::{Admission, AdmittedPeer, Root, SubjectName};
 use chancery_client::{Client, api};
 use chancery_credential::{NodeNumber, PeerPublicKey};
+use chancery_provision::bundle::{as_of, load_root};
 use clap::Args;
 use serde::Serialize;
 
-use super::{add, admission::load_root, forwarder, is_from_older_release};
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
@@ -109,8 +113,8 @@ async fn all(args: &RenewArgs, root: &Root, output: Output) -> Result<(), Failur
     }
     if let Some(client) = answering {
         let client = forwarder(&client);
-        let members = add::status(&client).await?.nodes;
-        for member in members.iter().filter(|node| add::is_member(node)) {
+        let members = status(&client).await?.nodes;
+        for member in members.iter().filter(|node| is_member(node)) {
             let done = outcomes
                 .iter()
                 .filter_map(|(_, outcome)| outcome.as_ref().ok());
@@ -230,13 +234,13 @@ async fn file(
 
 /// Replaces the peers in the join bundle with the cluster's current nodes.
 async fn name_present_nodes(admission: &mut Admission, client: &Client) -> Result<(), Failure> {
-    let status = add::status(client).await?;
+    let status = status(client).await?;
     let others = status.nodes.into_iter();
     let others = others.filter(|node| {
         node.number != admission.node.0 && node.standing() != api::node::Standing::Removed
     });
     admission.peers = others.map(peer).collect::<Result<_, _>>()?;
-    admission.as_of = add::as_of(Some(&status.consistency_token))?;
+    admission.as_of = as_of(Some(&status.consistency_token))?;
     Ok(())
 }
 

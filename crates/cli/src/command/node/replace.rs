@@ -4,26 +4,34 @@
 use std::{path::PathBuf, time::Duration};
 
 use chancery_admin::{
-    Failure, profile,
+    Failure,
+    membership::{
+        deadline::{Deadline, RETRY_PAUSE},
+        handover::warn_of_gap,
+        promotion::promote,
+        status,
+    },
+    profile,
     time::DurationArg,
     write::{CommittedView, WriteRequest},
 };
 use chancery_client::{Client, api};
+use chancery_provision::{
+    add::{admit, not_written},
+    bundle::Draft,
+    workload_root::certify_after_join,
+};
 use clap::Args;
 use futures::future::join_all;
 use serde::Serialize;
 
 use super::{
-    add::{admit, not_written, status},
-    admission::{AdmissionArgs, Draft},
-    deadline::{Deadline, RETRY_PAUSE, WaitArgs},
-    handover::warn_of_gap,
-    promote::promote,
+    admission::AdmissionArgs,
+    deadline::WaitArgs,
     remove::{RemovalModeArgs, forget_endpoint, remove},
 };
 use crate::{
     cluster_args::ClusterArgs,
-    command::workload_root::certify_after_join,
     output::{Column, Output},
     write_args::WriteArgs,
 };
@@ -80,13 +88,13 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
 
     let number = admitted(args, &client, &draft, &old, output).await?;
     if old.standing() == api::node::Standing::Voter {
-        promote(&client, &args.write, number, &mut deadline).await?;
+        promote(&client, &args.write.options(), number, &mut deadline).await?;
     } else if old.standing() != api::node::Standing::Removed {
         caught_up(args, number, &mut deadline).await?;
     }
     if !old.check_only {
         let write = WriteRequest::step("a node is being replaced")?;
-        certify_after_join(&client, &args.admission.ca, &write, output).await;
+        certify_after_join(&client, &args.admission.ca, &write, output.notes()).await;
     }
     output.note(&format!(
         "node {number} is ready; removing node {}",
@@ -102,7 +110,7 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
     let mut deadline = args.wait.begin_stop(output);
     let committed = remove(&client, begin, which, &mut deadline).await?;
     forget_endpoint(&args.cluster, &client, args.old).await?;
-    warn_of_gap(&client, args.old, output).await;
+    warn_of_gap(&client, args.old, output.notes()).await;
     output.record(
         &ReplaceView {
             node: number,

@@ -1,15 +1,10 @@
 //! `chancery node request`, on the node: creates its keys, join request and configuration.
 
-use std::{
-    net::{IpAddr, Ipv6Addr, SocketAddr},
-    path::{Path, PathBuf},
-};
+use std::{net::SocketAddr, path::PathBuf};
 
 use chancery_admin::{Failure, key_file::REQUEST_FILE};
-use chancery_admission::{NodeKeys, NodeRequest, PEER_KEY_FILE, host_of};
 use chancery_credential::PrincipalName;
-use chancery_files::managed::write_new_public;
-use chancery_server::made_in;
+use chancery_provision::node::{CONFIG_FILE, NodeOptions, make};
 use clap::Args;
 use serde::Serialize;
 
@@ -17,9 +12,6 @@ use crate::{
     key_storage::KeyStorageArgs,
     output::{Column, Output},
 };
-
-/// The name of the configuration file in a node's directory.
-pub const CONFIG_FILE: &str = "node.toml";
 
 /// Arguments of `node request`.
 #[derive(Debug, Clone, Args)]
@@ -58,15 +50,6 @@ pub struct ListenArgs {
     pub admin_listen: SocketAddr,
 }
 
-/// The content of `node.toml`: only the settings that are local to the node.
-#[derive(Serialize)]
-pub struct NodeConfig {
-    data_dir: PathBuf,
-    pub api_listen: SocketAddr,
-    pub peer_listen: SocketAddr,
-    admin_listen: SocketAddr,
-}
-
 #[derive(Serialize)]
 struct RequestView {
     request: PathBuf,
@@ -84,8 +67,23 @@ const COLUMNS: [Column; 5] = [
     ("server key", "/server_key_thumbprint"),
 ];
 
+impl RequestArgs {
+    pub fn options(&self) -> NodeOptions {
+        NodeOptions {
+            dir: self.dir.clone(),
+            name: self.name.clone(),
+            api: self.api.clone(),
+            peer: self.peer.clone(),
+            api_listen: self.listen.api_listen,
+            peer_listen: self.listen.peer_listen,
+            admin_listen: self.listen.admin_listen,
+            key_storage: self.key_storage.chooser(),
+        }
+    }
+}
+
 pub fn run(args: &RequestArgs, output: Output) -> Result<(), Failure> {
-    let request = make(args)?;
+    let request = make(&args.options())?;
     output.record(
         &RequestView {
             request: args.dir.join(REQUEST_FILE),
@@ -103,122 +101,4 @@ pub fn run(args: &RequestArgs, output: Output) -> Result<(), Failure> {
          The operator should check that their command prints the same thumbprints as above.",
     );
     Ok(())
-}
-
-/// Makes keys, request and configuration in the node's directory. Keys of an earlier
-/// attempt are used again; a request is never overwritten.
-pub fn make(args: &RequestArgs) -> Result<NodeRequest, Failure> {
-    let node = NewNode::prepare(args)?;
-    node.request.write_new(&args.dir.join(REQUEST_FILE))?;
-    node.write_config(&args.dir)?;
-    Ok(node.request)
-}
-
-/// A node that has keys, and has not joined yet.
-pub struct NewNode {
-    pub keys: NodeKeys,
-    pub request: NodeRequest,
-    pub config: NodeConfig,
-}
-
-impl NewNode {
-    /// Checks the addresses, and creates the keys unless they exist. It writes nothing else.
-    pub fn prepare(args: &RequestArgs) -> Result<Self, Failure> {
-        let admin_listen = args.listen.admin_listen;
-        if !admin_listen.ip().is_loopback() {
-            return Err(Failure::usage(format_args!(
-                "--admin-listen must be a loopback address, not {admin_listen}, because it has no \
-                 authentication"
-            ))
-            .next(
-                "use an address such as 127.0.0.1:7413, and collect metrics locally or through a \
-                 tunnel",
-            ));
-        }
-        let listen = |given: Option<SocketAddr>, address: &str| match given {
-            Some(given) => Ok(given),
-            None => listen_for(address),
-        };
-        let config = NodeConfig {
-            data_dir: std::path::absolute(&args.dir).map_err(Failure::local)?,
-            api_listen: listen(args.listen.api_listen, &args.api)?,
-            peer_listen: listen(args.listen.peer_listen, &args.peer)?,
-            admin_listen,
-        };
-        if config.api_listen == config.peer_listen || args.api == args.peer {
-            return Err(same_address(&args.peer));
-        }
-        let keys = if args.dir.join(PEER_KEY_FILE).exists() {
-            NodeKeys::load(&args.dir)?
-        } else {
-            NodeKeys::generate_with_storage(
-                &args.dir,
-                &args.key_storage.storage()?.role(args.name.as_str()),
-            )?
-        };
-        let (api, peer) = (args.api.clone(), args.peer.clone());
-        let request = NodeRequest::new(args.name.clone(), api, peer, &keys)?;
-        Ok(Self {
-            keys,
-            request,
-            config,
-        })
-    }
-
-    /// Writes `node.toml`, unless it exists.
-    pub fn write_config(&self, dir: &Path) -> Result<(), Failure> {
-        let path = dir.join(CONFIG_FILE);
-        if !path.exists() {
-            let text = toml::to_string(&self.config).map_err(Failure::local)?;
-            write_new_public(&path, (made_in(&self.config.data_dir) + &text).as_bytes())?;
-        }
-        Ok(())
-    }
-}
-
-pub(super) fn same_address(address: &str) -> Failure {
-    Failure::usage(format_args!(
-        "--api and --peer are both {address}, but client traffic and peer traffic need separate \
-         ports"
-    ))
-    .next("give --peer another port, such as 7412")
-}
-
-/// The listen address for the advertised `address`: all interfaces, because of possible NAT, unless
-/// it is a loopback address.
-fn listen_for(address: &str) -> Result<SocketAddr, Failure> {
-    let host = host_of(address)?.to_string();
-    let port = address
-        .rsplit_once(':')
-        .and_then(|(_, port)| port.parse().ok())
-        .unwrap_or_default();
-    let ip = match host.parse::<IpAddr>() {
-        Ok(ip) if ip.is_loopback() => ip,
-        _ if host == "localhost" => IpAddr::from([127, 0, 0, 1]),
-        _ => IpAddr::from(Ipv6Addr::UNSPECIFIED),
-    };
-    Ok(SocketAddr::new(ip, port))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_node_listens_on_all_interfaces_unless_its_address_is_loopback() {
-        for (address, listen) in [
-            ("127.0.0.1:7411", "127.0.0.1:7411"),
-            ("[::1]:7411", "[::1]:7411"),
-            ("localhost:7411", "127.0.0.1:7411"),
-            ("10.0.0.1:7411", "[::]:7411"),
-            ("node-1.example.org:7411", "[::]:7411"),
-        ] {
-            assert_eq!(
-                listen_for(address).unwrap(),
-                listen.parse().unwrap(),
-                "{address}"
-            );
-        }
-        assert!(listen_for("node-1").is_err());
-    }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_admin::{Failure, Kind, time::DurationArg};
+use chancery_admin::{Failure, Kind, membership::upgrade_note, time::DurationArg};
 use chancery_client::{Client, Error, api};
 use clap::Args;
 use futures::future::join_all;
@@ -132,28 +132,6 @@ pub async fn run(args: &StatusArgs, output: Output) -> Result<(), Failure> {
     let refused = answers.into_iter().filter_map(|answer| answer.failure);
     let worst = refused.min_by_key(|failure| u8::from(failure.kind != Kind::Refused));
     worst.map_or(Ok(()), Err)
-}
-
-/// Advice on raising the cluster version, if the leader reports a member that supports a newer one.
-pub fn upgrade_note(present: u32, nodes: &[api::Node]) -> Option<String> {
-    let members = nodes.iter().filter(|node| super::is_member(node));
-    let mut knows = members.map(|node| (node.number, node.knows_version));
-    let newest = knows.clone().filter_map(|(_, knows)| knows).max()?;
-    if newest <= present {
-        return None;
-    }
-    let behind = knows.find(|(_, knows)| knows.is_none_or(|knows| knows < newest));
-    Some(match behind {
-        Some((node, _)) => format!(
-            "the cluster version is {present}, and cannot be raised to {newest} until node {node} \
-             is running a release that supports that version"
-        ),
-        None => format!(
-            "the cluster version is {present}, and every node supports version {newest}. Raise it \
-             with `chancery cluster upgrade`, or the leader will raise it after a day. After that, \
-             nodes cannot be downgraded to a release without that version"
-        ),
-    })
 }
 
 /// The answer of one node, or why there is none.

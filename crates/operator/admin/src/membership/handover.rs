@@ -2,11 +2,11 @@
 
 use chancery_client::{Client, api};
 
-use crate::output::Output;
+use crate::Notes;
 
 /// Warns if the call log records a gap for the removed node, which means that its logs were not
 /// handed over.
-pub(super) async fn warn_of_gap(client: &Client, node: u64, output: Output) {
+pub async fn warn_of_gap(client: &Client, node: u64, notes: Notes) {
     let request = api::ListCallsRequest {
         page_size: 1,
         ..api::ListCallsRequest::default()
@@ -17,7 +17,7 @@ pub(super) async fn warn_of_gap(client: &Client, node: u64, output: Output) {
         Ok(_) => return,
         Err(_) => "may not have handed over",
     };
-    output.note_always(&format!(
+    notes.note_always(&format!(
         "node {node} {what} its logs: if you still have its disk, keep its `records` and `calls` \
          directories"
     ));

@@ -1,12 +1,10 @@
 //! `chancery discovery`: publishes the documents with which providers verify assertions.
 
-mod destination;
-mod documents;
-
 use std::time::{Duration, Instant};
 
 use chancery_admin::Failure;
 use chancery_client::Client;
+use chancery_provision::discovery::{DISCOVERY_PATH, Destination, Issuer, JWKS_PATH, is_private};
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -14,11 +12,6 @@ use super::signals::until_stopped_with;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-};
-
-pub use self::{
-    destination::Destination,
-    documents::{DISCOVERY_PATH, Issuer, JWKS_PATH, NOT_PUBLIC_REMEDY, is_private, settings},
 };
 
 /// How often `--watch` reads the signing keys.

@@ -5,14 +5,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_admin::Failure;
 use chancery_client::{
     Client,
     api::{self, dependent_client::Cause},
 };
 
 use super::{deadline::Deadline, forwarder, is_from_older_release};
-use crate::output::Output;
+use crate::{Failure, Notes};
 
 /// How long a removal waits for clients to find another member: enough to poll and probe twice.
 const LEARNING_TIME: Duration = Duration::from_secs(25);
@@ -74,11 +73,11 @@ impl Dependents {
 
 /// Waits briefly for the node's clients to find another member. Unless `force` is set, fails if a
 /// client would be stranded. In a non-interactive run, outdated endpoints only cause a warning.
-pub(super) async fn check(
+pub async fn check(
     client: &Client,
     (node, force): (u64, bool),
     deadline: &mut Deadline,
-    output: Output,
+    notes: Notes,
 ) -> Result<(), Failure> {
     let began = Instant::now();
     let dependents = loop {
@@ -91,7 +90,7 @@ pub(super) async fn check(
                     true => "not all nodes are upgraded",
                     false => &failure.message,
                 };
-                output.note(&format!("the node's clients were not checked: {why}"));
+                notes.note(&format!("the node's clients were not checked: {why}"));
                 return Ok(());
             }
         };
@@ -111,7 +110,7 @@ pub(super) async fn check(
         }
     };
     if let Some(note) = dependents.note(node) {
-        output.note(&note);
+        notes.note(&note);
     }
     let Some(stranded) = dependents.stranded() else {
         return Ok(());
@@ -120,7 +119,7 @@ pub(super) async fn check(
     // Outdated endpoints are only a guess, so they do not fail a non-interactive run.
     let is_certain = dependents.names(Cause::OthersUnreachable).is_some();
     if force || !(is_certain || stdin().is_terminal()) {
-        output.note_always(&what);
+        notes.note_always(&what);
         return Ok(());
     }
     Err(Failure::refused(what).next(format!(

@@ -1,0 +1,65 @@
+//! A cluster's nodes, and the steps that change their roles.
+
+pub mod deadline;
+pub mod dependents;
+pub mod handover;
+pub mod promotion;
+
+use std::time::Duration;
+
+use chancery_client::{Client, RetryPolicy, api, reasons};
+
+use crate::Failure;
+
+/// The number of nodes in the cluster, without the removed ones.
+pub async fn members(client: &Client) -> Result<usize, chancery_client::Error> {
+    let nodes = status(client).await?.nodes;
+    let removed = |node: &&api::Node| node.standing() == api::node::Standing::Removed;
+    Ok(nodes.len() - nodes.iter().filter(removed).count())
+}
+
+/// A client for requests that a node forwards to another member, which take longer to fail.
+pub fn forwarder(client: &Client) -> Client {
+    client.with_retry(RetryPolicy {
+        try_timeout: Duration::from_secs(5),
+        deadline: Duration::from_secs(6),
+        ..RetryPolicy::default()
+    })
+}
+
+/// Whether a call failed because a node's release does not have the method.
+pub fn is_from_older_release(failure: &Failure) -> bool {
+    ["METHOD_NOT_IN_TABLE", reasons::FORWARDING_UNSUPPORTED].contains(&failure.reason.as_str())
+}
+
+pub async fn status(client: &Client) -> Result<api::StatusResponse, chancery_client::Error> {
+    client.send(api::StatusRequest::default()).await
+}
+
+/// Whether the node is a voter or a learner.
+pub fn is_member(node: &api::Node) -> bool {
+    use api::node::Standing;
+    matches!(node.standing(), Standing::Voter | Standing::Learner)
+}
+
+/// Advice on raising the cluster version, if the leader reports a member that supports a newer one.
+pub fn upgrade_note(present: u32, nodes: &[api::Node]) -> Option<String> {
+    let members = nodes.iter().filter(|node| is_member(node));
+    let mut knows = members.map(|node| (node.number, node.knows_version));
+    let newest = knows.clone().filter_map(|(_, knows)| knows).max()?;
+    if newest <= present {
+        return None;
+    }
+    let behind = knows.find(|(_, knows)| knows.is_none_or(|knows| knows < newest));
+    Some(match behind {
+        Some((node, _)) => format!(
+            "the cluster version is {present}, and cannot be raised to {newest} until node {node} \
+             is running a release that supports that version"
+        ),
+        None => format!(
+            "the cluster version is {present}, and every node supports version {newest}. Raise it \
+             with `chancery cluster upgrade`, or the leader will raise it after a day. After that, \
+             nodes cannot be downgraded to a release without that version"
+        ),
+    })
+}

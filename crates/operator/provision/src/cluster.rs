@@ -1,0 +1,160 @@
+//! Creates a cluster: its ID, its root CA, the first operator's profile and the first node's join bundle.
+
+use std::{
+    path::{Path, PathBuf},
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
+
+use chancery_admin::{
+    Failure,
+    profile::{self, write_identity},
+};
+use chancery_admission::{
+    Admission, Bootstrap, BootstrapSettings, FirstOperator, NewRoot, NodeRequest, SubjectName,
+};
+use chancery_client::{ClusterId, ClusterPin, Identity};
+use chancery_credential::{Lineage, NodeNumber, PrincipalName, Revision};
+
+use crate::ChooseStorage;
+
+/// A cluster to create, and where its files go.
+pub struct NewCluster {
+    pub settings: BootstrapSettings,
+    pub operator: PrincipalName,
+    pub ca: PathBuf,
+    pub profile: PathBuf,
+    /// The first node's join bundle. By default it is named after the node.
+    pub admission: Option<PathBuf>,
+    pub key_storage: ChooseStorage,
+}
+
+impl NewCluster {
+    /// Creates the cluster from its first node's join request.
+    pub fn create(
+        &self,
+        request: &Path,
+        names: &[SubjectName],
+        now: SystemTime,
+    ) -> Result<Admission, Failure> {
+        let request = NodeRequest::read(request)?;
+        let new = self.generate_root(request.name(), now)?;
+        self.store(&new, &request, names, now)
+    }
+
+    /// Checks that the CA, profile and bundle paths are unused, and generates the root CA in memory.
+    pub fn generate_root(&self, node: &PrincipalName, now: SystemTime) -> Result<NewRoot, Failure> {
+        for path in [&self.ca, &self.profile, &self.admission_path(node)] {
+            must_be_free(path)?;
+        }
+        let trust_domain = self.settings.checked()?.trust_domain;
+        Ok(NewRoot::generate(
+            &trust_domain,
+            &(self.key_storage)()?,
+            now,
+        )?)
+    }
+
+    /// Writes the root CA, the profile and the join bundle. Everything else that can fail comes first.
+    pub fn store(
+        &self,
+
+        new: &NewRoot,
+        request: &NodeRequest,
+        names: &[SubjectName],
+        now: SystemTime,
+    ) -> Result<Admission, Failure> {
+        let trust_domain = self.settings.checked()?.trust_domain;
+        let root = &new.root;
+        let operator = Identity::generate().map_err(Failure::local)?;
+        let admission = Admission {
+            lineage: random_cluster_id(1)?,
+            trust_domain,
+            node: NodeNumber(1),
+            name: request.name().clone(),
+            api_address: request.api_address().to_owned(),
+            peer_address: request.peer_address().to_owned(),
+            peer_key: request.peer_key().clone(),
+            server_certificate_chain: root.sign(request, names, now)?,
+            root_certificate: root.certificate_pem().to_owned(),
+            peers: Vec::new(),
+            as_of: Revision(0),
+            bootstrap: Some(Bootstrap {
+                settings: self.settings.clone(),
+                operators: vec![FirstOperator {
+                    name: self.operator.clone(),
+                    public_keys: vec![operator.public_key().to_vec()],
+                }],
+            }),
+            readmitted: false,
+        };
+        new.store(&self.ca)?;
+        write_identity(&self.profile, &operator)?;
+        let endpoints = [admission.api_address.clone()];
+        profile::create(&self.profile, &endpoints, root.certificate_pem())?;
+        let pin = ClusterPin::new(ClusterId(admission.lineage));
+        profile::write_pin(&self.profile, &pin)?;
+        admission.write_new(&self.admission_path(request.name()))?;
+        Ok(admission)
+    }
+
+    pub fn admission_path(&self, name: &PrincipalName) -> PathBuf {
+        self.admission
+            .clone()
+            .unwrap_or_else(|| format!("{name}.admission.json").into())
+    }
+}
+
+fn must_be_free(path: &Path) -> Result<(), Failure> {
+    if path.symlink_metadata().is_err() {
+        return Ok(());
+    }
+    Err(
+        Failure::local(format_args!("`{}` already exists", path.display())).next(
+            "`chancery init` never overwrites files: choose other paths, or move the \
+                 existing files away",
+        ),
+    )
+}
+
+/// Generates the cluster ID for a restore. Its generation is a timestamp, so the later of two
+/// restores from one cluster is newer; verifiers never switch to an older ID.
+///
+/// The timestamp has whole seconds, so this waits for the next second to begin. Consecutive restores
+/// then differ, and every earlier record is older than the timestamp, which the exporter relies on.
+pub fn next_cluster_id(former: u64) -> Result<Lineage, Failure> {
+    let now = UNIX_EPOCH.elapsed().unwrap_or_default();
+    let next_second = now.as_secs().saturating_add(1);
+    std::thread::sleep(Duration::from_secs(next_second).saturating_sub(now));
+    random_cluster_id(next_second.max(former.saturating_add(1)))
+}
+
+/// Generates a random cluster ID with this generation.
+fn random_cluster_id(generation: u64) -> Result<Lineage, Failure> {
+    let mut random = [0; 8];
+    getrandom::fill(&mut random).map_err(|error| {
+        Failure::local(format_args!(
+            "the operating system's random number generator failed: {error}"
+        ))
+    })?;
+    Ok(Lineage {
+        generation,
+        random: u64::from_be_bytes(random),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_restore_gets_a_newer_generation_that_separates_earlier_from_later_records() {
+        let generations = [(); 2].map(|()| {
+            let before = SystemTime::now();
+            let generation = next_cluster_id(1).unwrap().generation;
+            let restored_at = UNIX_EPOCH + Duration::from_secs(generation);
+            assert!(before < restored_at && restored_at <= SystemTime::now());
+            generation
+        });
+        assert!(generations[0] < generations[1]);
+    }
+}
