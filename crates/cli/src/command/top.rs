@@ -8,14 +8,12 @@ use std::{
 
 use chancery_admin::{Failure, time::DurationArg};
 use chancery_client::api;
+use chancery_doctor::{NodeReport, examine};
 use clap::Args;
 use futures::future::join_all;
 use serde::Serialize;
 
-use super::{
-    doctor::{NodeReport, examine},
-    signals,
-};
+use super::signals;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},

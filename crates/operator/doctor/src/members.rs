@@ -2,21 +2,20 @@
 //! a node that answers.
 
 use chancery_admin::{
-    Failure,
+    Failure, Notes,
     membership::{forwarder, is_from_older_release, is_member},
 };
 use chancery_client::{Client, Metrics, api};
 use futures::future::join_all;
 
-use super::{examination::NodeReport, finding::Finding};
-use crate::output::Output;
+use crate::{examination::NodeReport, finding::Finding};
 
 /// Adds reports for the members that are missing in `nodes`. Returns a finding for each listed node
 /// that only other nodes can reach.
-pub(super) async fn complete(
+pub(crate) async fn complete(
     nodes: &mut Vec<NodeReport>,
     clients: &[(String, Client)],
-    output: Output,
+    notes: Notes,
 ) -> Vec<Finding> {
     let answers = nodes
         .iter()
@@ -45,13 +44,11 @@ pub(super) async fn complete(
             }
             (Some(_), Err(_)) => {}
             (None, Ok(report)) => nodes.push(report),
-            (None, Err(failure)) if is_from_older_release(&failure) => {
-                output.note_always(&format!(
-                    "{} was not checked, because not all nodes are upgraded; to check it \
+            (None, Err(failure)) if is_from_older_release(&failure) => notes.note_always(&format!(
+                "{} was not checked, because not all nodes are upgraded; to check it \
                      directly, add --endpoint {}",
-                    member.name, member.api_address
-                ))
-            }
+                member.name, member.api_address
+            )),
             (None, Err(failure)) => {
                 nodes.push(NodeReport::unreachable(
                     &member.api_address,

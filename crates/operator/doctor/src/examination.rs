@@ -10,7 +10,7 @@ use chancery_admin::{Failure, membership::is_member};
 use chancery_client::{Client, Error, Metrics, api};
 use chancery_credential::ConsistencyToken;
 
-use super::{finding::Finding, providers, quorum::Cluster};
+use crate::{finding::Finding, providers, quorum::Cluster};
 
 /// The clock skew that causes a warning. At 2 s, a node stops serving.
 const CLOCK_WARNING_MS: u64 = 500;
@@ -220,7 +220,7 @@ fn by_status(name: &str, status: &api::StatusResponse, findings: &mut Vec<Findin
 }
 
 /// Formats seconds as minutes, hours or days.
-pub(super) fn duration(seconds: u64) -> String {
+pub(crate) fn duration(seconds: u64) -> String {
     match seconds {
         0..120 => format!("{seconds} seconds"),
         120..7_200 => format!("{} minutes", seconds / 60),

@@ -15,7 +15,7 @@ use chancery_admin::{
         grants::{CALL_APPROVALS, connection_of},
     },
     grant::needs_approval,
-    pages::{self, ListRequest},
+    pages::{self, ListRequest as _},
 };
 use chancery_budget::Unit;
 use chancery_client::{
@@ -25,7 +25,7 @@ use chancery_client::{
 use chancery_connection::{ApiKind, api_kind, provider::Kind, rule_from_message};
 use chancery_credential::ToolCalls;
 
-use super::finding::Finding;
+use crate::finding::Finding;
 
 /// The most findings that are listed.
 const MAX_NAMED: usize = 50;
@@ -39,7 +39,7 @@ struct OldGateways {
 }
 
 /// Returns nothing unless one of the gateways that answered is old.
-pub(super) async fn check(
+pub(crate) async fn check(
     client: &Client,
     registry: &Registry,
     probes: &[Probe<'_>],

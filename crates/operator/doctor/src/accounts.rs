@@ -2,9 +2,9 @@
 
 use chancery_client::api::{self, AccountState};
 
-use super::finding::Finding;
+use crate::finding::Finding;
 
-pub(super) fn finding(account: &api::Account) -> Option<Finding> {
+pub(crate) fn finding(account: &api::Account) -> Option<Finding> {
     let (name, cause) = (&account.connection, &account.detail);
     match account.state() {
         AccountState::SignInNeeded => Some(Finding::fault(

@@ -2,7 +2,7 @@
 
 use chancery_admin::ClusterAccess;
 
-use super::{examination::NodeReport, finding::Finding};
+use crate::{examination::NodeReport, finding::Finding};
 
 /// The duration of a lookup, in seconds, from which it is reported. A silent name server costs five.
 const SLOW_LOOKUP_S: f64 = 1.0;
@@ -11,14 +11,14 @@ const NEARLY_FULL: f64 = 0.8;
 const FIX_DNS: &str = "check that the first name server in that machine's /etc/resolv.conf answers";
 
 /// Reports slow lookups of the nodes' names on this machine.
-pub(super) async fn check_own_lookups(cluster: &ClusterAccess) -> Option<Finding> {
+pub(crate) async fn check_own_lookups(cluster: &ClusterAccess) -> Option<Finding> {
     let (time, endpoint) = cluster.slowest_lookup().await?;
     let seconds = time.as_secs_f64();
     let what = format!("DNS is slow on this machine: looking up `{endpoint}` takes {seconds:.0} s");
     (seconds >= SLOW_LOOKUP_S).then(|| Finding::warning(None, what, FIX_DNS))
 }
 
-pub(super) fn findings(node: &NodeReport) -> Vec<Finding> {
+pub(crate) fn findings(node: &NodeReport) -> Vec<Finding> {
     let (name, mut findings) = (Some(node.name()), Vec::new());
     let lookup = node.metrics.get("chancery_dns_lookup_seconds");
     if let Some(seconds) = lookup.filter(|it| *it >= SLOW_LOOKUP_S) {

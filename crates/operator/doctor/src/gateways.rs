@@ -1,24 +1,26 @@
 //! Checks that the gateways are ready, and can open every connection's secret.
 
-use chancery_admin::connection::{
-    Registry,
-    definition::uses_assertions,
-    delivery::{self, Probe},
-    key_id_of, name_of,
-    operations::{api_of, warnings},
+use chancery_admin::{
+    Notes,
+    connection::{
+        Registry,
+        definition::uses_assertions,
+        delivery::{self, Probe},
+        key_id_of, name_of,
+        operations::{api_of, warnings},
+    },
 };
 use chancery_client::Client;
 use chancery_provision::discovery::Destination;
 
-use super::{accounts, budgets, discovery, finding::Finding, upgrades};
-use crate::output::Output;
+use crate::{accounts, budgets, discovery, finding::Finding, upgrades};
 
 /// Asks a serving node for the gateways, and each gateway for its status. Also checks the budgets
 /// and the published documents, if connections depend on them.
-pub(super) async fn check(
+pub(crate) async fn check(
     client: &Client,
     published: Option<&Destination>,
-    output: Output,
+    notes: Notes,
 ) -> Vec<Finding> {
     let registry = match Registry::read_if_supported(client, String::new()).await {
         Ok(registry) => registry.unwrap_or_default(),
@@ -33,7 +35,7 @@ pub(super) async fn check(
     found.extend(route_files(&registry, &probes));
     found.extend(registry.accounts.iter().filter_map(accounts::finding));
     if !registry.connections.is_empty() {
-        found.extend(budgets::check(client, &registry, &probes, output).await);
+        found.extend(budgets::check(client, &registry, &probes, notes).await);
     }
     if published.is_some() || registry.specs().any(uses_assertions) {
         found.extend(discovery::check(client, published).await);

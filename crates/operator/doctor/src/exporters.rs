@@ -6,7 +6,7 @@ use chancery_admin::shell::shell_word;
 use chancery_client::{Client, api};
 use futures::future::join_all;
 
-use super::{
+use crate::{
     examination::{NodeReport, duration},
     finding::Finding,
 };
@@ -19,7 +19,7 @@ const SHORT_RETENTION_S: u64 = 7_200;
 const KEEP_MORE: &str = "raise `calls.keep_bytes` or `calls.keep_seconds` in the node's `node.toml`; \
     the call log also uses at most a quarter of the disk";
 
-pub(super) async fn check(
+pub(crate) async fn check(
     clients: impl Iterator<Item = &Client>,
     nodes: &[NodeReport],
 ) -> Vec<Finding> {

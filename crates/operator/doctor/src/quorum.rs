@@ -4,7 +4,7 @@ use api::node::Standing;
 use chancery_admin::{Failure, Kind, membership::is_member};
 use chancery_client::{Error, api};
 
-use super::{examination::NodeReport, finding::Finding};
+use crate::{examination::NodeReport, finding::Finding};
 
 /// The leader refuses to remove a node as lost if it has heard from it this recently.
 const HEARD_MS: u64 = 2_000;
@@ -14,7 +14,7 @@ const RENEW_EXPIRED: &str = "check this machine's clock; if the time is correct,
     with `chancery join`";
 
 /// What the nodes that answer know about the cluster.
-pub(super) struct Cluster<'a> {
+pub(crate) struct Cluster<'a> {
     pub answers: Vec<&'a api::StatusResponse>,
     /// According to the node whose state is the most current.
     members: Vec<&'a api::Node>,
@@ -165,7 +165,7 @@ fn misconfiguration(node: &NodeReport) -> Option<String> {
 }
 
 /// The failure of `doctor` if no node answers.
-pub(super) fn none_reachable(nodes: &[NodeReport]) -> Failure {
+pub(crate) fn none_reachable(nodes: &[NodeReport]) -> Failure {
     let next = nodes.iter().find_map(misconfiguration).unwrap_or_else(|| {
         "start the nodes, or update `endpoints` in the profile's client.toml if they were \
          replaced; if a majority of the voters have lost their disks, see `chancery recover \

@@ -9,7 +9,7 @@ use chancery_provision::discovery::{
 use chancery_server::MAX_ES256_KEYS;
 use serde::Deserialize;
 
-use super::finding::Finding;
+use crate::finding::Finding;
 
 const PUBLISH: &str = "run `chancery discovery publish DESTINATION --watch` as a service, and \
     check that DESTINATION is served at the issuer URL";
@@ -32,7 +32,7 @@ struct Jwk {
 }
 
 /// Checks that the JWKS has room for all ES256 keys.
-pub(super) async fn check_key_count(client: &Client) -> Option<Finding> {
+pub(crate) async fn check_key_count(client: &Client) -> Option<Finding> {
     let keys = client.send(api::ListKeysRequest::default()).await.ok()?;
     too_many(&keys.issuers)
 }
@@ -56,7 +56,7 @@ fn too_many(keys: &[api::Issuer]) -> Option<Finding> {
 
 /// Checks the published discovery document and JWKS against the cluster's keys. Reads them from
 /// `published`, or else from the issuer URL.
-pub(super) async fn check(client: &Client, published: Option<&Destination>) -> Option<Finding> {
+pub(crate) async fn check(client: &Client, published: Option<&Destination>) -> Option<Finding> {
     let issuer = match Issuer::read(client).await {
         Ok(issuer) => issuer,
         Err(failure) => {

@@ -1,13 +1,15 @@
 //! Finds the clients that depend on a single node.
 
-use chancery_admin::membership::dependents::{Dependents, REMEDY};
+use chancery_admin::{
+    Notes,
+    membership::dependents::{Dependents, REMEDY},
+};
 use chancery_client::{Client, api};
 use futures::future::join_all;
 
-use super::{examination::NodeReport, finding::Finding};
-use crate::output::Output;
+use crate::{examination::NodeReport, finding::Finding};
 
-pub(super) async fn check(client: &Client, nodes: &[NodeReport], output: Output) -> Vec<Finding> {
+pub(crate) async fn check(client: &Client, nodes: &[NodeReport], notes: Notes) -> Vec<Finding> {
     let answered = nodes.iter().filter_map(|node| {
         let status: &api::StatusResponse = node.status.as_ref()?;
         Some((status.node, node.name()))
@@ -23,7 +25,7 @@ pub(super) async fn check(client: &Client, nodes: &[NodeReport], output: Output)
             findings.push(Finding::warning(Some(name), what, REMEDY));
         }
         if let Some(note) = dependents.note(node) {
-            output.note(&note);
+            notes.note(&note);
         }
     }
     findings

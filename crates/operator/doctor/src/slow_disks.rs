@@ -2,12 +2,12 @@
 
 use chancery_client::api::{StatusResponse, node::Standing};
 
-use super::{examination::NodeReport, finding::Finding};
+use crate::{examination::NodeReport, finding::Finding};
 
 /// The mean Raft log sync time, in seconds, above which a disk is reported as slow.
 const SLOW_SYNC_S: f64 = 0.05;
 
-pub(super) fn finding(node: &NodeReport, all: &[NodeReport]) -> Option<Finding> {
+pub(crate) fn finding(node: &NodeReport, all: &[NodeReport]) -> Option<Finding> {
     let ms = sync_seconds(node).filter(|it| *it > SLOW_SYNC_S)? * 1_000.0;
     let status = node.status.as_ref()?;
     let mut next = "move the node's data directory to a dedicated or faster disk".to_owned();

@@ -1,10 +1,12 @@
-use chancery_client::api::{Node, StatusResponse, node::Standing};
+use chancery_client::{
+    Metrics,
+    api::{Node, StatusResponse, node::Standing},
+};
 
-use super::{
+use crate::{
     examination::{NodeReport, examine},
     finding::{Finding, Severity},
 };
-use chancery_client::Metrics;
 
 const WELL: &str = "chancery_server_certificate_remaining_seconds 7000000\n\
     chancery_disk_bytes 100000000000\nchancery_disk_free_bytes 50000000000\n\

@@ -2,9 +2,9 @@
 
 use chancery_client::api;
 
-use super::finding::Finding;
+use crate::finding::Finding;
 
-pub(super) fn finding(node: &str, status: api::PlatformStatus) -> Option<Finding> {
+pub(crate) fn finding(node: &str, status: api::PlatformStatus) -> Option<Finding> {
     let api::PlatformStatus {
         platform,
         keys,

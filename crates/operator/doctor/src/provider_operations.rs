@@ -16,7 +16,7 @@ const PERIOD: Duration = Duration::from_secs(24 * 60 * 60);
 const MAX_NAMED: usize = 10;
 
 /// A note, and not a finding: the agents may have grants, or may not be isolated.
-pub(super) async fn note(client: &Client) -> Option<String> {
+pub(crate) async fn note(client: &Client) -> Option<String> {
     let query = api::ListCallsRequest {
         since_ms: UNIX_EPOCH
             .elapsed()

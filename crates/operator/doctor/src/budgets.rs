@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use chancery_admin::{
+    Notes,
     budget::{list_budgets, syntax::describe},
     connection::{Registry, delivery::Probe},
     price::{self, Stored},
@@ -10,11 +11,9 @@ use chancery_admin::{
 };
 use chancery_budget::Unit;
 use chancery_client::{Client, api};
-
 use chancery_connection::digest;
 
-use super::finding::Finding;
-use crate::output::Output;
+use crate::finding::Finding;
 
 /// The most exhausted budgets that the report lists by name.
 const MAX_NAMED: usize = 10;
@@ -22,11 +21,11 @@ const MAX_NAMED: usize = 10;
 /// Imported prices are reported once they are this many days old.
 const MAX_PRICE_DAYS: u64 = 90;
 
-pub(super) async fn check(
+pub(crate) async fn check(
     client: &Client,
     registry: &Registry,
     probes: &[Probe<'_>],
-    output: Output,
+    notes: Notes,
 ) -> Vec<Finding> {
     let budgets = match list_budgets(client, api::ListBudgetsRequest::default()).await {
         Ok(budgets) => budgets,
@@ -37,7 +36,7 @@ pub(super) async fn check(
     };
     let mut findings = exhausted(&budgets);
     findings.extend(old_gateways(&budgets, probes));
-    findings.extend(prices(client, registry, &budgets, output).await);
+    findings.extend(prices(client, registry, &budgets, notes).await);
     findings
 }
 
@@ -71,7 +70,7 @@ async fn prices(
     client: &Client,
     registry: &Registry,
     budgets: &[api::BudgetStatus],
-    output: Output,
+    notes: Notes,
 ) -> Vec<Finding> {
     let keys = budgets
         .iter()
@@ -102,7 +101,7 @@ async fn prices(
                 }
                 None if supports_details && list.models.iter().any(|it| !it.is_manual) => {
                     // Not a finding, because an upgrade must not make a healthy cluster fail the check.
-                    output.note(&format!(
+                    notes.note(&format!(
                         "the prices of {name} have no date: `chancery price import` renews them"
                     ));
                     continue;

@@ -1,0 +1,149 @@
+//! Finds current and imminent problems in a cluster, and suggests remedies.
+
+#![forbid(unsafe_code)]
+
+mod accounts;
+mod budgets;
+mod clients;
+mod connections;
+mod discovery;
+mod examination;
+mod exporters;
+mod finding;
+mod gateways;
+mod members;
+mod provider_operations;
+mod providers;
+mod quorum;
+mod slow_disks;
+#[cfg(test)]
+mod tests;
+mod upgrades;
+
+use std::time::Duration;
+
+use chancery_admin::{
+    ClusterAccess, Failure, Notes,
+    membership::upgrade_note,
+    other_clusters::{self, ProbedNode},
+    people,
+    time::DurationArg,
+};
+use chancery_client::OTHER_CLUSTER;
+use chancery_provision::discovery::Destination;
+use futures::future::join_all;
+
+pub use self::{
+    examination::{NodeReport, examine},
+    finding::{Finding, Severity},
+};
+
+/// How long one node may take to answer.
+const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(3));
+
+/// What [`diagnose`] has found.
+pub struct Diagnosis {
+    /// The most urgent come first.
+    pub findings: Vec<Finding>,
+    /// How many nodes were asked.
+    pub nodes: usize,
+    /// Set if no node has answered.
+    pub outage: Option<Failure>,
+}
+
+/// Checks every node, gateway and exporter. The discovery documents are read from `published`, or else
+/// from the issuer URL.
+pub async fn diagnose(
+    access: &ClusterAccess,
+    published: Option<&Destination>,
+    notes: Notes,
+) -> Result<Diagnosis, Failure> {
+    let (slow_dns, refreshed) =
+        tokio::join!(connections::check_own_lookups(access), access.refreshed());
+    let clients = refreshed?.client_per_node(TIMEOUT)?;
+    let asked = clients
+        .iter()
+        .map(|(endpoint, client)| NodeReport::ask(endpoint, client));
+    let (mut nodes, others) = tokio::join!(join_all(asked), other_clusters::find(access, None));
+    let others = others?;
+    let is_other = |node: &NodeReport| {
+        others.iter().any(|other| other.endpoint == node.endpoint)
+            || (node.refused.as_ref()).is_some_and(|it| it.reason == OTHER_CLUSTER)
+    };
+    // If only other clusters answer, the refusal below says what to do about the profile.
+    if (nodes.iter()).any(|node| node.status.is_some() && !is_other(node)) {
+        nodes.retain(|node| !is_other(node));
+    }
+    // A refusal indicates a problem with the operator's key or profile, not with the nodes.
+    if let Some(refused) = nodes.iter_mut().find_map(|node| node.refused.take()) {
+        return Err(refused);
+    }
+    let serving = (nodes.iter()).find(|node| node.status.as_ref().is_some_and(|it| it.fresh));
+    let serving = serving.and_then(|node| clients.iter().find(|it| it.0 == node.endpoint));
+    let answers = |endpoint: &String| {
+        nodes
+            .iter()
+            .any(|it| it.endpoint == *endpoint && it.status.is_some())
+    };
+    let reachable = Vec::from_iter(clients.iter().filter(|it| answers(&it.0)).map(|it| &it.1));
+    let only_reachable_by_peers = members::complete(&mut nodes, &clients, notes).await;
+    let mut findings = examine(&nodes);
+    findings.extend(only_reachable_by_peers);
+    if let Some((_, client)) = serving {
+        findings.extend(exporters::check(reachable.into_iter(), &nodes).await);
+        findings.extend(gateways::check(client, published, notes).await);
+        findings.extend(discovery::check_key_count(client).await);
+        findings.extend(clients::check(client, &nodes, notes).await);
+        let mut versions = nodes
+            .iter()
+            .flat_map(|it| &it.status)
+            .map(|it| it.cluster_version);
+        if versions.all(|it| it < people::RUNS_FOR_PEOPLE_SINCE)
+            && let Some(warning) = people::upgrade_warning(client).await
+        {
+            notes.note_always(&warning);
+        }
+        if let Some(note) = provider_operations::note(client).await {
+            notes.note(&note);
+        }
+    }
+    findings.extend(others.iter().map(of_other_cluster).chain(slow_dns));
+    let cluster = quorum::Cluster::of(&nodes);
+    if let Some(leader) = cluster.leader() {
+        // Not a finding, because an operator may wait so that a rollback stays possible.
+        if let Some(note) = upgrade_note(leader.cluster_version, &leader.nodes) {
+            notes.note(&note);
+        }
+    } else if cluster.has_quorum() {
+        notes.note_always(
+            "the leader is not among the nodes that answered, so replication and clocks were not \
+             checked: add the leader's address with --endpoint",
+        );
+    }
+    findings.sort_by_key(|finding| finding.severity);
+    Ok(Diagnosis {
+        findings,
+        nodes: nodes.len(),
+        outage: cluster
+            .answers
+            .is_empty()
+            .then(|| quorum::none_reachable(&nodes)),
+    })
+}
+
+fn of_other_cluster(node: &ProbedNode) -> Finding {
+    let effect = match node.serving {
+        true => "serves clients without enforcing your cluster's suspensions",
+        false => "will serve clients as soon as it has a quorum",
+    };
+    Finding::fault(
+        Some(&node.endpoint),
+        format!(
+            "the nodes belong to different clusters: this node belongs to {}, and {effect}",
+            node.cluster_id
+        ),
+        "a node of another cluster is expected during a restore drill. Otherwise, stop the node \
+         permanently and remove its address from all profiles. If the node's cluster has replaced \
+         yours, run `chancery profile pin --endpoint HOST:PORT`",
+    )
+}
