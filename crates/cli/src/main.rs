@@ -28,7 +28,6 @@ mod read;
 mod reference;
 mod request_format;
 mod secret_input;
-mod subcommand;
 mod subject;
 mod verb;
 mod webhook;

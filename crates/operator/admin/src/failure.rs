@@ -92,6 +92,22 @@ impl Failure {
         }
     }
 
+    /// Reads what a command prints with `--output json` when it fails.
+    pub fn from_json(line: &str) -> Option<Self> {
+        let json: serde_json::Value = serde_json::from_str(line).ok()?;
+        let field = |name| Some(json.get("error")?.get(name)?.as_str()?.to_owned());
+        let (label, kinds) = (
+            field("kind")?,
+            [Kind::Usage, Kind::Refused, Kind::Outage, Kind::Unknown],
+        );
+        Some(Self {
+            kind: (kinds.into_iter().find(|it| it.label() == label)).unwrap_or(Kind::Local),
+            reason: field("reason")?,
+            message: field("message")?,
+            next: field("next")?,
+        })
+    }
+
     /// Sets what to do next.
     #[must_use]
     pub fn next(mut self, next: impl fmt::Display) -> Self {

@@ -103,7 +103,7 @@ pub struct DevArgs {
 
 pub async fn run(args: &DevArgs, output: Output) -> Result<(), Failure> {
     if args.stop {
-        return pid_file::stop(&args.directory()?.path, output).await;
+        return pid_file::stop(&args.directory()?.path, output.notes()).await;
     }
     let startup = Startup::begin(args.background, output).map_err(Failure::local)?;
     run_cluster(args, &startup)

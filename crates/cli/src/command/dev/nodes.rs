@@ -2,16 +2,22 @@
 //! and watch the others continue.
 
 use std::{
-    ffi::OsStr,
     fs::{self, File},
     io,
     pin::pin,
     process::Stdio,
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
-use chancery_admin::{Failure, key_file::REQUEST_FILE, shell::shell_word};
-use chancery_provision::node::install;
+use chancery_admin::{
+    ClusterAccess, Failure, Silent,
+    key_file::REQUEST_FILE,
+    membership::{deadline::Deadline, promotion::promote},
+    shell::shell_word,
+    time::DurationArg,
+    write::{WriteOptions, WriteRequest},
+};
+use chancery_provision::{add::add_node, bundle::Draft, node::install};
 use futures::{FutureExt as _, future::select_all};
 use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
@@ -21,6 +27,9 @@ use tokio::{
 };
 
 use super::{DevArgs, DevDirectory, DevGateway, Ports, Startup, guide, request_node};
+
+const CALL_TIMEOUT: DurationArg = DurationArg(Duration::from_secs(60));
+const CATCH_UP_TIMEOUT: DurationArg = DurationArg(Duration::from_secs(120));
 
 /// A node's process.
 struct Node {
@@ -63,15 +72,17 @@ impl<'a> Cluster<'a> {
         }
         for number in 2..=count {
             if number > existing {
-                self.add(number, ports.of_node(number)?).await?;
+                let added = self.add(number, ports.of_node(number)?).await;
+                added.map_err(|it| self.not_added(&it))?;
                 self.start(number)?;
             }
             // The bundle stays until the node is a voter, so that an interrupted start continues here.
             let bundle = self.directory.join_bundle(number);
             if bundle.exists() {
-                let number = number.to_string();
-                self.as_operator(&["node", "promote", &number].map(OsStr::new))
-                    .await?;
+                let (client, write) = (self.access().client()?, WriteOptions::step(""));
+                let mut deadline = Deadline::ending(Some(CATCH_UP_TIMEOUT), &Silent);
+                let promoted = promote(&client, &write, number.into(), &mut deadline).await;
+                promoted.map_err(|it| self.not_added(&it))?;
                 fs::remove_file(bundle).map_err(Failure::local)?;
             }
         }
@@ -186,43 +197,22 @@ impl<'a> Cluster<'a> {
         }
         if !bundle.exists() {
             let ca = self.directory.path.join("ca");
-            let mut add = ["node", "add", "--san", "127.0.0.1", "--san", "localhost"]
-                .map(OsStr::new)
-                .to_vec();
-            for (option, path) in [
-                ("--request", &request),
-                ("--ca", &ca),
-                ("--admission", &bundle),
-            ] {
-                add.extend([OsStr::new(option), path.as_os_str()]);
-            }
-            self.as_operator(&add).await?;
+            let (names, access) = (["127.0.0.1".parse()?, "localhost".parse()?], self.access());
+            let draft = Draft::new(&request, &names, &ca, Some(bundle.clone()), &access)?;
+            add_node(&access, &draft, &WriteRequest::step("")?, false, &Silent).await?;
         }
         install(&node, &bundle, SystemTime::now()).map(drop)
     }
 
-    async fn as_operator(&self, arguments: &[&OsStr]) -> Result<(), Failure> {
-        let mut command = chancery().map_err(Failure::local)?;
-        command
-            .args(arguments)
-            .args(["--timeout", "60s", "--profile"]);
-        let done = command
-            .arg(self.directory.profile())
-            .kill_on_drop(true)
-            .output()
-            .await;
-        let done = done.map_err(Failure::local)?;
-        if done.status.success() {
-            return Ok(());
-        }
-        let error = String::from_utf8_lossy(&done.stderr);
-        let error = error.trim().trim_start_matches("chancery: ");
-        Err(
-            Failure::local(format_args!("cannot add a node: {error}")).next(format_args!(
-                "read the logs in `{}`, and run the same command again",
-                self.directory.path.display()
-            )),
-        )
+    fn access(&self) -> ClusterAccess {
+        ClusterAccess::for_profile(&self.directory.profile(), CALL_TIMEOUT)
+    }
+
+    fn not_added(&self, failure: &Failure) -> Failure {
+        Failure::local(format_args!("cannot add a node: {failure}")).next(format_args!(
+            "read the logs in `{}`, and run the same command again",
+            self.directory.path.display()
+        ))
     }
 }
 

@@ -7,17 +7,18 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{Failure, directories};
+use chancery_admin::{Failure, Silent, directories};
 use chancery_files::managed::{create_private_directory, lock};
 use chancery_supervisor::{is_key, isolated_runs};
 use rustix::process::getuid;
 
 use super::{
+    nodes::chancery,
     options::Remembered,
-    pid_file::{directory_of, is_running, restart_advice},
+    pid_file::{directory_of, is_running, restart_advice, stop},
     ports::{Ports, loopback},
 };
-use crate::{output::Output, subcommand::Subcommand};
+use crate::output::Output;
 
 /// The ports are below those that the kernel gives to clients, and ten apart for each user.
 const FIRST_PORT: u16 = 17_000;
@@ -62,17 +63,26 @@ pub async fn start(is_broken: impl FnOnce() -> bool) -> Result<(), Failure> {
         if !is_outdated && !is_broken() {
             return Ok(());
         }
-        Subcommand::new(&["dev", "--stop"])?.run(None).await?;
+        stop(&directory, &Silent).await?;
     }
-    let mut dev = Subcommand::new(&["dev", "--detach"])?;
+    // `--detach` exits once the cluster is ready, which then is no child of this process.
+    let mut dev = chancery().map_err(Failure::local)?;
+    dev.args(["--output=json", "dev", "--detach"]);
     // It outlives this command, so it must hold neither the project's directory nor the user's keys.
-    dev.0.current_dir("/");
+    dev.current_dir("/");
     for (name, value) in env::vars_os() {
         if is_key(&name.to_string_lossy(), &value.to_string_lossy()) {
-            dev.0.env_remove(name);
+            dev.env_remove(name);
         }
     }
-    dev.run(None).await.map(drop)
+    let done = dev.output().await.map_err(Failure::local)?;
+    if done.status.success() {
+        return Ok(());
+    }
+    let errors = String::from_utf8_lossy(&done.stderr);
+    let last = errors.lines().last().unwrap_or_default();
+    Err(Failure::from_json(last)
+        .unwrap_or_else(|| Failure::local(format_args!("{}: {last}", done.status))))
 }
 
 /// Before a command that uses `profile`: starts a stopped personal cluster, or names another stopped

@@ -12,15 +12,13 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_admin::{Failure, Kind, shell::shell_word};
+use chancery_admin::{Failure, Kind, Notes, shell::shell_word};
 use rustix::{
     fs::{FlockOperation, fcntl_lock},
     io::Errno,
     process::{Flock, FlockType, Signal, fcntl_getlk, kill_process},
 };
 use tokio::time::sleep;
-
-use crate::output::Output;
 
 const FILE: &str = "dev.pid";
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -57,7 +55,7 @@ impl Drop for PidFile {
 }
 
 /// Stops the `chancery dev` that runs in `directory`, if any, and waits until it has exited.
-pub(super) async fn stop(directory: &Path, output: Output) -> Result<(), Failure> {
+pub(super) async fn stop(directory: &Path, notes: Notes) -> Result<(), Failure> {
     let (path, shown) = (directory.join(FILE), shell_word(directory));
     if !path.exists() {
         let problem = format!("{shown} is not the directory of a development cluster");
@@ -70,7 +68,7 @@ pub(super) async fn stop(directory: &Path, output: Output) -> Result<(), Failure
             .map_err(|error| Failure::local(format_args!("`{}`: {error}", path.display())))
     };
     let Some(lock) = holder()? else {
-        output.note(&format!("no development cluster is running in {shown}"));
+        notes.note(&format!("no development cluster is running in {shown}"));
         return Ok(());
     };
     let pid = lock.pid.ok_or_else(|| {
@@ -93,7 +91,7 @@ pub(super) async fn stop(directory: &Path, output: Output) -> Result<(), Failure
         }
         sleep(POLL_INTERVAL).await;
     }
-    output.note(&format!("stopped the development cluster in {shown}"));
+    notes.note(&format!("stopped the development cluster in {shown}"));
     Ok(())
 }
 
