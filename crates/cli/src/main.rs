@@ -95,7 +95,8 @@ fn main() -> ExitCode {
     let code = match run(&chancery, output) {
         Ok(()) => ExitCode::SUCCESS,
         Err(failure) => {
-            let failure = command::dev::with_restart_advice(failure, chancery.profile.as_deref());
+            let failure =
+                chancery_devcluster::with_restart_advice(failure, chancery.profile.as_deref());
             stderr::write_line(match output.is_json() {
                 true => plain::plain_json(&exit::to_json(&failure).to_string()),
                 false => failure.to_text(),
@@ -190,7 +191,7 @@ fn run(
         .map_err(Failure::local)?
         .block_on(async {
             if let Some(profile) = profile.as_deref().filter(|_| command.wakes_cluster()) {
-                command::dev::personal::wake(profile, output).await;
+                chancery_devcluster::personal::wake(profile, output.notes()).await;
             }
             command.run(output).await
         })

@@ -6,7 +6,6 @@ use chancery_provision::discovery::Destination;
 use chancery_supervisor::check_isolation;
 use clap::Args;
 
-use super::dev;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
@@ -67,7 +66,7 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
         outage,
     } = diagnose(&args.cluster, args.published.as_ref(), output.notes()).await?;
     let profile = args.cluster.profile_of_endpoints();
-    let stopped = profile.and_then(|it| dev::restart_advice(&it));
+    let stopped = profile.and_then(|it| chancery_devcluster::restart_advice(&it));
     if let Some(advice) = stopped.filter(|_| outage.is_some()) {
         findings
             .iter_mut()

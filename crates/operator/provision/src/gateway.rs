@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use chancery_admin::{ClusterAccess, Failure, connection::sealing_key, profile};
 use chancery_client::Identity;
 use chancery_connection::{PublicSealingKey, SealingKey};
-use chancery_files::managed::{create_private_directory, write_new_private};
+use chancery_files::managed::{create_private_directory, read, write_new_private};
 
 pub const KEYS_DIRECTORY: &str = "sealing-keys";
 
@@ -61,4 +61,13 @@ pub fn write_key(directory: &Path, key: &SealingKey) -> Result<PathBuf, Failure>
     let file = directory.join(format!("{}.key", key.public().id()));
     write_new_private(&file, key.to_secret_text().as_bytes())?;
     Ok(file)
+}
+
+/// Checks that each `--upstream-ca` file has certificates.
+pub fn check_roots(files: &[PathBuf]) -> Result<(), Failure> {
+    for file in files {
+        chancery_files::certificates(&read(file)?)
+            .map_err(|why| Failure::local(format_args!("`{}`: {why}", file.display())))?;
+    }
+    Ok(())
 }

@@ -3,7 +3,7 @@
 use std::{
     net::{IpAddr, Ipv6Addr, SocketAddr},
     path::{Path, PathBuf},
-    time::SystemTime,
+    time::{Duration, SystemTime},
 };
 
 use chancery_admin::{Failure, key_file::REQUEST_FILE};
@@ -19,6 +19,8 @@ use crate::ChooseStorage;
 
 /// The name of the configuration file in a node's directory.
 pub const CONFIG_FILE: &str = "node.toml";
+/// A certificate with more remaining validity than this is not renewed.
+pub const RENEW_WITHIN: Duration = Duration::from_secs(60 * 86_400);
 
 /// A new node's directory, name and addresses.
 pub struct NodeOptions {

@@ -5,6 +5,7 @@ use std::{net::SocketAddr, path::PathBuf};
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg};
 use chancery_connection::Authority;
 use chancery_gateway::{Config, Error, Gateway, IpNet, Limits};
+use chancery_provision::gateway::check_roots;
 use clap::Args;
 use futures::FutureExt;
 use serde_json::json;
@@ -76,15 +77,6 @@ fn connect_to(text: &str) -> Result<(Authority, SocketAddr), String> {
 }
 
 impl UpstreamArgs {
-    /// Checks that each `--upstream-ca` file has certificates.
-    pub fn check(&self) -> Result<(), Failure> {
-        for file in &self.roots {
-            chancery_files::certificates(&chancery_files::managed::read(file)?)
-                .map_err(|why| Failure::local(format_args!("`{}`: {why}", file.display())))?;
-        }
-        Ok(())
-    }
-
     /// The options that give another process the same settings, except for `--upstream-ca`.
     pub fn address_options(&self) -> Vec<String> {
         let networks = (self.networks.iter()).map(|it| format!("--allow-network={it}"));
@@ -150,7 +142,7 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
     chancery_server::raise_open_files();
     // An idle stream's buffers are mostly untouched, and huge pages would make them resident.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    args.upstreams.check()?;
+    check_roots(&args.upstreams.roots)?;
     let config = Config {
         listen: args.listen,
         health_listen: args.health_listen,

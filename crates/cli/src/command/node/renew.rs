@@ -15,7 +15,10 @@ use chancery_admin::{
 use chancery_admission::{Admission, AdmittedPeer, Root, SubjectName};
 use chancery_client::{Client, api};
 use chancery_credential::{NodeNumber, PeerPublicKey};
-use chancery_provision::bundle::{as_of, load_root};
+use chancery_provision::{
+    bundle::{as_of, load_root},
+    node::RENEW_WITHIN,
+};
 use clap::Args;
 use serde::Serialize;
 
@@ -73,8 +76,6 @@ const COLUMNS: [Column; 3] = [
     ("admission", "/admission"),
 ];
 
-/// A certificate with more remaining validity than this is not renewed.
-pub const RENEW_WITHIN: Duration = Duration::from_secs(60 * 86_400);
 /// How long one node may take to answer.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
 

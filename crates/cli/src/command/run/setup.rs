@@ -12,6 +12,7 @@ use chancery_admin::{
     connection::{Registry, delivery, sealing_key, secret::SecretInput},
     write::{Stage, WriteOptions, WriteRequest},
 };
+use chancery_devcluster::personal;
 use chancery_supervisor::recipe::Recipe;
 
 use super::{
@@ -20,7 +21,7 @@ use super::{
     proposal::{Import, Proposal},
     state::budget_key,
 };
-use crate::{command::dev::personal, output::Output};
+use crate::output::Output;
 
 const REASON: &str = "chancery run";
 

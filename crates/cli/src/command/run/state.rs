@@ -14,11 +14,11 @@ use chancery_client::{
     api::{self, budget_key::Subject},
 };
 use chancery_connection::{ApiKind, api_kind};
+use chancery_devcluster::personal;
 use chancery_signin::login::person::is_person;
 use chancery_supervisor::{logged_in, outside};
 
 use super::project::GITHUB;
-use crate::command::dev::{self, personal};
 
 /// The key of an agent's daily budget for all models.
 pub(super) fn budget_key(agent: String) -> Result<api::BudgetKey, Failure> {
@@ -57,7 +57,7 @@ impl ClusterState {
             || personal::is_personal(&profile);
         if is_personal {
             personal::start(|| false).await?;
-        } else if let Some(advice) = dev::restart_advice(&profile) {
+        } else if let Some(advice) = chancery_devcluster::restart_advice(&profile) {
             return Err(Failure {
                 kind: chancery_admin::Kind::Outage,
                 ..Failure::local(advice)
@@ -86,7 +86,7 @@ impl ClusterState {
 
     /// Whether the cluster is the user's alone, so that it may hold the user's own keys.
     pub(super) fn is_private(&self) -> bool {
-        self.client.is_none() || dev::directory_of(&self.profile).is_some()
+        self.client.is_none() || chancery_devcluster::directory_of(&self.profile).is_some()
     }
 
     /// The connection for a host, preferably the one called `name`.

@@ -12,7 +12,8 @@ use std::{
     sync::Arc,
 };
 
-use chancery_admin::{Failure, shell::shell_word};
+use chancery_admin::{Failure, Notes, shell::shell_word};
+
 use rustix::process::{Pid, Signal, kill_process, setsid};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -21,11 +22,10 @@ use tokio::{
     process::Child,
 };
 
-use super::nodes::chancery;
-use crate::output::Output;
+use crate::nodes::chancery;
 
 /// The background process's log, in the cluster's directory.
-pub(super) const LOG_FILE: &str = "dev.log";
+pub(crate) const LOG_FILE: &str = "dev.log";
 
 /// A line of JSON from the background process to the foreground process.
 #[derive(Serialize, Deserialize)]
@@ -35,43 +35,51 @@ enum Message {
     Finished(Result<(), Failure>),
 }
 
+type PrintJson = Option<fn(&Value) -> Result<(), Failure>>;
+
 /// Prints start-up messages. A background process also sends them to the foreground process.
 #[derive(Clone)]
-pub(super) struct Startup {
-    pub(super) output: Output,
+pub struct Startup {
+    /// Prints the list of nodes as JSON, if the user wants that.
+    print: PrintJson,
+    pub(crate) notes: Notes,
     foreground: Option<Arc<UnixStream>>,
 }
 
 impl Startup {
     /// Creates the start-up reporter. In a background process, also calls `setsid`, so that closing
     /// the terminal does not stop it.
-    pub(super) fn begin(is_background: bool, output: Output) -> io::Result<Self> {
+    pub fn begin(is_background: bool, notes: Notes, print: PrintJson) -> io::Result<Self> {
         let mut foreground = None;
         if is_background {
             setsid()?;
             let socket = io::stdin().as_fd().try_clone_to_owned()?;
             foreground = Some(Arc::new(UnixStream::from(socket)));
         }
-        Ok(Self { output, foreground })
+        Ok(Self {
+            print,
+            notes,
+            foreground,
+        })
     }
 
-    pub(super) const fn is_background(&self) -> bool {
+    pub(crate) const fn is_background(&self) -> bool {
         self.foreground.is_some()
     }
 
-    pub(super) fn note(&self, text: &str) {
-        self.output.note(text);
+    pub(crate) fn note(&self, text: &str) {
+        self.notes.note(text);
         self.send(&Message::Note(text.to_owned()));
     }
 
-    pub(super) fn record(&self, value: &Value) -> Result<(), Failure> {
+    pub(crate) fn record(&self, value: &Value) -> Result<(), Failure> {
         self.send(&Message::Record(value.clone()));
-        self.output.record(value, &[])
+        self.print.map_or(Ok(()), |print| print(value))
     }
 
     /// Sends the start-up outcome to the foreground process, which then exits. On failure, the
     /// foreground process first terminates this one.
-    pub(super) fn finish(&self, outcome: Result<(), Failure>) {
+    pub fn finish(&self, outcome: Result<(), Failure>) {
         self.send(&Message::Finished(outcome));
     }
 
@@ -87,17 +95,17 @@ impl Startup {
 
 /// Starts the background process, and waits until its cluster is ready. If start-up fails or
 /// `interrupted` resolves first, stops that process again.
-pub(super) async fn start(
+pub(crate) async fn start(
     directory: &Path,
     interrupted: impl Future<Output = ()>,
-    output: Output,
+    startup: &Startup,
 ) -> Result<(), Failure> {
     let log = directory.join(LOG_FILE);
     let (mut child, socket) = spawn(&log).map_err(|error| {
         Failure::local(format_args!("cannot start the background process: {error}"))
     })?;
     let outcome = tokio::select! {
-        outcome = relay(socket, output) => outcome,
+        outcome = relay(socket, startup) => outcome,
         () = interrupted => Err(Failure::local("interrupted before the cluster was ready")),
     };
     let Err(mut failure) = outcome else {
@@ -132,17 +140,17 @@ fn spawn(log: &Path) -> io::Result<(Child, tokio::net::UnixStream)> {
 }
 
 /// Prints the background process's messages until it reports the outcome of its start-up.
-async fn relay(socket: tokio::net::UnixStream, output: Output) -> Result<(), Failure> {
+async fn relay(socket: tokio::net::UnixStream, startup: &Startup) -> Result<(), Failure> {
     let mut lines = BufReader::new(socket).lines();
     // Standard output stays empty if start-up fails.
     let mut record = None;
     while let Some(line) = lines.next_line().await.map_err(Failure::local)? {
         match serde_json::from_str(&line).map_err(Failure::local)? {
-            Message::Note(text) => output.note(&text),
+            Message::Note(text) => startup.note(&text),
             Message::Record(value) => record = Some(value),
             Message::Finished(outcome) => {
                 outcome?;
-                return record.map_or(Ok(()), |value| output.record(&value, &[]));
+                return record.map_or(Ok(()), |value| startup.record(&value));
             }
         }
     }

@@ -26,10 +26,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The locked PID file. Dropping it empties the file, but the lock lasts until the process exits.
-pub(super) struct PidFile(ManuallyDrop<File>);
+pub(crate) struct PidFile(ManuallyDrop<File>);
 
 impl PidFile {
-    pub(super) fn lock(directory: &Path) -> Result<Self, Failure> {
+    pub(crate) fn lock(directory: &Path) -> Result<Self, Failure> {
         let path = directory.join(FILE);
         let failed = |error| Failure::local(format_args!("`{}`: {error}", path.display()));
         let mut file = File::options()
@@ -55,7 +55,7 @@ impl Drop for PidFile {
 }
 
 /// Stops the `chancery dev` that runs in `directory`, if any, and waits until it has exited.
-pub(super) async fn stop(directory: &Path, notes: Notes) -> Result<(), Failure> {
+pub(crate) async fn stop(directory: &Path, notes: Notes) -> Result<(), Failure> {
     let (path, shown) = (directory.join(FILE), shell_word(directory));
     if !path.exists() {
         let problem = format!("{shown} is not the directory of a development cluster");
@@ -102,7 +102,7 @@ pub fn directory_of(profile: &Path) -> Option<PathBuf> {
     directory.join(FILE).exists().then(|| directory.to_owned())
 }
 
-pub(super) fn is_running(directory: &Path) -> bool {
+pub(crate) fn is_running(directory: &Path) -> bool {
     !matches!(lock_on(&directory.join(FILE)), Ok(None))
 }
 

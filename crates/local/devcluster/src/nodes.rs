@@ -26,7 +26,10 @@ use tokio::{
     signal::unix::{SignalKind, signal},
 };
 
-use super::{DevArgs, DevDirectory, DevGateway, Ports, Startup, guide, request_node};
+use crate::{
+    DevDirectory, DevGateway, DevOptions, Ports, Startup, creation::request_node, guide::guide,
+    ports::loopback,
+};
 
 const CALL_TIMEOUT: DurationArg = DurationArg(Duration::from_secs(60));
 const CATCH_UP_TIMEOUT: DurationArg = DurationArg(Duration::from_secs(120));
@@ -37,21 +40,21 @@ struct Node {
     process: Child,
 }
 
-pub(super) struct Cluster<'a> {
-    args: &'a DevArgs,
+pub(crate) struct Cluster<'a> {
+    options: &'a DevOptions,
     directory: &'a DevDirectory,
     startup: &'a Startup,
     running: Vec<Node>,
 }
 
 impl<'a> Cluster<'a> {
-    pub(super) const fn new(
-        args: &'a DevArgs,
+    pub(crate) const fn new(
+        options: &'a DevOptions,
         directory: &'a DevDirectory,
         startup: &'a Startup,
     ) -> Self {
         Self {
-            args,
+            options,
             directory,
             startup,
             running: Vec::new(),
@@ -59,7 +62,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// Runs `count` nodes, and returns only on an error. `ports` are those of the first node.
-    pub(super) async fn run(
+    pub(crate) async fn run(
         &mut self,
         count: u16,
         ports: Ports,
@@ -99,7 +102,7 @@ impl<'a> Cluster<'a> {
         loop {
             tokio::select! {
                 () = &mut guide => {}
-                number = self.next_exit() => self.startup.output.note_always(&format!(
+                number = self.next_exit() => self.startup.notes.note_always(&format!(
                     "node {number} has exited; its log is {}. To restart it: kill -USR1 {}",
                     shell_word(&self.directory.log(number)),
                     std::process::id(),
@@ -124,7 +127,7 @@ impl<'a> Cluster<'a> {
                 process.id().unwrap_or_default(),
                 self.directory.log(*number),
             );
-            let api = super::loopback(ports.of_node(*number)?.api);
+            let api = loopback(ports.of_node(*number)?.api);
             self.startup.note(&format!(
                 "node {number}: process {pid}, API {api}, log {}",
                 shell_word(&log)
@@ -132,16 +135,14 @@ impl<'a> Cluster<'a> {
             let log = log.display().to_string();
             nodes.push(json!({ "node": number, "pid": pid, "api_address": api, "log": log }));
         }
-        if !self.startup.output.is_json() {
-            return Ok(());
-        }
+
         let profile = self.directory.profile().display().to_string();
         self.startup
             .record(&json!({ "profile": profile, "nodes": nodes }))
     }
 
     /// Asks every node to drain, and waits until all have exited.
-    pub(super) async fn stop(mut self) {
+    pub(crate) async fn stop(mut self) {
         let ids = self.running.iter().filter_map(|node| node.process.id());
         for id in ids.filter_map(|id| Pid::from_raw(id.try_into().ok()?)) {
             let _ = kill_process(id, Signal::TERM);
@@ -173,7 +174,7 @@ impl<'a> Cluster<'a> {
             chancery()?
                 .args(["dev", "--serve-node", &number.to_string()])
                 .args(["--parent", &std::process::id().to_string()])
-                .args(self.args.log.arguments())
+                .args(self.options.log_arguments.clone())
                 .arg(&self.directory.path)
                 .stdout(log.try_clone()?)
                 .stderr(log)
@@ -216,7 +217,7 @@ impl<'a> Cluster<'a> {
     }
 }
 
-pub(super) fn chancery() -> io::Result<Command> {
+pub(crate) fn chancery() -> io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
     command.stdin(Stdio::null());
     Ok(command)

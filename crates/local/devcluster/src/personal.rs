@@ -7,18 +7,17 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{Failure, Silent, directories};
+use chancery_admin::{Failure, Notes, Silent, directories};
 use chancery_files::managed::{create_private_directory, lock};
 use chancery_supervisor::{is_key, isolated_runs};
 use rustix::process::getuid;
 
-use super::{
+use crate::{
     nodes::chancery,
-    options::Remembered,
     pid_file::{directory_of, is_running, restart_advice, stop},
     ports::{Ports, loopback},
+    remembered::Remembered,
 };
-use crate::output::Output;
 
 /// The ports are below those that the kernel gives to clients, and ten apart for each user.
 const FIRST_PORT: u16 = 17_000;
@@ -39,7 +38,7 @@ pub fn is_personal(profile: &Path) -> bool {
 }
 
 /// Free ports for a new personal cluster.
-pub(super) fn free_ports() -> Option<Ports> {
+pub(crate) fn free_ports() -> Option<Ports> {
     let own = u16::try_from(getuid().as_raw() % u32::from(USERS)).ok()?;
     let is_free = |port| TcpListener::bind(loopback(port)).is_ok();
     let mut blocks = (own..own + USERS).map(|it| FIRST_PORT + it % USERS * 10);
@@ -87,14 +86,14 @@ pub async fn start(is_broken: impl FnOnce() -> bool) -> Result<(), Failure> {
 
 /// Before a command that uses `profile`: starts a stopped personal cluster, or names another stopped
 /// development cluster while the command waits for it.
-pub async fn wake(profile: &Path, output: Output) {
+pub async fn wake(profile: &Path, notes: Notes) {
     if restart_advice(profile).is_none() {
         return;
     }
     if is_personal(profile) {
         // Some commands need no node.
         if let Err(failure) = start(|| false).await {
-            output.note_always(&format!(
+            notes.note_always(&format!(
                 "the personal cluster did not start. {}",
                 failure.to_text()
             ));
@@ -105,7 +104,7 @@ pub async fn wake(profile: &Path, output: Output) {
     tokio::spawn(async move {
         tokio::time::sleep(STARTING_TIME).await;
         if let Some(advice) = restart_advice(&profile) {
-            output.note(&format!("({advice})"));
+            notes.note(&format!("({advice})"));
         }
     });
 }

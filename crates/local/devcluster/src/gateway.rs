@@ -10,7 +10,7 @@ use std::{
 };
 
 use chancery_admin::{
-    ClusterAccess, Failure,
+    ClusterAccess, Failure, Notes,
     connection::{Registry, sealing_key},
     profile::{IDENTITY_FILE, read_identity, set_endpoints},
     shell::shell_word,
@@ -20,8 +20,7 @@ use chancery_admin::{
 use chancery_client::{Client, api};
 use chancery_connection::GatewayStatus;
 use chancery_files::managed;
-use chancery_provision::gateway::create;
-use clap::Args;
+use chancery_provision::gateway::{check_roots, create};
 use parking_lot::Mutex;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
@@ -31,13 +30,12 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    DevArgs, DevDirectory, Startup,
+use crate::{
+    DevDirectory, DevOptions, Startup,
     nodes::chancery,
-    options::{ROOTS_FILE, Remembered},
     ports::{Ports, loopback},
+    remembered::{ROOTS_FILE, Remembered},
 };
-use crate::{command::gateway::run::UpstreamArgs, output::Output};
 
 const NAME: &str = "dev-gateway";
 const DEFAULT_PORT: u16 = 7443;
@@ -47,29 +45,23 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 const DETACHED_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// The options of `dev` for its gateway.
-#[derive(Debug, Clone, Args)]
-pub struct GatewayArgs {
-    /// The gateway's port [default: the port that DIR last used, or 7443 if the first node's port
-    /// for clients is 7411; otherwise, or if that port is in use, a free port]
-    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
-    gateway_port: Option<u16>,
-    /// Do not run a gateway
-    #[arg(long, conflicts_with_all = ["gateway_port", "networks", "roots", "connect_to"])]
-    no_gateway: bool,
-    /// Start without the last start's --allow-network, --upstream-ca and --connect-to. Otherwise
-    /// they apply again, unless you give one of them
-    #[arg(long)]
-    forget_options: bool,
-    #[command(flatten)]
-    upstreams: UpstreamArgs,
+/// How to run the gateway.
+pub struct GatewayOptions {
+    pub gateway_port: Option<u16>,
+    pub no_gateway: bool,
+    /// Whether to drop the last start's `address_options` and `roots` although none are given.
+    pub forget_options: bool,
+    /// The gateway's `--allow-network` and `--connect-to` options.
+    pub address_options: Vec<String>,
+    /// Files with further root certificates for upstream servers.
+    pub roots: Vec<PathBuf>,
 }
 
-impl GatewayArgs {
+impl GatewayOptions {
     /// The options for upstream servers: the given ones, which are remembered, or else the last ones.
     fn upstream_options(&self, dev: &Path, startup: &Startup) -> Result<Vec<OsString>, Failure> {
         let (mut saved, roots) = (Remembered::load(dev), dev.join(ROOTS_FILE));
-        let (options, files) = (self.upstreams.address_options(), &self.upstreams.roots);
+        let (options, files) = (self.address_options.clone(), &self.roots);
         let is_given = self.forget_options || !options.is_empty() || !files.is_empty();
         if is_given {
             (saved.options, saved.has_roots) = (options, !files.is_empty());
@@ -95,7 +87,7 @@ impl GatewayArgs {
 
     /// Finds mistakes in these options before anything starts. `first` has the ports of the first
     /// of `count` nodes.
-    pub(super) fn check(&self, first: Ports, count: u16) -> Result<(), Failure> {
+    pub(crate) fn check(&self, first: Ports, count: u16) -> Result<(), Failure> {
         if let Some(port) = self.gateway_port {
             let next = "choose another port with --gateway-port PORT";
             for number in 1..=count {
@@ -110,13 +102,13 @@ impl GatewayArgs {
                 Failure::local(format_args!("cannot listen on `{address}`: {error}")).next(next)
             })?;
         }
-        self.upstreams.check()
+        check_roots(&self.roots)
     }
 }
 
 /// A handle to the development cluster's gateway process. Clones control the same process.
 #[derive(Clone)]
-pub(super) struct DevGateway {
+pub(crate) struct DevGateway {
     /// The gateway's directory; `None` with `--no-gateway`.
     directory: Option<PathBuf>,
     cluster: ClusterAccess,
@@ -129,15 +121,15 @@ pub(super) struct DevGateway {
 
 impl DevGateway {
     /// Creates the gateway's files if they are missing, and gives the profile its sealing key.
-    pub(super) fn prepare(
-        args: &DevArgs,
+    pub(crate) fn prepare(
+        options: &DevOptions,
         dev: &DevDirectory,
         has_default_ports: bool,
         startup: &Startup,
     ) -> Result<Self, Failure> {
         let cluster = ClusterAccess::for_profile(&dev.profile(), DurationArg(TIMEOUT));
         // The operator may have moved the profile elsewhere, and the nodes run without it.
-        let is_wanted = !args.gateway.no_gateway && cluster.endpoints_and_root().is_ok();
+        let is_wanted = !options.gateway.no_gateway && cluster.endpoints_and_root().is_ok();
         let path = dev.path.join("gateway");
         if is_wanted && !path.exists() {
             // An interrupted start leaves no incomplete directory.
@@ -150,12 +142,12 @@ impl DevGateway {
             let key = sealing_key::from_file(&path.join(sealing_key::FILE))?;
             sealing_key::write(&dev.profile(), &key)?;
         }
-        let mut arguments = args.gateway.upstream_options(&dev.path, startup)?;
-        arguments.extend(args.log.arguments().map(OsString::from));
+        let mut arguments = options.gateway.upstream_options(&dev.path, startup)?;
+        arguments.extend(options.log_arguments.clone().map(OsString::from));
         Ok(Self {
             directory: is_wanted.then_some(path),
             cluster,
-            port: args.gateway.gateway_port,
+            port: options.gateway.gateway_port,
             default_port: if has_default_ports { DEFAULT_PORT } else { 0 },
             arguments,
             stopping: CancellationToken::new(),
@@ -165,7 +157,7 @@ impl DevGateway {
 
     /// Registers and starts the gateway, and returns its address. The nodes are useful without it,
     /// so a failure is only reported, except with `--detach`, whose caller relies on the gateway.
-    pub(super) async fn start(
+    pub(crate) async fn start(
         &self,
         client: &Client,
         startup: &Startup,
@@ -173,7 +165,7 @@ impl DevGateway {
         let Some(directory) = self.directory.as_deref() else {
             return Ok(None);
         };
-        let output = startup.output;
+        let notes = startup.notes;
         let started = async {
             let (gateway, address) = self.register(client, directory).await?;
             if self.stopping.is_cancelled() {
@@ -182,7 +174,7 @@ impl DevGateway {
             let log = directory.with_extension("log");
             let process = self.spawn(directory, address, &log)?;
             let exited = CancellationToken::new();
-            let supervised = supervise(process, log, self.stopping.clone(), exited.clone(), output);
+            let supervised = supervise(process, log, self.stopping.clone(), exited.clone(), notes);
             *self.supervisor.lock() = Some(tokio::spawn(supervised));
             let ready = exited.run_until_cancelled(until_ready(&gateway, address));
             if !startup.is_background() {
@@ -210,14 +202,14 @@ impl DevGateway {
                 "the cluster runs without a gateway: {}; {next}",
                 failure.message
             );
-            output.note_always(note.trim_end_matches("; "));
+            notes.note_always(note.trim_end_matches("; "));
             Ok(None)
         })
     }
 
     /// Stops the gateway, and waits until it has exited. Call it before stopping the nodes, so that
     /// the gateway can sign off.
-    pub(super) async fn stop(&self) {
+    pub(crate) async fn stop(&self) {
         self.stopping.cancel();
         let supervisor = self.supervisor.lock().take();
         if let Some(supervisor) = supervisor {
@@ -298,12 +290,12 @@ async fn supervise(
     log: PathBuf,
     stopping: CancellationToken,
     exited: CancellationToken,
-    output: Output,
+    notes: Notes,
 ) {
     let _exited = exited.drop_guard();
     if stopping.run_until_cancelled(process.wait()).await.is_some() {
         let log = shell_word(&log);
-        return output.note_always(&format!("the gateway has exited; its log is {log}"));
+        return notes.note_always(&format!("the gateway has exited; its log is {log}"));
     }
     if let Some(id) = process
         .id()

@@ -8,25 +8,25 @@ use serde::{Deserialize, Serialize};
 
 const FILE: &str = "dev.json";
 /// A copy of the certificates of `--upstream-ca`, whose files may be gone at the next start.
-pub(super) const ROOTS_FILE: &str = "dev-upstream-ca.pem";
+pub(crate) const ROOTS_FILE: &str = "dev-upstream-ca.pem";
 const RELEASE: &str = env!("CARGO_PKG_VERSION");
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Remembered {
+pub(crate) struct Remembered {
     release: String,
     /// The gateway's options, except `--upstream-ca`.
-    pub(super) options: Vec<String>,
-    pub(super) has_roots: bool,
+    pub(crate) options: Vec<String>,
+    pub(crate) has_roots: bool,
 }
 
 impl Remembered {
-    pub(super) fn load(directory: &Path) -> Self {
+    pub(crate) fn load(directory: &Path) -> Self {
         let bytes = fs::read(directory.join(FILE)).unwrap_or_default();
         serde_json::from_slice(&bytes).unwrap_or_default()
     }
 
-    pub(super) fn save(&mut self, directory: &Path) -> Result<(), Failure> {
+    pub(crate) fn save(&mut self, directory: &Path) -> Result<(), Failure> {
         RELEASE.clone_into(&mut self.release);
         if *self != Self::load(directory) {
             let bytes = serde_json::to_vec(self).map_err(Failure::local)?;
@@ -36,7 +36,7 @@ impl Remembered {
     }
 
     /// Only an older release is replaced, so that two installed ones do not keep restarting each other.
-    pub(super) fn is_older(&self) -> bool {
+    pub(crate) fn is_older(&self) -> bool {
         let numbers = |it: &str| Vec::from_iter(it.split('.').map(|it| it.parse::<u32>().ok()));
         numbers(&self.release) < numbers(RELEASE)
     }

@@ -12,13 +12,13 @@ const GITIGNORE: &str = "/.gitignore\n/ca/\n/dev-node-*\n/dev-upstream-ca.pem\n/
     /gateway/\n/gateway.log\n/node/\n/node.admission.json\n/profile/\n";
 
 /// The directory of a development cluster. A temporary one is removed when the process ends.
-pub(super) struct DevDirectory {
-    pub(super) path: PathBuf,
+pub(crate) struct DevDirectory {
+    pub(crate) path: PathBuf,
     temporary: bool,
 }
 
 impl DevDirectory {
-    pub(super) fn of(given: Option<&Path>) -> Result<Self, Failure> {
+    pub(crate) fn of(given: Option<&Path>) -> Result<Self, Failure> {
         if let Some(given) = given {
             let path = std::path::absolute(given).map_err(Failure::local)?;
             return Ok(Self {
@@ -39,7 +39,7 @@ impl DevDirectory {
         })
     }
 
-    pub(super) fn create(&self) -> Result<(), Failure> {
+    pub(crate) fn create(&self) -> Result<(), Failure> {
         chancery_files::managed::create_private_directory(&self.path)?;
         let ignore = self.path.join(".gitignore");
         if !ignore.exists() {
@@ -48,34 +48,34 @@ impl DevDirectory {
         Ok(())
     }
 
-    pub(super) fn node(&self, number: u16) -> PathBuf {
+    pub(crate) fn node(&self, number: u16) -> PathBuf {
         match number {
             1 => self.path.join("node"),
             _ => self.path.join(format!("dev-node-{number}")),
         }
     }
 
-    pub(super) fn node_count(&self) -> u16 {
+    pub(crate) fn node_count(&self) -> u16 {
         let missing =
             (1..u16::MAX).find(|number| !self.node(*number).join(ADMISSION_FILE).exists());
         missing.map_or(0, |number| number - 1)
     }
 
-    pub(super) fn join_bundle(&self, number: u16) -> PathBuf {
+    pub(crate) fn join_bundle(&self, number: u16) -> PathBuf {
         self.node(number).with_extension("admission.json")
     }
 
-    pub(super) fn log(&self, number: u16) -> PathBuf {
+    pub(crate) fn log(&self, number: u16) -> PathBuf {
         self.node(number).with_extension("log")
     }
 
-    pub(super) fn config(&self, number: u16) -> Result<Config, Failure> {
+    pub(crate) fn config(&self, number: u16) -> Result<Config, Failure> {
         let file = self.node(number).join(CONFIG_FILE);
         // A copy of a development directory uses its own files, not those of the original.
         Config::from_file_in_place(&file).map_err(|error| unusable(&file, error))
     }
 
-    pub(super) fn profile(&self) -> PathBuf {
+    pub(crate) fn profile(&self) -> PathBuf {
         self.path.join("profile")
     }
 }

@@ -5,27 +5,27 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use chancery_admin::{ClusterAccess, Failure, time::DurationArg, write::WriteRequest};
+use chancery_admin::{ClusterAccess, Failure, Notes, time::DurationArg, write::WriteRequest};
 use chancery_admission::{Admission, NodeKeys};
 use chancery_provision::{
     bundle::load_root,
+    node::RENEW_WITHIN,
     workload_root::{certify_nodes, is_due},
 };
 
-use super::directory::DevDirectory;
-use crate::{command::node::renew::RENEW_WITHIN, output::Output};
+use crate::directory::DevDirectory;
 
 const CHECK_EVERY: Duration = Duration::from_secs(3_600);
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(60));
 
 /// Renews the server certificates that are due, even expired ones. Then checks them and the issuing
 /// CAs every hour, until the process exits.
-pub(super) fn start(directory: &DevDirectory, count: u16, output: Output) {
+pub(crate) fn start(directory: &DevDirectory, count: u16, notes: Notes) {
     let (ca, profile) = (directory.path.join("ca"), directory.profile());
     let nodes: Vec<_> = (1..=count).map(|number| directory.node(number)).collect();
     let report = move |outcome: Result<(), Failure>| {
         if let Err(failure) = outcome {
-            output.note_always(&format!("cannot renew certificates: {}", failure.message));
+            notes.note_always(&format!("cannot renew certificates: {}", failure.message));
         }
     };
     report(renew_servers(&ca, &nodes));

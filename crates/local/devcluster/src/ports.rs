@@ -9,15 +9,15 @@ const PORT_STEP: u16 = 10;
 
 /// A node's API, peer and admin ports.
 #[derive(Clone, Copy)]
-pub(super) struct Ports {
-    pub(super) api: u16,
-    pub(super) peer: u16,
-    pub(super) admin: u16,
+pub(crate) struct Ports {
+    pub(crate) api: u16,
+    pub(crate) peer: u16,
+    pub(crate) admin: u16,
 }
 
 impl Ports {
     /// The ports of node `number`, if these are the first node's.
-    pub(super) fn of_node(self, number: u16) -> Result<Self, Failure> {
+    pub(crate) fn of_node(self, number: u16) -> Result<Self, Failure> {
         let shifted = |port: u16| {
             port.checked_add((number - 1) * PORT_STEP).ok_or_else(|| {
                 Failure::usage(format_args!("node {number} would need a port above 65535"))
@@ -33,7 +33,7 @@ impl Ports {
 
     /// Checks that the ports of `count` nodes are distinct and free. If the cluster `is_new`, the
     /// error suggests choosing other ports.
-    pub(super) fn must_be_free(self, count: u16, is_new: bool) -> Result<(), Failure> {
+    pub(crate) fn must_be_free(self, count: u16, is_new: bool) -> Result<(), Failure> {
         let mut ports = Vec::new();
         for number in 1..=count {
             let Self { api, peer, admin } = self.of_node(number)?;
@@ -70,6 +70,6 @@ impl Ports {
     }
 }
 
-pub(super) const fn loopback(port: u16) -> SocketAddr {
+pub(crate) const fn loopback(port: u16) -> SocketAddr {
     SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
