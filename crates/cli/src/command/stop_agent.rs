@@ -82,7 +82,7 @@ pub async fn run(args: &StopArgs, output: Output) -> Result<(), Failure> {
     }
     let agents = match &args.agent {
         Some(agent) => vec![agent.clone()],
-        None => super::run::agents_here(&args.cluster)?,
+        None => chancery_project::agents_here(&args.cluster)?,
     };
     // One that was removed must not keep the others running.
     let mut outcome = Ok(());

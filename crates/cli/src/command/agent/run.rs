@@ -7,6 +7,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Notes, time::DurationArg};
+use chancery_project::named_recipe;
 use chancery_signin::login::person::starter;
 use chancery_supervisor::{
     EnrolmentOptions, HostPattern, IsolationOptions, RunOptions, describe, program::exit_like,
@@ -14,9 +15,7 @@ use chancery_supervisor::{
 use clap::{Arg, Args, ValueEnum};
 
 use super::isolation::{HEADING, IsolationArgs, saved_file};
-use crate::{
-    cluster_args::ClusterArgs, command::run::named_recipe, output::Output, write_args::ReasonArgs,
-};
+use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
 
 /// Arguments of `agent run`.
 #[derive(Debug, Clone, Args)]

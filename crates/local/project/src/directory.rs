@@ -5,19 +5,19 @@ use std::{env, path::PathBuf};
 use chancery_admin::Failure;
 use chancery_supervisor::outside::{first_line, http_url};
 
-pub(super) const GITHUB: &str = "github.com";
+pub(crate) const GITHUB: &str = "github.com";
 
-pub(super) struct Project {
+pub(crate) struct Project {
     /// The top of the git repository, or else the working directory.
-    pub(super) directory: PathBuf,
-    pub(super) git_directory: Option<PathBuf>,
+    pub(crate) directory: PathBuf,
+    pub(crate) git_directory: Option<PathBuf>,
     /// The URL of `origin`, which may hold a password.
     origin: Option<String>,
 }
 
 impl Project {
     /// Also adds the project to `projects`, from which no program is run.
-    pub(super) fn find(projects: &mut Vec<PathBuf>) -> Result<Self, Failure> {
+    pub(crate) fn find(projects: &mut Vec<PathBuf>) -> Result<Self, Failure> {
         let here = env::current_dir()
             .map_err(|error| Failure::local(format_args!("the working directory: {error}")))?;
         let home = env::home_dir().and_then(|it| it.canonicalize().ok());
@@ -53,12 +53,12 @@ impl Project {
         })
     }
 
-    pub(super) const fn has_origin(&self) -> bool {
+    pub(crate) const fn has_origin(&self) -> bool {
         self.origin.is_some()
     }
 
     /// `origin` as `HOST/OWNER/NAME`, if it is at one of `hosts`.
-    pub(super) fn remote(&self, hosts: &[String]) -> Option<String> {
+    pub(crate) fn remote(&self, hosts: &[String]) -> Option<String> {
         remote_name(self.origin.as_ref()?, hosts)
     }
 }
@@ -81,7 +81,7 @@ fn remote_name(url: &str, hosts: &[String]) -> Option<String> {
 }
 
 /// Completes `OWNER/NAME` to `HOST/OWNER/NAME`. Its characters have no meaning in a grant.
-pub(super) fn repository_name(text: &str) -> Result<String, String> {
+pub fn repository_name(text: &str) -> Result<String, String> {
     let is_name = |name: &str| {
         let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_.".contains(it);
         (1..=100).contains(&name.len()) && name.chars().all(is_plain) && !matches!(name, "." | "..")

@@ -8,58 +8,56 @@ use std::{
     time::SystemTime,
 };
 
-use chancery_admin::{Failure, directories};
+use chancery_admin::{Failure, Notes, directories};
 use chancery_files::managed::{create_private_directory, replace_public};
 use chancery_supervisor::REGISTRIES;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::output::Output;
-
 /// What one program may do in one project, at one cluster.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Plan {
-    pub(super) directory: PathBuf,
+pub struct Plan {
+    pub directory: PathBuf,
     /// The recipe's name.
-    pub(super) program: String,
-    pub(super) profile: PathBuf,
+    pub(crate) program: String,
+    pub(crate) profile: PathBuf,
     /// The person for whom the agent runs. The plan then grants nothing.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(super) person: Option<String>,
+    pub(crate) person: Option<String>,
     /// The agent's name.
-    pub(super) agent: String,
+    pub agent: String,
     /// The repository's directory, which all of its worktrees can write to.
-    pub(super) git_directory: Option<PathBuf>,
+    pub(crate) git_directory: Option<PathBuf>,
     /// The directory's inode and creation time, by which it is recognized after a move.
-    pub(super) identity: Option<(u64, SystemTime)>,
+    pub(crate) identity: Option<(u64, SystemTime)>,
     /// The project's remote at the time, as `HOST/OWNER/NAME`.
-    pub(super) remote: Option<String>,
-    pub(super) recipe_digest: String,
-    pub(super) choices: Choices,
+    pub(crate) remote: Option<String>,
+    pub(crate) recipe_digest: String,
+    pub choices: Choices,
     /// Empty for a subscription.
-    pub(super) models: Vec<Grant>,
-    pub(super) repository: Option<Grant>,
+    pub(crate) models: Vec<Grant>,
+    pub(crate) repository: Option<Grant>,
     /// The hosts besides the registries.
-    pub(super) hosts: Vec<String>,
+    pub(crate) hosts: Vec<String>,
     /// For each connection with a key from the environment: its revision then, and the key's digest.
-    pub(super) keys: BTreeMap<String, (u64, String)>,
+    pub(crate) keys: BTreeMap<String, (u64, String)>,
     /// Whether the set-up has finished.
-    pub(super) is_complete: bool,
+    pub(crate) is_complete: bool,
 }
 
 /// The options that later runs remember.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct Choices {
-    pub(super) model: ModelChoice,
-    pub(super) repository: RepositoryChoice,
-    pub(super) has_no_registries: bool,
-    pub(super) records_command: bool,
+pub struct Choices {
+    pub(crate) model: ModelChoice,
+    pub(crate) repository: RepositoryChoice,
+    pub(crate) has_no_registries: bool,
+    pub records_command: bool,
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) enum ModelChoice {
+pub(crate) enum ModelChoice {
     #[default]
     Automatic,
     Subscription,
@@ -67,7 +65,7 @@ pub(super) enum ModelChoice {
 }
 
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-pub(super) enum RepositoryChoice {
+pub(crate) enum RepositoryChoice {
     #[default]
     Remote,
     Nothing,
@@ -75,9 +73,9 @@ pub(super) enum RepositoryChoice {
 }
 
 #[derive(Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Grant {
-    pub(super) connection: String,
-    pub(super) rules: String,
+pub(crate) struct Grant {
+    pub(crate) connection: String,
+    pub(crate) rules: String,
 }
 
 impl fmt::Display for Grant {
@@ -86,7 +84,7 @@ impl fmt::Display for Grant {
     }
 }
 
-pub(super) fn digest(text: &str) -> String {
+pub(crate) fn digest(text: &str) -> String {
     hex::encode(Sha256::digest(text))
 }
 
@@ -98,30 +96,30 @@ fn directory() -> Result<PathBuf, Failure> {
 }
 
 impl Plan {
-    pub(super) fn grants(&self) -> impl Iterator<Item = &Grant> {
+    pub(crate) fn grants(&self) -> impl Iterator<Item = &Grant> {
         self.models.iter().chain(&self.repository)
     }
 
-    pub(super) fn is_subscription(&self) -> bool {
+    pub fn is_subscription(&self) -> bool {
         match self.person {
             Some(_) => self.choices.model == ModelChoice::Subscription,
             None => self.models.is_empty(),
         }
     }
 
-    pub(super) fn registries(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn registries(&self) -> impl Iterator<Item = &str> {
         let all = REGISTRIES.iter().map(|it| it.0);
         all.filter(|_| !self.choices.has_no_registries)
     }
 
-    pub(super) fn all_hosts(&self) -> impl Iterator<Item = &str> {
+    pub fn all_hosts(&self) -> impl Iterator<Item = &str> {
         self.hosts
             .iter()
             .map(String::as_str)
             .chain(self.registries())
     }
 
-    pub(super) fn load_all() -> Result<Vec<Self>, Failure> {
+    pub(crate) fn load_all() -> Result<Vec<Self>, Failure> {
         let entries = directory()?.read_dir().into_iter().flatten().flatten();
         let files = entries.map(|it| it.path());
         let load = |file: PathBuf| {
@@ -138,7 +136,7 @@ impl Plan {
             .collect()
     }
 
-    pub(super) fn save(&self) -> Result<(), Failure> {
+    pub(crate) fn save(&self) -> Result<(), Failure> {
         let key = serde_json::to_string(&(&self.directory, &self.program, &self.profile));
         let key = digest(&key.map_err(Failure::local)?);
         let name = (self.person.as_ref()).map_or_else(
@@ -151,12 +149,12 @@ impl Plan {
     }
 
     /// Lets one command at a time make a plan.
-    pub(super) fn lock(output: Output) -> Result<File, Failure> {
+    pub(crate) fn lock(notes: Notes) -> Result<File, Failure> {
         let directory = directory()?;
         create_private_directory(&directory)?;
         let file = File::create(directory.join("lock")).map_err(Failure::local)?;
         if file.try_lock().is_err() {
-            output.note("waiting for another `chancery run`, which is showing its plan");
+            notes.note("waiting for another `chancery run`, which is showing its plan");
             file.lock().map_err(Failure::local)?;
         }
         Ok(file)

@@ -1,7 +1,7 @@
 //! Carries out a confirmed proposal with the ordinary operator actions. Repeating it is harmless.
 
 use chancery_admin::{
-    ClusterAccess, Failure, Kind, Reporter, Warning,
+    ClusterAccess, Failure, Kind, Notes, Reporter, Warning,
     actions::{
         allow::{Allow, IfNew, register},
         budget::SetBudget,
@@ -15,18 +15,17 @@ use chancery_admin::{
 use chancery_devcluster::personal;
 use chancery_supervisor::recipe::Recipe;
 
-use super::{
+use crate::{
     Request,
     plan::{Plan, digest},
     proposal::{Import, Proposal},
     state::budget_key,
 };
-use crate::output::Output;
 
 const REASON: &str = "chancery run";
 
 /// Passes on only those warnings that concern the user of `chancery run`.
-struct Warnings(Output);
+struct Warnings(Notes);
 
 impl Reporter for Warnings {
     fn note(&self, _: &str) {}
@@ -38,7 +37,7 @@ impl Reporter for Warnings {
     fn warn(&self, cause: Warning, text: &str) {
         // Nobody expects a budget for models to cover the repository.
         if cause != Warning::NotCovered {
-            self.0.notes().warn(cause, text);
+            self.0.warn(cause, text);
         }
     }
 }
@@ -51,10 +50,10 @@ fn until_committed() -> WriteOptions {
     write
 }
 
-pub(super) async fn apply(
+pub(crate) async fn apply(
     request: &Request<'_>,
     proposal: Proposal,
-    output: Output,
+    notes: Notes,
 ) -> Result<Plan, Failure> {
     let mut plan = proposal.plan;
     if request.cluster.client.is_none() {
@@ -63,7 +62,7 @@ pub(super) async fn apply(
     let access = request.cluster.access();
     let client = access.client()?;
     plan.profile = (access.profile().unwrap_or_default().canonicalize()).map_err(Failure::local)?;
-    let (agent, warnings) = (plan.agent.clone(), &Warnings(output));
+    let (agent, warnings) = (plan.agent.clone(), &Warnings(notes));
     let id = agent_id(&client, &agent).await?;
     let previous = request.previous().filter(|_| proposal.is_registered);
     let held = Vec::from_iter(previous.into_iter().flat_map(Plan::grants));
@@ -94,7 +93,7 @@ pub(super) async fn apply(
     // The budget comes before the grants, so that a failure leaves no unlimited agent. Setting it also
     // gives a new connection its prices.
     let has_new_model = plan.models.iter().any(|it| !held.contains(&it));
-    let is_repeated = request.args.review || previous.is_some_and(|it| !it.is_complete);
+    let is_repeated = request.options.review || previous.is_some_and(|it| !it.is_complete);
     if let Some(budget) = proposal.budget
         && (has_new_model || is_repeated || Some(budget) != proposal.previous_budget)
     {
@@ -132,7 +131,7 @@ pub(super) async fn apply(
     plan.is_complete = true;
     plan.save()?;
     if previous.is_none() {
-        output.note(&format!(
+        notes.note(&format!(
             "To watch it, run `chancery console`. To stop it, run `chancery stop {agent}`."
         ));
     }

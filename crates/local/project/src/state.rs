@@ -18,27 +18,27 @@ use chancery_devcluster::personal;
 use chancery_signin::login::person::is_person;
 use chancery_supervisor::{logged_in, outside};
 
-use super::project::GITHUB;
+use crate::directory::GITHUB;
 
 /// The key of an agent's daily budget for all models.
-pub(super) fn budget_key(agent: String) -> Result<api::BudgetKey, Failure> {
+pub(crate) fn budget_key(agent: String) -> Result<api::BudgetKey, Failure> {
     let measure: Measure = "usd/day".parse().map_err(Failure::local)?;
     Ok(measure.key(Subject::Agent(agent), ALL_CONNECTIONS))
 }
 
-pub(super) struct ClusterState {
+pub(crate) struct ClusterState {
     /// The profile's real path.
-    pub(super) profile: PathBuf,
+    pub(crate) profile: PathBuf,
     /// `None` until the personal cluster is created.
-    pub(super) client: Option<Client>,
-    pub(super) registry: Registry,
+    pub(crate) client: Option<Client>,
+    pub(crate) registry: Registry,
     /// The person who is logged in. They cannot read the registry.
-    pub(super) person: Option<api::Person>,
+    pub(crate) person: Option<api::Person>,
 }
 
 impl ClusterState {
     /// Starts the personal cluster, if it exists and is the one to use.
-    pub(super) async fn read(given: Option<PathBuf>) -> Result<Self, Failure> {
+    pub(crate) async fn read(given: Option<PathBuf>) -> Result<Self, Failure> {
         let mut state = Self {
             profile: PathBuf::new(),
             client: None,
@@ -79,25 +79,25 @@ impl ClusterState {
         Ok(state)
     }
 
-    pub(super) fn access(&self) -> ClusterAccess {
+    pub(crate) fn access(&self) -> ClusterAccess {
         let profile = self.client.as_ref().map(|_| self.profile.clone());
         ClusterAccess::new(profile, Vec::new(), None, None, None)
     }
 
     /// Whether the cluster is the user's alone, so that it may hold the user's own keys.
-    pub(super) fn is_private(&self) -> bool {
+    pub(crate) fn is_private(&self) -> bool {
         self.client.is_none() || chancery_devcluster::directory_of(&self.profile).is_some()
     }
 
     /// The connection for a host, preferably the one called `name`.
-    pub(super) fn connection_for(&self, host: &str, name: &str) -> Option<&api::ConnectionSpec> {
+    pub(crate) fn connection_for(&self, host: &str, name: &str) -> Option<&api::ConnectionSpec> {
         let specs = self.registry.specs();
         let specs = specs.filter(|it| hosts_of(it).iter().any(|it| it == host));
         specs.min_by_key(|it| it.name != name)
     }
 
     /// The hosts whose repositories can be granted.
-    pub(super) fn git_hosts(&self) -> Vec<String> {
+    pub(crate) fn git_hosts(&self) -> Vec<String> {
         let specs = self.registry.specs();
         let hosts = specs
             .filter(|it| api_kind(it) == ApiKind::GitHub)
@@ -105,7 +105,7 @@ impl ClusterState {
         hosts.chain([GITHUB.to_owned()]).collect()
     }
 
-    pub(super) async fn has_agent(&self, name: &str) -> Result<bool, Failure> {
+    pub(crate) async fn has_agent(&self, name: &str) -> Result<bool, Failure> {
         let Some(client) = &self.client else {
             return Ok(false);
         };
@@ -114,7 +114,7 @@ impl ClusterState {
     }
 
     /// The agent's daily budget for all models, in nanodollars.
-    pub(super) async fn budget_of(&self, name: &str) -> Result<Option<u64>, Failure> {
+    pub(crate) async fn budget_of(&self, name: &str) -> Result<Option<u64>, Failure> {
         let Some(client) = &self.client else {
             return Ok(None);
         };

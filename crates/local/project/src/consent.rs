@@ -3,36 +3,35 @@
 use std::{
     env,
     fs::File,
-    io::{self, BufRead, BufReader, IsTerminal, Write},
+    io::{BufRead, BufReader, Write},
     path::{Path, PathBuf},
 };
 
-use chancery_admin::{Failure, connection::definition::host_of, plain::plain};
+use chancery_admin::{Failure, Notes, connection::definition::host_of, plain::plain};
 use chancery_budget::Unit;
 use chancery_machine::stderr;
 use rustix::termios::{QueueSelector, tcflush};
 
-use super::{
+use crate::{
     Request,
     plan::{Grant, Plan, RepositoryChoice},
     proposal::Proposal,
 };
-use crate::output::Output;
 
-pub(super) fn confirm(
+pub(crate) fn confirm(
     request: &Request<'_>,
     proposal: &Proposal,
-    output: Output,
+    notes: Notes,
 ) -> Result<(), Failure> {
     let doubt = suspicion(request, &proposal.plan).or_else(|| widening(request, proposal));
-    if doubt.is_none() && request.confirmed().is_some() && !request.args.review {
+    if doubt.is_none() && request.confirmed().is_some() && !request.options.review {
         return Ok(());
     }
-    output.note(&describe(request, proposal));
+    notes.note(&describe(request, proposal));
     let terminal = File::options().read(true).write(true).open("/dev/tty").ok();
-    let terminal = terminal.filter(|_| io::stderr().is_terminal() && !output.is_json());
+    let terminal = terminal.filter(|_| request.options.may_ask);
     let again = "run the command on a terminal, without --yes, and check the plan";
-    let mut terminal = match (doubt, request.args.yes, terminal) {
+    let mut terminal = match (doubt, request.options.yes, terminal) {
         (None, true, _) => return Ok(()),
         (None, false, None) => {
             return Err(Failure::usage(
@@ -46,10 +45,11 @@ pub(super) fn confirm(
         (doubt, false, Some(terminal)) => {
             doubt
                 .iter()
-                .for_each(|it| output.note(&format!("Note: {it}.")));
+                .for_each(|it| notes.note(&format!("Note: {it}.")));
             terminal
         }
     };
+
     stderr::flush();
     // What was typed earlier, or what a program made the terminal send, is no answer.
     let _ = tcflush(&terminal, QueueSelector::IFlush);
@@ -131,11 +131,11 @@ fn widening(request: &Request<'_>, proposal: &Proposal) -> Option<String> {
     for (applies, what) in [
         (is_raised, "a higher budget"),
         (
-            previous.agent != plan.agent && request.args.agent.is_none(),
+            previous.agent != plan.agent && request.options.agent.is_none(),
             "another agent",
         ),
         (
-            request.args.review,
+            request.options.review,
             "any of its grants that were removed since",
         ),
         (

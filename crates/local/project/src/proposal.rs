@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, env, os::unix::fs::MetadataExt};
 
 use chancery_admin::{
-    Failure,
+    Failure, Notes,
     caller::who_am_i,
     connection::definition::{Definition, hosts_of, presets},
     grant::Grant as GrantText,
@@ -12,12 +12,11 @@ use chancery_client::{Client, api};
 use chancery_supervisor::outside::first_line;
 use zeroize::Zeroizing;
 
-use super::{
+use crate::{
     Request,
+    directory::GITHUB,
     plan::{Grant, ModelChoice, Plan, RepositoryChoice, digest},
-    project::GITHUB,
 };
-use crate::output::Output;
 
 /// Ten dollars.
 const DEFAULT_BUDGET: u64 = 10_000_000_000;
@@ -26,30 +25,30 @@ const ANY_MODEL: &str = "tool=@models(model~*)";
 /// A subscription's token, which Anthropic's terms forbid others to store.
 const SUBSCRIPTION_TOKEN: &str = "sk-ant-oat";
 
-pub(super) struct Proposal {
-    pub(super) plan: Plan,
+pub(crate) struct Proposal {
+    pub(crate) plan: Plan,
     /// The connections to add, by their presets' name.
-    pub(super) imports: BTreeMap<String, Import>,
+    pub(crate) imports: BTreeMap<String, Import>,
     /// Whether the cluster already has the agent.
-    pub(super) is_registered: bool,
+    pub(crate) is_registered: bool,
     /// The daily budget in nanodollars, if the agent needs one.
-    pub(super) budget: Option<u64>,
-    pub(super) previous_budget: Option<u64>,
+    pub(crate) budget: Option<u64>,
+    pub(crate) previous_budget: Option<u64>,
     /// The repository's `HOST/OWNER/NAME`, or why there is none.
-    pub(super) repository: Result<String, String>,
+    pub(crate) repository: Result<String, String>,
 }
 
 /// A key of the user's.
-pub(super) struct Import {
-    pub(super) spec: api::ConnectionSpec,
-    pub(super) host: String,
+pub(crate) struct Import {
+    pub(crate) spec: api::ConnectionSpec,
+    pub(crate) host: String,
     /// Where it was found, for the user.
-    pub(super) source: String,
-    pub(super) key: Zeroizing<String>,
+    pub(crate) source: String,
+    pub(crate) key: Zeroizing<String>,
 }
 
 impl Proposal {
-    pub(super) async fn make(request: &Request<'_>) -> Result<Self, Failure> {
+    pub(crate) async fn make(request: &Request<'_>) -> Result<Self, Failure> {
         let (previous, cluster, recipe) = (request.previous(), &request.cluster, &request.recipe);
         if let Some(client) = &cluster.client {
             check_role(client).await?;
@@ -58,7 +57,7 @@ impl Proposal {
             Some(plan) => plan.agent.clone(),
             None => unused_name(request).await?,
         };
-        let choices = request.args.choices(previous);
+        let choices = request.options.choices(previous);
         let metadata = request.project.directory.metadata().ok();
         let mut proposal = Self {
             is_registered: cluster.has_agent(&agent).await?,
@@ -109,7 +108,7 @@ impl Proposal {
         let (recipe, program) = (&request.recipe, &request.recipe.name);
         // A key in the environment is often there for something else.
         let was_paid = request.previous().is_some_and(|it| !it.models.is_empty());
-        let is_signed_in = recipe.is_signed_in() && (!was_paid || request.args.review);
+        let is_signed_in = recipe.is_signed_in() && (!was_paid || request.options.review);
         let (names, is_named) = match self.plan.choices.model.clone() {
             ModelChoice::Apis(names) => (names, true),
             ModelChoice::Automatic if !is_signed_in => {
@@ -122,7 +121,7 @@ impl Proposal {
                     ))
                     .next("use an API key, or add `[subscription]` to your own recipe")
                 })?;
-                if request.args.budget.is_some() {
+                if request.options.budget.is_some() {
                     return Err(Failure::usage("a budget cannot limit your subscription")
                         .next("omit --budget, or choose an API key with --model-api"));
                 }
@@ -156,7 +155,7 @@ impl Proposal {
             );
         }
         self.budget =
-            Some((request.args.budget.or(self.previous_budget)).unwrap_or(DEFAULT_BUDGET));
+            Some((request.options.budget.or(self.previous_budget)).unwrap_or(DEFAULT_BUDGET));
         Ok(())
     }
 
@@ -246,7 +245,7 @@ impl Proposal {
 
 impl Request<'_> {
     /// Warns if the user's environment sends model calls to another server than the plan does.
-    pub(super) fn report_base_urls(&self, plan: &Plan, output: Output) {
+    pub(crate) fn report_base_urls(&self, plan: &Plan, notes: Notes) {
         for name in plan.models.iter().map(|it| &it.connection) {
             let hosts = self
                 .cluster
@@ -257,7 +256,7 @@ impl Request<'_> {
             if let Some(host) = hosts.first()
                 && let Some(variable) = other_base_url(name, host)
             {
-                output.note_always(&format!(
+                notes.note_always(&format!(
                     "warning: {variable} does not apply, so model calls go to {host}. For another server, \
                      add a connection, and name it with --model-api"
                 ));
@@ -266,7 +265,7 @@ impl Request<'_> {
     }
 
     /// Says where an unchanged plan lags behind the user's environment or this release's recipe.
-    pub(super) fn report_drift(&self, plan: &Plan, output: Output) {
+    pub(crate) fn report_drift(&self, plan: &Plan, notes: Notes) {
         for (name, (revision, stored)) in &plan.keys {
             let connection = self.cluster.registry.find(name);
             let spec = (connection.filter(|it| it.changed_revision == *revision))
@@ -274,7 +273,7 @@ impl Request<'_> {
             if let Some((variable, key)) = spec.and_then(|it| key_in_environment(&it.key_variables))
                 && digest(&key) != *stored
             {
-                output.note_always(&format!(
+                notes.note_always(&format!(
                     "{variable} differs from the stored key, which this run uses. To replace that, run: \
                      printenv {variable} | chancery connection rotate {name} --secret-file -"
                 ));
@@ -286,7 +285,7 @@ impl Request<'_> {
         if plan.models.iter().any(is_old)
             || self.recipe.hosts.iter().any(|it| !plan.hosts.contains(it))
         {
-            output.note_always(&format!(
+            notes.note_always(&format!(
                 "this release has a newer recipe. To see its plan, run: chancery run --review {}",
                 plan.program
             ));

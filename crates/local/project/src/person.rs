@@ -1,29 +1,27 @@
 //! The plan of a person, who runs an agent that an operator has registered. It grants nothing, and
 //! confirms only the project's directory and the hosts.
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, Notes};
 use chancery_client::api;
 use chancery_supervisor::check_isolation;
 
-use super::{
-    Request,
+use crate::{
+    Request, consent,
     plan::{ModelChoice, Plan, RepositoryChoice},
     proposal::Proposal,
-    question,
 };
-use crate::output::Output;
 
-pub(super) fn plan(
+pub(crate) fn plan(
     request: &mut Request<'_>,
     person: &api::Person,
-    output: Output,
+    notes: Notes,
 ) -> Result<Plan, Failure> {
     let plan = draft(request, person)?;
-    if request.previous() == Some(&plan) && !request.args.review {
+    if request.previous() == Some(&plan) && !request.options.review {
         return Ok(plan);
     }
     check_isolation()?;
-    let _lock = Plan::lock(output)?;
+    let _lock = Plan::lock(notes)?;
     // Another terminal may have confirmed a plan meanwhile.
     request.plans = Plan::load_all()?;
     let proposal = Proposal {
@@ -34,15 +32,19 @@ pub(super) fn plan(
         previous_budget: None,
         repository: Err(String::new()),
     };
-    question::confirm(request, &proposal, output)?;
+    consent::confirm(request, &proposal, notes)?;
     proposal.plan.save()?;
     Ok(proposal.plan)
 }
 
 /// The plan that the options and the previous plan call for.
 fn draft(request: &Request<'_>, person: &api::Person) -> Result<Plan, Failure> {
-    let (args, recipe, previous) = (request.args, &request.recipe, request.previous());
-    if !args.model_apis.is_empty() || args.budget.is_some() || args.repo.is_some() || args.no_repo {
+    let (options, recipe, previous) = (request.options, &request.recipe, request.previous());
+    if !options.model_apis.is_empty()
+        || options.budget.is_some()
+        || options.repo.is_some()
+        || options.no_repo
+    {
         return Err(Failure::usage(
             "--model-api, --budget, --repo and --no-repo change an agent, which a person cannot do",
         )
@@ -56,7 +58,7 @@ fn draft(request: &Request<'_>, person: &api::Person) -> Result<Plan, Failure> {
         agent: choose_agent(request, person)?,
         git_directory: request.project.git_directory.clone(),
         recipe_digest: recipe.digest.clone(),
-        choices: args.choices(previous),
+        choices: options.choices(previous),
         hosts: recipe.hosts.clone(),
         is_complete: true,
         ..Plan::default()
@@ -81,7 +83,7 @@ fn choose_agent(request: &Request<'_>, person: &api::Person) -> Result<String, F
     let names = Vec::from_iter(person.agents.iter().map(|it| path(it)));
     let listed = |name: &String| names.contains(name).then(|| name.clone());
     let choices = format!("give --agent with one of these names: {}", names.join(", "));
-    match (&request.args.agent, names.as_slice()) {
+    match (&request.options.agent, names.as_slice()) {
         (_, []) => Err(Failure::refused(format_args!("{} may run no agent", person.id)).next(format_args!(
             "ask an admin to add `agent=NAME` to your rule at the identity provider `{}`. If the rule \
              has changed since you logged in, run `chancery login`",
