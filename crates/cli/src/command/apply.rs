@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use chancery_admin::{
     Failure, connection::confirmed, evidence::Evidence, plain::plain, time::Moment,
 };
-use chancery_reconciler::{Plan, Unconfirmed};
+use chancery_reconciler::{ChangeSet, Unconfirmed};
 use clap::Args;
 
 use crate::{
@@ -128,7 +128,7 @@ const COLUMNS: [Column; 4] = [
 
 pub async fn diff(args: &DiffArgs, output: Output) -> Result<(), Failure> {
     let client = args.files.cluster.client()?;
-    let mut plan = Plan::compute(&client, &args.files.path, output.notes()).await?;
+    let mut plan = ChangeSet::compute(&client, &args.files.path, output.notes()).await?;
     let replayed = plan.replay(&client, args.since).await;
     show(&plan, output)?;
     match replayed {
@@ -152,7 +152,7 @@ pub async fn diff(args: &DiffArgs, output: Output) -> Result<(), Failure> {
 
 pub async fn apply(args: &ApplyArgs, output: Output) -> Result<(), Failure> {
     let client = args.files.cluster.client()?;
-    let plan = Plan::compute(&client, &args.files.path, output.notes()).await?;
+    let plan = ChangeSet::compute(&client, &args.files.path, output.notes()).await?;
     show(&plan, output)?;
     plan.check_confirmed(args.remove, &args.allowed_keys)
         .map_err(needs_confirmation)?;
@@ -185,7 +185,7 @@ fn needs_confirmation(change: Unconfirmed) -> Failure {
     }
 }
 
-fn show(plan: &Plan, output: Output) -> Result<(), Failure> {
+fn show(plan: &ChangeSet, output: Output) -> Result<(), Failure> {
     let mut views: Vec<_> = plan.changes().cloned().collect();
     if views.is_empty() && !output.is_json() {
         output.note("no changes: the cluster matches the files");
@@ -204,7 +204,7 @@ fn show(plan: &Plan, output: Output) -> Result<(), Failure> {
 }
 
 /// Writes notes, so that standard output has only the changes.
-fn show_affected(plan: &Plan, evidence: &Evidence, output: Output) {
+fn show_affected(plan: &ChangeSet, evidence: &Evidence, output: Output) {
     if evidence.calls.is_empty() {
         output.note("\nno recorded call concerns these changes");
     } else {

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use crate::Plan;
+use crate::ChangeSet;
 
 /// The largest number of removals that needs no confirmation.
 const MAX_UNCONFIRMED_REMOVALS: usize = 3;
@@ -31,7 +31,7 @@ pub enum Unconfirmed {
 }
 
 pub(crate) fn check(
-    plan: &Plan,
+    plan: &ChangeSet,
     confirmed_removals: Option<usize>,
     allowed_keys: &[String],
 ) -> Result<(), Unconfirmed> {

@@ -1,7 +1,7 @@
 //! The reconciler behind `chancery apply` and `chancery diff`.
 //!
-//! [`Plan::compute`] compares TOML files with a cluster's registry. The caller shows the changes,
-//! checks them, and then calls [`Plan::dry_run`] or [`Plan::apply`].
+//! [`ChangeSet::compute`] compares TOML files with a cluster's registry. The caller shows the changes,
+//! checks them, and then calls [`ChangeSet::dry_run`] or [`ChangeSet::apply`].
 
 #![forbid(unsafe_code)]
 
@@ -50,7 +50,7 @@ pub use self::{
 const MAX_NOTES: usize = 10;
 
 /// The changes that make a registry match the files, in the order in which they are applied.
-pub struct Plan {
+pub struct ChangeSet {
     planned: Vec<Planned>,
     found: Registered,
     /// Whether the files list no agent for an owner in `complete.agents-of`. That usually means that
@@ -60,7 +60,7 @@ pub struct Plan {
     priced: Vec<String>,
 }
 
-impl Plan {
+impl ChangeSet {
     /// Compares the file or directory at `path` with the registry. Changes nothing.
     pub async fn compute(client: &Client, path: &Path, notes: Notes) -> Result<Self, Failure> {
         let mut desired = with_full_ids(files::read(path)?, client).await?;

@@ -8,7 +8,7 @@ use std::{
 use chancery_admin::{
     Failure,
     connection::{Registry, operations::Catalog},
-    evidence::{Enforcer, Evidence, Proposal, covers, is_active, propose},
+    evidence::{Enforcer, Evidence, ProposedGrants, covers, is_active, propose},
     grant::audience,
     plain::{plain, plain_json},
     time::instant,
@@ -114,8 +114,8 @@ fn narrow(
     evidence: &Evidence,
     uses: &[api::AgentUse],
     since: u64,
-) -> Result<Proposal, Failure> {
-    let (mut all, now) = (Proposal::default(), now());
+) -> Result<ProposedGrants, Failure> {
+    let (mut all, now) = (ProposedGrants::default(), now());
     // Neither a certificate's name nor a grant that begins later can have calls.
     let (kept, reviewed): (Vec<_>, Vec<_>) = grants
         .iter()

@@ -107,6 +107,7 @@ fn actors(claims: &Value) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use base64::Engine as _;
     use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
     use super::*;

@@ -13,7 +13,7 @@ use chancery_connection::digest;
 
 pub use self::{
     call::RecordedCall,
-    proposal::{Proposal, propose},
+    proposal::{ProposedGrants, propose},
     replay::{Enforcer, Verdict, covers, is_active},
 };
 use crate::{Failure, time::Moment};

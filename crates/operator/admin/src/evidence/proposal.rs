@@ -27,15 +27,19 @@ const MAX_PARTS: usize = 8;
 
 /// Grants, and the ways in which they allow more than was recorded.
 #[derive(Debug, Default)]
-pub struct Proposal {
+pub struct ProposedGrants {
     pub grants: Vec<api::Grant>,
     pub warnings: BTreeSet<String>,
 }
 
 /// Narrows the grants for one connection to the calls that they allow.
-pub fn propose(enforcer: &Enforcer, grants: &[api::Grant], calls: &[&RecordedCall]) -> Proposal {
+pub fn propose(
+    enforcer: &Enforcer,
+    grants: &[api::Grant],
+    calls: &[&RecordedCall],
+) -> ProposedGrants {
     let mut assigned = vec![Vec::new(); grants.len()];
-    let mut proposal = Proposal::default();
+    let mut proposal = ProposedGrants::default();
     for &call in calls {
         // The agent chose the name, which a rule would take for a wildcard.
         if matches!(enforcer, Enforcer::Mcp)
