@@ -75,8 +75,7 @@ impl<'a> Cluster<'a> {
         }
         for number in 2..=count {
             if number > existing {
-                let added = self.add(number, ports.of_node(number)?).await;
-                added.map_err(|it| self.not_added(&it))?;
+                self.add(number, ports.of_node(number)?).await?;
                 self.start(number)?;
             }
             // The bundle stays until the node is a voter, so that an interrupted start continues here.
@@ -200,7 +199,8 @@ impl<'a> Cluster<'a> {
             let ca = self.directory.path.join("ca");
             let (names, access) = (["127.0.0.1".parse()?, "localhost".parse()?], self.access());
             let draft = Draft::new(&request, &names, &ca, Some(bundle.clone()), &access)?;
-            add_node(&access, &draft, &WriteRequest::step("")?, false, &Silent).await?;
+            let added = add_node(&access, &draft, &WriteRequest::step("")?, false, &Silent).await;
+            added.map_err(|it| self.not_added(&it))?;
         }
         install(&node, &bundle, SystemTime::now()).map(drop)
     }
@@ -210,7 +210,7 @@ impl<'a> Cluster<'a> {
     }
 
     fn not_added(&self, failure: &Failure) -> Failure {
-        Failure::local(format_args!("cannot add a node: {failure}")).next(format_args!(
+        Failure::local(format_args!("cannot add a node: {}", failure.to_line())).next(format_args!(
             "read the logs in `{}`, and run the same command again",
             self.directory.path.display()
         ))
