@@ -131,6 +131,10 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         grace_period: GRACE_PERIOD,
         json_errors: output.is_json(),
     };
-    let ended = chancery_supervisor::run(&options, output.notes()).await;
-    exit_like(ended.map_err(|it| with_resume_advice(it.into(), &plan))?)
+    match chancery_supervisor::run(&options, output.notes()).await {
+        Ok(status) => exit_like(status),
+        Err(error) => {
+            Err(with_resume_advice(error.into(), &plan, &options.enrolment.cluster).await)
+        }
+    }
 }

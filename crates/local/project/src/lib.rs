@@ -22,7 +22,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_admin::{ClusterAccess, Failure, Notes};
+use chancery_admin::{ClusterAccess, Failure, Notes, agent::get_agent};
+use chancery_client::api::subject::Subject;
 use chancery_supervisor::{
     check_isolation, outside,
     recipe::{BUILT_IN, Recipe},
@@ -248,11 +249,16 @@ async fn own_plan(request: &mut Request<'_>, notes: Notes) -> Result<Plan, Failu
 }
 
 /// The cluster's own advice is to ask somebody else, but this user has usually stopped the agent.
-pub fn with_resume_advice(failure: Failure, plan: &Plan) -> Failure {
+pub async fn with_resume_advice(failure: Failure, plan: &Plan, cluster: &ClusterAccess) -> Failure {
     let agent = &plan.agent;
+    let is_stopped = async {
+        let found = get_agent(&cluster.client().ok()?, agent, String::new()).await;
+        let mut subjects = found.ok()?.suspensions.into_iter();
+        Some(subjects.any(|it| matches!(it.subject, Some(Subject::Agent(_)))))
+    };
     match plan.person.is_none()
         && failure.reason.ends_with("_SUSPENDED")
-        && failure.message.contains(agent)
+        && is_stopped.await == Some(true)
     {
         true => failure.next(format_args!(
             "to let it run again, run `chancery resume {agent} --reason TEXT`"
