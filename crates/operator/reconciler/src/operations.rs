@@ -1,7 +1,7 @@
 //! Expands the bundles in the files' grants, and plans changes to route files.
 
 use chancery_admin::{
-    Failure, Notes, Warning,
+    Failure, Notes,
     actions::allow,
     connection::{
         Registry, bypassed_approvals, grants,
@@ -140,10 +140,7 @@ pub async fn warn_of_grants(
         let (all, mut added) = (step.grants(), step.grants().to_vec());
         added.retain(|grant| previous.is_none_or(|it| !it.contains(grant)));
         bypassed_approvals::warn_within(all, notes);
-        // A file that an earlier release accepted must still apply, so this is no error.
-        if let Err(failure) = allow::check_effective(&step.view.name, all, &added) {
-            notes.warn(Warning::BypassedLimits, &failure.message);
-        }
+
         allow::warn_of_mistakes(all, &added, notes);
     }
     bypassed_approvals::warn_across_sets(client, &agents, &sets, notes).await;

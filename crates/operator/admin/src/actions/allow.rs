@@ -42,7 +42,7 @@ impl Allow<'_> {
     pub async fn run(&self, client: &Client, notes: &dyn Reporter) -> Result<Allowed, Failure> {
         let id = agent_id(client, self.agent).await?;
         let mut grants = Vec::from_iter(self.grants.iter().map(granted));
-        grants::resolve(client, &mut grants, notes).await?;
+        grants::expand(client, &mut grants, notes).await?;
         let (agent, is_new) = match (get_agent(client, &id, String::new()).await, self.if_new) {
             (Ok(previous), _) => {
                 warn_of_bypassed_approvals(client, &previous, &grants, notes).await;
@@ -115,11 +115,7 @@ pub async fn register(
 }
 
 /// Fails if one of the `held` grants makes the conditions of an `added` one ineffective.
-pub fn check_effective(
-    holder: &str,
-    held: &[api::Grant],
-    added: &[api::Grant],
-) -> Result<(), Failure> {
+fn check_effective(holder: &str, held: &[api::Grant], added: &[api::Grant]) -> Result<(), Failure> {
     let Some(wider) = added.iter().find_map(|new| wider(held, new)) else {
         return Ok(());
     };
@@ -136,6 +132,13 @@ pub fn check_effective(
 
 /// Warns about the `added` ones among `all` the grants that an agent or a grant set will have.
 pub fn warn_of_mistakes(all: &[api::Grant], added: &[api::Grant], notes: &dyn Reporter) {
+    for (new, broader) in added.iter().filter_map(|it| Some((it, wider(all, it)?))) {
+        let [new, broader] = [new, broader].map(|it| GrantView::from(it.clone()));
+        let text = format!(
+            "the conditions of `{new}` have no effect beside the broader grant `{broader}`"
+        );
+        notes.warn(Warning::BypassedLimits, &text);
+    }
     let mut pairs = all
         .iter()
         .flat_map(|held| added.iter().flat_map(move |new| [(held, new), (new, held)]));

@@ -54,7 +54,8 @@ impl SetBudget {
             registry.get(&key.connection)?;
         }
         // A cluster with a node of an earlier release does not say which connections have prices.
-        if limit.is_some() && !registry.requirements.is_empty() {
+        let is_known = !registry.requirements.is_empty() || key.connection == ALL_CONNECTIONS;
+        if limit.is_some() && is_known {
             warn_of_coverage(key, registry.specs(), |it| registry.is_model_api(it), notes);
         }
         if rule.is_some() {
@@ -84,7 +85,8 @@ impl SetBudget {
             true => "",
             false => committed.consistency_token.as_str(),
         };
-        let gateways = delivery::wait_for_budget(client, &key.connection, awaited).await?;
+        let gateways = delivery::wait_for_budget(client, &key.connection, awaited).await;
+        let gateways = gateways.map_err(super::not_listed)?;
         Ok(BudgetSet {
             previous_limit,
             committed: delivery::qualify(committed, &gateways),
@@ -128,10 +130,10 @@ pub fn warn_of_coverage<'a>(
             );
         }
     } else if Unit::of(key) == Unit::Tokens && others.any(|it| it.name == key.connection) {
-        notes.warn(
-            Warning::Unmetered,
-            "warning: this connection is not known as a model API. Calls whose usage cannot be \
-             counted are refused",
+        let text = format!(
+            "warning: {} is not known as a model API. Calls whose usage cannot be counted are refused",
+            key.connection
         );
+        notes.warn(Warning::Unmetered, &text);
     }
 }

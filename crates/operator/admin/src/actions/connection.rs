@@ -203,12 +203,7 @@ impl<'a> Change<'a> {
             );
         }
         let changed = Registry::read(&self.client, committed.consistency_token.clone()).await;
-        let changed = changed.map_err(|_| {
-            Failure::needs_attention(
-                "the change was made, but the gateways could not be listed afterwards",
-            )
-            .next("run `chancery doctor` to check the nodes and the gateways")
-        })?;
+        let changed = changed.map_err(super::not_listed)?;
         crate::price::import_if_budgeted(&self.client, &[spec], notes).await;
         let gateways = delivery::wait(&changed, &[&spec.name]).await;
         Ok(PutView {

@@ -9,6 +9,7 @@ use chancery_credential::{Alternatives, ToolCalls, are_extended_rules};
 use super::{Registry, bypassed_approvals, definition::hosts_of, delivery, operations::Catalog};
 use crate::{
     Failure, Reporter, Warning,
+    actions::allow::warn_of_mistakes,
     grant::{audience, is_like_limit, needs_approval, sort_arguments},
     http_rule::{is_methods, is_path},
 };
@@ -24,10 +25,21 @@ pub fn connection_of(grant: &api::Grant) -> Option<&str> {
     audience(grant).strip_prefix(AUDIENCE_PREFIX)
 }
 
+/// Checks and expands all the grants that an agent or a grant set will have, and warns about them.
+pub async fn resolve(
+    client: &Client,
+    grants: &mut [api::Grant],
+    notes: &dyn Reporter,
+) -> Result<(), Failure> {
+    expand(client, grants, notes).await?;
+    warn_of_mistakes(grants, grants, notes);
+    Ok(())
+}
+
 /// Prepares grants for writing: expands their bundles, refuses those that cannot work with their
 /// connections, and warns about unknown connections and old gateways. It calls the cluster only if a
 /// grant names a connection.
-pub async fn resolve(
+pub(crate) async fn expand(
     client: &Client,
     grants: &mut [api::Grant],
     notes: &dyn Reporter,

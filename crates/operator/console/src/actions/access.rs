@@ -1,7 +1,7 @@
 //! Adds a grant and raises a budget, with the actions of the command line.
 
 use chancery_admin::{
-    Failure, Reporter,
+    Failure, Kind, Reporter,
     actions::{
         allow::{Allow, IfNew},
         budget::SetBudget,
@@ -67,6 +67,9 @@ impl Warnings {
             Ok(done) => Progress::Warning(format!("{}.{warnings}", done.trim_end_matches('.'))),
             Err(it) if it.reason == SECOND_PERSON_NEEDED => {
                 Progress::Warning(format!("{PENDING}{warnings}"))
+            }
+            Err(it) if it.kind == Kind::NeedsAttention => {
+                Progress::Warning(sentence([it.message]) + &warnings)
             }
             Err(failure) => return Err(failure.into()),
         })
