@@ -8,7 +8,7 @@ use chancery_client::api;
 use chancery_oauth::{Grant, Reply, providers};
 use chancery_outbound::fetch::Fetcher;
 use serde_json::{Map, Value, json};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep};
 use url::Url;
 
 use super::token_endpoint::{Response, TokenEndpoint};
@@ -241,23 +241,23 @@ impl Provider {
 async fn poll(device: &Reply, send: impl AsyncFn() -> Response) -> Response {
     let duration = |name| Duration::try_from_secs_f64(device.seconds(name)?).ok();
     let mut interval = duration("interval").unwrap_or(POLL_INTERVAL);
-    let polling = async {
-        loop {
-            let backoff = match send().await {
-                Ok((status, reply)) => match reply.text("error") {
-                    Some("authorization_pending") => Duration::ZERO,
-                    Some("slow_down") => POLL_INTERVAL,
-                    _ => return (status, reply),
-                },
-                // After a network error, wait at least twice the default.
-                Err(_) => (POLL_INTERVAL * 2).saturating_sub(interval),
-            };
-            interval = interval.saturating_add(backoff);
-            sleep(interval).await;
+    let (began, lifetime) = (
+        Instant::now(),
+        duration("expires_in").unwrap_or(WAIT_TIMEOUT),
+    );
+    loop {
+        let response = send().await;
+        interval = match response.as_ref().map(|it| it.1.text("error")) {
+            Ok(Some("authorization_pending")) => interval,
+            Ok(Some("slow_down")) => interval.saturating_add(POLL_INTERVAL),
+            Ok(_) => return response,
+            Err(_) => interval.max(POLL_INTERVAL * 2),
+        };
+        if interval >= lifetime.saturating_sub(began.elapsed()) {
+            return response.and(Err("the device code has expired".to_owned()));
         }
-    };
-    let lifetime = duration("expires_in").unwrap_or(WAIT_TIMEOUT);
-    (timeout(lifetime, polling).await).map_err(|_| "the device code has expired".to_owned())
+        sleep(interval).await;
+    }
 }
 
 /// The claims of an ID token, unverified.
@@ -300,7 +300,6 @@ mod tests {
     use std::cell::RefCell;
 
     use http::StatusCode;
-    use tokio::time::Instant;
 
     use super::*;
 
