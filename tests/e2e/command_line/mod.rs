@@ -25,6 +25,7 @@ mod released;
 mod renewal;
 mod revoked_credentials;
 mod saved_files;
+mod shared_actions;
 mod shell;
 mod signals;
 mod verbs;

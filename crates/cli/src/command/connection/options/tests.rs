@@ -189,3 +189,21 @@ fn mistakes_are_explained_without_quoting_a_secret() {
         assert!(!error.contains("hunter2"), "{error}");
     }
 }
+
+/// `chancery run` adds a preset's connection without these options.
+#[test]
+fn a_preset_that_needs_only_a_key_is_the_same_with_and_without_the_options() {
+    let mut compared = 0;
+    for (name, preset) in presets().unwrap() {
+        let line = Line::parse_from(["add", "--preset", &name]);
+        if let Ok(definition) = line.api.definition() {
+            assert_eq!(
+                definition.completed().spec("a"),
+                preset.connection.completed().spec("a"),
+                "{name}"
+            );
+            compared += 1;
+        }
+    }
+    assert!(compared >= 5);
+}
