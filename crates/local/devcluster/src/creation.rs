@@ -29,7 +29,6 @@ pub fn request_node(number: u16, ports: Ports, directory: &DevDirectory) -> Resu
         name: name(&format!("node-{number}"))?,
         api: loopback(ports.api).to_string(),
         peer: loopback(ports.peer).to_string(),
-
         api_listen: None,
         peer_listen: None,
         admin_listen: loopback(ports.admin),

@@ -25,6 +25,7 @@ const FIRST_STEPS: [&str; 3] = [
     "chancery agent run helper -- sh -c 'cat $CHANCERY_TOKEN_FILE'",
     "chancery stop helper",
 ];
+
 /// Once the cluster answers its operator, enables certificates for agents, starts the gateway and
 /// prints the next commands. This command runs `count` of the cluster's nodes.
 pub async fn guide(

@@ -3,7 +3,7 @@
 //! ```text
 //! project ─┐                      ┌─ unchanged ──────────────────────────┐
 //! recipe  ─┼─► the confirmed plan ┤                                      ├─► agent run --isolate
-//! options ─┘                      └─ proposal ─► question ─► set-up ─────┘
+//! options ─┘                      └─ proposal ─► consent ──► set-up ─────┘
 //! ```
 
 #![forbid(unsafe_code)]
@@ -73,6 +73,22 @@ struct Request<'a> {
     /// Every plan that the user has confirmed.
     plans: Vec<Plan>,
     cluster: ClusterState,
+}
+
+/// Returns the confirmed plan for the working directory.
+/// A new plan is first proposed, confirmed and carried out.
+pub async fn prepare(options: &PlanOptions, notes: Notes) -> Result<Prepared, Failure> {
+    let mut request = Request::read(options).await?;
+    let plan = match request.cluster.person.clone() {
+        Some(person) => person::plan(&mut request, &person, notes)?,
+        None => own_plan(&mut request, notes).await?,
+    };
+    request.report_base_urls(&plan, notes);
+    Ok(Prepared {
+        plan,
+        cluster: request.cluster.access(),
+        recipe: request.recipe,
+    })
 }
 
 impl PlanOptions {
@@ -265,20 +281,4 @@ pub async fn with_resume_advice(failure: Failure, plan: &Plan, cluster: &Cluster
         )),
         false => failure,
     }
-}
-
-/// Returns the confirmed plan for the working directory.
-/// A new plan is first proposed, confirmed and carried out.
-pub async fn prepare(options: &PlanOptions, notes: Notes) -> Result<Prepared, Failure> {
-    let mut request = Request::read(options).await?;
-    let plan = match request.cluster.person.clone() {
-        Some(person) => person::plan(&mut request, &person, notes)?,
-        None => own_plan(&mut request, notes).await?,
-    };
-    request.report_base_urls(&plan, notes);
-    Ok(Prepared {
-        plan,
-        cluster: request.cluster.access(),
-        recipe: request.recipe,
-    })
 }

@@ -37,6 +37,21 @@ const REFRESH_WAIT: Duration = Duration::from_secs(12);
 const REPLACE_WAIT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
+/// An ID token of a person.
+pub struct IdToken {
+    pub text: Zeroizing<String>,
+    /// When it was requested, by this machine's clock.
+    pub obtained_at: SystemTime,
+}
+
+/// Who starts an interactive run. The run ends when they lose their access.
+#[derive(Clone)]
+pub enum Starter {
+    Operator,
+    /// The run acts for this person.
+    Person(Arc<Login>),
+}
+
 /// The content of `person.json`.
 #[derive(Serialize, Deserialize)]
 pub struct Session {
@@ -258,27 +273,12 @@ pub fn is_person(cluster: &ClusterAccess) -> bool {
     matches!(starter(cluster), Ok(Starter::Person(_)))
 }
 
-/// An ID token of a person.
-pub struct IdToken {
-    pub text: Zeroizing<String>,
-    /// When it was requested, by this machine's clock.
-    pub obtained_at: SystemTime,
-}
-
 /// A failure that a new login resolves.
 pub fn login_required(message: impl std::fmt::Display) -> Failure {
     Failure {
         reason: reasons::LOGIN_REQUIRED.to_owned(),
         ..Failure::refused(message).next("run `chancery login`")
     }
-}
-
-/// Who starts an interactive run. The run ends when they lose their access.
-#[derive(Clone)]
-pub enum Starter {
-    Operator,
-    /// The run acts for this person.
-    Person(Arc<Login>),
 }
 
 #[cfg(test)]
