@@ -216,9 +216,13 @@ async fn one_table_of_edits_gives_the_same_results_and_warnings_in_all_three() {
             );
         }
         if new != INEFFECTIVE {
-            assert_eq!(
-                (warnings(&file.0), &file.1),
-                (warnings(&command.0), &command.1)
+            assert_eq!(file.1, command.1, "{new}");
+            let (applied, typed) = (warnings(&file.0), warnings(&command.0));
+            // `apply` may first name the budget.
+            let is_same = |(a, b): (&&str, &&str)| letters(a).ends_with(&letters(b));
+            assert!(
+                applied.len() == typed.len() && applied.iter().zip(&typed).all(is_same),
+                "{applied:?} {typed:?}"
             );
         }
     }

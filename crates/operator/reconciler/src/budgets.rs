@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_admin::{
     Failure, Notes,
-    actions::budget::warn_of_coverage,
+    actions::budget::coverage_warning,
     budget::{
         list_budgets, require_rules,
         syntax::{Measure, RULES, describe, rule_of, subject_of},
@@ -121,8 +121,9 @@ pub async fn extend(
             ..
         } = &step.change
             && warned.insert((&key.connection, Unit::of(key) == Unit::Tokens))
+            && let Some((cause, text)) = coverage_warning(key, specs.values().copied(), has_prices)
         {
-            warn_of_coverage(key, specs.values().copied(), has_prices, notes);
+            notes.warn(cause, &format!("budget {}: {text}", step.view.name));
         }
     }
     Ok(())

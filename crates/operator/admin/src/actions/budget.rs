@@ -55,8 +55,12 @@ impl SetBudget {
         }
         // A cluster with a node of an earlier release does not say which connections have prices.
         let is_known = !registry.requirements.is_empty() || key.connection == ALL_CONNECTIONS;
-        if limit.is_some() && is_known {
-            warn_of_coverage(key, registry.specs(), |it| registry.is_model_api(it), notes);
+        if limit.is_some()
+            && is_known
+            && let Some((cause, text)) =
+                coverage_warning(key, registry.specs(), |it| registry.is_model_api(it))
+        {
+            notes.warn(cause, &text);
         }
         if rule.is_some() {
             require_rules(client).await?;
@@ -106,13 +110,12 @@ async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool
     }
 }
 
-/// Warns if a budget will refuse calls whatever is left of it, or covers less than it may seem to.
-pub fn warn_of_coverage<'a>(
+/// A warning if a budget will refuse calls whatever is left of it, or covers less than it may seem to.
+pub fn coverage_warning<'a>(
     key: &api::BudgetKey,
     connections: impl Iterator<Item = &'a api::ConnectionSpec>,
     has_prices: impl Fn(&str) -> bool,
-    notes: &dyn Reporter,
-) {
+) -> Option<(Warning, String)> {
     let mut others = connections.filter(|it| !api_kind(it).is_model_api() && !has_prices(&it.name));
     if key.connection == ALL_CONNECTIONS {
         let others = Vec::from_iter(
@@ -120,20 +123,14 @@ pub fn warn_of_coverage<'a>(
                 .filter(|it| it.mcp_path.is_empty())
                 .map(|it| &*it.name),
         );
-        if !others.is_empty() {
-            notes.warn(
-                Warning::NotCovered,
-                &format!(
-                    "not covered, because they are not known as model APIs and have no prices: {}",
-                    others.join(", ")
-                ),
-            );
-        }
-    } else if Unit::of(key) == Unit::Tokens && others.any(|it| it.name == key.connection) {
         let text = format!(
-            "warning: {} is not known as a model API. Calls whose usage cannot be counted are refused",
-            key.connection
+            "not covered, because they are not known as model APIs and have no prices: {}",
+            others.join(", ")
         );
-        notes.warn(Warning::Unmetered, &text);
+        return (!others.is_empty()).then_some((Warning::NotCovered, text));
     }
+    let text = "warning: this connection is not known as a model API. Calls whose usage cannot be \
+                counted are refused";
+    (Unit::of(key) == Unit::Tokens && others.any(|it| it.name == key.connection))
+        .then(|| (Warning::Unmetered, text.to_owned()))
 }
