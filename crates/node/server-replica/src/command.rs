@@ -48,6 +48,17 @@ impl Replica {
             .await
     }
 
+    /// Like [`Self::command`], but returns only the `committed` field of the response.
+    pub async fn commit(
+        &self,
+        caller: &Caller,
+        meta: Option<api::CommandMeta>,
+        command: Command,
+    ) -> Result<Option<api::Committed>, Status> {
+        let done = self.command(caller, meta, command).await?;
+        Ok(Some(self.committed(&done)))
+    }
+
     /// Like [`Self::command`], for a caller that authenticated as `actor` within the request
     /// itself.
     pub async fn command_of(

@@ -48,24 +48,20 @@ impl FindingService for Findings {
         &self,
         request: Request<api::CloseFindingRequest>,
     ) -> Result<Response<api::CloseFindingResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::CloseFinding {
             number: Revision(message.number),
             safe: message.safe,
         };
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::CloseFindingResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::CloseFindingResponse { committed }))
     }
 
     async fn slow(
         &self,
         request: Request<api::SlowAgentRequest>,
     ) -> Result<Response<api::SlowAgentResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let agent: SpiffeId = parse::field("agent", &message.agent)?;
         let lasts = match message.lasts {
             Some(lasts) => {
@@ -83,11 +79,8 @@ impl FindingService for Findings {
             lasts_ms: u64::try_from(lasts.as_millis()).unwrap_or(u64::MAX),
         };
         let command = Command::SlowAgent { agent, slow };
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::SlowAgentResponse {
-            committed: Some(self.replica.committed(&done)),
-            tokens,
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::SlowAgentResponse { committed, tokens }))
     }
 }
 

@@ -34,11 +34,8 @@ impl BudgetService for Budgets {
     ) -> Result<Response<api::PutBudgetResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
-        let done = self
-            .replica
-            .command(&caller, meta, read_put(message)?)
-            .await?;
-        let committed = Some(self.replica.committed(&done));
+        let command = read_put(message)?;
+        let committed = self.replica.commit(&caller, meta, command).await?;
         Ok(Response::new(api::PutBudgetResponse { committed }))
     }
 
@@ -48,8 +45,7 @@ impl BudgetService for Budgets {
     ) -> Result<Response<api::RemoveBudgetResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::RemoveBudget(read_key(parse::required("key", message.key)?)?);
-        let done = self.replica.command(&caller, message.meta, command).await?;
-        let committed = Some(self.replica.committed(&done));
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
         Ok(Response::new(api::RemoveBudgetResponse { committed }))
     }
 

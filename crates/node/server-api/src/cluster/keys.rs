@@ -42,12 +42,11 @@ impl KeyService for Keys {
         &self,
         request: Request<api::RotateRequest>,
     ) -> Result<Response<api::RotateResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::OpenEpoch {
             emergency: message.emergency,
         };
-        let done = self.replica.command(&caller, meta, command).await?;
+        let done = self.replica.command(&caller, message.meta, command).await?;
         let epoch = match done.answer {
             Answer::Epoch(EpochNumber(number)) => number,
             _ => 0,
@@ -69,14 +68,13 @@ impl KeyService for Keys {
         &self,
         request: Request<api::RevokeKeyRequest>,
     ) -> Result<Response<api::RevokeKeyResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = match parse::required("keys", message.keys)? {
             Which::Issuer(number) => Command::RevokeIssuer(IssuerNumber(number)),
             Which::Epoch(number) => Command::RevokeEpoch(EpochNumber(number)),
             Which::Node(number) => Command::RevokeNode(NodeNumber(number)),
         };
-        let done = self.replica.command(&caller, meta, command).await?;
+        let done = self.replica.command(&caller, message.meta, command).await?;
         let issuers = match &done.answer {
             Answer::Issuers(issuers) => issuers.iter().map(|number| number.0).collect(),
             _ => Vec::new(),

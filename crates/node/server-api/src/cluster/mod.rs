@@ -102,8 +102,7 @@ impl ClusterService for Clusters {
         &self,
         request: Request<api::AddNodeRequest>,
     ) -> Result<Response<api::AddNodeResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let peer_key = PeerPublicKey::from_spki(&message.peer_public_key)
             .map_err(|error| parse::invalid("peer_public_key", error))?;
         let spec = NodeSpec {
@@ -116,7 +115,7 @@ impl ClusterService for Clusters {
         self.replica.prove().await?;
         let number = match self.admitted_before(&spec)? {
             Some(number) => number,
-            None => self.admit(&caller, meta, spec).await?,
+            None => self.admit(&caller, message.meta, spec).await?,
         };
         let not_done = "the node is registered in the cluster, but is not a Raft learner yet";
         self.membership.enrol(number, not_done).await?;

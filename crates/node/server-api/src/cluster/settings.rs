@@ -55,8 +55,7 @@ impl SettingsService for SettingsHandler {
         &self,
         request: Request<api::SetSettingsRequest>,
     ) -> Result<Response<api::SetSettingsResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let change = change(parse::required("change", message.change)?)?;
         if change.is_empty() {
             return Err(parse::invalid(
@@ -64,10 +63,8 @@ impl SettingsService for SettingsHandler {
                 "no setting to change is specified",
             ));
         }
-        let done = self
-            .replica
-            .command(&caller, meta, Command::SetSettings(change))
-            .await?;
+        let command = Command::SetSettings(change);
+        let done = self.replica.command(&caller, message.meta, command).await?;
         let settings = self.replica.consensus.directory().settings();
         Ok(Response::new(api::SetSettingsResponse {
             committed: Some(self.replica.committed(&done)),

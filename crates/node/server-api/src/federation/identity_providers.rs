@@ -37,17 +37,12 @@ impl PlatformService for Platforms {
         &self,
         request: Request<api::PutPlatformRequest>,
     ) -> Result<Response<api::PutPlatformResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let platform = parse::required("platform", message.platform)?;
         let spec = self.spec(platform)?;
-        let done = self
-            .replica
-            .command(&caller, meta, Command::PutPlatform(spec))
-            .await?;
-        Ok(Response::new(api::PutPlatformResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let command = Command::PutPlatform(spec);
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::PutPlatformResponse { committed }))
     }
 
     async fn list(
@@ -78,16 +73,11 @@ impl PlatformService for Platforms {
         &self,
         request: Request<api::RemovePlatformRequest>,
     ) -> Result<Response<api::RemovePlatformResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let name = parse::field("name", &message.name)?;
-        let done = self
-            .replica
-            .command(&caller, meta, Command::RemovePlatform(name))
-            .await?;
-        Ok(Response::new(api::RemovePlatformResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let command = Command::RemovePlatform(name);
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::RemovePlatformResponse { committed }))
     }
 }
 

@@ -36,10 +36,8 @@ impl TrustDomainService for TrustDomains {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::PutTrustDomain(spec(message)?);
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::PutTrustDomainResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, meta, command).await?;
+        Ok(Response::new(api::PutTrustDomainResponse { committed }))
     }
 
     async fn list(
@@ -67,16 +65,11 @@ impl TrustDomainService for TrustDomains {
         &self,
         request: Request<api::RemoveTrustDomainRequest>,
     ) -> Result<Response<api::RemoveTrustDomainResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let name = parse::field("name", &message.name)?;
-        let done = self
-            .replica
-            .command(&caller, meta, Command::RemoveTrustDomain(name))
-            .await?;
-        Ok(Response::new(api::RemoveTrustDomainResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let command = Command::RemoveTrustDomain(name);
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::RemoveTrustDomainResponse { committed }))
     }
 
     async fn bundles(

@@ -59,16 +59,6 @@ fn not_a_gateway(caller: &Caller) -> Status {
 }
 
 impl Gateways {
-    async fn commit(
-        &self,
-        caller: &Caller,
-        meta: Option<api::CommandMeta>,
-        command: Command,
-    ) -> Result<Option<api::Committed>, Status> {
-        let done = self.replica.command(caller, meta, command).await?;
-        Ok(Some(self.replica.committed(&done)))
-    }
-
     /// Refuses to replace a connection that states its kind. The state machine refuses any revision
     /// but the current one, so only that one needs to be checked.
     async fn refuse_to_drop_api_kind(
@@ -119,7 +109,7 @@ impl GatewayService for Gateways {
             keys: parse::public_keys("public_keys", &message.public_keys)?,
             addresses: message.addresses,
         });
-        let committed = self.commit(&caller, message.meta, command).await?;
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
         Ok(Response::new(api::PutGatewayResponse { committed }))
     }
 
@@ -129,7 +119,7 @@ impl GatewayService for Gateways {
     ) -> Result<Response<api::RemoveGatewayResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::RemoveGateway(parse::field("name", &message.name)?);
-        let committed = self.commit(&caller, message.meta, command).await?;
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
         Ok(Response::new(api::RemoveGatewayResponse { committed }))
     }
 
@@ -151,7 +141,7 @@ impl GatewayService for Gateways {
             connection,
             replaces: Some(Revision(message.replaces_revision)).filter(|revision| revision.0 != 0),
         };
-        let committed = self.commit(&caller, message.meta, command).await?;
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
         Ok(Response::new(api::PutConnectionResponse { committed }))
     }
 
@@ -161,7 +151,7 @@ impl GatewayService for Gateways {
     ) -> Result<Response<api::RemoveConnectionResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::RemoveConnection(parse::field("name", &message.name)?);
-        let committed = self.commit(&caller, message.meta, command).await?;
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
         Ok(Response::new(api::RemoveConnectionResponse { committed }))
     }
 
@@ -172,11 +162,10 @@ impl GatewayService for Gateways {
         let (caller, message) = split(request)?;
         let command = Command::PutProviderPolicy {
             connection: parse::field("connection", &message.connection)?,
-            requires_grants: (message.requires_grants)
-                .ok_or_else(|| parse::invalid("requires_grants", "the field is required"))?,
+            requires_grants: parse::required("requires_grants", message.requires_grants)?,
         };
         let response = api::PutProviderPolicyResponse {
-            committed: self.commit(&caller, message.meta, command).await?,
+            committed: self.replica.commit(&caller, message.meta, command).await?,
             ..Default::default()
         };
         Ok(Response::new(response))
@@ -187,9 +176,7 @@ impl GatewayService for Gateways {
         request: Request<api::PutRecordingRequest>,
     ) -> Result<Response<api::PutRecordingResponse>, Status> {
         let (caller, message) = split(request)?;
-        let settings = message
-            .recording
-            .ok_or_else(|| parse::invalid("recording", "the field is required"))?;
+        let settings = parse::required("recording", message.recording)?;
         let command = Command::PutRecording {
             connection: parse::field("connection", &message.connection)?,
             recording: chancery_authority::Recording {
@@ -199,7 +186,7 @@ impl GatewayService for Gateways {
             },
         };
         let response = api::PutRecordingResponse {
-            committed: self.commit(&caller, message.meta, command).await?,
+            committed: self.replica.commit(&caller, message.meta, command).await?,
             ..Default::default()
         };
         Ok(Response::new(response))
@@ -215,7 +202,7 @@ impl GatewayService for Gateways {
             routes: message.routes,
         };
         let response = api::PutRoutesResponse {
-            committed: self.commit(&caller, message.meta, command).await?,
+            committed: self.replica.commit(&caller, message.meta, command).await?,
             ..Default::default()
         };
         Ok(Response::new(response))

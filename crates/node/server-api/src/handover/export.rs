@@ -108,9 +108,7 @@ impl ExportService for Exports {
         request: Request<api::ReadLogSegmentRequest>,
     ) -> Result<Response<api::ReadLogSegmentResponse>, Status> {
         let (caller, request) = split(request)?;
-        let Some(segment) = &request.segment else {
-            return Err(parse::invalid("segment", "the field is required"));
-        };
+        let segment = parse::required("segment", request.segment.as_ref())?;
         let file = peer::LogFile {
             kind: match segment.compressed {
                 true => Kind::Compressed.into(),

@@ -45,14 +45,11 @@ impl AgentService for Agents {
         &self,
         request: Request<api::RegisterRequest>,
     ) -> Result<Response<api::RegisterResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
-        let spec = agent_messages::spec("agent", message.agent.take())?;
+        let (caller, message) = split(request)?;
+        let spec = agent_messages::spec("agent", message.agent)?;
         let id = spec.id.clone();
-        let done = self
-            .replica
-            .command(&caller, meta, Command::RegisterAgent(spec))
-            .await?;
+        let command = Command::RegisterAgent(spec);
+        let done = self.replica.command(&caller, message.meta, command).await?;
         Ok(Response::new(api::RegisterResponse {
             committed: Some(self.replica.committed(&done)),
             agent: self
@@ -66,14 +63,11 @@ impl AgentService for Agents {
         &self,
         request: Request<api::BatchRegisterRequest>,
     ) -> Result<Response<api::BatchRegisterResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let specs = agent_messages::specs("agents", &message.agents)?;
         let command = Command::RegisterAgents(specs);
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::BatchRegisterResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::BatchRegisterResponse { committed }))
     }
 
     async fn get(
@@ -100,8 +94,7 @@ impl AgentService for Agents {
         &self,
         request: Request<api::KeepPublicKeyRequest>,
     ) -> Result<Response<api::KeepPublicKeyResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let key = parse::public_key(&message.public_key);
         let key = key.map_err(|why| parse::invalid("public_key", why))?;
         if let Some(why) = oauth::unfit(&message.public_key) {
@@ -114,10 +107,8 @@ impl AgentService for Agents {
             return Err(parse::invalid("public_key", why));
         }
         let command = Command::KeepPublicKey(message.public_key.into());
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::KeepPublicKeyResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::KeepPublicKeyResponse { committed }))
     }
 
     async fn can(
@@ -249,12 +240,9 @@ impl AgentService for Agents {
         &self,
         request: Request<api::UpdateRequest>,
     ) -> Result<Response<api::UpdateResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
-        let spec = agent_messages::updated_spec(
-            &self.replica,
-            parse::required("agent", message.agent.take())?,
-        )?;
+        let (caller, message) = split(request)?;
+        let spec =
+            agent_messages::updated_spec(&self.replica, parse::required("agent", message.agent)?)?;
         let id = spec.id.clone();
         let changed_at = Some(Revision(message.changed_at)).filter(|at| at.0 > 0);
         let consensus = &self.replica.consensus;
@@ -271,7 +259,7 @@ impl AgentService for Agents {
             keep_tokens: message.keep_held,
             changed_at,
         };
-        let done = self.replica.command(&caller, meta, command).await?;
+        let done = self.replica.command(&caller, message.meta, command).await?;
         consensus.read_state(|state| left.retain(|subject| state.is_suspended(subject)));
         Ok(Response::new(api::UpdateResponse {
             committed: Some(self.replica.committed(&done)),
@@ -288,11 +276,10 @@ impl AgentService for Agents {
         &self,
         request: Request<api::SuspendRequest>,
     ) -> Result<Response<api::SuspendResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let subject = parse::subject(message.subject.clone())?;
         let command = Command::Suspend(subject.clone());
-        let done = self.replica.command(&caller, meta, command).await?;
+        let done = self.replica.command(&caller, message.meta, command).await?;
         let is_known = self.replica.consensus.read_state(|state| match &subject {
             Subject::Agent(id) => state.agent(id).is_some() || state.has_recently_expired(id),
             Subject::Owner(name) => state.owner(name).is_some(),
@@ -325,8 +312,7 @@ impl AgentService for Agents {
         &self,
         request: Request<api::ResumeRequest>,
     ) -> Result<Response<api::ResumeResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let subject = parse::subject(message.subject.clone())?;
         let by = |state: &State| state.suspension(&subject).map(|record| record.by.clone());
         let lifted = self.replica.consensus.read_state(by);
@@ -335,10 +321,8 @@ impl AgentService for Agents {
             check_not_shared(&caller.actor()?, &lifted)?;
             (self.replica.consensus).read_state(|state| check_keys_are_final(state, &subject))?;
         }
-        let done = self
-            .replica
-            .command(&caller, meta, Command::Resume(subject.clone()))
-            .await?;
+        let command = Command::Resume(subject.clone());
+        let done = self.replica.command(&caller, message.meta, command).await?;
         // A repeated request gets its first response, which a later suspension may have outdated.
         let is_suspended =
             (self.replica.consensus).read_state(|state| state.is_suspended(&subject));
@@ -358,15 +342,12 @@ impl AgentService for Agents {
         &self,
         request: Request<api::RemoveRequest>,
     ) -> Result<Response<api::RemoveResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let id: SpiffeId = parse::field("id", &message.id)?;
         let consensus = &self.replica.consensus;
         let former = consensus.read_state(|state| state.agent(&id).cloned());
-        let done = self
-            .replica
-            .command(&caller, meta, Command::RemoveAgent(id.clone()))
-            .await?;
+        let command = Command::RemoveAgent(id.clone());
+        let done = self.replica.command(&caller, message.meta, command).await?;
         let suspensions = former.map_or_else(Vec::new, |former| {
             consensus.read_state(|state| AgentStatus::of(state, former).suspensions)
         });

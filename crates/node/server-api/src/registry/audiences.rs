@@ -18,16 +18,13 @@ impl AudienceService for Audiences {
         &self,
         request: Request<api::PutAudienceRequest>,
     ) -> Result<Response<api::PutAudienceResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = match message.change {
             Some(change) => changed(&change)?,
             None => chosen(&parse::required("settings", message.settings)?)?,
         };
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::PutAudienceResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::PutAudienceResponse { committed }))
     }
 
     async fn list(
@@ -50,16 +47,11 @@ impl AudienceService for Audiences {
         &self,
         request: Request<api::RemoveAudienceRequest>,
     ) -> Result<Response<api::RemoveAudienceResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let audience = parse::field("audience", &message.audience)?;
-        let done = self
-            .replica
-            .command(&caller, meta, Command::RemoveAudience(audience))
-            .await?;
-        Ok(Response::new(api::RemoveAudienceResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let command = Command::RemoveAudience(audience);
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::RemoveAudienceResponse { committed }))
     }
 }
 

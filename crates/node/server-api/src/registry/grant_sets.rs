@@ -33,15 +33,14 @@ impl GrantSetService for GrantSets {
         &self,
         request: Request<api::PutGrantSetRequest>,
     ) -> Result<Response<api::PutGrantSetResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let name: GrantSetName = parse::field("name", &message.name)?;
         let command = Command::PutGrantSet {
             name: name.clone(),
             grants: agent_messages::grants("grants", &message.grants)?,
             keep_tokens: message.keep_held,
         };
-        let done = self.replica.command(&caller, meta, command).await?;
+        let done = self.replica.command(&caller, message.meta, command).await?;
         Ok(Response::new(api::PutGrantSetResponse {
             committed: Some(self.replica.committed(&done)),
             grant_set: self.current(&name),
@@ -107,30 +106,24 @@ impl GrantSetService for GrantSets {
         &self,
         request: Request<api::RemoveGrantSetRequest>,
     ) -> Result<Response<api::RemoveGrantSetResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let name: GrantSetName = parse::field("name", &message.name)?;
         let command = Command::RemoveGrantSet(name);
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::RemoveGrantSetResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::RemoveGrantSetResponse { committed }))
     }
 
     async fn share(
         &self,
         request: Request<api::ShareGrantSetRequest>,
     ) -> Result<Response<api::ShareGrantSetResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::ShareGrantSet {
             name: parse::field("name", &message.name)?,
             owners: parse::list("owners", &message.owners)?,
         };
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::ShareGrantSetResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::ShareGrantSetResponse { committed }))
     }
 }
 

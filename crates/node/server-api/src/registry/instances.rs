@@ -47,8 +47,7 @@ impl InstanceService for Instances {
         &self,
         request: Request<api::AddEnrolmentRequest>,
     ) -> Result<Response<api::AddEnrolmentResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let secret = message.secret_sha256.as_slice().try_into();
         let lasts = match caller.identity.person() {
             Some(_) => DEFAULT_PERSON_LASTS,
@@ -64,10 +63,8 @@ impl InstanceService for Instances {
             run: self.run_start(&caller, &message).await?,
         };
         let command = Command::AddEnrolment(spec);
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::AddEnrolmentResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::AddEnrolmentResponse { committed }))
     }
 
     async fn enrol(
@@ -282,13 +279,10 @@ impl InstanceService for Instances {
         &self,
         request: Request<api::EndInstanceRequest>,
     ) -> Result<Response<api::EndInstanceResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::EndInstance(InstanceNumber(message.number));
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::EndInstanceResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::EndInstanceResponse { committed }))
     }
 }
 

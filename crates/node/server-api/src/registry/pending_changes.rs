@@ -43,26 +43,20 @@ impl ApprovalService for PendingChanges {
         &self,
         request: Request<api::ApproveRequest>,
     ) -> Result<Response<api::ApproveResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::Approve(Revision(message.number));
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::ApproveResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::ApproveResponse { committed }))
     }
 
     async fn decline(
         &self,
         request: Request<api::DeclineRequest>,
     ) -> Result<Response<api::DeclineResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::Decline(Revision(message.number));
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::DeclineResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::DeclineResponse { committed }))
     }
 }
 

@@ -38,8 +38,7 @@ impl PrincipalService for Principals {
         &self,
         request: Request<api::AddOperatorRequest>,
     ) -> Result<Response<api::AddOperatorResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::AddOperator(OperatorSpec {
             name: parse::field("name", &message.name)?,
             roles: roles(&message.roles)?,
@@ -47,35 +46,29 @@ impl PrincipalService for Principals {
             expires_at: message.expires_at,
             owners: parse::list("owners", &message.owners)?,
         });
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::AddOperatorResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::AddOperatorResponse { committed }))
     }
 
     async fn add_service(
         &self,
         request: Request<api::AddServiceRequest>,
     ) -> Result<Response<api::AddServiceResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::AddService(ServiceSpec {
             name: parse::field("name", &message.name)?,
             audiences: parse::list("audiences", &message.audiences)?,
             keys: parse::public_keys("public_keys", &message.public_keys)?,
         });
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::AddServiceResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::AddServiceResponse { committed }))
     }
 
     async fn update_operator(
         &self,
         request: Request<api::UpdateOperatorRequest>,
     ) -> Result<Response<api::UpdateOperatorResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::UpdateOperator(OperatorChange {
             name: parse::field("name", &message.name)?,
             roles: match message.roles[..] {
@@ -92,23 +85,18 @@ impl PrincipalService for Principals {
         if !message.leave_no_responder {
             require_responder(&self.replica, &command).await?;
         }
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::UpdateOperatorResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::UpdateOperatorResponse { committed }))
     }
 
     async fn update_service(
         &self,
         request: Request<api::UpdateServiceRequest>,
     ) -> Result<Response<api::UpdateServiceResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::UpdateService(service_change(&message)?);
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::UpdateServiceResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::UpdateServiceResponse { committed }))
     }
 
     async fn list(
@@ -142,8 +130,7 @@ impl PrincipalService for Principals {
         &self,
         request: Request<api::RemovePrincipalRequest>,
     ) -> Result<Response<api::RemovePrincipalResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = match parse::required("principal", message.principal.clone())? {
             Principal::Operator(name) => Command::RemoveOperator(parse::field("operator", &name)?),
             Principal::Service(name) => Command::RemoveService(parse::field("service", &name)?),
@@ -151,26 +138,21 @@ impl PrincipalService for Principals {
         if !message.leave_no_responder {
             require_responder(&self.replica, &command).await?;
         }
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::RemovePrincipalResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::RemovePrincipalResponse { committed }))
     }
 
     async fn add_owner(
         &self,
         request: Request<api::AddOwnerRequest>,
     ) -> Result<Response<api::AddOwnerResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let command = Command::AddOwner {
             name: parse::field("name", &message.name)?,
             description: message.description.clone(),
         };
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::AddOwnerResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::AddOwnerResponse { committed }))
     }
 
     async fn list_owners(
@@ -271,13 +253,9 @@ impl PrincipalService for Principals {
         request: Request<api::SignOutRequest>,
     ) -> Result<Response<api::SignOutResponse>, Status> {
         let (caller, message) = split(request)?;
-        let done = self
-            .replica
-            .command(&caller, message.meta, Command::SignOut)
-            .await?;
-        Ok(Response::new(api::SignOutResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let command = Command::SignOut;
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::SignOutResponse { committed }))
     }
 }
 

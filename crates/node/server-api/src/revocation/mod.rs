@@ -58,8 +58,7 @@ impl RevocationService for Revocations {
         &self,
         request: Request<api::RevokeRequest>,
     ) -> Result<Response<api::RevokeResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let credential = parse::required("credential", message.credential.clone())?;
         let command = match credential {
             revoke_request::Credential::Token(token) => {
@@ -86,7 +85,7 @@ impl RevocationService for Revocations {
             }
             _ => (String::new(), None),
         };
-        let done = self.replica.command(&caller, meta, command).await?;
+        let done = self.replica.command(&caller, message.meta, command).await?;
         Ok(Response::new(api::RevokeResponse {
             committed: Some(self.replica.committed(&done)),
             token_id,
@@ -98,13 +97,10 @@ impl RevocationService for Revocations {
         &self,
         request: Request<api::RevokeHeldRequest>,
     ) -> Result<Response<api::RevokeHeldResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let subject: Subject = parse::subject(message.subject.clone())?;
-        let done = self
-            .replica
-            .command(&caller, meta, Command::RevokeTokens(subject))
-            .await?;
+        let command = Command::RevokeTokens(subject);
+        let done = self.replica.command(&caller, message.meta, command).await?;
         Ok(Response::new(api::RevokeHeldResponse {
             committed: Some(self.replica.committed(&done)),
             may_mint_anew: matches!(done.answer, Answer::MayMintAnew(true)),

@@ -100,18 +100,15 @@ impl CertificateService for Certificates {
         &self,
         request: Request<api::CertifyRequest>,
     ) -> Result<Response<api::CertifyResponse>, Status> {
-        let (caller, mut message) = split(request)?;
-        let meta = message.meta.take();
+        let (caller, message) = split(request)?;
         let certified = message.certified.into_iter().map(certified);
         let command = Command::CertifyIssuingCas(WorkloadCertification {
             root: message.root.into(),
             crl: message.root_crl.into(),
             certificates: certified.collect::<Result<_, _>>()?,
         });
-        let done = self.replica.command(&caller, meta, command).await?;
-        Ok(Response::new(api::CertifyResponse {
-            committed: Some(self.replica.committed(&done)),
-        }))
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::CertifyResponse { committed }))
     }
 }
 
