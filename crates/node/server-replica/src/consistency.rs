@@ -139,6 +139,16 @@ impl Replica {
         Ok((found, revision.max(current.revision)))
     }
 
+    /// Like [`Self::read_state`], once the state includes the one that `min_revision` names.
+    pub async fn read_after<T>(
+        &self,
+        min_revision: &str,
+        read: impl FnOnce(&State) -> T,
+    ) -> Result<(T, Revision), Status> {
+        self.wait_for_min_revision(min_revision).await?;
+        self.read_state(read).await
+    }
+
     /// Runs `find`. If it returns `None`, waits for the next read lease and runs it again, so that
     /// "not found" never comes from stale state.
     ///

@@ -29,15 +29,12 @@ impl FindingService for Findings {
         request: Request<api::ListFindingsRequest>,
     ) -> Result<Response<api::ListFindingsResponse>, Status> {
         let message = request.into_inner();
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let list = |state: &State| {
             let newest = state.findings().rev();
             let wanted = newest.filter(|finding| message.closed || finding.closed.is_none());
             wanted.cloned().collect::<Vec<_>>()
         };
-        let (findings, revision) = self.replica.read_state(list).await?;
+        let (findings, revision) = self.replica.read_after(&message.min_revision, list).await?;
         Ok(Response::new(api::ListFindingsResponse {
             consistency_token: self.replica.token_for(revision),
             findings: findings.iter().map(|finding| entry(finding)).collect(),

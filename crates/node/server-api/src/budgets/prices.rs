@@ -46,9 +46,10 @@ impl PriceService for Budgets {
         let (caller, message) = split(request)?;
         let name: ConnectionName = parse::field("connection", &message.connection)?;
         let replica = &self.replica;
-        replica.wait_for_min_revision(&message.min_revision).await?;
         let ((list, version), revision) = replica
-            .read_state(|state: &State| (state.prices(&name).cloned(), state.version()))
+            .read_after(&message.min_revision, |state: &State| {
+                (state.prices(&name).cloned(), state.version())
+            })
             .await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let mut prices = list.as_deref().map(price_list_message).unwrap_or_default();

@@ -50,11 +50,8 @@ impl PlatformService for Platforms {
         request: Request<api::ListPlatformsRequest>,
     ) -> Result<Response<api::ListPlatformsResponse>, Status> {
         let message = request.into_inner();
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let list = |state: &State| state.platforms().cloned().collect::<Vec<_>>();
-        let (platforms, revision) = self.replica.read_state(list).await?;
+        let (platforms, revision) = self.replica.read_after(&message.min_revision, list).await?;
         let status = |record: &Arc<PlatformRecord>| {
             let (keys, problem) = self.provider_keys.status(&record.spec.name);
             api::PlatformStatus {

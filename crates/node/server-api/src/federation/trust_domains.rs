@@ -45,10 +45,10 @@ impl TrustDomainService for TrustDomains {
         request: Request<api::ListTrustDomainsRequest>,
     ) -> Result<Response<api::ListTrustDomainsResponse>, Status> {
         let message = request.into_inner();
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
+        let (records, revision) = self
+            .replica
+            .read_after(&message.min_revision, records)
             .await?;
-        let (records, revision) = self.replica.read_state(records).await?;
         Ok(Response::new(api::ListTrustDomainsResponse {
             consistency_token: self.replica.token_for(revision),
             trust_domains: records

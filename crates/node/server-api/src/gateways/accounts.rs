@@ -17,9 +17,6 @@ impl Gateways {
         caller: &Caller,
         request: &api::ListAccountsRequest,
     ) -> Result<api::ListAccountsResponse, Status> {
-        self.replica
-            .wait_for_min_revision(&request.min_revision)
-            .await?;
         let read = |state: &State| {
             let records = match caller.identity.agent() {
                 Some(agent) => named_by_grants(state, agent),
@@ -28,7 +25,8 @@ impl Gateways {
             };
             (records, state.calendar_ms(), state.version())
         };
-        let ((mut records, now_ms, version), revision) = self.replica.read_state(read).await?;
+        let ((mut records, now_ms, version), revision) =
+            self.replica.read_after(&request.min_revision, read).await?;
         records.retain(|it| match request.connection.as_str() {
             "" => it.current.is_some(),
             name => it.name.as_str() == name,

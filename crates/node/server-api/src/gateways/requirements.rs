@@ -14,9 +14,6 @@ impl Gateways {
         caller: &Caller,
         request: &api::ListRequirementsRequest,
     ) -> Result<api::ListRequirementsResponse, Status> {
-        self.replica
-            .wait_for_min_revision(&request.min_revision)
-            .await?;
         let read = |state: &State| {
             let mut all = state.requirements();
             if let Some(agent) = caller.identity.agent() {
@@ -25,7 +22,7 @@ impl Gateways {
             }
             all
         };
-        let (all, revision) = self.replica.read_state(read).await?;
+        let (all, revision) = self.replica.read_after(&request.min_revision, read).await?;
         let response = api::ListRequirementsResponse {
             consistency_token: self.replica.token_for(revision),
             requirements: all.iter().map(requirements_message).collect(),

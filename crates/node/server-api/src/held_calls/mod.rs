@@ -45,9 +45,6 @@ impl HeldCallService for HeldCalls {
             "" => Revision(0),
             token => parse::field("page_token", token)?,
         };
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let find = |state: &State| {
             let person = caller.identity.person().cloned().map(Subject::Agent);
             let own = person
@@ -61,7 +58,7 @@ impl HeldCallService for HeldCalls {
             page::find(calls, size, is_matching, |it| it.number.to_string())
                 .map(|it| listed(state, &caller, &actor, it))
         };
-        let (found, revision) = self.replica.read_state(find).await?;
+        let (found, revision) = self.replica.read_after(&message.min_revision, find).await?;
         let (calls, next_page_token) =
             found.page(PAGE_BYTES, |it| it.number.to_string(), Clone::clone);
         Ok(Response::new(api::ListHeldCallsResponse {
@@ -154,9 +151,6 @@ impl HeldCallService for HeldCalls {
                 format_args!("the list has more than {MAX_POLLED} entries"),
             ));
         }
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let read = |state: &State| {
             let of = |&number: &u64| match state.held_call(Revision(number)) {
                 Some(call) => status_message(call),
@@ -167,7 +161,7 @@ impl HeldCallService for HeldCalls {
             };
             message.numbers.iter().map(of).collect()
         };
-        let (calls, _) = self.replica.read_state(read).await?;
+        let (calls, _) = self.replica.read_after(&message.min_revision, read).await?;
         Ok(Response::new(api::PollHeldCallsResponse { calls }))
     }
 

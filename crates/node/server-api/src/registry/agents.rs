@@ -208,9 +208,6 @@ impl AgentService for Agents {
             "" => None,
             name => Some(parse::field::<GrantSetName>("grant_set", name)?),
         };
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let is_matching = |record: &AgentRecord| {
             owner
                 .as_ref()
@@ -225,7 +222,7 @@ impl AgentService for Agents {
             page::find(records, size, |record| is_matching(record), name)
                 .map(|record| AgentStatus::of(state, record))
         };
-        let (found, revision) = self.replica.read_state(find).await?;
+        let (found, revision) = self.replica.read_after(&message.min_revision, find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let name = |status: &AgentStatus| status.record.id.to_string();
         let (agents, next_page_token) = found.page(PAGE_BYTES, name, AgentStatus::message);

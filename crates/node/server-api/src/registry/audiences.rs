@@ -32,11 +32,8 @@ impl AudienceService for Audiences {
         request: Request<api::ListAudiencesRequest>,
     ) -> Result<Response<api::ListAudiencesResponse>, Status> {
         let message = request.into_inner();
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let list = |state: &State| state.audiences().map(settings).collect();
-        let (audiences, revision) = self.replica.read_state(list).await?;
+        let (audiences, revision) = self.replica.read_after(&message.min_revision, list).await?;
         Ok(Response::new(api::ListAudiencesResponse {
             consistency_token: self.replica.token_for(revision),
             audiences,

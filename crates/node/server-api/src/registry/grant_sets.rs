@@ -83,16 +83,13 @@ impl GrantSetService for GrantSets {
             "" => None,
             token => Some(parse::field::<GrantSetName>("page_token", token)?),
         };
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let name = |set: &GrantSetStatus| set.record.name.to_string();
         let find = |state: &State| {
             let records = state.grant_sets_after(after.as_ref());
             let sets = records.map(|record| GrantSetStatus::of(state, record));
             page::find(sets, size, |_| true, name)
         };
-        let (found, revision) = self.replica.read_state(find).await?;
+        let (found, revision) = self.replica.read_after(&message.min_revision, find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let (grant_sets, next_page_token) = found.page(PAGE_BYTES, name, GrantSetStatus::message);
         Ok(Response::new(api::ListGrantSetsResponse {

@@ -176,9 +176,6 @@ impl InstanceService for Instances {
             "" => InstanceNumber(0),
             token => parse::field("page_token", token)?,
         };
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let name = |record: &Arc<InstanceRecord>| record.number.to_string();
         let find = |state: &State| {
             let of_person = starter
@@ -194,7 +191,7 @@ impl InstanceService for Instances {
             page::find(of_person.chain(of_agent).cloned(), size, is_matching, name)
                 .map(|record| message_of(state, &record))
         };
-        let (found, revision) = self.replica.read_state(find).await?;
+        let (found, revision) = self.replica.read_after(&message.min_revision, find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let name = |instance: &api::Instance| instance.number.to_string();
         let (instances, next_page_token) = found.page(PAGE_BYTES, name, Clone::clone);

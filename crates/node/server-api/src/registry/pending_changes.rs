@@ -21,9 +21,6 @@ impl ApprovalService for PendingChanges {
         request: Request<api::ListPendingRequest>,
     ) -> Result<Response<api::ListPendingResponse>, Status> {
         let message = request.into_inner();
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let list = |state: &State| {
             let now_ms = state.calendar_ms();
             let waiting = state
@@ -32,7 +29,7 @@ impl ApprovalService for PendingChanges {
             let sensitivity = state.sensitivity(now_ms);
             (waiting.map(|pending| entry(state, &sensitivity, pending))).collect()
         };
-        let (commands, revision) = self.replica.read_state(list).await?;
+        let (commands, revision) = self.replica.read_after(&message.min_revision, list).await?;
         Ok(Response::new(api::ListPendingResponse {
             consistency_token: self.replica.token_for(revision),
             commands,

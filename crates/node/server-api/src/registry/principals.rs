@@ -106,12 +106,9 @@ impl PrincipalService for Principals {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
         let after = PageCursor::parse(&message.page_token)?;
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let find =
             |state: &State| page::find(after.records(state), size, |_| true, PrincipalRecord::name);
-        let (found, revision) = self.replica.read_state(find).await?;
+        let (found, revision) = self.replica.read_after(&message.min_revision, find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let message = |record: &PrincipalRecord| {
             self.replica
@@ -165,9 +162,6 @@ impl PrincipalService for Principals {
             "" => None,
             token => Some(parse::field::<OwnerName>("page_token", token)?),
         };
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let name = |(record, _): &(Arc<OwnerRecord>, bool)| record.name.to_string();
         let find = |state: &State| {
             let suspended =
@@ -176,7 +170,7 @@ impl PrincipalService for Principals {
             let owners = records.map(|record| (record.clone(), suspended(record)));
             page::find(owners, size, |_| true, name)
         };
-        let (found, revision) = self.replica.read_state(find).await?;
+        let (found, revision) = self.replica.read_after(&message.min_revision, find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let (owners, next_page_token) = found.page(PAGE_BYTES, name, owner);
         Ok(Response::new(api::ListOwnersResponse {

@@ -74,9 +74,6 @@ impl CertificateService for Certificates {
         request: Request<api::AuthoritiesRequest>,
     ) -> Result<Response<api::AuthoritiesResponse>, Status> {
         let message = request.into_inner();
-        self.replica
-            .wait_for_min_revision(&message.min_revision)
-            .await?;
         let read = |state: &State| {
             let issuing = state.issuing_cas().filter_map(|ca| {
                 let node = state.node(ca.node)?;
@@ -91,7 +88,8 @@ impl CertificateService for Certificates {
                 trust_domain: settings.map_or_else(String::new, |it| it.trust_domain.to_string()),
             }
         };
-        let (mut authorities, revision) = self.replica.read_state(read).await?;
+        let (mut authorities, revision) =
+            self.replica.read_after(&message.min_revision, read).await?;
         authorities.consistency_token = self.replica.token_for(revision);
         Ok(Response::new(authorities))
     }
