@@ -1,6 +1,8 @@
 //! Look-ups in the node's state that many services share.
 
-use chancery_authority::{AgentEntry, Principal};
+use std::sync::Arc;
+
+use chancery_authority::{AgentEntry, Principal, Settings};
 use chancery_credential::SpiffeId;
 use chancery_machine::SystemClock;
 use chancery_revocation::Clock;
@@ -12,6 +14,11 @@ impl Replica {
     /// Seconds since the Unix epoch, no earlier than log time.
     pub fn now_s(&self) -> u64 {
         SystemClock.now().wall.max(self.consensus.view().time())
+    }
+
+    /// The cluster's settings; `None` until this node has received them.
+    pub fn settings(&self) -> Option<Arc<Settings>> {
+        self.consensus.directory().settings()
     }
 
     /// The agent that a caller's key belongs to now.
@@ -30,7 +37,7 @@ impl Replica {
 
     /// The agent with this path in the cluster's trust domain, registered or not.
     pub fn agent_named(&self, path: &str) -> Option<SpiffeId> {
-        let settings = self.consensus.directory().settings()?;
+        let settings = self.settings()?;
         let path = path.trim_start_matches('/');
         format!("spiffe://{}/{path}", settings.trust_domain)
             .parse()

@@ -30,6 +30,11 @@ where
     text.parse().map_err(|error: T::Err| invalid(name, error))
 }
 
+/// Like [`field`], but an empty field is `None`.
+pub fn optional<T: FromStr<Err: Display>>(name: &str, text: &str) -> Result<Option<T>, Status> {
+    (!text.is_empty()).then(|| field(name, text)).transpose()
+}
+
 /// Parses a list, naming the entry that is wrong.
 pub fn list<T>(name: &str, texts: &[String]) -> Result<Vec<T>, Status>
 where

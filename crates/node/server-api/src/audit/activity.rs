@@ -83,9 +83,9 @@ impl Activities {
         message: api::ListActivityRequest,
     ) -> Result<api::ListActivityResponse, Status> {
         let size = parse::page_size(message.page_size)?;
-        let one: Option<SpiffeId> = optional("agent", &message.agent)?;
-        let owner: Option<OwnerName> = optional("owner", &message.owner)?;
-        let after: Option<SpiffeId> = optional("page_token", &message.page_token)?;
+        let one: Option<SpiffeId> = parse::optional("agent", &message.agent)?;
+        let owner: Option<OwnerName> = parse::optional("owner", &message.owner)?;
+        let after: Option<SpiffeId> = parse::optional("page_token", &message.page_token)?;
         let unused_s = match message.unused_for {
             Some(span) => Duration::try_from(span)
                 .map_err(|error| parse::invalid("unused_for", error))?
@@ -300,17 +300,6 @@ fn audiences_of(thing: &UsedResource) -> Option<AudiencePattern> {
         // The name may begin with that of a grant set, and a pattern contains no space.
         Kind::Audience | Kind::Grant => thing.name.rsplit(' ').next()?.parse().ok(),
         Kind::Key | Kind::Network | Kind::Delegator | Kind::Prefetched => None,
-    }
-}
-
-fn optional<T>(field: &'static str, text: &str) -> Result<Option<T>, Status>
-where
-    T: std::str::FromStr,
-    T::Err: std::fmt::Display,
-{
-    match text {
-        "" => Ok(None),
-        text => parse::field(field, text).map(Some),
     }
 }
 

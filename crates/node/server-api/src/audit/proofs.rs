@@ -101,7 +101,7 @@ impl ProofService for Proofs {
                  keep that checkpoint as evidence",
             )
         })?;
-        let settings = self.replica.consensus.directory().settings();
+        let settings = self.replica.settings();
         let trust_domain = settings.map(|settings| settings.trust_domain.to_string());
         let lineage = self.replica.consensus.view().lineage();
         let checkpoint = Checkpoint {

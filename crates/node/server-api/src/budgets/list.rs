@@ -101,10 +101,7 @@ struct Filter {
 
 impl Filter {
     fn of(request: &api::ListBudgetsRequest) -> Result<Self, Status> {
-        let connection = match request.connection.as_str() {
-            "" => None,
-            name => Some(parse::field("connection", name)?),
-        };
+        let connection = parse::optional("connection", &request.connection)?;
         let subject = match (request.agent.as_str(), request.owner.as_str()) {
             ("", "") => None,
             (id, "") => Some(BudgetSubject::Agent(parse::field("agent", id)?)),

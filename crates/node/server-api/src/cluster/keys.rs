@@ -92,16 +92,12 @@ impl KeyService for Keys {
 impl Keys {
     fn lead_ms(&self) -> u64 {
         self.replica
-            .consensus
-            .directory()
             .settings()
             .map_or(0, |settings| settings.rotation_lead_ms())
     }
 
     fn jwks_lag_ms(&self) -> u64 {
         self.replica
-            .consensus
-            .directory()
             .settings()
             .map_or(0, |settings| settings.jwks_lag_ms())
     }

@@ -371,7 +371,7 @@ impl Clusters {
     /// Builds the response for a joining node: its number, peers, cluster ID and trust domain.
     fn admitted(&self, number: NodeNumber, committed: api::Committed) -> api::AddNodeResponse {
         let lineage = self.replica.consensus.view().lineage();
-        let settings = self.replica.consensus.directory().settings();
+        let settings = self.replica.settings();
         api::AddNodeResponse {
             committed: Some(committed),
             number: number.0,

@@ -65,7 +65,7 @@ impl SettingsService for SettingsHandler {
         }
         let command = Command::SetSettings(change);
         let done = self.replica.command(&caller, message.meta, command).await?;
-        let settings = self.replica.consensus.directory().settings();
+        let settings = self.replica.settings();
         Ok(Response::new(api::SetSettingsResponse {
             committed: Some(self.replica.committed(&done)),
             settings: settings.as_deref().map(settings_message),
@@ -76,9 +76,7 @@ impl SettingsService for SettingsHandler {
 
 impl SettingsHandler {
     fn current_settings(&self) -> Result<(Arc<Settings>, String), Status> {
-        let (settings, current) = self
-            .replica
-            .read(|| self.replica.consensus.directory().settings())?;
+        let (settings, current) = self.replica.read(|| self.replica.settings())?;
         let settings = settings.ok_or_else(stale)?;
         Ok((settings, self.replica.token_for(current.revision)))
     }

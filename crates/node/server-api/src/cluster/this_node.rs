@@ -43,7 +43,7 @@ impl ThisNode {
     pub(super) fn status(&self) -> api::StatusResponse {
         let raft = self.replica.consensus.status();
         let health = self.status.health();
-        let settings = self.replica.consensus.directory().settings();
+        let settings = self.replica.settings();
         let state = self.replica.consensus.read_state(|state| {
             let nodes = state.nodes().map(|record| node(record, &raft)).collect();
             (

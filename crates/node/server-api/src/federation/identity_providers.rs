@@ -80,7 +80,7 @@ impl PlatformService for Platforms {
 
 impl Platforms {
     fn spec(&self, platform: api::Platform) -> Result<PlatformSpec, Status> {
-        let settings = self.replica.consensus.directory().settings();
+        let settings = self.replica.settings();
         let audience = match platform.audience {
             empty if empty.is_empty() => settings.map_or(empty, |it| it.issuer_url.clone()),
             given => given,

@@ -8,8 +8,6 @@ use chancery_authority::{
     PlatformRecord, Reason, Rejection, State,
 };
 use chancery_credential::{InstanceNumber, KeyThumbprint};
-use chancery_machine::SystemClock;
-use chancery_revocation::Clock;
 use chancery_server_federation::identity_providers::{
     ProviderKeys, ProviderToken, Purpose, TokenError, TokenReviewer, check, issuer_of,
 };
@@ -98,10 +96,7 @@ impl ProviderTokens {
             description: "a client of the token endpoint".to_owned(),
         };
         let (platform, shown) = self.shown(token, Purpose::Enrolment).await?;
-        let now_s = SystemClock
-            .now()
-            .wall
-            .max(self.replica.consensus.view().time());
+        let now_s = self.replica.now_s();
         if shown.expires_at <= now_s {
             return Err(refuse(
                 Code::PermissionDenied,
@@ -215,10 +210,7 @@ impl ProviderTokens {
         };
         // Use the later of local and cluster time, so that a slow local clock accepts no expired
         // token.
-        let now_s = SystemClock
-            .now()
-            .wall
-            .max(self.replica.consensus.view().time());
+        let now_s = self.replica.now_s();
         let further = (self.replica.consensus).read_state(|state| state.further_claims(platform));
         check(token, &platform.spec, purpose, &further, &keys, now_s).map_err(|error| match error {
             TokenError::UnknownKey(_) if matches!(platform.spec.keys, PlatformKeys::Given(_)) => {

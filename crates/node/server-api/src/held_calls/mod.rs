@@ -41,10 +41,7 @@ impl HeldCallService for HeldCalls {
             return self.get(&caller, &message).await.map(Response::new);
         }
         let (actor, size) = (caller.actor()?, parse::page_size(message.page_size)?);
-        let after = match message.page_token.as_str() {
-            "" => Revision(0),
-            token => parse::field("page_token", token)?,
-        };
+        let after = parse::optional("page_token", &message.page_token)?.unwrap_or(Revision(0));
         let find = |state: &State| {
             let person = caller.identity.person().cloned().map(Subject::Agent);
             let own = person

@@ -115,10 +115,7 @@ impl OauthContext {
             ),
             _ => refused("the signature matches none of the client's keys"),
         })?;
-        let now_s = SystemClock
-            .now()
-            .wall
-            .max(self.replica.consensus.view().time());
+        let now_s = self.replica.now_s();
         self.check_addressed(&said)?;
         let issued = check_times(&said, now_s)?;
         if issued <= self.assertions.began_s {
@@ -153,12 +150,7 @@ impl OauthContext {
     /// Checks the assertion's audience, because another server could replay an assertion addressed
     /// to it.
     fn check_addressed(&self, said: &Value) -> Result<(), Status> {
-        let settings = self
-            .replica
-            .consensus
-            .directory()
-            .settings()
-            .ok_or_else(stale)?;
+        let settings = self.replica.settings().ok_or_else(stale)?;
         let issuer = settings.issuer_url.trim_end_matches('/');
         let audience = match said.get("aud") {
             // RFC 10070 requires a string, so an array is accepted only in the lenient mode.

@@ -74,7 +74,7 @@ fn signed(context: &OauthContext, client: &Identity, said: &Value) -> Result<Str
         Identity::Agent { id, .. } | Identity::Person { id } => id.as_str(),
         Identity::Anyone => "",
     };
-    let settings = context.replica.consensus.directory().settings();
+    let settings = context.replica.settings();
     let claims = json!({
         "iss": settings.map(|settings| settings.issuer_url.clone()),
         "aud": client,

@@ -35,19 +35,14 @@ pub(super) async fn serve(State(context): State<Arc<OauthContext>>) -> Response 
 }
 
 fn document(context: &OauthContext) -> Result<Value, Status> {
-    let settings = context
-        .replica
-        .consensus
-        .directory()
-        .settings()
-        .ok_or_else(|| {
-            refuse(
-                Code::Unavailable,
-                "STALE",
-                "this node has not received the cluster settings yet",
-                "try another node, or try again in a moment",
-            )
-        })?;
+    let settings = context.replica.settings().ok_or_else(|| {
+        refuse(
+            Code::Unavailable,
+            "STALE",
+            "this node has not received the cluster settings yet",
+            "try another node, or try again in a moment",
+        )
+    })?;
     let issuer = &*settings.issuer_url;
     let at = |path: &str| format!("{}{path}", issuer.trim_end_matches('/'));
     let client_proofs = json!(["self_signed_tls_client_auth", "private_key_jwt"]);

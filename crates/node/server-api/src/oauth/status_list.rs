@@ -128,7 +128,7 @@ fn unavailable(why: String) -> Status {
 
 /// The list as a signed JWT (§5.1).
 fn signed(context: &OauthContext, id: &StatusListId, list: &StatusList) -> Result<String, Status> {
-    let settings = context.replica.consensus.directory().settings();
+    let settings = context.replica.settings();
     let issuer = settings.map_or_else(String::new, |settings| settings.issuer_url.clone());
     let now = context.replica.now_s();
     let claims = json!({

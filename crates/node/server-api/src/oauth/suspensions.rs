@@ -32,7 +32,7 @@ async fn answer(context: &OauthContext, request: &mut OauthRequest) -> Result<St
     let question = request.form.required("question")?;
     let question = question.trim();
     let (from, keys) = asker(context, question).await?;
-    let settings = context.replica.consensus.directory().settings();
+    let settings = context.replica.settings();
     let settings = settings.ok_or_else(stale)?;
     let own = settings.issuer_url.clone();
     drop(

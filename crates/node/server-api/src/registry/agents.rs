@@ -8,8 +8,6 @@ use chancery_authority::{
 use chancery_credential::{
     GrantSetName, InstanceNumber, KeyThumbprint, OwnerName, Revision, SpiffeId, Subject,
 };
-use chancery_machine::SystemClock;
-use chancery_revocation::Clock;
 use chancery_server_listener::{
     caller::{QuotaKey, refuse},
     scheduler::FairScheduler,
@@ -149,10 +147,7 @@ impl AgentService for Agents {
         };
         let directory = self.replica.consensus.directory();
         let settings = directory.settings().ok_or_else(stale)?;
-        let now_s = SystemClock
-            .now()
-            .wall
-            .max(self.replica.consensus.view().time());
+        let now_s = self.replica.now_s();
         match authorize(&wanted, &entry, directory, &settings, now_s) {
             Ok(allowed) => {
                 answer.allowed = true;
@@ -196,18 +191,9 @@ impl AgentService for Agents {
     ) -> Result<Response<api::ListResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
-        let after = match message.page_token.as_str() {
-            "" => None,
-            token => Some(parse::field::<SpiffeId>("page_token", token)?),
-        };
-        let owner = match message.owner.as_str() {
-            "" => None,
-            name => Some(parse::field::<OwnerName>("owner", name)?),
-        };
-        let set = match message.grant_set.as_str() {
-            "" => None,
-            name => Some(parse::field::<GrantSetName>("grant_set", name)?),
-        };
+        let after = parse::optional::<SpiffeId>("page_token", &message.page_token)?;
+        let owner = parse::optional::<OwnerName>("owner", &message.owner)?;
+        let set = parse::optional::<GrantSetName>("grant_set", &message.grant_set)?;
         let is_matching = |record: &AgentRecord| {
             owner
                 .as_ref()

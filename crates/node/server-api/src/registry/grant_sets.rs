@@ -79,10 +79,7 @@ impl GrantSetService for GrantSets {
     ) -> Result<Response<api::ListGrantSetsResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
-        let after = match message.page_token.as_str() {
-            "" => None,
-            token => Some(parse::field::<GrantSetName>("page_token", token)?),
-        };
+        let after = parse::optional::<GrantSetName>("page_token", &message.page_token)?;
         let name = |set: &GrantSetStatus| set.record.name.to_string();
         let find = |state: &State| {
             let records = state.grant_sets_after(after.as_ref());

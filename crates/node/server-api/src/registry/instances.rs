@@ -172,10 +172,8 @@ impl InstanceService for Instances {
             false => Some(parse::field("agent", &message.agent)?),
         };
         let size = parse::page_size(message.page_size)?;
-        let after = match message.page_token.as_str() {
-            "" => InstanceNumber(0),
-            token => parse::field("page_token", token)?,
-        };
+        let after =
+            parse::optional("page_token", &message.page_token)?.unwrap_or(InstanceNumber(0));
         let name = |record: &Arc<InstanceRecord>| record.number.to_string();
         let find = |state: &State| {
             let of_person = starter

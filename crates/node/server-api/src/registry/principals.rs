@@ -158,10 +158,7 @@ impl PrincipalService for Principals {
     ) -> Result<Response<api::ListOwnersResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
-        let after = match message.page_token.as_str() {
-            "" => None,
-            token => Some(parse::field::<OwnerName>("page_token", token)?),
-        };
+        let after = parse::optional::<OwnerName>("page_token", &message.page_token)?;
         let name = |(record, _): &(Arc<OwnerRecord>, bool)| record.name.to_string();
         let find = |state: &State| {
             let suspended =
@@ -198,7 +195,7 @@ impl PrincipalService for Principals {
             key_thumbprint: (caller.evidence.key())
                 .map(ToString::to_string)
                 .unwrap_or_default(),
-            trust_domain: (self.replica.consensus.directory().settings())
+            trust_domain: (self.replica.settings())
                 .map(|settings| settings.trust_domain.to_string())
                 .unwrap_or_default(),
             grants: self.grants_of(&caller),

@@ -137,12 +137,7 @@ impl Checker {
     }
 
     pub(super) fn expectations(&self, audience: Option<Audience>) -> Result<Expectations, Status> {
-        let settings = self
-            .replica
-            .consensus
-            .directory()
-            .settings()
-            .ok_or_else(stale)?;
+        let settings = self.replica.settings().ok_or_else(stale)?;
         let limits = Limits {
             leeway: settings.leeway_s,
             ttl_cap: settings.ttl_cap_s,

@@ -33,7 +33,7 @@ pub(crate) fn nonce(replica: &Replica, signer: &Signer) -> Result<api::NonceResp
 }
 
 fn issuer_url(replica: &Replica) -> Result<String, Status> {
-    let settings = replica.consensus.directory().settings().ok_or_else(stale)?;
+    let settings = replica.settings().ok_or_else(stale)?;
     Ok(settings.issuer_url.clone())
 }
 

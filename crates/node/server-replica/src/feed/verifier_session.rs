@@ -286,12 +286,7 @@ fn ping(request: api::WatchRequest) -> Result<api::Ping, Status> {
 }
 
 fn settings(context: &RevocationFeed) -> Result<Arc<Settings>, Status> {
-    context
-        .replica
-        .consensus
-        .directory()
-        .settings()
-        .ok_or_else(stale)
+    context.replica.settings().ok_or_else(stale)
 }
 
 /// Whether the watcher is a gateway, or may be one that was removed after it authenticated.

@@ -52,12 +52,7 @@ async fn first(requests: &mut Streaming<api::WatchRequest>) -> Result<api::Watch
 
 /// Checks the max age that the verifier requests for its view against the maximum of the cluster.
 fn check_max_age(context: &RevocationFeed, requested_ms: u64) -> Result<(), Status> {
-    let settings = context
-        .replica
-        .consensus
-        .directory()
-        .settings()
-        .ok_or_else(stale)?;
+    let settings = context.replica.settings().ok_or_else(stale)?;
     match requested_ms {
         requested if requested <= settings.v_max_ms => Ok(()),
         requested => Err(parse::invalid(
