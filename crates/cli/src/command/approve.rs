@@ -137,11 +137,9 @@ pub async fn run(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
         return list(args, output).await;
     };
     let write = args.write.request()?;
-    let meta = write.meta();
     let client = args.cluster.client()?;
     let (committed, done) = if args.decline {
         let request = api::DeclineRequest {
-            meta,
             number,
             ..Default::default()
         };
@@ -149,7 +147,6 @@ pub async fn run(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
         (declined.committed, "declined")
     } else {
         let request = api::ApproveRequest {
-            meta,
             number,
             ..Default::default()
         };

@@ -130,7 +130,6 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         None => "",
     };
     let mut request = api::PutAudienceRequest {
-        meta: write.meta(),
         ..api::PutAudienceRequest::default()
     };
     let (audience, algorithm) = (args.audience.clone(), algorithm.to_owned());
@@ -171,7 +170,6 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::RemoveAudienceRequest {
-        meta: write.meta(),
         audience: args.audience.clone(),
         ..Default::default()
     };

@@ -189,7 +189,6 @@ async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
 async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::RotateRequest {
-        meta: write.meta(),
         emergency: args.emergency,
         ..Default::default()
     };
@@ -218,7 +217,6 @@ const JWKS_CACHE_WARNING: &str = "Verifiers that cache the JWKS beyond its max-a
 async fn revoke(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.stop(&args.cluster, output)?;
     let request = api::RevokeKeyRequest {
-        meta: write.meta(),
         keys: args.keys.keys(),
         ..Default::default()
     };

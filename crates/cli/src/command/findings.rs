@@ -247,7 +247,6 @@ pub async fn run(args: &FindingsArgs, output: Output) -> Result<(), Failure> {
 async fn close_finding(args: &CloseArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::CloseFindingRequest {
-        meta: write.meta(),
         number: args.number,
         safe: args.safe,
         ..Default::default()
@@ -271,7 +270,6 @@ pub async fn slow(args: &SlowArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let write = args.write.request()?;
     let request = api::SlowAgentRequest {
-        meta: write.meta(),
         agent: agent_id(&client, &args.agent).await?,
         tokens: args.to.unwrap_or(0),
         lasts: args.lasts.0.try_into().ok(),

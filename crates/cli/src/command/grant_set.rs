@@ -201,7 +201,6 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
     }
     let write = args.write.request()?;
     let mut request = api::PutGrantSetRequest {
-        meta: write.meta(),
         name: args.name.clone(),
         grants: args.grants.iter().map(|grant| grant.0.clone()).collect(),
         keep_held: args.keep_tokens,
@@ -223,7 +222,6 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
 async fn share(args: &ShareArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::ShareGrantSetRequest {
-        meta: write.meta(),
         name: args.name.clone(),
         owners: args.owners.clone(),
         ..Default::default()
@@ -269,17 +267,14 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
-    let call = |meta| {
-        client.send(api::RemoveGrantSetRequest {
-            meta,
-            name: args.name.clone(),
-            ..Default::default()
-        })
+    let request = api::RemoveGrantSetRequest {
+        name: args.name.clone(),
+        ..Default::default()
     };
     let is_gone = async || match grant_set(&client, &args.name, String::new()).await {
         Err(failure) if failure.reason == reasons::GRANT_SET_UNKNOWN => Ok(true),
         found => found.map(|_| false),
     };
-    let (committed, _) = stop::remove(&client, begin, call, is_gone).await?;
+    let (committed, _) = stop::remove(&client, begin, request, is_gone).await?;
     output.record(&RemoveView { committed }, &COMMITTED)
 }

@@ -154,10 +154,10 @@ pub async fn run(args: &HeldArgs, output: Output) -> Result<(), Failure> {
     let (client, write) = (call.cluster.client()?, write.request()?);
     let span = lasts.map(|it| it.0.try_into()).transpose();
     let request = api::AnswerHeldCallRequest {
-        meta: write.meta(),
         number: call.number,
         approve,
         lasts: span.map_err(|_| Failure::usage("--for must be between 1m and 4h"))?,
+        ..Default::default()
     };
     let answered = write.send(client.send(request)).await?;
     let done = match (approve, lasts) {

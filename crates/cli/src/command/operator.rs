@@ -194,7 +194,6 @@ impl OperatorCommand {
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::AddOperatorRequest {
-        meta: write.meta(),
         name: args.name.clone(),
         roles: args.roles.iter().map(|role| role.role()).collect(),
         public_keys: args.keys.read()?,
@@ -221,7 +220,6 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     }
     let write = args.write.request()?;
     let request = api::UpdateOperatorRequest {
-        meta: write.meta(),
         name: args.name.clone(),
         roles: args.roles.iter().map(|role| role.role()).collect(),
         added_public_keys: args.keys.added()?,

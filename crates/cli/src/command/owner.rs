@@ -113,7 +113,6 @@ impl OwnerCommand {
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::AddOwnerRequest {
-        meta: write.meta(),
         name: args.name.clone(),
         description: args.description.clone(),
         ..Default::default()
@@ -196,7 +195,6 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
         };
         let write = args.reason.request()?;
         let request = api::UpdateRequest {
-            meta: write.meta(),
             agent: Some(spec),
             keep_held: true,
             changed_at: agent.changed_at,

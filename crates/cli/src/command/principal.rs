@@ -58,13 +58,10 @@ pub async fn remove(
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
-    let call = |meta| {
-        client.send(api::RemovePrincipalRequest {
-            meta,
-            principal: Some(removed.clone()),
-            leave_no_responder,
-            ..Default::default()
-        })
+    let request = api::RemovePrincipalRequest {
+        principal: Some(removed.clone()),
+        leave_no_responder,
+        ..Default::default()
     };
     let is_removed = |principal: &api::Principal| match (&principal.kind, &removed) {
         (Some(Kind::Operator(operator)), Removed::Operator(name)) => operator.name == *name,
@@ -73,6 +70,6 @@ pub async fn remove(
     };
     let is_gone =
         async || Ok::<_, Failure>(!all(&client, String::new()).await?.iter().any(is_removed));
-    let (committed, _) = stop::remove(&client, begin, call, is_gone).await?;
+    let (committed, _) = stop::remove(&client, begin, request, is_gone).await?;
     output.committed(&args.name, committed)
 }

@@ -103,7 +103,6 @@ impl ServiceCommand {
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::AddServiceRequest {
-        meta: write.meta(),
         name: args.name.clone(),
         audiences: args.audiences.clone(),
         public_keys: args.keys.read()?,
@@ -127,7 +126,6 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
     }
     let write = args.write.request()?;
     let request = api::UpdateServiceRequest {
-        meta: write.meta(),
         name: args.name.clone(),
         audiences: args.audiences.clone(),
         added_public_keys: args.keys.added()?,

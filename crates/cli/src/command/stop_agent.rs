@@ -103,7 +103,6 @@ async fn end_own_runs(args: &StopArgs, output: Output) -> Result<(), Failure> {
     for run in pages::all(&client, request).await? {
         let write = args.write.stop(until_done, output)?;
         let request = api::EndInstanceRequest {
-            meta: write.meta(),
             number: run.number,
             ..Default::default()
         };

@@ -181,7 +181,6 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
             .transpose()
     };
     let request = api::PutTrustDomainRequest {
-        meta: write.meta(),
         trust_domain: Some(api::TrustDomain {
             name: args.name.clone(),
             bundle_url: args.bundle_url.clone(),
@@ -247,7 +246,6 @@ async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::RemoveTrustDomainRequest {
-        meta: write.meta(),
         name: args.name.clone(),
         ..Default::default()
     };

@@ -74,7 +74,6 @@ async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
     // Without a version, a node of the previous release would confirm that release's version.
     let newest = members.filter_map(|it| it.knows_version).max();
     let request = api::UpgradeRequest {
-        meta: write.meta(),
         version: args.version.or(newest).unwrap_or(0),
         ..Default::default()
     };

@@ -163,7 +163,7 @@ async fn subject_to_stop(
     if let Subject::Agent(name) = &mut subject {
         if args.subject.is_person() {
             let platforms = write
-                .send(client.send(api::ListPlatformsRequest::default()))
+                .retry(client.send(api::ListPlatformsRequest::default()))
                 .await?;
             *name = person_id(&platforms, name)?;
             shown = format!("person {name}");
@@ -195,7 +195,6 @@ pub async fn suspend_subject(
     output: Output,
 ) -> Result<bool, Failure> {
     let request = api::SuspendRequest {
-        meta: write.meta(),
         subject: message(&subject),
         ..Default::default()
     };
@@ -288,7 +287,6 @@ async fn resume_subject(
         None => false,
     };
     let request = api::ResumeRequest {
-        meta: write.meta(),
         subject: Some(subject),
         guarded: !args.force,
         ..Default::default()
@@ -351,7 +349,6 @@ pub async fn revoke_tokens(args: &VerbArgs, output: Output) -> Result<(), Failur
     let client = args.cluster.client()?;
     let (subject, name) = subject_to_stop(args, &client, &write).await?;
     let request = api::RevokeHeldRequest {
-        meta: write.meta(),
         subject: message(&subject),
         ..Default::default()
     };

@@ -73,7 +73,6 @@ pub async fn own_name(client: &Client) -> Result<String, Failure> {
 /// Registers the owner if it is missing. Returns true if it was created.
 pub async fn add_owner(write: &WriteRequest, client: &Client, name: &str) -> Result<bool, Failure> {
     let request = api::AddOwnerRequest {
-        meta: write.meta(),
         name: name.to_owned(),
         description: String::new(),
         ..Default::default()
@@ -94,7 +93,6 @@ pub async fn update(
     keeps_tokens: bool,
 ) -> Result<api::UpdateResponse, Failure> {
     let request = api::UpdateRequest {
-        meta: write.meta(),
         agent: Some(spec),
         keep_held: keeps_tokens,
         changed_at,

@@ -326,8 +326,7 @@ async fn import_if_missing(
         next.models.len(),
         WriteRequest::step("a money budget needs prices")?,
     );
-    if let Some(mut request) = stored.request(next, notes)? {
-        request.meta = write.meta();
+    if let Some(request) = stored.request(next, notes)? {
         write.send(client.send(request)).await?;
     }
     notes.note(&format!(

@@ -4,7 +4,7 @@
 
 use std::{cell::RefCell, future::pending, ops::ControlFlow, pin::pin, time::Duration};
 
-use chancery_client::{Call, Client, Error, api, reasons};
+use chancery_client::{Call, Client, Command, Error, Rpc, api, reasons};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
@@ -60,22 +60,23 @@ impl Stop {
         self
     }
 
-    /// The metadata for the request message.
-    pub fn meta(&self) -> Option<api::CommandMeta> {
-        self.write.meta()
-    }
-
     /// Sends the command, retrying with the same request ID until it is answered, interrupted, or
     /// reaches a timeout from the command line.
     pub async fn send<T: Default + Send + 'static>(
         &self,
-        call: impl Into<Call<T>>,
+        command: Command<T>,
     ) -> Result<T, Failure> {
+        self.retry(self.write.attach(command)).await
+    }
+
+    /// Like [`Self::send`], for any call, such as a read that the command depends on.
+    pub async fn retry<T: Default + Send + 'static>(&self, call: Call<T>) -> Result<T, Failure> {
+        let call = self.write.prepare(call);
         if !self.until_done {
-            return self.write.send(call).await;
+            return call.await.map_err(|error| self.write.failure(error));
         }
         let on_error = |error: &Error| self.report_retry(error);
-        let answered = self.write.prepare(call.into()).until_answered(on_error);
+        let answered = call.until_answered(on_error);
         tokio::select! {
             answer = answered => answer.map_err(|error| self.write.failure(error)),
             () = interrupted() => Err(self.cancelled()),
@@ -268,7 +269,7 @@ pub async fn agent_id_to_stop(
         return Ok(name.to_owned());
     }
     let who = write
-        .send(client.send(api::WhoAmIRequest::default()))
+        .retry(client.send(api::WhoAmIRequest::default()))
         .await?;
     in_domain(&who.trust_domain, name)
 }
@@ -296,16 +297,16 @@ removals!(
     RemovePrincipalResponse
 );
 
-/// Removes an object with the RPC that `call` builds, retrying as [`retry_removal`] describes. The
+/// Removes an object with the RPC of `request`, retrying as [`retry_removal`] describes. The
 /// response is `None` if it was lost and `is_gone` confirmed the removal.
-pub async fn remove<T: Removal, C: Into<Call<T>>>(
+pub async fn remove<T: Removal>(
     client: &Client,
     begin: impl Fn() -> Result<Stop, Failure>,
-    call: impl Fn(Option<api::CommandMeta>) -> C,
+    request: impl Rpc<Prepared = Command<T>> + Clone,
     is_gone: impl AsyncFn() -> Result<bool, Failure>,
 ) -> Result<(CommittedView, Option<T>), Failure> {
     let send = async |stop: &Stop| {
-        let response: T = stop.send(call(stop.meta())).await?;
+        let response: T = stop.send(client.send(request.clone())).await?;
         Ok::<_, Failure>((response.committed(), response))
     };
     retry_removal(client, begin, send, is_gone).await

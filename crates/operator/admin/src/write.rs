@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Call, Client, Error, Idempotence, api, draw_request_id};
+use chancery_client::{Call, Client, Command, Error, Idempotence, api, draw_request_id};
 use serde::Serialize;
 
 use crate::{Failure, Kind};
@@ -160,17 +160,28 @@ impl WriteRequest {
         call.idempotence(self.idempotence)
     }
 
-    /// The request ID, audit reason and wait options to put in the request message.
+    /// The request ID, audit reason and wait options that [`Self::send`] puts in the message.
     pub fn meta(&self) -> Option<api::CommandMeta> {
         Some(self.meta.clone())
     }
 
-    /// Sends the command, to any node, until it is answered or the timeout is over.
+    /// Gives a command this request's ID, audit reason and wait options.
+    pub(crate) fn attach<T: Default + Send>(&self, command: Command<T>) -> Call<T> {
+        command
+            .request_id(self.id.0.clone().to_released())
+            .reason(&self.meta.reason)
+            .wait(self.meta.wait().to_released())
+            .wait_at_most(self.within)
+            .into()
+    }
+
+    /// Sends the command with [`Self::meta`], to any node, until it is answered or the timeout is
+    /// over.
     pub async fn send<T: Default + Send + 'static>(
         &self,
-        call: impl Into<Call<T>>,
+        command: Command<T>,
     ) -> Result<T, Failure> {
-        let answer = self.prepare(call.into()).await;
+        let answer = self.prepare(self.attach(command)).await;
         answer.map_err(|error| self.failure(error))
     }
 

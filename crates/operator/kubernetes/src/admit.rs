@@ -260,7 +260,6 @@ impl<A: NodeAdmin> Controller<'_, A> {
             Action::Promote(number) => {
                 let write = WriteRequest::step("its pod has joined")?;
                 let request = api::PromoteRequest {
-                    meta: write.meta(),
                     number: *number,
                     ..Default::default()
                 };
@@ -336,7 +335,6 @@ impl<A: NodeAdmin> Controller<'_, A> {
         while started.elapsed() < 3 * CALL_TIMEOUT.0 {
             let write = WriteRequest::step(reason)?;
             let request = api::RemoveNodeRequest {
-                meta: write.meta(),
                 number: member.number,
                 how: how.into(),
                 ..Default::default()

@@ -369,7 +369,6 @@ async fn register(
     let identity = profile::read_identity(&directory.join(profile::IDENTITY_FILE))?;
     let write = WriteRequest::step("for the Helm chart")?;
     let request = api::AddOperatorRequest {
-        meta: write.meta(),
         name: name.to_owned(),
         roles: roles.iter().map(|role| (*role).into()).collect(),
         public_keys: vec![identity.public_key().to_vec()],

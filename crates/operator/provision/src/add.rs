@@ -58,7 +58,6 @@ pub async fn admit(
     check_only: bool,
 ) -> Result<api::AddNodeResponse, Failure> {
     let message = api::AddNodeRequest {
-        meta: write.meta(),
         name: request.name().to_string(),
         api_address: request.api_address().to_owned(),
         peer_address: request.peer_address().to_owned(),

@@ -83,7 +83,6 @@ pub async fn certify_nodes(
     };
     let certificates = certification.certificates.iter();
     let request = api::CertifyRequest {
-        meta: write.meta(),
         root: certification.root.to_vec(),
         root_crl: certification.crl.to_vec(),
         certified: certificates

@@ -8,7 +8,7 @@ use chancery_admin::{
     write::WriteRequest,
 };
 use chancery_client::{
-    Client,
+    Client, Command, Rpc,
     api::{self, remove_principal_request::Principal, subject::Subject},
 };
 use prost::Message as _;
@@ -19,13 +19,13 @@ use crate::plan::{Change, Planned};
 const PROGRESS_INTERVAL: usize = 1_000;
 
 /// Sends a request of one kind, with a request id of its own.
-macro_rules! send {
-    ($client:expr, $reason:expr, $request:expr) => {{
-        let write = WriteRequest::step($reason)?;
-        let mut request = $request;
-        request.meta = write.meta();
-        write.send($client.send(request)).await.map(drop)
-    }};
+async fn send<T: Default + Send + 'static>(
+    client: &Client,
+    reason: &str,
+    request: impl Rpc<Prepared = Command<T>>,
+) -> Result<(), Failure> {
+    let write = WriteRequest::step(reason)?;
+    write.send(client.send(request)).await.map(drop)
 }
 
 /// Applies all changes. Returns the consistency token of the last change of a budget or of prices, if any.
@@ -45,11 +45,10 @@ pub async fn all(
             made.map(|()| 1)
         } else {
             let request = api::BatchRegisterRequest {
-                meta: None,
                 agents: new.clone(),
                 ..Default::default()
             };
-            send!(client, reason, request).map(|()| new.len())
+            send(client, reason, request).await.map(|()| new.len())
         };
         done += made.map_err(|failure| at(failure, &step(next, new.len()), done))?;
         if done - reported >= PROGRESS_INTERVAL {
@@ -143,76 +142,65 @@ async fn one(
     match change.clone() {
         Change::AddOwner { name, description } => {
             let request = api::AddOwnerRequest {
-                meta: None,
                 name,
                 description,
                 ..Default::default()
             };
-            send!(client, reason, request)
+            send(client, reason, request).await
         }
         Change::PutGrantSet { name, grants } => {
             let request = api::PutGrantSetRequest {
-                meta: None,
                 name,
                 grants,
                 keep_held: false,
                 ..Default::default()
             };
-            send!(client, reason, request)
+            send(client, reason, request).await
         }
-        Change::AddService(request) => {
-            send!(client, reason, request)
-        }
-        Change::UpdateService(request) => {
-            send!(client, reason, request)
-        }
+        Change::AddService(request) => send(client, reason, request).await,
+        Change::UpdateService(request) => send(client, reason, request).await,
         Change::Register(agent) => {
             let request = api::RegisterRequest {
-                meta: None,
                 agent: Some(agent),
                 ..Default::default()
             };
-            send!(client, reason, request)
+            send(client, reason, request).await
         }
         Change::Update {
             spec, changed_at, ..
         } => update(client, reason, notes, spec, changed_at).await,
         Change::RemoveAgent(id) => {
             let request = api::RemoveRequest {
-                meta: None,
                 id,
                 ..Default::default()
             };
-            send!(client, reason, request)
+            send(client, reason, request).await
         }
         Change::RemoveGrantSet(name) => {
             let request = api::RemoveGrantSetRequest {
-                meta: None,
                 name,
                 ..Default::default()
             };
-            send!(client, reason, request)
+            send(client, reason, request).await
         }
-        Change::PutGateway(request) => send!(client, reason, request),
-        Change::PutConnection(request) => send!(client, reason, request),
-        Change::PutRoutes(request) => send!(client, reason, request),
-        Change::PutProviderPolicy(request) => send!(client, reason, request),
-        Change::PutRecording(request) => send!(client, reason, request),
+        Change::PutGateway(request) => send(client, reason, request).await,
+        Change::PutConnection(request) => send(client, reason, request).await,
+        Change::PutRoutes(request) => send(client, reason, request).await,
+        Change::PutProviderPolicy(request) => send(client, reason, request).await,
+        Change::PutRecording(request) => send(client, reason, request).await,
         Change::RemoveGateway(name) => {
             let request = api::RemoveGatewayRequest {
-                meta: None,
                 name,
                 ..Default::default()
             };
-            send!(client, reason, request)
+            send(client, reason, request).await
         }
         Change::RemoveConnection(name) => {
             let request = api::RemoveConnectionRequest {
-                meta: None,
                 name,
                 ..Default::default()
             };
-            send!(client, reason, request)
+            send(client, reason, request).await
         }
         Change::Budget { key, limit, rule } => {
             let committed =
@@ -220,21 +208,19 @@ async fn one(
             *last_budget = Some(committed.consistency_token);
             Ok(())
         }
-        Change::PutPrices(mut request) => {
+        Change::PutPrices(request) => {
             let write = WriteRequest::step(reason)?;
-            request.meta = write.meta();
             let committed = write.send(client.send(request)).await?.committed;
             *last_budget = committed.map(|it| it.consistency_token);
             Ok(())
         }
         Change::RemoveService(name) => {
             let request = api::RemovePrincipalRequest {
-                meta: None,
                 principal: Some(Principal::Service(name)),
                 leave_no_responder: false,
                 ..Default::default()
             };
-            send!(client, reason, request)
+            send(client, reason, request).await
         }
     }
 }

@@ -29,7 +29,6 @@ pub async fn add(
     let write = WriteRequest::step(reason)?;
 
     let request = api::AddEnrolmentRequest {
-        meta: write.meta(),
         agent: enrolment.agent.clone(),
         secret_sha256: enrolment.secret_hash(),
         ..terms

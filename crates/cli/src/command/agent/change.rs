@@ -103,7 +103,6 @@ pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure
     let spec = registration.spec(&id, keys, SystemTime::now())?;
     bypassed_approvals::warn_across_sets(&client, &[&spec], &[], output.notes()).await;
     let request = api::RegisterRequest {
-        meta: write.meta(),
         agent: Some(spec),
         ..Default::default()
     };
@@ -170,15 +169,12 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
     let id = agent_id_to_stop(&client, &begin()?, &args.id).await?;
-    let call = |meta| {
-        client.send(api::RemoveRequest {
-            meta,
-            id: id.clone(),
-            ..Default::default()
-        })
+    let request = api::RemoveRequest {
+        id: id.clone(),
+        ..Default::default()
     };
     let is_gone = async || Ok(!agent::exists(&client, &id).await?);
-    let (committed, answer) = stop::remove(&client, begin, call, is_gone).await?;
+    let (committed, answer) = stop::remove(&client, begin, request, is_gone).await?;
     let api::RemoveResponse {
         suspensions,
         may_return,

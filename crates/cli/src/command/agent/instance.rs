@@ -197,7 +197,6 @@ fn whole_seconds(duration: Duration) -> String {
 pub async fn end(args: &EndArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.stop(&args.cluster, output)?.may_remove_caller();
     let request = api::EndInstanceRequest {
-        meta: write.meta(),
         number: args.number,
         ..Default::default()
     };

@@ -31,7 +31,6 @@ pub struct PublicKeyArgs {
 pub async fn keep(args: &PublicKeyArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::KeepPublicKeyRequest {
-        meta: write.meta(),
         public_key: public_key(&args.file)?,
         ..Default::default()
     };

@@ -135,18 +135,15 @@ impl ConnectionCommand {
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
-    let call = |meta| {
-        client.send(api::RemoveConnectionRequest {
-            meta,
-            name: args.name.clone(),
-            ..Default::default()
-        })
+    let request = api::RemoveConnectionRequest {
+        name: args.name.clone(),
+        ..Default::default()
     };
     let is_gone = async || {
         let registry = Registry::read(&client, String::new()).await?;
         Ok::<_, Failure>(registry.find(&args.name).is_none())
     };
-    let (committed, _) = stop::remove(&client, begin, call, is_gone).await?;
+    let (committed, _) = stop::remove(&client, begin, request, is_gone).await?;
     if let Some(revocation) = Revocation::wait(&client, &args.name).await {
         let view = json!({ "name": args.name, "committed": committed, "revocation": revocation });
         output.record(&view, &COMMITTED)?;

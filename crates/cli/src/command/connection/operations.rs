@@ -202,8 +202,11 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
         ));
     }
     let write = args.write.request()?;
-    let mut request = api::PutRoutesRequest::default();
-    (request.meta, request.connection, request.routes) = (write.meta(), name.clone(), routes);
+    let request = api::PutRoutesRequest {
+        connection: name.clone(),
+        routes,
+        ..Default::default()
+    };
     let committed = write.send(client.send(request)).await?.committed;
     let committed = write.committed(committed).await?;
     let changed = Registry::read(&client, committed.consistency_token.clone()).await?;

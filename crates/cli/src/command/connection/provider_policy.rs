@@ -46,7 +46,6 @@ pub async fn run(args: &ProviderPolicyArgs, output: Output) -> Result<(), Failur
     }
     let write = args.write.request()?;
     let request = api::PutProviderPolicyRequest {
-        meta: write.meta(),
         connection: name.clone(),
         requires_grants: Some(requires_grants),
         ..Default::default()

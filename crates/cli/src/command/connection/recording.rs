@@ -59,9 +59,11 @@ pub async fn run(args: &RecordingArgs, output: Output) -> Result<(), Failure> {
     settings.paths = args.paths.unwrap_or(settings.paths);
     settings.required = args.required.unwrap_or(settings.required);
     let write = args.write.request()?;
-    let mut request = api::PutRecordingRequest::default();
-    (request.meta, request.connection, request.recording) =
-        (write.meta(), name.clone(), Some(settings));
+    let request = api::PutRecordingRequest {
+        connection: name.clone(),
+        recording: Some(settings),
+        ..Default::default()
+    };
     let committed = write.send(client.send(request)).await?.committed;
     let committed = write.committed(committed).await?;
     let changed = Registry::read(&client, committed.consistency_token.clone()).await?;

@@ -107,7 +107,6 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let public_keys = args.public_keys.iter().map(|file| public_key(file));
     let request = api::PutGatewayRequest {
-        meta: write.meta(),
         name: args.name.clone(),
         public_keys: public_keys.collect::<Result<_, _>>()?,
         addresses: args.addresses.clone(),
@@ -164,18 +163,15 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
-    let call = |meta| {
-        client.send(api::RemoveGatewayRequest {
-            meta,
-            name: args.name.clone(),
-            ..Default::default()
-        })
+    let request = api::RemoveGatewayRequest {
+        name: args.name.clone(),
+        ..Default::default()
     };
     let is_gone = async || {
         let gateways = Registry::read(&client, String::new()).await?.gateways;
         Ok::<_, Failure>(gateways.iter().all(|it| it.name != args.name))
     };
-    let (committed, _) = stop::remove(&client, begin, call, is_gone).await?;
+    let (committed, _) = stop::remove(&client, begin, request, is_gone).await?;
     output.committed(&args.name, committed)?;
     output.note(
         "\nnext: if the gateway's keys may have been stolen, rotate the sealing key, and replace \

@@ -83,12 +83,10 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     for connection in sealed.connections.iter().filter(|it| it.secret.is_some()) {
         let name = name_of(connection);
         let resealed = async {
-            let Some(mut request) = reseal(connection, &sealed.trust_domain, &keys, &target)?
-            else {
+            let Some(request) = reseal(connection, &sealed.trust_domain, &keys, &target)? else {
                 return Ok(None);
             };
             let write = args.reason.request()?;
-            request.meta = write.meta();
             let put = write.send(admin.send(request)).await?;
             Ok::<_, Failure>(put.committed)
         };
@@ -335,7 +333,6 @@ async fn reseal_account(
                 let known = registry.connections.iter().find(|it| name_of(it) == name);
                 let write = args.reason.request()?;
                 let request = api::PutConnectionRequest {
-                    meta: write.meta(),
                     spec: Some(spec.clone()),
                     secret: Some(key_change(target)),
                     replaces_revision: known.map_or(0, |it| it.changed_revision),

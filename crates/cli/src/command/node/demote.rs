@@ -31,7 +31,6 @@ struct DemoteView {
 pub async fn run(args: &DemoteArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::DemoteRequest {
-        meta: write.meta(),
         number: args.node,
         ..Default::default()
     };

@@ -57,7 +57,6 @@ pub async fn run(args: &ReadmitArgs, output: Output) -> Result<(), Failure> {
     check_request(nodes.iter().find(|node| node.number == args.node), &draft)?;
     let write = args.write.request()?;
     let request = api::ReadmitNodeRequest {
-        meta: write.meta(),
         number: args.node,
         peer_public_key: draft.request.peer_key().spki().to_vec(),
         ..Default::default()

@@ -200,7 +200,6 @@ async fn once(
     how: Departure,
 ) -> Result<api::RemoveNodeResponse, Failure> {
     let request = api::RemoveNodeRequest {
-        meta: write.meta(),
         number,
         how: how.into(),
         ..Default::default()

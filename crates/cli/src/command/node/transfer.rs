@@ -38,7 +38,6 @@ const COLUMNS: [Column; 3] = [
 pub async fn run(args: &TransferArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::TransferRequest {
-        meta: write.meta(),
         number: args.node.unwrap_or(0),
         ..Default::default()
     };

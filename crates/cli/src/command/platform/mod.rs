@@ -236,7 +236,6 @@ async fn put(
         }
     }
     let request = api::PutPlatformRequest {
-        meta: write.meta(),
         platform: Some(platform),
         ..Default::default()
     };
@@ -355,7 +354,6 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::RemovePlatformRequest {
-        meta: write.meta(),
         name: args.name.clone(),
         ..Default::default()
     };

@@ -155,10 +155,9 @@ async fn store(
         state: "unchanged".to_owned(),
         gateways: Vec::new(),
     };
-    let Some(mut request) = stored.request(next, output.notes())? else {
+    let Some(request) = stored.request(next, output.notes())? else {
         return Ok(view);
     };
-    request.meta = write.meta();
     let committed = write.send(client.send(request)).await?.committed;
     let committed = write.committed(committed).await?;
     view.gateways =

@@ -296,7 +296,6 @@ async fn narrow(
         .retain(|grant| !view.unused.contains(&as_typed(grant)));
     let write = args.reason.request()?;
     let request = api::UpdateRequest {
-        meta: write.meta(),
         agent: Some(spec),
         keep_held: true,
         changed_at: view.registered.changed_at,

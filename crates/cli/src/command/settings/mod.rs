@@ -329,7 +329,6 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     let former = current(&client, String::new()).await?;
     let write = args.write.request()?;
     let request = api::SetSettingsRequest {
-        meta: write.meta(),
         change: Some(change),
         ..Default::default()
     };

@@ -83,7 +83,6 @@ pub async fn run(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
     };
     let write = args.write.stop(&args.cluster, output)?;
     let request = api::RevokeRequest {
-        meta: write.meta(),
         credential: Some(credential),
         ..Default::default()
     };

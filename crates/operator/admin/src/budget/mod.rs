@@ -54,20 +54,19 @@ pub async fn send_budget(
     limit: Option<u64>,
     rule: Option<api::ReservationRule>,
 ) -> Result<api::Committed, Failure> {
-    let (meta, key) = (write.meta(), Some(key));
+    let key = Some(key);
     let committed = match limit {
         Some(limit) => {
             let request = api::PutBudgetRequest {
-                meta,
                 key,
                 limit,
                 reservation: rule.map(i32::from),
+                ..Default::default()
             };
             write.send(client.send(request)).await?.committed
         }
         None => {
             let request = api::RemoveBudgetRequest {
-                meta,
                 key,
                 ..Default::default()
             };

@@ -70,7 +70,6 @@ async fn once(
     number: u64,
 ) -> Result<CommittedView, Failure> {
     let request = api::PromoteRequest {
-        meta: write.meta(),
         number,
         ..Default::default()
     };

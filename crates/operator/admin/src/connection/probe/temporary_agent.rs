@@ -46,7 +46,6 @@ impl TemporaryAgent {
         add_owner(&WriteRequest::step(reason)?, client, &owner).await?;
         let write = WriteRequest::step(reason)?;
         let request = api::RegisterRequest {
-            meta: write.meta(),
             agent: Some(api::AgentSpec {
                 id: id.clone(),
                 owners: vec![owner],
@@ -55,6 +54,7 @@ impl TemporaryAgent {
                 description: "temporary agent of `chancery connection test`".to_owned(),
                 ..api::AgentSpec::default()
             }),
+            ..Default::default()
         };
         write.send(client.send(request)).await?;
         let reason = reason.to_owned();
@@ -65,8 +65,8 @@ impl TemporaryAgent {
         let removal = async {
             let write = WriteRequest::step(&self.reason)?;
             let request = api::RemoveRequest {
-                meta: write.meta(),
                 id: self.id.clone(),
+                ..Default::default()
             };
             write.send(client.send(request)).await
         };
