@@ -131,7 +131,6 @@ pub async fn run(args: &ActivityArgs, output: Output) -> Result<(), Failure> {
         owner: args.owner.clone().unwrap_or_default(),
         unused_for: args.unused.and_then(|duration| duration.0.try_into().ok()),
         page_size: PAGE,
-        page_token: String::new(),
         ..Default::default()
     };
     let mut agents: Vec<AgentView> = Vec::new();

@@ -72,7 +72,6 @@ pub async fn run(args: &WatchArgs, output: Output) -> Result<(), Failure> {
         let request = api::WatchRequest {
             max_age_ms: max_age.unwrap_or(0),
             since: state.since.clone(),
-            ping: None,
             ..Default::default()
         };
         let open = |attempt| {

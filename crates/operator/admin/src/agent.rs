@@ -74,7 +74,6 @@ pub async fn own_name(client: &Client) -> Result<String, Failure> {
 pub async fn add_owner(write: &WriteRequest, client: &Client, name: &str) -> Result<bool, Failure> {
     let request = api::AddOwnerRequest {
         name: name.to_owned(),
-        description: String::new(),
         ..Default::default()
     };
     let added = write.send(client.send(request)).await;

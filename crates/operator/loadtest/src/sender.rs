@@ -178,7 +178,6 @@ async fn new_tokens(
         .buffered(MINTS_AT_ONCE)
         .map_ok(|minted| api::CheckRequest {
             credential: Some(api::check_request::Credential::Token(minted.token)),
-            min_revision: String::new(),
             ..Default::default()
         });
     Ok(requests.try_collect().await?)
@@ -210,7 +209,6 @@ async fn operator_operation(
             match batch {
                 None => Operation::Check(api::CheckRequest {
                     credential: credential.credential.map(single),
-                    min_revision: String::new(),
                     ..Default::default()
                 }),
                 Some(count) => Operation::CheckBatch {
@@ -370,7 +368,6 @@ async fn check(client: &Client, request: &api::CheckRequest) -> Result<u64, Stri
 /// Suspends an agent, and waits until that is enforced on every node.
 async fn suspend(client: &Client, agent: &str) -> Result<(), Error> {
     let request = api::SuspendRequest {
-        meta: None,
         subject: subject(agent),
         ..Default::default()
     };
@@ -380,7 +377,6 @@ async fn suspend(client: &Client, agent: &str) -> Result<(), Error> {
 
 async fn resume(client: &Client, agent: &str) -> Result<(), Error> {
     let request = api::ResumeRequest {
-        meta: None,
         subject: subject(agent),
         guarded: false,
         ..Default::default()

@@ -87,7 +87,6 @@ fn gateways(desired: &BTreeMap<String, DesiredGateway>, registry: &Registry) -> 
             continue;
         }
         let change = Change::PutGateway(api::PutGatewayRequest {
-            meta: None,
             name: name.clone(),
             public_keys: gateway.public_keys.clone(),
             addresses: gateway.addresses.clone(),
@@ -127,7 +126,6 @@ fn connections(
             Some(known) => difference(known, spec, secret.as_ref()),
         };
         let change = Change::PutConnection(api::PutConnectionRequest {
-            meta: None,
             spec: Some(spec.clone()),
             secret,
             replaces_revision: known.map_or(0, |it| it.changed_revision),

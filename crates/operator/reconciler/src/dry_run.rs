@@ -71,13 +71,11 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
 fn message(change: Change) -> Option<api::RegistryChange> {
     let kind = match change {
         Change::AddOwner { name, description } => Kind::AddOwner(api::AddOwnerRequest {
-            meta: None,
             name,
             description,
             ..Default::default()
         }),
         Change::PutGrantSet { name, grants } => Kind::PutGrantSet(api::PutGrantSetRequest {
-            meta: None,
             name,
             grants,
             keep_held: false,

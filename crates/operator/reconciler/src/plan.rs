@@ -182,7 +182,6 @@ pub fn plan(desired: &DesiredState, found: &Registered) -> Vec<Planned> {
         match found.services.get(name) {
             None => {
                 let request = api::AddServiceRequest {
-                    meta: None,
                     name: name.clone(),
                     audiences: service.audiences.clone(),
                     public_keys: service.public_keys.clone().unwrap_or_default(),

@@ -281,7 +281,6 @@ fn reseal(
     let secret = secret.map_err(|why| unusable(&why))?;
     let resealed = target.seal(trust_domain, spec, &secret);
     Ok(Some(api::PutConnectionRequest {
-        meta: None,
         spec: Some(spec.clone()),
         secret: Some(resealed.map_err(Failure::local)?),
         replaces_revision: connection.changed_revision,

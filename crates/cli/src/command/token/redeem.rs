@@ -56,7 +56,6 @@ pub async fn run(args: &RedeemArgs, output: Output) -> Result<(), Failure> {
             .map(|print| print.as_bytes().to_vec())
             .unwrap_or_default(),
         key_proof,
-        attempt: Vec::new(),
         ..Default::default()
     };
     let answer = args.cluster.client()?.redeem(request.to_released()).await?;
