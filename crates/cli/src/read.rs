@@ -6,7 +6,10 @@ use chancery_signin::login::person::is_person;
 use clap::Args;
 use serde::Serialize;
 
-use crate::output::{Column, Output};
+use crate::{
+    cluster_args::ClusterArgs,
+    output::{Column, Output},
+};
 
 /// The options of commands that read.
 #[derive(Debug, Clone, Args)]
@@ -21,6 +24,26 @@ impl ReadArgs {
     pub fn min_revision(&self) -> String {
         self.at_least_as_fresh.clone().unwrap_or_default()
     }
+}
+
+/// Arguments of a read command that has no options of its own.
+#[derive(Debug, Args)]
+pub struct QueryArgs {
+    #[command(flatten)]
+    pub read: ReadArgs,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
+}
+
+/// Arguments of a `list` command that can select one row by its name.
+#[derive(Debug, Args)]
+pub struct ListArgs {
+    #[command(flatten)]
+    pub selection: Selection,
+    #[command(flatten)]
+    pub read: ReadArgs,
+    #[command(flatten)]
+    pub cluster: ClusterArgs,
 }
 
 /// The optional name with which `list` becomes `show`.

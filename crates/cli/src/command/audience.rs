@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::{ReadArgs, Selection},
+    read::ListArgs,
     verb::Verb,
     write_args::WriteArgs,
 };
@@ -63,17 +63,6 @@ enum Algorithm {
     /// Ed25519
     #[value(name = "EdDSA")]
     EdDsa,
-}
-
-/// Arguments of `audience list`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    selection: Selection,
-    #[command(flatten)]
-    read: ReadArgs,
-    #[command(flatten)]
-    cluster: ClusterArgs,
 }
 
 /// Arguments of `audience remove`.

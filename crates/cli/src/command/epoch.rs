@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::ReadArgs,
+    read::QueryArgs,
     write_args::{StopWriteArgs, WriteArgs},
 };
 
@@ -17,20 +17,11 @@ use crate::{
 pub enum EpochCommand {
     /// List the unexpired signing keys (issuers), by epoch
     #[command(visible_alias = "get")]
-    Show(ShowArgs),
+    Show(QueryArgs),
     /// Rotate the signing keys: every node gets a new key, and existing tokens stay valid
     Rotate(RotateArgs),
     /// Permanently revoke signing keys, and every token that they signed
     Revoke(RevokeArgs),
-}
-
-/// Arguments of `epoch show`.
-#[derive(Debug, Args)]
-pub struct ShowArgs {
-    #[command(flatten)]
-    read: ReadArgs,
-    #[command(flatten)]
-    cluster: ClusterArgs,
 }
 
 /// Arguments of `epoch rotate`.
@@ -154,7 +145,7 @@ impl EpochCommand {
     }
 }
 
-async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
+async fn show(args: &QueryArgs, output: Output) -> Result<(), Failure> {
     let request = api::ListKeysRequest {
         min_revision: args.read.min_revision(),
         ..Default::default()

@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::ReadArgs,
+    read::{QueryArgs, ReadArgs},
     verb::Verb,
     write_args::{COMMITTED, StopWriteArgs, WriteArgs},
 };
@@ -35,7 +35,7 @@ pub enum GrantSetCommand {
     #[command(visible_alias = "show")]
     Get(GetArgs),
     /// List the grant sets
-    List(ListArgs),
+    List(QueryArgs),
     /// Remove a grant set that no agent uses, and revoke the tokens minted under it
     Remove(RemoveArgs),
 }
@@ -84,15 +84,6 @@ pub struct ShareArgs {
 pub struct GetArgs {
     /// Name of the grant set
     name: String,
-    #[command(flatten)]
-    read: ReadArgs,
-    #[command(flatten)]
-    cluster: ClusterArgs,
-}
-
-/// Arguments of `grant-set list`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
     #[command(flatten)]
     read: ReadArgs,
     #[command(flatten)]
@@ -253,7 +244,7 @@ async fn grant_set(
         .ok_or_else(|| Failure::unexpected("grant set"))
 }
 
-async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
+async fn list(args: &QueryArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut views = Vec::new();
     let request = api::ListGrantSetsRequest {

@@ -71,13 +71,6 @@ pub struct LoginArgs {
     cluster: ClusterArgs,
 }
 
-/// Arguments of `logout`.
-#[derive(Debug, Args)]
-pub struct LogoutArgs {
-    #[command(flatten)]
-    cluster: ClusterArgs,
-}
-
 #[derive(Serialize)]
 struct SignInView {
     operator: String,
@@ -136,8 +129,8 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-pub async fn logout(args: &LogoutArgs, output: Output) -> Result<(), Failure> {
-    match login::logout(&args.cluster, output.notes()).await? {
+pub async fn logout(cluster: &ClusterArgs, output: Output) -> Result<(), Failure> {
+    match login::logout(cluster, output.notes()).await? {
         Some(committed) => output.record(&SignOutView { committed }, &COMMITTED),
         None => Ok(()),
     }

@@ -67,7 +67,10 @@ mod workload_root;
 use chancery_admin::Failure;
 use clap::Subcommand;
 
-use crate::output::{Output, print};
+use crate::{
+    cluster_args::ClusterArgs,
+    output::{Output, print},
+};
 
 /// The command.
 #[derive(Debug, Subcommand)]
@@ -144,7 +147,7 @@ pub enum Command {
     /// Sign in with single sign-on (SSO), as an operator or as a person who runs agents
     Login(login::LoginArgs),
     /// End your SSO session
-    Logout(login::LogoutArgs),
+    Logout(ClusterArgs),
     /// Manage operators and their roles
     #[command(subcommand)]
     Operator(operator::OperatorCommand),
@@ -250,7 +253,7 @@ pub enum Command {
     /// Follow revocations and changes of signing keys as they happen
     Watch(watch::WatchArgs),
     /// Show your identity and roles
-    Whoami(whoami::WhoAmIArgs),
+    Whoami(ClusterArgs),
     /// Run the workload agent (sidecar), which serves a machine's programs
     Workload(workload::WorkloadArgs),
     /// Measure a cluster's throughput, latency and CPU cost under load
@@ -262,7 +265,7 @@ pub enum Command {
     /// Print the completion script for a shell
     Completions(completions::CompletionsArgs),
     /// Show the state of each node (the same as `node status`)
-    Status(node::status::StatusArgs),
+    Status(ClusterArgs),
     /// Show an agent (the same as `agent get`)
     #[command(visible_alias = "get")]
     Show(agent::read::GetArgs),

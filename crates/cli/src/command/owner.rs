@@ -12,7 +12,7 @@ use super::review::of_owner;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::{ReadArgs, Selection},
+    read::ListArgs,
     write_args::{ReasonArgs, WriteArgs},
 };
 
@@ -49,17 +49,6 @@ pub struct AddArgs {
     description: String,
     #[command(flatten)]
     write: WriteArgs,
-    #[command(flatten)]
-    cluster: ClusterArgs,
-}
-
-/// Arguments of `owner list`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    selection: Selection,
-    #[command(flatten)]
-    read: ReadArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }

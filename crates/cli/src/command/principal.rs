@@ -7,23 +7,7 @@ use chancery_client::{
 };
 use clap::Args;
 
-use crate::{
-    cluster_args::ClusterArgs,
-    output::Output,
-    read::{ReadArgs, Selection},
-    write_args::StopWriteArgs,
-};
-
-/// Arguments of `operator list` and `service list`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    pub(super) selection: Selection,
-    #[command(flatten)]
-    read: ReadArgs,
-    #[command(flatten)]
-    cluster: ClusterArgs,
-}
+use crate::{cluster_args::ClusterArgs, output::Output, read::ListArgs, write_args::StopWriteArgs};
 
 /// Arguments of `operator remove` and `service remove`.
 #[derive(Debug, Args)]

@@ -7,7 +7,7 @@ use std::{
 
 use chancery_admin::{ClusterAccess, Failure, Kind, other_clusters::probe, profile};
 use chancery_client::ClusterId;
-use clap::{Args, Subcommand};
+use clap::Subcommand;
 use serde::Serialize;
 
 use crate::{
@@ -28,14 +28,7 @@ pub enum ProfileCommand {
     ///
     /// After a restore or a recovery, each operator runs this command with one `--endpoint` for
     /// each node of the new cluster. These addresses replace the addresses in the profile.
-    Pin(PinArgs),
-}
-
-/// Arguments of `profile pin`.
-#[derive(Debug, Args)]
-pub struct PinArgs {
-    #[command(flatten)]
-    cluster: ClusterArgs,
+    Pin(ClusterArgs),
 }
 
 #[derive(Serialize)]
@@ -56,8 +49,8 @@ const COLUMNS: [Column; 4] = [
 
 impl ProfileCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
-        let Self::Pin(args) = self;
-        pin(&args.cluster, output).await
+        let Self::Pin(cluster) = self;
+        pin(cluster, output).await
     }
 }
 

@@ -5,11 +5,12 @@ use chancery_client::api::{self, principal::Kind, remove_principal_request::Prin
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
-use super::principal::{ListArgs, RemoveArgs, principals, remove};
+use super::principal::{RemoveArgs, principals, remove};
 use crate::{
     cluster_args::ClusterArgs,
     key_files::{self, KeyArgs, KeyChangeArgs, PublicKeyArgs},
     output::{Column, Output},
+    read::ListArgs,
     write_args::WriteArgs,
 };
 

@@ -14,7 +14,7 @@ use serde::Serialize;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::ReadArgs,
+    read::{QueryArgs, ReadArgs},
     verb::Verb,
     write_args::WriteArgs,
 };
@@ -34,7 +34,7 @@ pub enum TrustDomainCommand {
     ///
     /// The column `asks for stops` shows whether the other domain's cluster has recently asked this
     /// cluster which agents are suspended.
-    List(ListArgs),
+    List(QueryArgs),
     /// Show a federated trust domain and the status of its bundle
     #[command(visible_alias = "get")]
     Show(ShowArgs),
@@ -64,15 +64,6 @@ pub struct PutArgs {
     roots: Option<PathBuf>,
     #[command(flatten)]
     write: WriteArgs,
-    #[command(flatten)]
-    cluster: ClusterArgs,
-}
-
-/// Arguments of `trust-domain list`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    read: ReadArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }

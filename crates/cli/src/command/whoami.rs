@@ -2,7 +2,6 @@
 
 use chancery_admin::{Failure, caller::who_am_i, grant::GrantView, time::instant};
 use chancery_client::{OTHER_CLUSTER, api};
-use clap::Args;
 use serde::Serialize;
 
 use super::operator::{api_role_name, role_name};
@@ -10,13 +9,6 @@ use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
 };
-
-/// Arguments of `whoami`.
-#[derive(Debug, Args)]
-pub struct WhoAmIArgs {
-    #[command(flatten)]
-    cluster: ClusterArgs,
-}
 
 #[derive(Serialize)]
 struct WhoAmIView {
@@ -66,8 +58,8 @@ const COLUMNS: [Column; 11] = [
     ("key", "/key_thumbprint"),
 ];
 
-pub async fn run(args: &WhoAmIArgs, output: Output) -> Result<(), Failure> {
-    let cluster = &args.cluster;
+pub async fn run(cluster: &ClusterArgs, output: Output) -> Result<(), Failure> {
+    let cluster = &cluster;
     let names_node = cluster.profile_of_endpoints().is_none();
     let who = match who_am_i(&cluster.client()?).await {
         // Operators use `whoami` to check a node by address. It is read-only, so another cluster's

@@ -22,6 +22,7 @@ use serde_json::json;
 use crate::{
     cluster_args::ClusterArgs,
     output::Output,
+    read::QueryArgs,
     write_args::{COMMITTED, StopWriteArgs},
 };
 
@@ -63,7 +64,7 @@ pub enum ConnectionCommand {
     /// connection uses your own OAuth client with a secret, it reads that secret again.
     Login(Box<put::LoginArgs>),
     /// List the connections
-    List(read::ListArgs),
+    List(QueryArgs),
     /// Show a connection, without its secret
     #[command(alias = "get")]
     Show(read::ShowArgs),

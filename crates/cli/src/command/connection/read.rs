@@ -18,19 +18,9 @@ use serde_json::json;
 
 use super::setup::Setup;
 use crate::{
-    cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::ReadArgs,
+    read::QueryArgs,
 };
-
-/// Arguments of `connection list`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    read: ReadArgs,
-    #[command(flatten)]
-    cluster: ClusterArgs,
-}
 
 /// Arguments of `connection show`.
 #[derive(Debug, Args)]
@@ -38,7 +28,7 @@ pub struct ShowArgs {
     /// Name of the connection
     name: String,
     #[command(flatten)]
-    list: ListArgs,
+    list: QueryArgs,
 }
 
 #[derive(Serialize)]
@@ -195,14 +185,12 @@ impl ConnectionView {
     }
 }
 
-impl ListArgs {
-    async fn registry(&self) -> Result<Registry, Failure> {
-        Registry::read(&self.cluster.client()?, self.read.min_revision()).await
-    }
+async fn registry(args: &QueryArgs) -> Result<Registry, Failure> {
+    Registry::read(&args.cluster.client()?, args.read.min_revision()).await
 }
 
-pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
-    let registry = args.registry().await?;
+pub async fn list(args: &QueryArgs, output: Output) -> Result<(), Failure> {
+    let registry = registry(args).await?;
     let views = registry.connections.iter().map(ConnectionView::from);
     let views: Vec<_> = views.map(|it| it.with_account(&registry)).collect();
     let mut columns = LIST_COLUMNS.to_vec();
@@ -213,7 +201,7 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 }
 
 pub async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
-    let registry = args.list.registry().await?;
+    let registry = registry(&args.list).await?;
     let connection = registry.get(&args.name)?;
     let mut view = ConnectionView::from(connection).with_account(&registry);
     view.provider_operations =

@@ -10,7 +10,7 @@ use chancery_admin::Failure;
 use clap::Subcommand;
 
 use self::directory::DirectoryArgs;
-use crate::output::Output;
+use crate::{output::Output, read::ListArgs};
 
 /// Gateways.
 #[derive(Debug, Subcommand)]
@@ -30,7 +30,7 @@ pub enum GatewayCommand {
     /// in `NO_PROXY`.
     Run(Box<run::RunArgs>),
     /// List the gateways, and ask each for its state
-    List(registration::ListArgs),
+    List(ListArgs),
     /// Remove a gateway immediately
     Remove(registration::RemoveArgs),
     /// Print the public sealing keys in a gateway's directory

@@ -19,7 +19,7 @@ use serde::Serialize;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::{ReadArgs, Selection},
+    read::ListArgs,
     verb::Verb,
     write_args::{StopWriteArgs, WriteArgs},
 };
@@ -43,17 +43,6 @@ pub struct AddArgs {
     addresses: Vec<String>,
     #[command(flatten)]
     write: WriteArgs,
-    #[command(flatten)]
-    cluster: ClusterArgs,
-}
-
-/// Arguments of `gateway list`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    selection: Selection,
-    #[command(flatten)]
-    read: ReadArgs,
     #[command(flatten)]
     cluster: ClusterArgs,
 }

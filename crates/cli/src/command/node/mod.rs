@@ -19,7 +19,7 @@ mod transfer;
 use chancery_admin::Failure;
 use clap::Subcommand;
 
-use crate::output::Output;
+use crate::{cluster_args::ClusterArgs, output::Output};
 
 /// Nodes.
 #[derive(Debug, Subcommand)]
@@ -86,7 +86,7 @@ pub enum NodeCommand {
     /// For a node that is joining or catching up after a long outage, this shows how many log
     /// entries the node is behind, and the progress of its snapshot transfer. A node that has no
     /// state yet cannot authenticate callers, so its progress comes from the leader.
-    Status(status::StatusArgs),
+    Status(ClusterArgs),
     /// List the cluster's nodes, with their roles and addresses
     List(list::ListArgs),
 }

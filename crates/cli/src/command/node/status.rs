@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use chancery_admin::{Failure, Kind, membership::upgrade_note, time::DurationArg};
 use chancery_client::{Client, Error, api};
-use clap::Args;
 use futures::future::join_all;
 use serde::Serialize;
 
@@ -15,13 +14,6 @@ use crate::{
 
 /// The timeout for the answer of one node.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(3));
-
-/// Arguments of `node status`.
-#[derive(Debug, Args)]
-pub struct StatusArgs {
-    #[command(flatten)]
-    cluster: ClusterArgs,
-}
 
 /// The status of a node, as it reports itself.
 #[derive(Debug, Serialize)]
@@ -109,8 +101,8 @@ const COLUMNS: [Column; 16] = [
     ("error", "/error"),
 ];
 
-pub async fn run(args: &StatusArgs, output: Output) -> Result<(), Failure> {
-    let clients = args.cluster.refreshed().await?.client_per_node(TIMEOUT)?;
+pub async fn run(cluster: &ClusterArgs, output: Output) -> Result<(), Failure> {
+    let clients = cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let requests = clients
         .iter()
         .map(|(endpoint, client)| ask(endpoint, client));

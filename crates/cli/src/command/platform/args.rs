@@ -9,11 +9,7 @@ use super::{
     people::PeopleRule,
     rule::{Jobs, Pods, Rule},
 };
-use crate::{
-    cluster_args::ClusterArgs,
-    read::{ReadArgs, Selection},
-    write_args::WriteArgs,
-};
+use crate::{cluster_args::ClusterArgs, write_args::WriteArgs};
 
 /// The issuer of GitHub Actions' tokens.
 const GITHUB: &str = "https://token.actions.githubusercontent.com";
@@ -178,17 +174,6 @@ pub struct AccessArgs {
         default_value = "/var/run/secrets/chancery/token"
     )]
     pub(super) token_file: PathBuf,
-    #[command(flatten)]
-    pub(super) cluster: ClusterArgs,
-}
-
-/// Arguments of `platform list`.
-#[derive(Debug, Args)]
-pub struct ListArgs {
-    #[command(flatten)]
-    pub(super) selection: Selection,
-    #[command(flatten)]
-    pub(super) read: ReadArgs,
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }

@@ -19,14 +19,15 @@ use serde::Serialize;
 
 use self::{
     args::{
-        AccessArgs, GithubArgs, KubernetesArgs, ListArgs, OperatorsArgs, PeopleArgs, PutArgs,
-        RemoveArgs, TrustArgs,
+        AccessArgs, GithubArgs, KubernetesArgs, OperatorsArgs, PeopleArgs, PutArgs, RemoveArgs,
+        TrustArgs,
     },
     change::{Mode, combine, removed_rules},
     rule::Rule,
 };
 use crate::{
     output::{Column, Output, print},
+    read::ListArgs,
     verb::Verb,
 };
 

@@ -14,7 +14,7 @@ use self::change::ChangeArgs;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
-    read::ReadArgs,
+    read::{QueryArgs, ReadArgs},
     write_args::WriteArgs,
 };
 
@@ -23,7 +23,7 @@ use crate::{
 pub enum SettingsCommand {
     /// Show the cluster settings, and the durations derived from them
     #[command(visible_alias = "get")]
-    Show(ShowArgs),
+    Show(QueryArgs),
     /// Show the constraints on the settings, or preview a change without making it
     ///
     /// Each constraint is shown with its calculation. Options are evaluated as if those settings
@@ -47,15 +47,6 @@ pub enum SettingsCommand {
     /// values are no longer in use, which takes twice the time that `settings show` gives for "a
     /// new issuer signs after". Then set --epoch.
     Set(SetArgs),
-}
-
-/// Arguments of `settings show`.
-#[derive(Debug, Args)]
-pub struct ShowArgs {
-    #[command(flatten)]
-    read: ReadArgs,
-    #[command(flatten)]
-    cluster: ClusterArgs,
 }
 
 /// Arguments of `settings explain`.
@@ -218,7 +209,7 @@ impl SettingsCommand {
     }
 }
 
-async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
+async fn show(args: &QueryArgs, output: Output) -> Result<(), Failure> {
     let view = current(&args.cluster.client()?, args.read.min_revision()).await?;
     output.record(&view, &COLUMNS)
 }
