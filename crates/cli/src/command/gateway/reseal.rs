@@ -79,7 +79,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
         );
     }
 
-    let (mut views, mut failures, mut last_change) = (Vec::new(), Vec::new(), String::new());
+    let mut outcomes = Vec::new();
     for connection in sealed.connections.iter().filter(|it| it.secret.is_some()) {
         let name = name_of(connection);
         let resealed = async {
@@ -88,12 +88,21 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
             };
             let write = args.reason.request()?;
             let put = write.send(admin.send(request)).await?;
-            Ok::<_, Failure>(put.committed)
+            Ok::<_, Failure>(put.committed.map(|it| it.consistency_token))
         };
-        let (result, detail) = match resealed.await {
+        outcomes.push((name, resealed.await));
+    }
+    for account in accounts.iter().filter(|it| it.tokens.is_some()) {
+        let name = account.connection.as_str();
+        let resealed = reseal_account(args, &admin, &gateway, name, &keys, &target).await;
+        outcomes.push((name, resealed));
+    }
+    let (mut views, mut failures, mut last_change) = (Vec::new(), Vec::new(), String::new());
+    for (name, outcome) in outcomes {
+        let (result, detail) = match outcome {
             Ok(None) => ("unchanged", String::new()),
-            Ok(Some(committed)) => {
-                last_change = committed.consistency_token;
+            Ok(Some(consistency_token)) => {
+                last_change = consistency_token;
                 ("resealed", String::new())
             }
             Err(failure) => {
@@ -103,28 +112,6 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
                 (if is_pending { "pending" } else { "failed" }, detail)
             }
         };
-        views.push(ResultView {
-            name,
-            result,
-            detail,
-        });
-    }
-    for account in accounts.iter().filter(|it| it.tokens.is_some()) {
-        let name = account.connection.as_str();
-        let (result, detail) =
-            match reseal_account(args, &admin, &gateway, name, &keys, &target).await {
-                Ok(None) => ("unchanged", String::new()),
-                Ok(Some(consistency_token)) => {
-                    last_change = consistency_token;
-                    ("resealed", String::new())
-                }
-                Err(failure) => {
-                    let is_pending = failure.reason == SECOND_PERSON_NEEDED;
-                    let detail = failure.message.clone();
-                    failures.push(failure);
-                    (if is_pending { "pending" } else { "failed" }, detail)
-                }
-            };
         views.push(ResultView {
             name,
             result,
