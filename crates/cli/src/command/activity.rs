@@ -1,11 +1,9 @@
 //! `chancery activity`: agents' recent tokens and calls.
 
-use std::time::{SystemTime, UNIX_EPOCH};
-
 use chancery_admin::{
     Failure,
     caller::agent_id,
-    time::{DurationArg, instant},
+    time::{DurationArg, instant, now},
 };
 use chancery_client::api;
 use clap::Args;
@@ -144,11 +142,7 @@ pub async fn run(args: &ActivityArgs, output: Output) -> Result<(), Failure> {
     };
     show(args, &agents, output)?;
     if let Some(unused) = args.unused {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH);
-        let known_for = now
-            .unwrap_or_default()
-            .as_secs()
-            .saturating_sub(known_since);
+        let known_for = now().saturating_sub(known_since);
         if known_for < unused.0.as_secs() {
             output.note_always(&format!(
                 "activity data starts at {}; tokens minted before then are not counted",

@@ -45,5 +45,5 @@ pub async fn upgrade_warning(client: &Client) -> Option<String> {
 
 /// Whether a person's run has no access for lack of a new ID token, as on a machine that sleeps.
 pub fn has_lapsed(run: &api::Instance) -> bool {
-    (run.person.as_ref()).is_some_and(|it| it.valid_until <= crate::price::now())
+    (run.person.as_ref()).is_some_and(|it| it.valid_until <= crate::time::now())
 }

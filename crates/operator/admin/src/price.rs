@@ -10,8 +10,12 @@ use chancery_client::{Client, api};
 use chancery_connection::api_kind;
 
 use crate::{
-    Failure, Reporter, Warning, budget::list_budgets, connection::Registry, plain::plain,
-    time::instant, write::WriteRequest,
+    Failure, Reporter, Warning,
+    budget::list_budgets,
+    connection::Registry,
+    plain::plain,
+    time::{instant, now},
+    write::WriteRequest,
 };
 
 const MAX_FILE_BYTES: usize = 32 << 20;
@@ -113,11 +117,6 @@ pub fn reference(spec: &api::ConnectionSpec) -> Result<Prices, Failure> {
         source.import(provider, &mut list, &crate::Silent)?;
     }
     Prices::new(&list.models).map_err(Failure::local)
-}
-
-/// The time in seconds since the Unix epoch.
-pub fn now() -> u64 {
-    UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs())
 }
 
 /// The day of a time in seconds since the Unix epoch.

@@ -10,6 +10,11 @@ use jiff::{Timestamp, civil::DateTime, fmt::rfc2822, tz::TimeZone};
 
 use crate::Failure;
 
+/// The current time, in seconds since the Unix epoch.
+pub fn now() -> u64 {
+    UNIX_EPOCH.elapsed().map_or(0, |it| it.as_secs())
+}
+
 /// A duration with its unit: `5m`, `2s`, `90d`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct DurationArg(pub Duration);

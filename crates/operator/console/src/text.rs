@@ -2,10 +2,11 @@
 
 use std::{
     borrow::Borrow,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, UNIX_EPOCH},
 };
 
 use askama::{Template, filters::HtmlSafe};
+pub(crate) use chancery_admin::time::now;
 
 /// The latest Unix time that RFC 3339 can express: the last second of the year 9999.
 const LAST_S: u64 = 253_402_300_799;
@@ -32,12 +33,6 @@ pub(crate) struct AgentLink(pub(crate) String);
 // Their templates escape what they show.
 impl HtmlSafe for When {}
 impl HtmlSafe for AgentLink {}
-
-/// The current time, in seconds since the Unix epoch.
-pub(crate) fn now() -> u64 {
-    let since = SystemTime::now().duration_since(UNIX_EPOCH);
-    since.unwrap_or_default().as_secs()
-}
 
 impl When {
     /// Formats the Unix time `seconds` both exactly and relative to `now`.

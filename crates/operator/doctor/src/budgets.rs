@@ -7,7 +7,7 @@ use chancery_admin::{
     budget::{list_budgets, syntax::describe},
     connection::{Registry, delivery::Probe},
     price::{self, Stored},
-    time::instant,
+    time::{instant, now},
 };
 use chancery_budget::Unit;
 use chancery_client::{Client, api};
@@ -93,7 +93,7 @@ async fn prices(
                 list,
                 supports_details,
             }) => match list.as_of {
-                Some(as_of) if price::now().saturating_sub(as_of) > MAX_PRICE_DAYS * 86_400 => {
+                Some(as_of) if now().saturating_sub(as_of) > MAX_PRICE_DAYS * 86_400 => {
                     format!(
                         "the prices of {name} are from {}, which is over {MAX_PRICE_DAYS} days ago",
                         price::date(as_of)

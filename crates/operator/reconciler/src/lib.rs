@@ -31,7 +31,12 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use chancery_admin::{Failure, Notes, caller::agent_id, evidence::Evidence, time::Moment};
+use chancery_admin::{
+    Failure, Notes,
+    caller::agent_id,
+    evidence::Evidence,
+    time::{Moment, now},
+};
 use chancery_client::{Client, api};
 
 use crate::{
@@ -71,10 +76,7 @@ impl ChangeSet {
             !agents.any(|agent| agent.spec.owners.contains(owner))
         };
         let empties_owner = desired.complete.agents_of.iter().any(has_none);
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .unwrap_or_default();
-        let expired = unchanged::omit_expired(client, &mut desired, &found, now.as_secs()).await?;
+        let expired = unchanged::omit_expired(client, &mut desired, &found, now()).await?;
         for kept in [expired, unchanged::keep(&mut desired, &found)] {
             kept.iter()
                 .take(MAX_NOTES)

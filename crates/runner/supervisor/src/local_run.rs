@@ -1,14 +1,10 @@
 //! Keeps a run's entry in this machine's list of runs, which the console shows.
 
-use std::{
-    env,
-    path::Path,
-    sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
-};
+use std::{env, path::Path, sync::Arc};
 
 use chancery_admin::local_runs::{self, LocalRun, cluster_key};
 use chancery_client::Profile;
+use chancery_connection::account::now_ms;
 use parking_lot::Mutex;
 
 use crate::{Instance, RunOptions};
@@ -55,9 +51,4 @@ impl LocalRunWriter {
         let _ = run.save();
         local_runs::forget_oldest();
     }
-}
-
-fn now_ms() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    u64::try_from(now.unwrap_or_default().as_millis()).unwrap_or(0)
 }

@@ -5,10 +5,10 @@ use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
     sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
-use chancery_admin::{Failure, Notes, credential_file::CredentialFile};
+use chancery_admin::{Failure, Notes, credential_file::CredentialFile, time::now};
 use chancery_client::{Client, Minted, TokenPolicy, TokenSource, api, v1};
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_files::managed::create_private_directory;
@@ -71,8 +71,7 @@ impl TokenFiles {
 
     /// Updates the set of token files to match the agent's active grants.
     pub fn follow(&mut self, client: &Client, who: &api::WhoAmIResponse, notes: Notes) {
-        let now_s = SystemTime::now().duration_since(UNIX_EPOCH);
-        let now_s = now_s.unwrap_or_default().as_secs();
+        let now_s = now();
         let counts =
             |grant: &&api::Grant| grant.from <= now_s && (grant.until == 0 || now_s < grant.until);
         let grants: Vec<_> = who.grants.iter().filter(counts).cloned().collect();

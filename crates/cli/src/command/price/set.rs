@@ -5,7 +5,8 @@ use chancery_admin::{
     budget::syntax::{amount, dollars},
     connection::Registry,
     plain::plain,
-    price::{Stored, now, reference},
+    price::{Stored, reference},
+    time::now,
 };
 use chancery_budget::{
     Unit,

@@ -3,14 +3,14 @@
 mod propose;
 mod verdict;
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use chancery_admin::{
     Failure,
     agent::get_agent,
     grant::{GrantView, audience},
     pages,
-    time::{DurationArg, Moment, instant},
+    time::{DurationArg, Moment, instant, now},
 };
 use chancery_client::{Client, api};
 use clap::Args;
@@ -176,12 +176,6 @@ async fn selected(client: &Client, args: &ReviewArgs) -> Result<Vec<api::Agent>,
             Err(_) => failure,
         }),
     }
-}
-
-/// The current time, in seconds since the Unix epoch.
-fn now() -> u64 {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH);
-    now.unwrap_or_default().as_secs()
 }
 
 /// Notes that list the grants that were minted but never called, and count those whose only

@@ -13,7 +13,7 @@ use crate::{
     grant::{GrantView, audience, needs_approval},
     pages::ListRequest as _,
     people::require_support,
-    price::now,
+    time::now,
 };
 
 /// The most pages of 1,000 agents that are read for one grant set.
