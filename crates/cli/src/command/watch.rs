@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::{
-    Failure, Kind,
+    Failure,
     plain::plain,
     time::{DurationArg, instant},
 };
@@ -159,12 +159,8 @@ const fn is_transient(code: Code) -> bool {
 
 /// Converts the non-retryable status that ended the watch stream to a `Failure`.
 fn ended(status: &Status) -> Failure {
-    Failure {
-        kind: Kind::Refused,
-        reason: String::new(),
-        message: format!("the stream ended: {}", status.message()),
-        next: "run `chancery whoami` to check your identity and roles".to_owned(),
-    }
+    Failure::refused(format!("the stream ended: {}", status.message()))
+        .next("run `chancery whoami` to check your identity and roles")
 }
 
 fn show(revision: u64, changes: Vec<api::ViewChange>, output: Output) -> Result<(), Failure> {

@@ -55,15 +55,8 @@ impl ClusterAccess {
 
     /// The options that select a profile and a timeout.
     pub fn for_profile(directory: &Path, timeout: DurationArg) -> Self {
-        Self {
-            profile: Some(directory.to_owned()),
-            endpoints: Vec::new(),
-            root: None,
-            identity: None,
-            timeout: Some(timeout),
-            is_unpinned: false,
-            reached: Vec::new(),
-        }
+        let profile = Some(directory.to_owned());
+        Self::new(profile, Vec::new(), None, None, Some(timeout))
     }
 
     /// Selects the credentials in a process's own directory, such as a gateway's. With `endpoints`,
@@ -76,15 +69,10 @@ impl ClusterAccess {
     ) -> Self {
         let is_profile = endpoints.is_empty() || directory.join(CLIENT_FILE).exists();
         let default = |file: &str| (!is_profile).then(|| directory.join(file));
-        Self {
-            profile: is_profile.then(|| directory.to_owned()),
-            endpoints: endpoints.to_vec(),
-            root: root.or_else(|| default(profile::ROOT_FILE)),
-            identity: identity.or_else(|| default(profile::IDENTITY_FILE)),
-            timeout: None,
-            is_unpinned: false,
-            reached: Vec::new(),
-        }
+        let profile = is_profile.then(|| directory.to_owned());
+        let root = root.or_else(|| default(profile::ROOT_FILE));
+        let identity = identity.or_else(|| default(profile::IDENTITY_FILE));
+        Self::new(profile, endpoints.to_vec(), root, identity, None)
     }
 
     /// A copy whose clients skip checking a node's cluster ID against the profile's pin.

@@ -83,7 +83,8 @@ impl Failure {
         )
     }
 
-    pub(crate) fn new(kind: Kind, message: impl fmt::Display) -> Self {
+    /// A failure of any kind, without a reason code.
+    pub fn new(kind: Kind, message: impl fmt::Display) -> Self {
         Self {
             kind,
             reason: String::new(),

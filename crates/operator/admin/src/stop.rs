@@ -188,12 +188,10 @@ impl Stop {
         } else {
             format!(". Last error: {}", attempts.last_error)
         };
-        Failure {
-            kind: Kind::Unknown,
-            reason: String::new(),
-            message: format!("{message}{last}"),
-            next: format!("run the command again; or {}", self.write.how_to_repeat()),
-        }
+        Failure::new(Kind::Unknown, format!("{message}{last}")).next(format!(
+            "run the command again; or {}",
+            self.write.how_to_repeat()
+        ))
     }
 
     /// Whether the command was rejected after retries because its request id had become too old.
@@ -227,17 +225,13 @@ async fn retry_removal<T>(
                 return Ok((committed, None));
             }
             Err(_) => {
-                return Err(Failure {
-                    kind: Kind::Unknown,
-                    reason: String::new(),
-                    message: "the cluster did not answer for more than a minute, and the item to \
+                return Err(Failure::new(
+                    Kind::Unknown,
+                    "the cluster did not answer for more than a minute, and the item to \
                      remove still exists: either the removal failed, or the item was added \
-                     again afterwards"
-                        .to_owned(),
-                    next:
-                        "check the item, and run the command again if you still want to remove it"
-                            .to_owned(),
-                });
+                     again afterwards",
+                )
+                .next("check the item, and run the command again if you still want to remove it"));
             }
         }
     }

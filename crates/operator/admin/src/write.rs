@@ -272,14 +272,11 @@ impl WriteRequest {
     /// the command may have been applied.
     pub fn failure(&self, error: Error) -> Failure {
         match error {
-            Error::Unknown { last } => Failure {
-                kind: Kind::Unknown,
-                reason: String::new(),
-                message: format!(
-                    "the command may or may not have been applied. Last error: {last}"
-                ),
-                next: self.how_to_repeat(),
-            },
+            Error::Unknown { last } => Failure::new(
+                Kind::Unknown,
+                format!("the command may or may not have been applied. Last error: {last}"),
+            )
+            .next(self.how_to_repeat()),
             error => error.into(),
         }
     }

@@ -172,8 +172,5 @@ pub(crate) fn none_reachable(nodes: &[NodeReport]) -> Failure {
          --help`, or `chancery restore --help` if all have"
             .to_owned()
     });
-    Failure {
-        kind: Kind::Outage,
-        ..Failure::local("no node is reachable").next(next)
-    }
+    Failure::new(Kind::Outage, "no node is reachable").next(next)
 }

@@ -416,11 +416,12 @@ impl<'a> Exporter<'a> {
 }
 
 fn unanswered(nodes: &[String]) -> Option<Failure> {
-    (!nodes.is_empty()).then(|| Failure {
-        kind: Kind::Outage,
-        reason: String::new(),
-        message: format!("cannot read the call logs of {}", nodes.join(", ")),
-        next: "check the nodes with `chancery status`".to_owned(),
+    (!nodes.is_empty()).then(|| {
+        Failure::new(
+            Kind::Outage,
+            format!("cannot read the call logs of {}", nodes.join(", ")),
+        )
+        .next("check the nodes with `chancery status`")
     })
 }
 

@@ -346,13 +346,10 @@ impl<A: NodeAdmin> Controller<'_, A> {
             }
             sleep(POLL / 4).await;
         }
-        Err(Failure {
-            kind: Kind::Unknown,
-            ..Failure::refused(format_args!(
-                "the removal of node {} is not complete",
-                member.number
-            ))
-        })
+        Err(Failure::new(
+            Kind::Unknown,
+            format_args!("the removal of node {} is not complete", member.number),
+        ))
     }
 
     fn committed(&mut self, committed: Option<api::Committed>) {

@@ -198,8 +198,8 @@ fn server_of_pod() -> Option<String> {
 fn outage(error: &reqwest::Error) -> Failure {
     let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
     let cause = cause.map_or_else(|| error.to_string(), ToString::to_string);
-    Failure {
-        kind: Kind::Outage,
-        ..Failure::local(format_args!("the Kubernetes API is unreachable: {cause}"))
-    }
+    Failure::new(
+        Kind::Outage,
+        format_args!("the Kubernetes API is unreachable: {cause}"),
+    )
 }

@@ -140,12 +140,11 @@ pub async fn run(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
 }
 
 fn cancelled(node: u64) -> Failure {
-    Failure {
-        kind: Kind::Unknown,
-        reason: String::new(),
-        message: format!("cancelled; the removal of node {node} has started but is not complete"),
-        next: "run the same command again; it resumes where it stopped".to_owned(),
-    }
+    Failure::new(
+        Kind::Unknown,
+        format!("cancelled; the removal of node {node} has started but is not complete"),
+    )
+    .next("run the same command again; it resumes where it stopped")
 }
 
 /// Repeats the command until the removal is complete. `begin` makes the command for each step.
