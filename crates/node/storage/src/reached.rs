@@ -71,14 +71,6 @@ impl Reached {
     }
 }
 
-impl Error {
-    /// Whether an older copy of a node's data was put back.
-    #[must_use]
-    pub const fn is_older_copy(&self) -> bool {
-        matches!(self, Self::OlderCopy { .. })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -96,7 +88,7 @@ mod tests {
         reached.note(90).unwrap();
         reached.check(90).unwrap();
         let refused = reached.check(89).unwrap_err();
-        assert!(refused.is_older_copy(), "{refused}");
+        assert!(matches!(refused, Error::OlderCopy { .. }), "{refused}");
         // A file of another node, and one that the disk damaged, are ignored.
         let other = Reached::new(home.path().join("data"), marker(2));
         other.check(0).unwrap();

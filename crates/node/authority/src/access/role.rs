@@ -85,12 +85,6 @@ impl Roles {
         self.0 & role.bit() != 0
     }
 
-    /// Whether the sets share a role.
-    #[must_use]
-    pub const fn intersects(self, other: Self) -> bool {
-        self.0 & other.0 != 0
-    }
-
     /// Whether the set has no role.
     #[must_use]
     pub const fn is_empty(self) -> bool {

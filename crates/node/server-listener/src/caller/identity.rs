@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use chancery_authority::{Actor, Evidence, Operation, Role, Roles, Who};
+use chancery_authority::{Actor, Evidence, Role, Roles, Who};
 use chancery_credential::{
     CertificateThumbprint, InstanceNumber, PrincipalName, Revision, SpiffeId,
 };
@@ -84,12 +84,6 @@ impl Identity {
                 Self::Person { .. } => who.has(Who::PERSON),
                 Self::Operator { roles, .. } => who.has(Who::of_roles(*roles)),
             }
-    }
-
-    /// Whether it may request an operation.
-    #[must_use]
-    pub fn may(&self, operation: Operation) -> bool {
-        self.is_among(operation.rule().who)
     }
 
     /// Whether it is an operator with this role.
