@@ -185,11 +185,7 @@ fn of_one(noticed: &AgentAnomaly, agent: &AgentActivity, now: u64) -> FindingSpe
             used.thing.name
         );
     }
-    let mut end = what.len().min(MAX_FINDING_BYTES);
-    while !what.is_char_boundary(end) {
-        end -= 1;
-    }
-    what.truncate(end);
+    what.truncate(what.floor_char_boundary(MAX_FINDING_BYTES));
     // A service's reports never cause a throttle.
     let is_pace = matches!(noticed.signal, Signal::Pace { .. });
     let is_alert = noticed.signal.level() == Level::Alert;

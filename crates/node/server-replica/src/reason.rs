@@ -31,8 +31,7 @@ pub fn cut(mut reason: String) -> (String, bool) {
         return (reason, false);
     }
     let room = LONGEST - CUT_HERE.len_utf8();
-    let end = (0..=room).rev().find(|at| reason.is_char_boundary(*at));
-    reason.truncate(end.unwrap_or(0));
+    reason.truncate(reason.floor_char_boundary(room));
     reason.push(CUT_HERE);
     (reason, true)
 }

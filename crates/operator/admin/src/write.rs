@@ -149,9 +149,7 @@ impl WriteRequest {
     /// Truncates the reason to `most` bytes. The audit log may truncate it further.
     pub fn shorten_reason(&mut self, most: usize) {
         let reason = &mut self.meta.reason;
-        let mut ends = (0..=most.min(reason.len())).rev();
-        let end = ends.find(|at| reason.is_char_boundary(*at));
-        reason.truncate(end.unwrap_or(0));
+        reason.truncate(reason.floor_char_boundary(most));
     }
 
     /// Sets the call's idempotence, and remembers its client for [`Self::committed`].

@@ -215,10 +215,7 @@ async fn finish(
 
 /// Truncates an error message to the length that the Raft log accepts.
 fn shortened(mut why: String) -> String {
-    if why.len() > MAX_REFRESH_FAILURE_BYTES {
-        let mut ends = (0..=MAX_REFRESH_FAILURE_BYTES).rev();
-        why.truncate(ends.find(|at| why.is_char_boundary(*at)).unwrap_or(0));
-    }
+    why.truncate(why.floor_char_boundary(MAX_REFRESH_FAILURE_BYTES));
     why
 }
 
