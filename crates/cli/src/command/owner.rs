@@ -1,6 +1,6 @@
 //! `chancery owner`: the owners, who are accountable for agents.
 
-use chancery_admin::{Failure, pages, write::SECOND_PERSON_NEEDED};
+use chancery_admin::{Failure, agent, pages, write::SECOND_PERSON_NEEDED};
 use chancery_client::{
     Client,
     api::{self, subject::Subject},
@@ -183,13 +183,7 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
             owners: spec.owners.clone(),
         };
         let write = args.reason.request()?;
-        let request = api::UpdateRequest {
-            agent: Some(spec),
-            keep_held: true,
-            changed_at: agent.changed_at,
-            ..Default::default()
-        };
-        match write.send(client.send(request)).await {
+        match agent::update(&client, &write, spec, agent.changed_at, true).await {
             Ok(_) => passed.push(view),
             Err(waits) if waits.reason == SECOND_PERSON_NEEDED => pending = Some(waits),
             Err(failure) => return Err(failure),

@@ -7,7 +7,7 @@ use std::time::SystemTime;
 
 use chancery_admin::{
     Failure,
-    agent::get_agent,
+    agent::{self, get_agent},
     grant::{GrantView, audience},
     pages,
     time::{DurationArg, Moment, instant, now},
@@ -289,13 +289,7 @@ async fn narrow(
     spec.grants
         .retain(|grant| !view.unused.contains(&as_typed(grant)));
     let write = args.reason.request()?;
-    let request = api::UpdateRequest {
-        agent: Some(spec),
-        keep_held: true,
-        changed_at: view.registered.changed_at,
-        ..Default::default()
-    };
-    write.send(client.send(request)).await?;
+    agent::update(client, &write, spec, view.registered.changed_at, true).await?;
     view.narrowed = true;
     Ok(())
 }

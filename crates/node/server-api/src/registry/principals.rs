@@ -315,11 +315,7 @@ impl Principals {
     /// has them too; empty for other callers.
     fn grants_of(&self, caller: &Caller) -> Vec<api::Grant> {
         let directory = self.replica.consensus.directory();
-        let principal = caller
-            .evidence
-            .key()
-            .and_then(|key| directory.principal(key));
-        let Some(chancery_authority::Principal::Agent(agent)) = principal else {
+        let Some(agent) = self.replica.agent_of(caller) else {
             return Vec::new();
         };
         let sets = agent.terms.grant_sets.iter();
