@@ -116,11 +116,9 @@ pub async fn check_is_known(client: &Client, name: &str) -> Result<(), Failure> 
     if owners.iter().any(|owner| owner.name == name) {
         return Ok(());
     }
-    Err(Failure {
-        reason: "OWNER_UNKNOWN".to_owned(),
-        ..Failure::refused(format_args!("owner {name} is not known"))
-    }
-    .next("check the name with `chancery owner list`"))
+    Err(Failure::refused(format_args!("owner {name} is not known"))
+        .with_reason("OWNER_UNKNOWN")
+        .next("check the name with `chancery owner list`"))
 }
 
 /// Fetches all owners, reading every page of the list.

@@ -204,14 +204,12 @@ fn check(args: &CheckArgs, output: Output) -> Result<(), Failure> {
     let file = args.file.display();
     let text = as_printed(&chancery_files::managed::read(&args.file)?);
     let invalid = |error: &dyn std::fmt::Display| {
-        Failure {
-            reason: "NOT_PROVED".to_owned(),
-            ..Failure::refused(format_args!("`{file}` is not a valid proof: {error}"))
-        }
-        .next(
-            "ask for another copy of the proof; if that also fails, the proof was modified or \
+        Failure::refused(format_args!("`{file}` is not a valid proof: {error}"))
+            .with_reason("NOT_PROVED")
+            .next(
+                "ask for another copy of the proof; if that also fails, the proof was modified or \
              the keys belong to another cluster",
-        )
+            )
     };
     let proof: TlogProof = text.parse().map_err(|error| invalid(&error))?;
     let signed = keys

@@ -109,6 +109,13 @@ impl Failure {
         })
     }
 
+    /// Sets the reason code.
+    #[must_use]
+    pub fn with_reason(mut self, reason: impl Into<String>) -> Self {
+        self.reason = reason.into();
+        self
+    }
+
     /// Sets what to do next.
     #[must_use]
     pub fn next(mut self, next: impl fmt::Display) -> Self {

@@ -34,8 +34,7 @@ pub(crate) async fn until_futile(traffic: Option<SharedTraffic>) -> Failure {
         }
         (refused, passed) = (now_refused, now_passed);
     }
-    Failure {
-        reason: BUDGET_EXHAUSTED.to_owned(),
-        ..Failure::refused("it kept retrying at an exhausted budget").next(ADVICE)
-    }
+    Failure::refused("it kept retrying at an exhausted budget")
+        .next(ADVICE)
+        .with_reason(BUDGET_EXHAUSTED)
 }

@@ -146,10 +146,7 @@ impl InstanceSession {
                     self.is_over = true;
                     let why = "the run was stopped, had no access for a week, or was lost in a \
                                restore; or its agent was removed";
-                    return Err(Failure {
-                        reason: refusal.reason,
-                        ..Failure::refused(why)
-                    });
+                    return Err(Failure::refused(why).with_reason(refusal.reason));
                 }
                 if !was_lost {
                     self.is_ended = self.was_ended().await?;
@@ -161,11 +158,9 @@ impl InstanceSession {
                 if self.is_ended && enrolled.as_ref().is_err_and(|it| it.reason == UNKNOWN_KEY) {
                     self.is_over = true;
                     let why = "the run was ended, because the operator who started it was removed";
-                    return Err(Failure {
-                        reason: refusal.reason,
-                        ..Failure::refused(why)
-                            .next("an auditor can see who did that with `chancery history`")
-                    });
+                    return Err(Failure::refused(why)
+                        .next("an auditor can see who did that with `chancery history`")
+                        .with_reason(refusal.reason));
                 }
                 self.is_over = enrolled
                     .as_ref()

@@ -217,11 +217,7 @@ fn untrusted(directory: &Path, signed: &Signed, error: &Untrusted) -> Failure {
             "do not trust the nodes until you have found the cause".to_owned(),
         ),
     };
-    Failure {
-        reason: reason.to_owned(),
-        ..failure
-    }
-    .next(next)
+    failure.with_reason(reason).next(next)
 }
 
 /// The error for a log that has shrunk. It is no proof for third parties, because the shorter
@@ -232,11 +228,7 @@ fn shorter(former: &Checkpoint, signed: &Signed) -> Failure {
          earlier checkpoint had {}",
         signed.tree.size, former.tree.size
     ));
-    Failure {
-        reason: "LOG_SHORTENED".to_owned(),
-        ..failure
-    }
-    .next(
+    failure.with_reason("LOG_SHORTENED").next(
         "find out who rolled the nodes' disks back to an older copy, then run this command again \
          later: once the log has grown, a new checkpoint will prove the rollback",
     )
@@ -256,11 +248,7 @@ fn contradiction(
          start with the {} entries of an earlier checkpoint",
         signed.tree.size, former.tree.size
     ));
-    Ok(Failure {
-        reason: "LOG_REWRITTEN".to_owned(),
-        ..failure
-    }
-    .next(format_args!(
+    Ok(failure.with_reason("LOG_REWRITTEN").next(format_args!(
         "keep `{}` and `{}` as proof, and find out who had access to the disks of a majority of \
          the nodes",
         directory.join(CHECKPOINT).display(),

@@ -78,15 +78,13 @@ pub async fn signed_by_all(
                 signed.nodes += 1;
             }
             Some((signed, _)) => {
-                return Err(Failure {
-                    reason: "LOG_FORKED".to_owned(),
-                    ..Failure::needs_attention(format_args!(
-                        "the nodes disagree about the transparency log: {node} signed a different \
+                return Err(Failure::needs_attention(format_args!(
+                    "the nodes disagree about the transparency log: {node} signed a different \
                          checkpoint than the nodes that were asked first. Those nodes \
                          signed:\n{}\nbut this node signed:\n{}",
-                        signed.note, own.note
-                    ))
-                }
+                    signed.note, own.note
+                ))
+                .with_reason("LOG_FORKED")
                 .next(
                     "keep both checkpoints as proof, then check the nodes with `chancery doctor`",
                 ));

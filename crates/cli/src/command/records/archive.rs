@@ -88,9 +88,7 @@ pub fn run(args: &ArchiveArgs, output: Output) -> Result<(), Failure> {
             after + 1
         )
     };
-    Err(Failure {
-        reason: "RECORDS_MISSED".to_owned(),
-        ..Failure::local(missed)
-    }
-    .next("archive more often, or raise `records.keep_bytes` in the node's `node.toml`"))
+    Err(Failure::local(missed)
+        .with_reason("RECORDS_MISSED")
+        .next("archive more often, or raise `records.keep_bytes` in the node's `node.toml`"))
 }

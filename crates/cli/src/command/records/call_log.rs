@@ -134,16 +134,14 @@ fn check(directory: &Path, log: &Verified) -> Result<(), Failure> {
     let Some(first) = log.damage.first() else {
         return Ok(());
     };
-    Err(Failure {
-        reason: "CHAIN_BROKEN".to_owned(),
-        ..Failure::local(format_args!(
-            "the call log in `{}` is damaged or was modified: segment {}, byte {}: {}",
-            directory.display(),
-            first.segment,
-            first.offset,
-            first.what
-        ))
-    }
+    Err(Failure::local(format_args!(
+        "the call log in `{}` is damaged or was modified: segment {}, byte {}: {}",
+        directory.display(),
+        first.segment,
+        first.offset,
+        first.what
+    ))
+    .with_reason("CHAIN_BROKEN")
     .next("keep the damaged files, and compare them with an earlier copy"))
 }
 
@@ -175,12 +173,10 @@ pub fn archive(files: &FilesArgs, to: &Path, output: Output) -> Result<(), Failu
     let Some((first, last)) = archived.missed else {
         return Ok(());
     };
-    Err(Failure {
-        reason: "RECORDS_MISSED".to_owned(),
-        ..Failure::local(format_args!(
-            "segments {first} to {last} were deleted before they were completely archived"
-        ))
-    }
+    Err(Failure::local(format_args!(
+        "segments {first} to {last} were deleted before they were completely archived"
+    ))
+    .with_reason("RECORDS_MISSED")
     .next("archive more often, or raise `calls.keep_bytes` in the node's `node.toml`"))
 }
 

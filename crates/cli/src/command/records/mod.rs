@@ -122,16 +122,14 @@ pub fn damaged(directory: &Path, damage: &[Damage]) -> Result<(), Failure> {
         1 => String::new(),
         count => format!(", and {} more", count - 1),
     };
-    Err(Failure {
-        reason: "CHAIN_BROKEN".to_owned(),
-        ..Failure::local(format_args!(
-            "the records in `{}` are damaged or were modified: segment {}, byte {}: {}{more}",
-            directory.display(),
-            first.segment,
-            first.offset,
-            first.what
-        ))
-    }
+    Err(Failure::local(format_args!(
+        "the records in `{}` are damaged or were modified: segment {}, byte {}: {}{more}",
+        directory.display(),
+        first.segment,
+        first.offset,
+        first.what
+    ))
+    .with_reason("CHAIN_BROKEN")
     .next("keep the damaged files, and compare them with an earlier copy"))
 }
 
