@@ -10,13 +10,7 @@
 mod error;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+#[allow(clippy::unwrap_used)]
 pub mod fuzz_targets;
 mod key_storage;
 mod passphrase;

@@ -16,13 +16,6 @@
 mod checkpoint;
 mod encoded;
 #[cfg(any(test, fuzzing))]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod head;

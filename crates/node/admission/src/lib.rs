@@ -23,13 +23,7 @@ mod bootstrap;
 mod document;
 mod error;
 #[cfg(any(test, fuzzing))]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+#[allow(clippy::unwrap_used)]
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod installed;

@@ -16,13 +16,6 @@ mod encryption;
 mod error;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
 pub mod fuzz_targets;
 mod location;
 mod restore;

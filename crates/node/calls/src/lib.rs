@@ -20,13 +20,7 @@ mod cursor;
 mod files;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+#[allow(clippy::unwrap_used, clippy::indexing_slicing)]
 pub mod fuzz_targets;
 mod index;
 mod ledger;

@@ -47,13 +47,7 @@ mod export;
 mod freshness;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+#[allow(clippy::unwrap_used)]
 pub mod fuzz_targets;
 mod heartbeats;
 mod history;

@@ -31,13 +31,7 @@ mod files;
 mod find;
 mod format;
 #[cfg(any(test, fuzzing))]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+#[allow(clippy::unwrap_used)]
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod inherited;

@@ -33,13 +33,7 @@ mod dispatch;
 mod federation;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+#[allow(clippy::unwrap_used)]
 pub mod fuzz_targets;
 mod gateways;
 mod handover;

@@ -10,13 +10,6 @@
 
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
 pub mod fuzz_targets;
 pub mod identity_providers;
 pub mod suspensions;

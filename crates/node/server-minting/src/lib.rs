@@ -15,13 +15,6 @@ pub mod certificates;
 pub mod checkpoint_key;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
 pub mod fuzz_targets;
 mod issued;
 pub mod log_heads;

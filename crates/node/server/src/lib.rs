@@ -13,13 +13,6 @@ mod admin;
 mod config;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
 pub mod fuzz_targets;
 mod metrics;
 mod node;

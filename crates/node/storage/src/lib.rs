@@ -38,13 +38,7 @@ mod footprint;
 mod framing;
 #[cfg(any(test, fuzzing))]
 #[doc(hidden)]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+#[allow(clippy::indexing_slicing)]
 pub mod fuzz_targets;
 mod log;
 mod marker;

@@ -9,13 +9,6 @@ mod claims;
 mod ended;
 mod follow;
 #[cfg(any(test, fuzzing))]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
 pub(crate) mod fuzz_targets;
 mod grants;
 mod identity;

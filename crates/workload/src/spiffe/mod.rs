@@ -8,13 +8,7 @@ mod certificate;
 mod federated;
 mod foreign_token;
 #[cfg(any(test, fuzzing))]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+#[allow(clippy::unwrap_used, clippy::indexing_slicing)]
 pub(crate) mod fuzz_targets;
 mod keys;
 mod protocol;

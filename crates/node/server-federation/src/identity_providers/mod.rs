@@ -3,13 +3,7 @@
 
 mod claims;
 #[cfg(any(test, fuzzing))]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+#[allow(clippy::unwrap_used)]
 pub mod fuzz_targets;
 mod jwks;
 mod keys;

@@ -10,13 +10,7 @@
 mod bundle;
 mod endpoint;
 #[cfg(any(test, fuzzing))]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
+#[allow(clippy::unwrap_used, clippy::indexing_slicing)]
 pub mod fuzz_targets;
 mod refresh;
 mod spiffe_server;

@@ -28,13 +28,6 @@ mod connected;
 mod deadline;
 mod durations;
 #[cfg(any(test, fuzzing))]
-#[allow(
-    missing_docs,
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::panic,
-    clippy::indexing_slicing
-)]
 pub mod fuzz_targets;
 mod http_refusal;
 mod identity;
