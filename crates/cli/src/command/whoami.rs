@@ -59,7 +59,6 @@ const COLUMNS: [Column; 11] = [
 ];
 
 pub async fn run(cluster: &ClusterArgs, output: Output) -> Result<(), Failure> {
-    let cluster = &cluster;
     let names_node = cluster.profile_of_endpoints().is_none();
     let who = match who_am_i(&cluster.client()?).await {
         // Operators use `whoami` to check a node by address. It is read-only, so another cluster's

@@ -242,7 +242,6 @@ impl DevGateway {
         if known != Some(&gateway) {
             let write = WriteRequest::step("chancery dev")?;
             let request = api::PutGatewayRequest {
-                meta: write.meta(),
                 name: gateway.name.clone(),
                 public_keys: vec![identity.public_key().to_vec()],
                 addresses: gateway.addresses.clone(),

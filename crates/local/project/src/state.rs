@@ -3,7 +3,7 @@
 use std::{net::TcpStream, path::PathBuf};
 
 use chancery_admin::{
-    ClusterAccess, Failure, agent,
+    ClusterAccess, Failure, Kind, agent,
     budget::{self, syntax::Measure},
     caller::in_domain,
     connection::{Registry, definition::hosts_of},
@@ -58,10 +58,7 @@ impl ClusterState {
         if is_personal {
             personal::start(|| false).await?;
         } else if let Some(advice) = chancery_devcluster::restart_advice(&profile) {
-            return Err(Failure {
-                kind: chancery_admin::Kind::Outage,
-                ..Failure::local(advice)
-            });
+            return Err(Failure::new(Kind::Outage, advice));
         }
         let client = access.client()?;
         if is_person(&access) {

@@ -102,13 +102,13 @@ pub async fn register(
     }
     let write = WriteRequest::step(reason)?;
     let request = api::RegisterRequest {
-        meta: write.meta(),
         agent: Some(api::AgentSpec {
             id: id.to_owned(),
             owners: vec![name],
             grants,
             ..api::AgentSpec::default()
         }),
+        ..Default::default()
     };
     let registered = write.send(client.send(request)).await?;
     registered.agent.ok_or_else(|| Failure::unexpected("agent"))

@@ -169,7 +169,6 @@ impl<'a> Change<'a> {
         // Request IDs expire, so this one is generated after prompting for the secret.
         let write = self.write.request()?;
         let request = api::PutConnectionRequest {
-            meta: write.meta(),
             spec: Some(spec.clone()),
             secret,
             replaces_revision: previous.map_or(0, |it| it.changed_revision),

@@ -147,7 +147,6 @@ impl<'a> Attempt<'a> {
         let token = self.authenticate(&provider, settings.port).await?.id_token;
         let write = WriteRequest::step("")?;
         let request = api::SignInRequest {
-            meta: write.meta(),
             token: token.clone(),
             lasts: self.lasts()?,
             ..Default::default()
@@ -171,7 +170,6 @@ impl<'a> Attempt<'a> {
         let tokens = self.authenticate(&provider, settings.port).await?;
         let (obtained_at, write) = (SystemTime::now(), WriteRequest::step("")?);
         let request = api::LogInRequest {
-            meta: write.meta(),
             token: tokens.id_token.clone(),
             lasts: self.lasts()?,
             ..Default::default()
@@ -352,10 +350,7 @@ pub async fn logout(
     end_session(&directory, notes).await?;
     let client = cluster.client()?;
     let write = WriteRequest::step("")?;
-    let request = api::SignOutRequest {
-        meta: write.meta(),
-        ..Default::default()
-    };
+    let request = api::SignOutRequest::default();
     let signed_out = write.send(client.send(request)).await;
     match signed_out {
         Ok(signed_out) => {

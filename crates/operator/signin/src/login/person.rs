@@ -163,10 +163,7 @@ impl Session {
 }
 
 fn unavailable(message: impl std::fmt::Display) -> Failure {
-    Failure {
-        kind: Kind::Outage,
-        ..Failure::local(message).next("try again")
-    }
+    Failure::new(Kind::Outage, message).next("try again")
 }
 
 /// `None` if another process holds the lock for longer than `wait`.
