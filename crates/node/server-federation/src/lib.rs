@@ -3,7 +3,6 @@
 //! - [`identity_providers`]: the JWKS and tokens of OIDC issuers ("platforms" in the API).
 //! - [`trust_domains`]: the bundles of other SPIFFE trust domains.
 //! - [`suspensions`]: suspensions that propagate between federated clusters.
-//! - [`fetch`]: the HTTPS client that these use.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]

@@ -291,7 +291,7 @@ removals!(
     RemovePrincipalResponse
 );
 
-/// Removes an object with the RPC of `request`, retrying as [`retry_removal`] describes. The
+/// Removes an object with the RPC of `request`, retrying as `retry_removal` describes. The
 /// response is `None` if it was lost and `is_gone` confirmed the removal.
 pub async fn remove<T: Removal>(
     client: &Client,
