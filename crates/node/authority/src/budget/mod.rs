@@ -228,7 +228,16 @@ impl BudgetRecord {
                     overdraft,
                 },
         } = self;
-        out.display(key);
+        let BudgetKey {
+            connection,
+            subject,
+            unit,
+            period,
+        } = key;
+        // These bytes are in the digest of stored states, so they must not follow messages' wording.
+        out.display(&format_args!(
+            "{unit}/{period} of {subject} at connection:{connection}"
+        ));
         out.flag(*warned);
         for number in [id.0, *asked_ms, *limit, *resets_ms, *settled] {
             out.u64(number);
