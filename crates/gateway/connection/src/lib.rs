@@ -35,7 +35,7 @@ pub mod websocket;
 pub mod fuzz_targets;
 
 pub use chancery_credential::ApiKind;
-pub use refusal::{REASON_HEADER, Refusal};
+pub use refusal::{MESSAGE_PREFIX, REASON_HEADER, Refusal};
 pub use replay::{Attempt, MAX_REPLAY_BYTES, Replay};
 pub use rule::{
     Call, Decision, Denial, HttpCall, WEBSOCKET, decide, once_approved, rule_from_message,

@@ -12,6 +12,10 @@ use crate::{ApiKind, api_kind};
 /// The header with the reason code of a refusal. A response from an upstream server never has it.
 pub const REASON_HEADER: HeaderName = HeaderName::from_static("chancery-reason");
 
+/// Marks a refusal's message in every API's error format. It is part of the protocol: proxies, also
+/// released ones, find the message by it.
+pub const MESSAGE_PREFIX: &str = "Chancery: ";
+
 /// A JSON-RPC error code from the range that implementations define.
 const JSON_RPC_REFUSED: i32 = -32_003;
 const JSON_RPC_METHOD_NOT_FOUND: i32 = -32_601;
@@ -79,25 +83,33 @@ impl Refusal {
         response
     }
 
+    /// The error object of OpenAI's APIs, with `kind` as its type.
+    #[must_use]
+    pub fn openai_error(&self, kind: &str) -> Value {
+        let (code, message) = (self.reason.to_ascii_lowercase(), self.marked_message());
+        json!({ "type": kind, "code": code, "message": message, "param": null })
+    }
+
+    fn marked_message(&self) -> String {
+        format!("{MESSAGE_PREFIX}{}", self.message)
+    }
+
     /// The server-sent event that ends a model's stream. Anthropic's SDKs, and OpenAI's for both of its
     /// APIs, raise it as an error.
     #[must_use]
     pub fn stream_event(&self) -> String {
-        let (code, message) = (
-            self.reason.to_ascii_lowercase(),
-            format!("Chancery: {}", self.message),
-        );
+        let (code, message) = (self.reason.to_ascii_lowercase(), self.marked_message());
         let kind = match self.retry_after {
             Some(_) => "invalid_request_error",
             None => "rate_limit_error",
         };
-        let error = json!({ "type": kind, "code": code, "message": message, "param": null });
+        let error = self.openai_error(kind);
         let event = json!({ "type": "error", "code": code, "message": message, "param": null, "error": error });
         format!("event: error\ndata: {event}\n\n")
     }
 
     fn body(&self, spec: Option<&api::ConnectionSpec>) -> Value {
-        let message = format!("Chancery: {}", self.message);
+        let message = self.marked_message();
         let (reason, code) = (&self.reason, self.reason.to_ascii_lowercase());
         let kind = match self.status.as_u16() {
             401 => "authentication_error",

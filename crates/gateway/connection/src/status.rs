@@ -10,7 +10,7 @@ use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use crate::{REASON_HEADER, tls};
+use crate::{MESSAGE_PREFIX, REASON_HEADER, tls};
 
 const TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeout of a connection test, which is longer than a gateway waits for a provider.
@@ -144,7 +144,7 @@ fn refused(response: &Response<Bytes>, reason: &str) -> CallError {
     let message = message.as_deref().unwrap_or("the gateway refused the test");
     CallError::Refused {
         reason: reason.to_owned(),
-        message: message.trim_start_matches("Chancery: ").to_owned(),
+        message: message.trim_start_matches(MESSAGE_PREFIX).to_owned(),
     }
 }
 

@@ -162,12 +162,7 @@ fn error_event(refusal: &Refusal, message: &[u8]) -> String {
     struct Envelope {
         stream_id: String,
     }
-    let (code, text) = (
-        refusal.reason.to_ascii_lowercase(),
-        format!("Chancery: {}", refusal.message),
-    );
-    let error =
-        json!({ "type": "invalid_request_error", "code": code, "message": text, "param": null });
+    let error = refusal.openai_error("invalid_request_error");
     let mut event = json!({ "type": "error", "status": refusal.status.as_u16(), "error": error });
     if let (Some(event), Ok(Envelope { stream_id })) =
         (event.as_object_mut(), serde_json::from_slice(message))

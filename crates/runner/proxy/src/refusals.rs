@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use chancery_client::api;
 use chancery_connection::{
-    REASON_HEADER, Refusal, account::has_account, challenge::missing_scopes,
+    MESSAGE_PREFIX, REASON_HEADER, Refusal, account::has_account, challenge::missing_scopes,
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt;
@@ -157,7 +157,8 @@ impl Refusals {
             || self.fails_at_budget && client == ClientKind::Other;
         match client {
             ClientKind::Stripe => {
-                let (code, message) = (reason.to_ascii_lowercase(), format!("Chancery: {message}"));
+                let code = reason.to_ascii_lowercase();
+                let message = format!("{MESSAGE_PREFIX}{message}");
                 let body = serde_json::json!({ "error": { "code": code, "message": message } });
                 head.headers.remove(header::CONTENT_LENGTH);
                 return Response::from_parts(head, full(body.to_string().into()));
@@ -320,7 +321,7 @@ fn is_mcp_probe(reason: &str) -> bool {
 /// A refusal's message, wherever the API's error format has it.
 fn message_in(json: &Value) -> Option<&str> {
     match json {
-        Value::String(text) => text.strip_prefix("Chancery: "),
+        Value::String(text) => text.strip_prefix(MESSAGE_PREFIX),
         Value::Array(items) => items.iter().find_map(message_in),
         Value::Object(fields) => fields.values().find_map(message_in),
         _ => None,

@@ -328,11 +328,7 @@ fn error_event(refusal: &Refusal, stream_id: &str) -> String {
         status @ 500.. => (status, "api_error"),
         status => (status, "invalid_request_error"),
     };
-    let (code, message) = (
-        refusal.reason.to_ascii_lowercase(),
-        format!("Chancery: {}", refusal.message),
-    );
-    let error = json!({ "type": kind, "code": code, "message": message, "param": null });
+    let error = refusal.openai_error(kind);
     let mut event = json!({ "type": "error", "status": status, "error": error });
     if let Some(event) = event.as_object_mut().filter(|_| !stream_id.is_empty()) {
         event.insert("stream_id".to_owned(), stream_id.into());
