@@ -19,6 +19,27 @@ pub fn is_about_person(message: &str) -> bool {
     message.starts_with("person")
 }
 
+/// The position of the agent that the refusal of a batch names, as `agents[N]` or by one of `ids`.
+pub fn refused_agent<'a>(message: &str, ids: impl Iterator<Item = &'a str>) -> Option<usize> {
+    let field = message.split_once("agents[");
+    let index = field.and_then(|(_, rest)| rest.split_once(']')?.0.parse().ok());
+    let named = ids
+        .enumerate()
+        .filter(|(position, id)| Some(*position) == index || message.contains(id));
+    let best = named.max_by_key(|(position, id)| (Some(*position) == index, id.len()));
+    best.map(|(position, _)| position)
+}
+
+/// Replaces the Unix times in an `EXPIRY_PAST` message with the text that `instant` returns.
+pub fn with_instants(message: &str, instant: impl Fn(u64) -> Option<String>) -> String {
+    let readable = |word: &str| {
+        let digits = word.trim_end_matches(',');
+        Some(word.replacen(digits, &instant(digits.parse().ok()?)?, 1))
+    };
+    let words = message.split(' ');
+    Vec::from_iter(words.map(|it| readable(it).unwrap_or_else(|| it.to_owned()))).join(" ")
+}
+
 /// Rewords a stored finding for a page on which tokens are model tokens.
 #[must_use]
 pub fn finding_with_credentials(what: &str) -> String {

@@ -2,7 +2,10 @@
 
 use std::fmt::{self, Write as _};
 
-use chancery_client::{Error, reasons, released_messages::is_about_person};
+use chancery_client::{
+    Error, reasons,
+    released_messages::{is_about_person, with_instants},
+};
 use chancery_files::FileError;
 use serde::{Deserialize, Serialize};
 
@@ -200,27 +203,13 @@ fn refused(refusal: chancery_client::Refusal) -> Failure {
     Failure {
         kind: Kind::Refused,
         message: if refusal.reason == reasons::EXPIRY_PAST {
-            with_instants(&refusal.message)
+            with_instants(&refusal.message, crate::time::instant)
         } else {
             refusal.message
         },
         reason: refusal.reason,
         next,
     }
-}
-
-/// The message with each number of seconds since the Unix epoch replaced by a readable instant.
-fn with_instants(message: &str) -> String {
-    let seconds = |word: &str| {
-        let digits = word.trim_end_matches(',');
-        let instant = digits.parse().ok().and_then(crate::time::instant)?;
-        Some(word.replacen(digits, &instant, 1))
-    };
-    let words: Vec<_> = message
-        .split(' ')
-        .map(|word| seconds(word).unwrap_or_else(|| word.to_owned()))
-        .collect();
-    words.join(" ")
 }
 
 /// Classifies the last error when no node responded. TLS errors usually indicate local
@@ -344,7 +333,7 @@ mod tests {
     fn unix_times_in_messages_are_formatted_as_rfc_3339() {
         let message = "the registration would end at 60, which is past";
         assert_eq!(
-            with_instants(message),
+            with_instants(message, crate::time::instant),
             "the registration would end at 1970-01-01T00:01:00Z, which is past"
         );
     }

@@ -12,7 +12,7 @@ use chancery_admin::{
     key_file::public_key,
     write::CommittedView,
 };
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, api, reasons, released_messages::refused_agent};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
@@ -280,15 +280,8 @@ impl FleetArgs {
 
 /// The line number in the fleet file of the agent that an error message names by ID or index.
 fn line_of(message: &str, part: &[ListedAgent]) -> Option<usize> {
-    let index = message
-        .split_once("agents[")
-        .and_then(|(_, rest)| rest.split_once(']')?.0.parse::<usize>().ok());
-    let by_index = index.and_then(|index| part.get(index));
-    let named = part
-        .iter()
-        .filter(|agent| message.contains(&agent.spec.id))
-        .max_by_key(|agent| agent.spec.id.len());
-    by_index.or(named).map(|agent| agent.line)
+    let position = refused_agent(message, part.iter().map(|agent| &*agent.spec.id))?;
+    part.get(position).map(|agent| agent.line)
 }
 
 /// Whether the cluster's registration `known` matches `listed`, allowing a slightly earlier expiry.

@@ -166,6 +166,7 @@ impl QuotaKey {
     }
 }
 
+/// These are also the values of a metric's label, which `chancery doctor` reads.
 impl fmt::Display for QuotaKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
