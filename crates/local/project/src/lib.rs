@@ -22,7 +22,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_admin::{ClusterAccess, Failure, Notes, agent::get_agent};
+use chancery_admin::{ClusterAccess, Failure, Kind, Notes, agent::get_agent};
 use chancery_client::api::subject::Subject;
 use chancery_supervisor::{
     check_isolation, outside,
@@ -261,7 +261,14 @@ async fn own_plan(request: &mut Request<'_>, notes: Notes) -> Result<Plan, Failu
     }
     let proposal = Proposal::make(request).await?;
     consent::confirm(request, &proposal, notes)?;
-    setup::apply(request, proposal, notes).await
+    // Scripts rely on the exit code of a failed set-up.
+    (setup::apply(request, proposal, notes).await).map_err(|failure| match failure.kind {
+        Kind::NeedsAttention => Failure {
+            kind: Kind::Local,
+            ..failure
+        },
+        _ => failure,
+    })
 }
 
 /// The cluster's own advice is to ask somebody else, but this user has usually stopped the agent.
