@@ -12,7 +12,7 @@ use chancery_admin::{
     write::{SECOND_PERSON_NEEDED, WriteOptions},
 };
 use chancery_client::{
-    Client,
+    Client, Error,
     api::{self, budget_key::Subject},
 };
 use parking_lot::Mutex;
@@ -90,10 +90,11 @@ pub(super) async fn raise(
         let what = format!("Nothing was done: the limit is already {held}.");
         return Err(Problem::new(what, "“chancery budget set” can lower it."));
     }
-    let platforms = client
-        .send(api::ListPlatformsRequest::default())
-        .await
-        .unwrap_or_default();
+    let platforms = match client.send(api::ListPlatformsRequest::default()).await {
+        // Not every role may list them.
+        Err(Error::Refused(_)) => api::ListPlatformsResponse::default(),
+        listed => listed?,
+    };
     let is_person =
         matches!(&key.subject, Some(Subject::Agent(id)) if spellings(&platforms, id).contains(id));
     let set = SetBudget {
