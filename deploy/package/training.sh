@@ -6,10 +6,8 @@
 set -eu
 chancery=$1 counts=$2
 work=$(mktemp -d)
-nodes=
 stop() {
-    [ -z "$nodes" ] || kill "$nodes" 2>/dev/null || true
-    wait
+    "$chancery" dev --stop "$work/cluster" >/dev/null 2>&1 || true
     rm -rf "$work"
 }
 trap stop EXIT
@@ -18,13 +16,9 @@ trap 'exit 143' TERM
 
 # Ports that a cluster on this machine does not use.
 ports=${PORTS:-187}
-LLVM_PROFILE_FILE=$counts/%p.profraw "$chancery" dev --nodes 3 "$work/cluster" \
-    --api-port "${ports}11" --peer-port "${ports}12" --admin-port "${ports}13" >"$work/log" 2>&1 &
-nodes=$!
-until grep -q 'Ctrl-C ends it' "$work/log"; do
-    kill -0 "$nodes" 2>/dev/null || { cat "$work/log" >&2; exit 1; }
-    sleep 0.2
-done
+LLVM_PROFILE_FILE=$counts/%p.profraw "$chancery" dev --detach --nodes 3 "$work/cluster" \
+    --api-port "${ports}11" --peer-port "${ports}12" --admin-port "${ports}13" >"$work/log" 2>&1 ||
+    { cat "$work/log" >&2; exit 1; }
 
 # Profile the load generator too, because `agent run` and the workload agent use the same SDK code.
 export LLVM_PROFILE_FILE="$counts/client-%m.profraw" CHANCERY_PROFILE="$work/cluster/profile"
@@ -90,9 +84,7 @@ for round in $(seq 15); do
 done
 
 # A node writes its profile only when it exits.
-kill "$nodes"
-wait "$nodes" || true
-nodes=
+quietly dev --stop "$work/cluster"
 [ -n "$(find "$counts" -name '*.profraw')" ] && [ -z "$(find "$counts" -name '*.profraw' -empty)" ] || {
     echo "training: the nodes left no counts in $counts" >&2
     exit 1
