@@ -9,6 +9,7 @@
 
 #![forbid(unsafe_code)]
 
+mod forward;
 mod race;
 mod resolver;
 
