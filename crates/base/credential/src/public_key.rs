@@ -12,6 +12,7 @@ use ed25519_dalek::Verifier as _;
 use crate::base64url::{self, EncodingError};
 use crate::jwk;
 use crate::statement;
+use crate::thumbprint::sha256_value;
 
 /// Why some bytes are not a public key.
 #[derive(Copy, Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -52,31 +53,7 @@ pub enum BadSignature {
 #[derive(Copy, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyId([u8; 32]);
 
-impl KeyId {
-    /// A thumbprint that was computed before.
-    #[must_use]
-    pub const fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self(bytes)
-    }
-
-    /// The 32 bytes.
-    #[must_use]
-    pub const fn as_bytes(&self) -> &[u8; 32] {
-        &self.0
-    }
-}
-
-impl fmt::Display for KeyId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&base64url::encode(&self.0))
-    }
-}
-
-impl fmt::Debug for KeyId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "KeyId({self})")
-    }
-}
+sha256_value!(KeyId, base64url::encode);
 
 impl FromStr for KeyId {
     type Err = EncodingError;

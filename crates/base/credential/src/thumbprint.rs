@@ -8,6 +8,38 @@ use sha2::{Digest as _, Sha256};
 
 use crate::base64url::{self, EncodingError};
 
+/// Implements the access to the bytes of a SHA-256 hash, and its display with `$encode`.
+macro_rules! sha256_value {
+    ($name:ident, $encode:path) => {
+        impl $name {
+            /// A hash that was computed before.
+            #[must_use]
+            pub const fn from_bytes(bytes: [u8; 32]) -> Self {
+                Self(bytes)
+            }
+
+            /// The 32 bytes.
+            #[must_use]
+            pub const fn as_bytes(&self) -> &[u8; 32] {
+                &self.0
+            }
+        }
+
+        impl fmt::Display for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.pad(&$encode(self.as_bytes()))
+            }
+        }
+
+        impl fmt::Debug for $name {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                write!(f, "{}({self})", stringify!($name))
+            }
+        }
+    };
+}
+pub(crate) use sha256_value;
+
 /// SHA-256 of a key's SubjectPublicKeyInfo (RFC 5280 §4.1.2.7, DER), by which a caller is looked
 /// up. Text: 64 hexadecimal digits, lower case.
 #[derive(Copy, Clone, PartialEq, Eq, Hash)]
@@ -36,31 +68,9 @@ impl KeyThumbprint {
     pub fn of_spki(spki: &[u8]) -> Self {
         Self(Sha256::digest(spki).into())
     }
-
-    /// A thumbprint that was computed before.
-    #[must_use]
-    pub const fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self(bytes)
-    }
-
-    /// The 32 bytes.
-    #[must_use]
-    pub const fn as_bytes(&self) -> &[u8; 32] {
-        &self.0
-    }
 }
 
-impl fmt::Display for KeyThumbprint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&hex::encode(self.0))
-    }
-}
-
-impl fmt::Debug for KeyThumbprint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "KeyThumbprint({self})")
-    }
-}
+sha256_value!(KeyThumbprint, hex::encode);
 
 impl FromStr for KeyThumbprint {
     type Err = EncodingError;
@@ -90,31 +100,9 @@ impl SecretHash {
     pub fn of_secret(secret: &str) -> Self {
         Self(Sha256::digest(secret).into())
     }
-
-    /// A hash that was computed before.
-    #[must_use]
-    pub const fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self(bytes)
-    }
-
-    /// The 32 bytes.
-    #[must_use]
-    pub const fn as_bytes(&self) -> &[u8; 32] {
-        &self.0
-    }
 }
 
-impl fmt::Display for SecretHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&hex::encode(self.0))
-    }
-}
-
-impl fmt::Debug for SecretHash {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "SecretHash({self})")
-    }
-}
+sha256_value!(SecretHash, hex::encode);
 
 /// SHA-256 of an X.509 certificate (DER): the `x5t#S256` of RFC 8705 §3.1, which
 /// binds a token to the certificate that its holder presents. Text: 43
@@ -128,31 +116,9 @@ impl CertificateThumbprint {
     pub fn of_certificate(der: &[u8]) -> Self {
         Self(Sha256::digest(der).into())
     }
-
-    /// A thumbprint that was computed before.
-    #[must_use]
-    pub const fn from_bytes(bytes: [u8; 32]) -> Self {
-        Self(bytes)
-    }
-
-    /// The 32 bytes.
-    #[must_use]
-    pub const fn as_bytes(&self) -> &[u8; 32] {
-        &self.0
-    }
 }
 
-impl fmt::Display for CertificateThumbprint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.pad(&base64url::encode(&self.0))
-    }
-}
-
-impl fmt::Debug for CertificateThumbprint {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "CertificateThumbprint({self})")
-    }
-}
+sha256_value!(CertificateThumbprint, base64url::encode);
 
 impl FromStr for CertificateThumbprint {
     type Err = EncodingError;
