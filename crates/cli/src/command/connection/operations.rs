@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use chancery_admin::{
     Failure,
+    actions::connection::await_setting,
     connection::{
         Registry, delivery,
         operations::{api_of, read_routes, warn},
@@ -209,9 +210,8 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
     };
     let committed = write.send(client.send(request)).await?.committed;
     let committed = write.committed(committed).await?;
-    let changed = Registry::read(&client, committed.consistency_token.clone()).await?;
-    let gateways = delivery::wait(&changed, &[name.as_str()]).await;
-    output.committed(name, delivery::qualify(committed, &gateways))?;
+    let (committed, gateways) = await_setting(&client, name, committed).await?;
+    output.committed(name, committed)?;
     if let Ok(previous) = api_of(spec, current) {
         for gone in previous
             .definitions()

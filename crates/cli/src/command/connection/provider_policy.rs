@@ -2,6 +2,7 @@
 
 use chancery_admin::{
     Failure,
+    actions::connection::await_setting,
     connection::{Registry, check_provider_policy, delivery},
 };
 use chancery_client::api;
@@ -52,8 +53,7 @@ pub async fn run(args: &ProviderPolicyArgs, output: Output) -> Result<(), Failur
     };
     let committed = write.send(client.send(request)).await?.committed;
     let committed = write.committed(committed).await?;
-    let changed = Registry::read(&client, committed.consistency_token.clone()).await?;
-    let gateways = delivery::wait(&changed, &[name.as_str()]).await;
-    output.committed(name, delivery::qualify(committed, &gateways))?;
+    let (committed, gateways) = await_setting(&client, name, committed).await?;
+    output.committed(name, committed)?;
     delivery::report(&gateways, output.notes())
 }

@@ -217,6 +217,17 @@ impl<'a> Change<'a> {
     }
 }
 
+/// Waits until the gateways have a committed change to a connection's routes, recording or policy.
+pub async fn await_setting(
+    client: &Client,
+    name: &str,
+    committed: CommittedView,
+) -> Result<(CommittedView, Vec<Delivery>), Failure> {
+    let changed = Registry::read(client, committed.consistency_token.clone()).await;
+    let gateways = delivery::wait(&changed.map_err(super::not_listed)?, &[name]).await;
+    Ok((delivery::qualify(committed, &gateways), gateways))
+}
+
 /// Reports the settings that a replacement changes, because omitted options are not carried over.
 fn note_differences(
     previous: &api::ConnectionSpec,
