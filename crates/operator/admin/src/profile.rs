@@ -98,7 +98,8 @@ pub fn remove_endpoint(directory: &Path, endpoint: &str) -> Result<(), Failure> 
     replace(directory, &profile)
 }
 
-fn replace(directory: &Path, profile: &Profile) -> Result<(), Failure> {
+/// Replaces a profile's `client.toml`.
+pub fn replace(directory: &Path, profile: &Profile) -> Result<(), Failure> {
     let text = profile.text().map_err(Failure::local)?;
     Ok(replace_public(
         &directory.join(CLIENT_FILE),

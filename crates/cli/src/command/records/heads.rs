@@ -15,10 +15,19 @@ pub async fn noted_heads(
     node: NodeNumber,
     until_ms: Option<u64>,
 ) -> Result<Vec<CommittedHead>, Failure> {
+    heads_of("NOTE_RECORDS", cluster, node.0, until_ms).await
+}
+
+async fn heads_of(
+    command: &str,
+    cluster: &ClusterAccess,
+    node: u64,
+    until_ms: Option<u64>,
+) -> Result<Vec<CommittedHead>, Failure> {
     let client = cluster.client()?;
     let request = api::ListHistoryRequest {
-        command: "NOTE_RECORDS".to_owned(),
-        via: node.0,
+        command: command.to_owned(),
+        via: node,
         until_ms: until_ms.unwrap_or(0),
         page_size: PAGE,
         ..api::ListHistoryRequest::default()
@@ -66,25 +75,11 @@ pub async fn call_log_heads(
     node: u64,
     until_ms: Option<u64>,
 ) -> Result<Vec<Head>, Failure> {
-    let request = api::ListHistoryRequest {
-        command: "NOTE_CALLS".to_owned(),
-        via: node,
-        until_ms: until_ms.unwrap_or(0),
-        page_size: PAGE,
-        ..api::ListHistoryRequest::default()
-    };
-    let mut heads = Vec::new();
-    pages::for_each(&cluster.client()?, request, |entry| {
-        if entry.done
-            && let Some(CommittedHead { head, .. }) = noted(&entry)
-        {
-            heads.push(Head {
-                segment: head.segment,
-                length: head.length,
-                hash: head.hash,
-            });
-        }
-    })
-    .await?;
-    Ok(heads)
+    let noted = heads_of("NOTE_CALLS", cluster, node, until_ms).await?;
+    let heads = noted.into_iter().map(|CommittedHead { head, .. }| Head {
+        segment: head.segment,
+        length: head.length,
+        hash: head.hash,
+    });
+    Ok(heads.collect())
 }

@@ -104,11 +104,7 @@ fn write_profile(
         root: ROOT_FILE.into(),
         identity,
     };
-    let text = profile.text().map_err(Failure::local)?;
-    Ok(replace_public(
-        &directory.join(CLIENT_FILE),
-        text.as_bytes(),
-    )?)
+    chancery_admin::profile::replace(directory, &profile)
 }
 
 pub fn remove(file: &Path) -> Result<(), Failure> {
