@@ -158,15 +158,8 @@ impl Consensus {
     /// # Errors
     /// The disk failed, or this node is stopping.
     pub async fn history(&self, query: HistoryQuery) -> io::Result<HistoryPage> {
-        let inner = self.inner.clone();
-        let reading = move |is_wanted: &dyn Fn() -> bool| {
-            // Cloned only when the read begins: a read that waits must not keep the storage open.
-            let Some((store, _hold)) = inner.history.lock().clone() else {
-                return Err(history::stopping());
-            };
-            history::page(&store, &query, is_wanted)
-        };
-        self.inner.readers.read(reading).await
+        self.read_store(move |store, is_wanted| history::page(&store, &query, is_wanted))
+            .await
     }
 
     /// As [`history`](Self::history), oldest entries first, from the revision `first` on.
@@ -174,14 +167,9 @@ impl Consensus {
     /// # Errors
     /// The disk failed, or this node is stopping.
     pub async fn history_from(&self, first: Revision) -> io::Result<history::ForwardPage> {
-        let inner = self.inner.clone();
-        let reading = move |_: &dyn Fn() -> bool| {
-            let Some((store, _hold)) = inner.history.lock().clone() else {
-                return Err(history::stopping());
-            };
-            history::page_from(&store, inner.history_bounds, first)
-        };
-        self.inner.readers.read(reading).await
+        let bounds = self.inner.history_bounds;
+        self.read_store(move |store, _| history::page_from(&store, bounds, first))
+            .await
     }
 
     /// Runs `read` on this node's transparency log, under the same concurrency limit as
@@ -193,12 +181,20 @@ impl Consensus {
         &self,
         read: impl FnOnce(&TransparencyLog, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
+        self.read_store(move |store, is_wanted| read(&TransparencyLog::over(store), is_wanted))
+            .await
+    }
+
+    /// Runs `read` on the store, when one of the audit log's readers is free.
+    async fn read_store<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(StateStore, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
+    ) -> io::Result<T> {
         let inner = self.inner.clone();
         let reading = move |is_wanted: &dyn Fn() -> bool| {
-            let Some((store, _hold)) = inner.history.lock().clone() else {
-                return Err(history::stopping());
-            };
-            read(&TransparencyLog::over(store), is_wanted)
+            // Cloned only when the read begins: a read that waits must not keep the storage open.
+            let (store, _hold) = inner.history.lock().clone().ok_or_else(history::stopping)?;
+            read(store, is_wanted)
         };
         self.inner.readers.read(reading).await
     }
