@@ -1,15 +1,11 @@
 //! Whether gateways require grants for what a model provider does for an agent.
 
-use std::sync::Arc;
-
 use chancery_credential::{ConnectionName, Subject};
 
-use super::ConnectionRecord;
-use crate::command::event::{Answer, Event};
-use crate::command::rejection::{Reason, Rejection};
+use crate::command::event::Answer;
+use crate::command::rejection::Rejection;
 use crate::state::State;
-use crate::state::row::Row;
-use crate::transition::{Transition, refuse};
+use crate::transition::Transition;
 
 /// The first cluster version in which a connection can require grants for provider operations, and
 /// in which no wildcard covers them.
@@ -28,17 +24,9 @@ impl Transition<'_> {
         name: &ConnectionName,
         requires_grants: bool,
     ) -> Result<Answer, Rejection> {
-        let record = self.state.connection(name.as_str());
-        let Some(record) = record.filter(|it| it.current.is_some()).cloned() else {
-            return refuse(Reason::ConnectionUnknown, name);
-        };
+        let record = self.known_connection(name)?;
         if record.requires_provider_grants != requires_grants {
-            self.put(Row::Connection(Arc::new(ConnectionRecord {
-                requires_provider_grants: requires_grants,
-                changed_at: self.revision,
-                ..ConnectionRecord::clone(&record)
-            })));
-            self.emit(Event::ConnectionsChanged);
+            self.change_connection(&record, |it| it.requires_provider_grants = requires_grants);
             // An open WebSocket keeps the policy of its handshake.
             if requires_grants {
                 self.revoke_tokens_of(Subject::GrantSet(name.set_name()));

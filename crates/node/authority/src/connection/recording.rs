@@ -1,16 +1,13 @@
 //! What gateways record about a connection's calls.
 
 use std::fmt;
-use std::sync::Arc;
 
 use chancery_credential::ConnectionName;
 
-use super::ConnectionRecord;
-use crate::command::event::{Answer, Event};
-use crate::command::rejection::{Reason, Rejection};
+use crate::command::event::Answer;
+use crate::command::rejection::Rejection;
 use crate::state::State;
-use crate::state::row::Row;
-use crate::transition::{Transition, refuse};
+use crate::transition::Transition;
 
 /// The first cluster version with recording settings, detailed records and heads of call logs.
 pub const RECORDING_SINCE: u32 = 16;
@@ -66,17 +63,9 @@ impl Transition<'_> {
         name: &ConnectionName,
         recording: Recording,
     ) -> Result<Answer, Rejection> {
-        let record = self.state.connection(name.as_str());
-        let Some(record) = record.filter(|it| it.current.is_some()).cloned() else {
-            return refuse(Reason::ConnectionUnknown, name);
-        };
+        let record = self.known_connection(name)?;
         if record.recording != recording {
-            self.put(Row::Connection(Arc::new(ConnectionRecord {
-                recording,
-                changed_at: self.revision,
-                ..ConnectionRecord::clone(&record)
-            })));
-            self.emit(Event::ConnectionsChanged);
+            self.change_connection(&record, |it| it.recording = recording);
         }
         Ok(Answer::Nothing)
     }

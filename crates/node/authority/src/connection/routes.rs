@@ -1,14 +1,11 @@
 //! Route files, which map an HTTP API's requests to operations. Nodes store them without parsing
 //! them, so that the format can grow without a cluster version.
 
-use std::sync::Arc;
-
 use chancery_credential::{ApiKind, ConnectionName, RuleKind, Subject};
 
 use super::ConnectionRecord;
-use crate::command::event::{Answer, Event};
+use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
-use crate::state::row::Row;
 use crate::transition::{Transition, refuse};
 
 /// Longest route file, in bytes.
@@ -33,10 +30,7 @@ impl Transition<'_> {
         name: &ConnectionName,
         routes: &str,
     ) -> Result<Answer, Rejection> {
-        let record = self.state.connection(name.as_str());
-        let Some(record) = record.filter(|it| it.current.is_some()).cloned() else {
-            return refuse(Reason::ConnectionUnknown, name);
-        };
+        let record = self.known_connection(name)?;
         if record.rule_kind() != RuleKind::Http {
             return refuse(
                 Reason::RoutesInvalid,
@@ -54,12 +48,7 @@ impl Transition<'_> {
             );
         }
         if *record.routes != *routes {
-            self.put(Row::Connection(Arc::new(ConnectionRecord {
-                routes: routes.into(),
-                changed_at: self.revision,
-                ..ConnectionRecord::clone(&record)
-            })));
-            self.emit(Event::ConnectionsChanged);
+            self.change_connection(&record, |it| it.routes = routes.into());
             // An open stream may be allowed only by the previous routes.
             self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
         }

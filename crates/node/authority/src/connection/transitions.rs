@@ -165,16 +165,35 @@ impl Transition<'_> {
     /// Removes a connection and its budgets, and revokes its tokens. The name stays reserved, so
     /// that existing grants cannot give access to a new connection with that name.
     pub(crate) fn remove_connection(&mut self, name: &ConnectionName) -> Result<Answer, Rejection> {
-        let record = self.state.connection(name.as_str());
-        let Some(record) = record.filter(|connection| connection.current.is_some()) else {
-            return refuse(Reason::ConnectionUnknown, name);
-        };
-        let created_at = record.created_at;
+        let created_at = self.known_connection(name)?.created_at;
         self.put_connection_record(name, None, created_at);
         self.remove_budgets_at(name);
         self.remove_prices_at(name);
         self.revoke_tokens_of(Subject::GrantSet(name.set_name()));
         Ok(Answer::Nothing)
+    }
+
+    /// The record of a connection that is not removed.
+    pub(super) fn known_connection(
+        &self,
+        name: &ConnectionName,
+    ) -> Result<Arc<ConnectionRecord>, Rejection> {
+        match self.state.connection(name.as_str()) {
+            Some(record) if record.current.is_some() => Ok(record.clone()),
+            _ => refuse(Reason::ConnectionUnknown, name),
+        }
+    }
+
+    pub(super) fn change_connection(
+        &mut self,
+        record: &ConnectionRecord,
+        change: impl FnOnce(&mut ConnectionRecord),
+    ) {
+        let mut next = record.clone();
+        change(&mut next);
+        next.changed_at = self.revision;
+        self.put(Row::Connection(Arc::new(next)));
+        self.emit(Event::ConnectionsChanged);
     }
 
     fn put_connection_record(

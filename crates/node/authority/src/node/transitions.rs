@@ -50,10 +50,7 @@ impl Transition<'_> {
         number: NodeNumber,
         seat: Seat,
     ) -> Result<Answer, Rejection> {
-        let node = self.known_node(number)?;
-        if node.removed_at.is_some() {
-            return Err(Rejection::new(Reason::NodeRemoved, number));
-        }
+        let node = self.current_node(number)?;
         if seat != Seat::Learner {
             if !node.stands() {
                 return Err(Rejection::new(Reason::NodeLeaving, number));
@@ -120,10 +117,7 @@ impl Transition<'_> {
     }
 
     pub(crate) fn retire_node(&mut self, number: NodeNumber) -> Result<Answer, Rejection> {
-        let node = self.known_node(number)?;
-        if node.removed_at.is_some() {
-            return Err(Rejection::new(Reason::NodeRemoved, number));
-        }
+        let node = self.current_node(number)?;
         let open: Vec<_> = (self.state.issuers_of(number))
             .filter(|issuer| issuer.standing == crate::signing_key::SigningKeyStatus::Open)
             .cloned()
@@ -148,10 +142,7 @@ impl Transition<'_> {
         number: NodeNumber,
         peer_key: &PeerPublicKey,
     ) -> Result<Answer, Rejection> {
-        let node = self.known_node(number)?;
-        if node.removed_at.is_some() {
-            return Err(Rejection::new(Reason::NodeRemoved, number));
-        }
+        let node = self.current_node(number)?;
         if node.stands() {
             return Err(Rejection::new(Reason::NodeStands, number));
         }
@@ -167,6 +158,15 @@ impl Transition<'_> {
         self.keys_changed(&[node.peer_key.thumbprint(), peer_key.thumbprint()]);
         self.void_issuing_ca(number);
         Ok(Answer::Nothing)
+    }
+
+    /// The record of a node that is not removed.
+    fn current_node(&self, number: NodeNumber) -> Result<Arc<NodeRecord>, Rejection> {
+        let node = self.known_node(number)?;
+        if node.removed_at.is_some() {
+            return Err(Rejection::new(Reason::NodeRemoved, number));
+        }
+        Ok(node)
     }
 
     fn change_node(&mut self, node: &NodeRecord, change: impl FnOnce(&mut NodeRecord)) {
