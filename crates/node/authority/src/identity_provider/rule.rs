@@ -8,6 +8,7 @@ use crate::command::rejection::{Reason, Rejection};
 use crate::instance::is_instance_lifetime;
 use crate::sso::Operators;
 use crate::state::encoding::Canonical;
+use crate::transition::shortened;
 
 /// A claim of a token, and its value.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -191,11 +192,7 @@ impl PlatformRule {
             return Err(Rejection::new(Reason::InstanceLifetime, self.lifetime_ms));
         }
         // Substituting valid claim values must produce a valid SPIFFE ID.
-        let example = self.names().map(|name| PlatformClaim {
-            name: name.to_owned(),
-            value: "x".to_owned(),
-        });
-        self.agent_of(&example.collect::<Vec<_>>()).map(drop)
+        self.example().map(drop)
     }
 
     /// Whether a slash stands between any two claims in the agent's id.
@@ -279,14 +276,6 @@ fn fits(named: &str, expected: &str) -> bool {
     let claim = named.strip_prefix(before);
     let claim = claim.and_then(|rest| rest.strip_suffix(after));
     claim.is_some_and(|claim| !claim.is_empty())
-}
-
-/// Truncates `text` to 64 characters and escapes them, for an error message.
-fn shortened(text: &str) -> String {
-    text.chars()
-        .take(64)
-        .flat_map(char::escape_default)
-        .collect()
 }
 
 impl PlatformRule {

@@ -168,7 +168,7 @@ pub(crate) fn check_address(address: &str) -> Result<(), Rejection> {
 }
 
 /// Truncates `text` to 64 characters and escapes them, for an error message.
-fn shortened(text: &str) -> String {
+pub(crate) fn shortened(text: &str) -> String {
     text.chars()
         .take(64)
         .flat_map(char::escape_default)

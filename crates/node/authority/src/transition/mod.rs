@@ -25,7 +25,9 @@ use crate::state::row::{Row, RowKey};
 use crate::suspension::bypass::SuspensionBypass;
 use crate::suspension::link::Linked;
 
-pub(crate) use checks::{check_address, check_description, check_expiry, check_grants, refuse};
+pub(crate) use checks::{
+    check_address, check_description, check_expiry, check_grants, refuse, shortened,
+};
 
 /// One command being carried out.
 pub(crate) struct Transition<'a> {
