@@ -308,21 +308,28 @@ impl PlatformTokenRecord {
     }
 }
 
+/// Checks the validity period and the claims that a node forwarded from a provider's token.
+pub(crate) fn check_forwarded_token(
+    valid_ms: u64,
+    claims: &[PlatformClaim],
+    max_claims: usize,
+) -> Result<(), Rejection> {
+    if valid_ms > LONGEST_ENROLMENT_MS {
+        return Err(Rejection::new(Reason::PlatformTokenTooLong, valid_ms));
+    }
+    let is_short =
+        |claim: &PlatformClaim| claim.name.len().max(claim.value.len()) <= MAX_CLAIM_BYTES;
+    let is_sound = claims.len() <= max_claims && is_ordered(claims) && claims.iter().all(is_short);
+    if !is_sound {
+        let why = "the node forwarded token claims that are too many, too long or unsorted";
+        return Err(Rejection::new(Reason::PlatformInvalid, why));
+    }
+    Ok(())
+}
+
 impl PlatformEnrolment {
     pub(crate) fn check(&self, max_claims: usize) -> Result<(), Rejection> {
-        if self.valid_ms > LONGEST_ENROLMENT_MS {
-            return Err(Rejection::new(Reason::PlatformTokenTooLong, self.valid_ms));
-        }
-        let is_short =
-            |claim: &PlatformClaim| claim.name.len().max(claim.value.len()) <= MAX_CLAIM_BYTES;
-        let is_sound = self.claims.len() <= max_claims
-            && is_ordered(&self.claims)
-            && self.claims.iter().all(is_short);
-        if !is_sound {
-            let why = "the node forwarded token claims that are too many, too long or unsorted";
-            return Err(Rejection::new(Reason::PlatformInvalid, why));
-        }
-        Ok(())
+        check_forwarded_token(self.valid_ms, &self.claims, max_claims)
     }
 
     pub(crate) fn describe(&self, details: &mut Details) {

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use chancery_credential::{KeyThumbprint, OwnerName, PrincipalName, Revision};
 
 use crate::access::role::{Role, Roles};
-use crate::bounds::{LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_CLAIMS};
+use crate::bounds::MAX_PLATFORM_CLAIMS;
 use crate::command::details::Details;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::identity_provider::PlatformSpec;
 use crate::identity_provider::rule::{PlatformClaim, PlatformRule};
+use crate::identity_provider::{PlatformSpec, check_forwarded_token};
 use crate::principal::operator::{OperatorRecord, check_limit};
 use crate::state::State;
 use crate::state::encoding::Canonical;
-use crate::state::lists::{is_ordered, sorted};
+use crate::state::lists::sorted;
 
 /// The first cluster version in which operators sign in, and can be limited to owners.
 pub const SIGN_INS_SINCE: u32 = 10;
@@ -231,18 +231,7 @@ impl Operators {
 
 impl SignIn {
     pub(crate) fn check(&self) -> Result<(), Rejection> {
-        if self.valid_ms > LONGEST_ENROLMENT_MS {
-            return Err(Rejection::new(Reason::PlatformTokenTooLong, self.valid_ms));
-        }
-        let is_short =
-            |claim: &PlatformClaim| claim.name.len().max(claim.value.len()) <= MAX_CLAIM_BYTES;
-        let is_sound = self.claims.len() <= MAX_PLATFORM_CLAIMS
-            && is_ordered(&self.claims)
-            && self.claims.iter().all(is_short);
-        if !is_sound {
-            let why = "the node forwarded token claims that are too many, too long or unsorted";
-            return Err(Rejection::new(Reason::PlatformInvalid, why));
-        }
+        check_forwarded_token(self.valid_ms, &self.claims, MAX_PLATFORM_CLAIMS)?;
         // The nonce binds the ID token to the caller's key, so a stolen token is useless.
         let key = self.key.to_string();
         let mut nonces = self.claims.iter().filter(|claim| claim.name == NONCE);
