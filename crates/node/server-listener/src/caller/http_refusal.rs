@@ -1,6 +1,7 @@
 //! A refusal over plain HTTP: the HTTP status that corresponds to the gRPC code, and the
 //! details of the gRPC status as JSON.
 
+use axum::{Json, response::IntoResponse};
 use http::{HeaderValue, Response, StatusCode, header};
 use serde::Serialize;
 use tonic::body::Body;
@@ -30,19 +31,15 @@ pub fn http_refusal(status: &Status) -> Response<Body> {
             remedy: details.localized_message().map_or("", |text| &text.message),
         },
     };
-    let body = serde_json::to_vec(&body).unwrap_or_default();
-    let mut response = Response::new(Body::new(axum::body::Body::from(body)));
-    *response.status_mut() = http_status(status.code());
+    let mut response = (http_status(status.code()), Json(body)).into_response();
     let headers = response.headers_mut();
-    let json = HeaderValue::from_static("application/json");
-    headers.insert(header::CONTENT_TYPE, json);
     let pause = details.retry_info().and_then(|info| info.retry_delay);
     if let Some(pause) = pause {
         // RFC 9110, 10.2.3: whole seconds.
         let seconds = pause.as_secs() + u64::from(pause.subsec_nanos() > 0);
         headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
     }
-    response
+    response.map(Body::new)
 }
 
 /// Maps a gRPC status code to an HTTP status, following `google.rpc.Code`.

@@ -1,5 +1,6 @@
 //! Refusals as OAuth error responses (RFC 6749 §5.2).
 
+use axum::{Json, response::IntoResponse};
 use http::{HeaderValue, Response, StatusCode, header};
 use serde::Serialize;
 use tonic::{Code, Status, body::Body};
@@ -27,12 +28,8 @@ pub fn refusal(status: &Status) -> Response<Body> {
         error,
         error_description: description(status.message(), remedy),
     };
-    let body = serde_json::to_vec(&body).unwrap_or_default();
-    let mut response = Response::new(Body::new(axum::body::Body::from(body)));
-    *response.status_mut() = code;
+    let mut response = (code, Json(body)).into_response();
     let headers = response.headers_mut();
-    let json = HeaderValue::from_static("application/json");
-    headers.insert(header::CONTENT_TYPE, json);
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     if error == "temporarily_unavailable" {
         let pause = details.retry_info().and_then(|info| info.retry_delay);
@@ -41,7 +38,7 @@ pub fn refusal(status: &Status) -> Response<Body> {
         });
         headers.insert(header::RETRY_AFTER, HeaderValue::from(seconds));
     }
-    response
+    response.map(Body::new)
 }
 
 /// The HTTP status and OAuth error code. Both matter: some clients discard their credentials on
