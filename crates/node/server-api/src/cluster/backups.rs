@@ -78,40 +78,34 @@ impl BackupService for Backups {
             )
         })?;
         let export = consensus.export().await.map_err(|error| {
-            refuse(
-                Code::Unavailable,
-                "BACKUP_UNREADABLE",
-                format!("this node cannot export its state from disk: {error}"),
-                "try another node, and ask an operator to check this node",
-            )
+            unreadable(format!(
+                "this node cannot export its state from disk: {error}"
+            ))
         })?;
         // A build that the cluster can still be rolled back to would refuse the ledger's rows.
         let has_ledger = export.head().version >= RECORDING_SINCE;
         let ledger = OptionFuture::from(has_ledger.then(|| self.calls.ledger())).await;
         let ledger = ledger.transpose().map_err(|error| {
-            refuse(
-                Code::Unavailable,
-                "BACKUP_UNREADABLE",
-                format!("this node cannot read the spending totals: {error}"),
-                "try another node, and ask an operator to check this node",
-            )
+            unreadable(format!(
+                "this node cannot read the spending totals: {error}"
+            ))
         })?;
         let (parts, receiver) = mpsc::channel(PARTS_AHEAD);
         tokio::task::spawn_blocking(move || {
             let _permit = turn;
             if let Err(error) = send(export, ledger.as_deref(), &parts) {
-                let unreadable = refuse(
-                    Code::Unavailable,
-                    "BACKUP_UNREADABLE",
-                    format!("this node's disk cannot be read: {error}"),
-                    "try another node, and ask an operator to check this node",
-                );
+                let status = unreadable(format!("this node's disk cannot be read: {error}"));
                 // Sending fails only if the caller has disconnected.
-                let _ = parts.blocking_send(Err(unreadable));
+                let _ = parts.blocking_send(Err(status));
             }
         });
         Ok(Response::new(ReceiverStream::new(receiver)))
     }
+}
+
+fn unreadable(message: String) -> Status {
+    let remedy = "try another node, and ask an operator to check this node";
+    refuse(Code::Unavailable, "BACKUP_UNREADABLE", message, remedy)
 }
 
 /// Streams the export until it ends or the caller disconnects.

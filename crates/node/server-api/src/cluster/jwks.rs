@@ -73,7 +73,7 @@ fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) ->
 }
 
 /// The 503 response of a node without a read lease. It makes caches keep their previous JWKS.
-fn stale() -> Response {
+pub(crate) fn stale() -> Response {
     let mut response = (
         StatusCode::SERVICE_UNAVAILABLE,
         "this node has no read lease, so its state may be out of date: try another node\n",

@@ -5,7 +5,7 @@
 use axum::{
     Router,
     extract::State,
-    http::{HeaderValue, StatusCode, header},
+    http::{HeaderValue, header},
     response::{IntoResponse, Response},
     routing::get,
 };
@@ -17,6 +17,8 @@ use chancery_machine::SystemClock;
 use chancery_revocation::{Issuer, Stale};
 use chancery_server_listener::caller::route::BUNDLE_PATH;
 use serde_json::{Value, json};
+
+use crate::cluster::jwks::stale;
 
 /// The maximum `spiffe_refresh_hint` of the bundle, in seconds.
 const LONGEST_REFRESH_HINT_S: u64 = 300;
@@ -32,15 +34,7 @@ async fn serve(State(consensus): State<Consensus>) -> Response {
     let view = consensus.view();
     let Ok((issuers, current)) = view.answer(&SystemClock, |_| Ok::<_, Stale>(view.issuers()))
     else {
-        let why =
-            "this node has no read lease, so its state may be out of date: try another node\n";
-        let later = HeaderValue::from_static("1");
-        return (
-            StatusCode::SERVICE_UNAVAILABLE,
-            [(header::RETRY_AFTER, later)],
-            why,
-        )
-            .into_response();
+        return stale();
     };
     let root = consensus.read_state(|state| state.workload_root().cloned());
     let kind = HeaderValue::from_static("application/json");
