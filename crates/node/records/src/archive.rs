@@ -197,16 +197,12 @@ fn copy_segment(from: &Path, to: &Path, segment: u64) -> io::Result<Option<u64>>
     // The node may compress the segment between two attempts.
     for path in [segment_path, compressed_path, segment_path] {
         let target = path(to, segment);
-        match copy(&path(from, segment), &target) {
-            Ok(bytes) => {
-                let other = [segment_path(to, segment), compressed_path(to, segment)];
-                for previous in other.iter().filter(|other| **other != target) {
-                    durable::remove_if_present(previous)?;
-                }
-                return Ok(Some(bytes));
+        if let Some(bytes) = durable::if_present(copy(&path(from, segment), &target))? {
+            let other = [segment_path(to, segment), compressed_path(to, segment)];
+            for previous in other.iter().filter(|other| **other != target) {
+                durable::remove_if_present(previous)?;
             }
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-            Err(error) => return Err(error),
+            return Ok(Some(bytes));
         }
     }
     Ok(None)

@@ -9,7 +9,7 @@ use std::{
     path::Path,
 };
 
-use chancery_files::durable::{self, remove_if_present};
+use chancery_files::durable::{self, if_present, remove_if_present};
 use zstd::{Decoder, Encoder, zstd_safe};
 
 use super::format::{compressed_path, segment_path};
@@ -111,14 +111,10 @@ impl Read for Contents {
 /// # Errors
 /// An I/O error.
 pub(super) fn open(directory: &Path, segment: u64, length: u64) -> io::Result<(Contents, u64)> {
-    match File::open(segment_path(directory, segment)) {
-        Ok(file) => {
-            let bytes = file.metadata()?.len();
-            let contents = SegmentFile::buffered(file, length);
-            return Ok((Contents::Plain(contents), bytes));
-        }
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-        Err(error) => return Err(error),
+    if let Some(file) = if_present(File::open(segment_path(directory, segment)))? {
+        let bytes = file.metadata()?.len();
+        let contents = SegmentFile::buffered(file, length);
+        return Ok((Contents::Plain(contents), bytes));
     }
     let path = compressed_path(directory, segment);
     let mut head = Vec::with_capacity(FRAME_HEADER);
@@ -154,10 +150,8 @@ pub(super) fn seal(
         compressed_path(directory, segment),
     );
     let staged = directory.join(STAGED);
-    let input = match File::open(&plain) {
-        Ok(file) => file,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(0),
-        Err(error) => return Err(error),
+    let Some(input) = if_present(File::open(&plain))? else {
+        return Ok(0);
     };
     let length = input.metadata()?.len();
     let bytes = compress_with(length, &sealed, &staged, |copy| {

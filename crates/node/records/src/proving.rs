@@ -3,10 +3,11 @@
 //! during a mint, and only the root is stored: to produce a proof, the tree is rebuilt from the
 //! segment.
 
-use std::{collections::BTreeSet, io, ops::ControlFlow, path::Path};
+use std::{io, ops::ControlFlow, path::Path};
 
 use chancery_authority::RecordsHead;
 use chancery_credential::TokenId;
+use chancery_files::durable::if_present;
 use chancery_transparency::{
     Frontier, Hash, Head, MintProof, RecordsTree, inclusion_path, leaf_hash,
 };
@@ -71,10 +72,7 @@ pub fn next_head(
         return Ok(None);
     }
     // Commit a head for what the node wrote even if somebody has deleted the files since.
-    let mut there = segments(directory).or_else(|error| match error.kind() {
-        io::ErrorKind::NotFound => Ok(BTreeSet::new()),
-        _ => Err(error),
-    })?;
+    let mut there = if_present(segments(directory))?.unwrap_or_default();
     there.insert(present.segment);
     for segment in there.range(from..=present.segment) {
         let Some(end) = end_of(directory, *segment, present)? else {

@@ -80,10 +80,8 @@ pub(crate) fn remove(directory: &Path) -> io::Result<()> {
 /// # Errors
 /// An I/O error, or the file is truncated or corrupt.
 pub(crate) fn load(directory: &Path) -> io::Result<Saved> {
-    let bytes = match fs::read(directory.join(FILE)) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Saved::default()),
-        Err(error) => return Err(error),
+    let Some(bytes) = durable::if_present(fs::read(directory.join(FILE)))? else {
+        return Ok(Saved::default());
     };
     let mut rest = bytes.as_slice();
     let mut saved = Saved {

@@ -10,6 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use chancery_files::durable::if_present;
 use fs4::{FileExt, TryLockError};
 
 use crate::{Error, Result};
@@ -87,11 +88,7 @@ pub(crate) fn replace_file(path: &Path, content: &[u8]) -> Result<()> {
 
 /// The content of a small file; `None` when the file does not exist.
 pub(crate) fn read_file(path: &Path) -> Result<Option<Vec<u8>>> {
-    match fs::read(path) {
-        Ok(content) => Ok(Some(content)),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        Err(error) => Err(Error::io(path, "read")(error)),
-    }
+    if_present(fs::read(path)).map_err(Error::io(path, "read"))
 }
 
 /// Opens a file for reading and writing. A missing file is created, with access for the owner only.
@@ -137,10 +134,8 @@ pub(crate) fn sync_content(path: &Path) -> Result<()> {
 
 /// The entries of a directory, sorted by name; empty when the directory does not exist.
 pub(crate) fn children(path: &Path) -> Result<Vec<PathBuf>> {
-    let entries = match fs::read_dir(path) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
-        Err(error) => return Err(Error::io(path, "list")(error)),
+    let Some(entries) = if_present(fs::read_dir(path)).map_err(Error::io(path, "list"))? else {
+        return Ok(Vec::new());
     };
     let mut paths = entries
         .map(|entry| entry.map(|entry| entry.path()))
@@ -162,10 +157,6 @@ pub(crate) fn remove(path: &Path) -> Result<()> {
         Ok(_) => fs::remove_file(path),
         Err(error) => Err(error),
     };
-    match removed {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => {
-            Err(Error::io(path, "remove")(error))
-        }
-        _ => Ok(()),
-    }
+    if_present(removed).map_err(Error::io(path, "remove"))?;
+    Ok(())
 }

@@ -40,10 +40,8 @@ pub(crate) fn path(directory: &Path, number: u64) -> PathBuf {
 /// # Errors
 /// The directory cannot be read. A missing directory is not an error.
 pub(crate) fn numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
-    let entries = match fs::read_dir(directory.join(ROLLUPS_DIRECTORY)) {
-        Ok(entries) => entries,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(BTreeSet::new()),
-        Err(error) => return Err(error),
+    let Some(entries) = if_present(fs::read_dir(directory.join(ROLLUPS_DIRECTORY)))? else {
+        return Ok(BTreeSet::new());
     };
     let mut numbers = BTreeSet::new();
     for entry in entries {
