@@ -69,16 +69,12 @@ pub(super) fn names_of(
         GeneralName::IPAddress(bytes) => {
             let address = (<[u8; 4]>::try_from(*bytes).map(IpAddr::from))
                 .or_else(|_| <[u8; 16]>::try_from(*bytes).map(IpAddr::from));
-            let address = address.map_err(|_| AdmissionError::Name(hex(bytes)))?;
+            let address = address.map_err(|_| AdmissionError::Name(hex::encode(bytes)))?;
             Ok(SubjectName(ServerName::from(address)))
         }
         other => Err(AdmissionError::Name(format!("{other:?}"))),
     };
     names.iter().map(read).collect()
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 #[cfg(test)]

@@ -104,12 +104,7 @@ pub(super) fn lost(leader: NodeNumber, status: &tonic::Status) -> AttemptError {
 
 /// Whether the call was not sent because there was no connection.
 fn never_connected(status: &tonic::Status) -> bool {
-    let mut error: Option<&(dyn std::error::Error + 'static)> = std::error::Error::source(status);
-    while let Some(cause) = error {
-        if cause.is::<tonic::ConnectError>() {
-            return true;
-        }
-        error = cause.source();
-    }
-    false
+    let first = std::error::Error::source(status);
+    let mut causes = std::iter::successors(first, |&cause| cause.source());
+    causes.any(|cause| cause.is::<tonic::ConnectError>())
 }
