@@ -238,24 +238,16 @@ impl LogStore {
 
     /// The first entry's index; `None` when there is no entry.
     pub fn first_index(&self) -> Option<u64> {
-        self.handle
-            .shared
-            .book
-            .lock()
-            .ledger
-            .extent()
-            .map(|(first, _)| first)
+        self.extent().map(|(first, _)| first)
     }
 
     /// The last entry's index; `None` when there is no entry.
     pub fn last_index(&self) -> Option<u64> {
-        self.handle
-            .shared
-            .book
-            .lock()
-            .ledger
-            .extent()
-            .map(|(_, last)| last)
+        self.extent().map(|(_, last)| last)
+    }
+
+    fn extent(&self) -> Option<(u64, u64)> {
+        self.handle.shared.book.lock().ledger.extent()
     }
 
     /// The entries of `range` that the log holds, consecutive from the first of them, until they
