@@ -2,7 +2,6 @@
 //! start-up to the foreground process over a socket on its standard input.
 
 use std::{
-    fs::File,
     io::{self, Write as _},
     os::{
         fd::{AsFd as _, OwnedFd},
@@ -14,7 +13,7 @@ use std::{
 
 use chancery_admin::{Failure, Notes, shell::shell_word};
 
-use rustix::process::{Pid, Signal, kill_process, setsid};
+use rustix::process::setsid;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::{
@@ -22,7 +21,7 @@ use tokio::{
     process::Child,
 };
 
-use crate::nodes::chancery;
+use crate::child::{chancery_with_log, terminate};
 
 /// The background process's log, in the cluster's directory.
 pub(crate) const LOG_FILE: &str = "dev.log";
@@ -111,9 +110,7 @@ pub(crate) async fn start(
     let Err(mut failure) = outcome else {
         return Ok(());
     };
-    if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
-        let _ = kill_process(pid, Signal::TERM);
-    }
+    terminate(&child);
     let _ = child.wait().await;
     if failure.next.is_empty() {
         failure.next = format!("read the log in {}", shell_word(&log));
@@ -122,7 +119,7 @@ pub(crate) async fn start(
 }
 
 fn spawn(log: &Path) -> io::Result<(Child, tokio::net::UnixStream)> {
-    let log = File::options().create(true).append(true).open(log)?;
+    let mut command = chancery_with_log(log)?;
     let (ours, theirs) = UnixStream::pair()?;
     ours.set_nonblocking(true)?;
     let ours = tokio::net::UnixStream::from_std(ours)?;
@@ -130,11 +127,9 @@ fn spawn(log: &Path) -> io::Result<(Child, tokio::net::UnixStream)> {
     if let Some(flag) = arguments.iter_mut().find(|word| *word == "--detach") {
         *flag = "--background".into();
     }
-    let child = chancery()?
+    let child = command
         .args(arguments)
         .stdin(OwnedFd::from(theirs))
-        .stdout(log.try_clone()?)
-        .stderr(log)
         .spawn()?;
     Ok((child, ours))
 }

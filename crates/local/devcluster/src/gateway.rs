@@ -2,7 +2,6 @@
 
 use std::{
     ffi::OsString,
-    fs::File,
     net::{SocketAddr, TcpListener},
     path::{Path, PathBuf},
     sync::Arc,
@@ -22,7 +21,6 @@ use chancery_connection::GatewayStatus;
 use chancery_files::managed;
 use chancery_provision::gateway::{check_roots, create};
 use parking_lot::Mutex;
-use rustix::process::{Pid, Signal, kill_process};
 use tokio::{
     process::Child,
     task::JoinHandle,
@@ -32,7 +30,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     DevDirectory, DevOptions, Startup,
-    nodes::chancery,
+    child::{chancery_with_log, terminate},
     ports::{Ports, loopback},
     remembered::{ROOTS_FILE, Remembered},
 };
@@ -257,22 +255,18 @@ impl DevGateway {
         // With `--endpoint`, the gateway would not follow the membership.
         set_endpoints(directory, &self.cluster.endpoints()?)?;
         let root = self.cluster.root_file()?;
-        let spawn = || {
-            let log = File::options().create(true).append(true).open(log)?;
-            chancery()?
-                .args(["gateway", "run", "--drain-timeout", "1s"])
-                .args(["--listen", &address.to_string()])
-                .args(["--parent", &std::process::id().to_string()])
-                .arg("--root")
-                .args([&root, directory])
-                .args(&self.arguments)
-                .stdout(log.try_clone()?)
-                .stderr(log)
-                // Ctrl-C reaches only the parent, which stops its children.
-                .process_group(0)
-                .spawn()
-        };
-        spawn().map_err(Failure::local)
+        chancery_with_log(log)
+            .map_err(Failure::local)?
+            .args(["gateway", "run", "--drain-timeout", "1s"])
+            .args(["--listen", &address.to_string()])
+            .args(["--parent", &std::process::id().to_string()])
+            .arg("--root")
+            .args([&root, directory])
+            .args(&self.arguments)
+            // Ctrl-C reaches only the parent, which stops its children.
+            .process_group(0)
+            .spawn()
+            .map_err(Failure::local)
     }
 }
 
@@ -296,12 +290,7 @@ async fn supervise(
         let log = shell_word(&log);
         return notes.note_always(&format!("the gateway has exited; its log is {log}"));
     }
-    if let Some(id) = process
-        .id()
-        .and_then(|id| Pid::from_raw(id.try_into().ok()?))
-    {
-        let _ = kill_process(id, Signal::TERM);
-    }
+    terminate(&process);
     if timeout(TIMEOUT, process.wait()).await.is_err() {
         let _ = process.kill().await;
     }

@@ -3,6 +3,7 @@
 
 #![forbid(unsafe_code)]
 
+mod child;
 mod creation;
 mod detach;
 mod directory;

@@ -2,10 +2,8 @@
 //! and watch the others continue.
 
 use std::{
-    fs::{self, File},
-    io,
+    fs, io,
     pin::pin,
-    process::Stdio,
     time::{Duration, SystemTime},
 };
 
@@ -19,15 +17,17 @@ use chancery_admin::{
 };
 use chancery_provision::{add::add_node, bundle::Draft, node::install};
 use futures::{FutureExt as _, future::select_all};
-use rustix::process::{Pid, Signal, kill_process};
 use serde_json::json;
 use tokio::{
-    process::{Child, Command},
+    process::Child,
     signal::unix::{SignalKind, signal},
 };
 
 use crate::{
-    DevDirectory, DevGateway, DevOptions, Ports, Startup, creation::request_node, guide::guide,
+    DevDirectory, DevGateway, DevOptions, Ports, Startup,
+    child::{chancery_with_log, terminate},
+    creation::request_node,
+    guide::guide,
     ports::loopback,
 };
 
@@ -142,9 +142,8 @@ impl<'a> Cluster<'a> {
 
     /// Asks every node to drain, and waits until all have exited.
     pub(crate) async fn stop(mut self) {
-        let ids = self.running.iter().filter_map(|node| node.process.id());
-        for id in ids.filter_map(|id| Pid::from_raw(id.try_into().ok()?)) {
-            let _ = kill_process(id, Signal::TERM);
+        for node in &self.running {
+            terminate(&node.process);
         }
         for node in &mut self.running {
             let _ = node.process.wait().await;
@@ -166,17 +165,11 @@ impl<'a> Cluster<'a> {
 
     fn start(&mut self, number: u16) -> Result<(), Failure> {
         let spawn = || {
-            let log = File::options()
-                .create(true)
-                .append(true)
-                .open(self.directory.log(number))?;
-            chancery()?
+            chancery_with_log(&self.directory.log(number))?
                 .args(["dev", "--serve-node", &number.to_string()])
                 .args(["--parent", &std::process::id().to_string()])
                 .args(self.options.log_arguments.clone())
                 .arg(&self.directory.path)
-                .stdout(log.try_clone()?)
-                .stderr(log)
                 // Ctrl-C reaches only the parent, which stops its children.
                 .process_group(0)
                 .spawn()
@@ -215,10 +208,4 @@ impl<'a> Cluster<'a> {
             self.directory.path.display()
         ))
     }
-}
-
-pub(crate) fn chancery() -> io::Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
-    command.stdin(Stdio::null());
-    Ok(command)
 }

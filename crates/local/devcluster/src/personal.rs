@@ -13,7 +13,7 @@ use chancery_supervisor::{is_key, isolated_runs};
 use rustix::process::getuid;
 
 use crate::{
-    nodes::chancery,
+    child::chancery,
     pid_file::{directory_of, is_running, restart_advice, stop},
     ports::{Ports, loopback},
     remembered::Remembered,

@@ -1,0 +1,27 @@
+//! Child processes of the `chancery` binary.
+
+use std::{fs::File, io, path::Path, process::Stdio};
+
+use rustix::process::{Pid, Signal, kill_process};
+use tokio::process::{Child, Command};
+
+pub(crate) fn chancery() -> io::Result<Command> {
+    let mut command = Command::new(std::env::current_exe()?);
+    command.stdin(Stdio::null());
+    Ok(command)
+}
+
+/// Like [`chancery`], with both outputs appended to the file `log`.
+pub(crate) fn chancery_with_log(log: &Path) -> io::Result<Command> {
+    let log = File::options().create(true).append(true).open(log)?;
+    let mut command = chancery()?;
+    command.stdout(log.try_clone()?).stderr(log);
+    Ok(command)
+}
+
+/// Sends SIGTERM, unless the process is known to have exited.
+pub(crate) fn terminate(child: &Child) {
+    if let Some(pid) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+        let _ = kill_process(pid, Signal::TERM);
+    }
+}
