@@ -5,12 +5,10 @@ use std::path::Path;
 
 use chancery_admin::Failure;
 use chancery_client::api;
-use chancery_files::{
-    managed::{replace_private, write_new_private},
-    read_secret,
-};
+use chancery_files::read_secret;
 use serde::{Deserialize, Serialize};
-use zeroize::Zeroizing;
+
+use super::profile::write_private;
 
 const FILE: &str = "login.json";
 
@@ -68,12 +66,7 @@ impl ClientSettings {
 
     /// Saves the settings in a file that only its owner can read.
     pub fn save(&self, directory: &Path) -> Result<(), Failure> {
-        let text = Zeroizing::new(serde_json::to_string(self).map_err(Failure::local)?);
-        let file = directory.join(FILE);
-        match file.exists() {
-            true => Ok(replace_private(&file, text.as_bytes())?),
-            false => Ok(write_new_private(&file, text.as_bytes())?),
-        }
+        write_private(&directory.join(FILE), self)
     }
 }
 
@@ -98,6 +91,8 @@ fn secret_in(file: &Path) -> Result<String, Failure> {
 
 #[cfg(test)]
 mod tests {
+    use chancery_files::managed::{replace_private, write_new_private};
+
     use super::*;
 
     #[test]

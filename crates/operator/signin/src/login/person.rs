@@ -12,10 +12,7 @@ use std::{
 
 use chancery_admin::{ClusterAccess, Failure, Kind};
 use chancery_client::reasons;
-use chancery_files::{
-    managed::{replace_private, write_new_private},
-    read_secret,
-};
+use chancery_files::read_secret;
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Mutex,
@@ -24,7 +21,7 @@ use tokio::{
 use zeroize::Zeroizing;
 
 use super::{
-    profile::{KEY_FILE, remove},
+    profile::{KEY_FILE, remove, write_private},
     provider::claims,
     token_endpoint::{RefreshError, TokenEndpoint},
 };
@@ -78,12 +75,7 @@ impl Session {
     }
 
     fn write(&self, directory: &Path) -> Result<(), Failure> {
-        let text = Zeroizing::new(serde_json::to_string(self).map_err(Failure::local)?);
-        let file = directory.join(FILE);
-        match file.exists() {
-            true => Ok(replace_private(&file, text.as_bytes())?),
-            false => Ok(write_new_private(&file, text.as_bytes())?),
-        }
+        write_private(&directory.join(FILE), self)
     }
 
     /// Replaces or removes the profile's session, and returns the previous one.

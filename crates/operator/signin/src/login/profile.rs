@@ -1,21 +1,21 @@
 //! The files of an SSO session: a profile whose key is in `login.key`. Keys created by `chancery
 //! operator key` are never replaced.
 
-use std::{
-    fs, io,
-    path::{Path, PathBuf},
-};
+use std::path::{Path, PathBuf};
 
 use chancery_admin::{
     ClusterAccess, Failure, Notes,
-    profile::{certificate_beside, read_pin, write_pin},
+    profile::{ROOT_FILE, certificate_beside, read_pin, write_pin},
 };
 use chancery_client::{CLIENT_FILE, ClusterId, ClusterPin, Identity, Profile, api};
-use chancery_files::managed::{create_private_directory, replace_public, write_new_private};
+use chancery_files::{
+    durable::remove_if_present,
+    managed::{create_private_directory, replace_private, replace_public, write_new_private},
+};
+use serde::Serialize;
 use zeroize::Zeroizing;
 
 pub const KEY_FILE: &str = "login.key";
-const ROOT_FILE: &str = "root.pem";
 
 /// The profile directory for the session. It must not contain a key other than an SSO session's.
 pub fn directory(cluster: &ClusterAccess) -> Result<PathBuf, Failure> {
@@ -107,12 +107,17 @@ fn write_profile(
     chancery_admin::profile::replace(directory, &profile)
 }
 
-pub fn remove(file: &Path) -> Result<(), Failure> {
-    match fs::remove_file(file) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(Failure::local(format_args!(
-            "cannot remove `{}`: {error}",
-            file.display()
-        ))),
-        _ => Ok(()),
+/// Creates or replaces a JSON file that only its owner can read.
+pub fn write_private(file: &Path, value: &impl Serialize) -> Result<(), Failure> {
+    let text = Zeroizing::new(serde_json::to_string(value).map_err(Failure::local)?);
+    match file.exists() {
+        true => Ok(replace_private(file, text.as_bytes())?),
+        false => Ok(write_new_private(file, text.as_bytes())?),
     }
+}
+
+pub fn remove(file: &Path) -> Result<(), Failure> {
+    remove_if_present(file).map_err(|error| {
+        Failure::local(format_args!("cannot remove `{}`: {error}", file.display()))
+    })
 }
