@@ -11,16 +11,14 @@ use chancery_kubernetes::{
 };
 use chancery_provision::{
     add::admit,
+    bundle::Draft,
     workload_root::{certify_nodes, is_due},
 };
 use clap::Args;
 use serde_json::json;
 
 use super::{NamesArgs, NamespaceArgs, arguments, option};
-use crate::{
-    command::node::{admission::AdmissionArgs, renew},
-    output::Output,
-};
+use crate::{command::node::renew, output::Output};
 
 /// Arguments of `kubernetes admit`.
 #[derive(Debug, Args)]
@@ -82,17 +80,8 @@ impl NodeAdmin for NodeCommands<'_> {
         node: &NewNode,
         on_commit: impl FnOnce(Option<api::Committed>),
     ) -> Result<u64, Failure> {
-        let mut options = vec![
-            option("request", &node.request),
-            option("ca", &self.args.ca),
-            option("admission", &node.bundle),
-        ];
-        options.extend(
-            node.names
-                .iter()
-                .map(|name| option("san", name.to_string())),
-        );
-        let draft = arguments::<AdmissionArgs>(options)?.draft(self.cluster)?;
+        let (ca, bundle) = (&self.args.ca, Some(node.bundle.clone()));
+        let draft = Draft::new(&node.request, &node.names, ca, bundle, self.cluster)?;
         let write = WriteRequest::step("its pod is waiting")?;
         let added = admit(client, &write, &draft.request, false).await?;
         let number = added.number;

@@ -1,7 +1,7 @@
 //! `chancery node`: join requests, join bundles, cluster membership and node status.
 
 pub mod add;
-pub mod admission;
+mod admission;
 pub mod deadline;
 mod demote;
 pub mod invitation;
