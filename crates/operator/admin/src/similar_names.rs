@@ -9,7 +9,7 @@ use chancery_client::{
     reasons,
 };
 
-use crate::{Failure, person};
+use crate::{Failure, pages, person};
 
 const PAGE: u32 = 1_000;
 /// How long an error may be delayed to look up similar names.
@@ -27,40 +27,32 @@ pub struct Unregistered {
 /// For an unregistered subject, finds registered names that differ only in case, and whether the ID
 /// is a person's.
 pub async fn look_up(client: &Client, subject: &Subject) -> Result<Unregistered, Failure> {
-    let mut found = Unregistered::default();
-    let mut page_token = String::new();
-    loop {
-        let (name, names, next): (_, Vec<String>, _) = match subject {
-            Subject::Everything(_) => return Ok(found),
-            Subject::Agent(id) => return look_up_id(client, id).await,
-            Subject::Owner(name) => {
-                let request = api::ListOwnersRequest {
-                    page_size: PAGE,
-                    page_token,
-                    ..api::ListOwnersRequest::default()
-                };
-                let page = client.send(request).await?;
-                let names = page.owners.into_iter().map(|owner| owner.name);
-                (name, names.collect(), page.next_page_token)
-            }
-            Subject::GrantSet(name) => {
-                let request = api::ListGrantSetsRequest {
-                    page_size: PAGE,
-                    page_token,
-                    ..api::ListGrantSetsRequest::default()
-                };
-                let page = client.send(request).await?;
-                let names = page.grant_sets.into_iter().map(|set| set.name);
-                (name, names.collect(), page.next_page_token)
-            }
-        };
-        let similar = names.into_iter().filter(|it| is_similar(it, name));
-        found.similar.extend(similar);
-        if next.is_empty() {
-            return Ok(found);
+    let mut names = Vec::new();
+    let name = match subject {
+        Subject::Everything(_) => return Ok(Unregistered::default()),
+        Subject::Agent(id) => return look_up_id(client, id).await,
+        Subject::Owner(name) => {
+            let request = api::ListOwnersRequest {
+                page_size: PAGE,
+                ..api::ListOwnersRequest::default()
+            };
+            pages::for_each(client, request, |owner| names.push(owner.name)).await?;
+            name
         }
-        page_token = next;
-    }
+        Subject::GrantSet(name) => {
+            let request = api::ListGrantSetsRequest {
+                page_size: PAGE,
+                ..api::ListGrantSetsRequest::default()
+            };
+            pages::for_each(client, request, |set| names.push(set.name)).await?;
+            name
+        }
+    };
+    names.retain(|it| is_similar(it, name));
+    Ok(Unregistered {
+        is_person: false,
+        similar: names,
+    })
 }
 
 fn is_similar(one: &str, other: &str) -> bool {

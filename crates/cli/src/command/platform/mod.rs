@@ -177,14 +177,8 @@ impl PlatformCommand {
 }
 
 async fn check(verb: Verb, args: &PutArgs) -> Result<(), Failure> {
-    let listed = args
-        .trust
-        .cluster
-        .client()?
-        .send(api::ListPlatformsRequest::default())
-        .await?;
-    let mut known = listed.platforms.iter().flat_map(|status| &status.platform);
-    let exists = known.any(|platform| platform.name == args.name);
+    let client = args.trust.cluster.client()?;
+    let exists = present(&client, &args.name).await?.is_some();
     verb.check("platform", &args.name, exists, &args.trust.write)
 }
 
