@@ -11,6 +11,7 @@ use chancery_connection::{
     provider::{Kind, Settings},
     secret_count, secret_indexes, set_api_kind,
 };
+use chancery_credential::ConnectionName;
 use prost::Message;
 use reqwest::header::HeaderName;
 use serde::{Deserialize, Serialize};
@@ -121,15 +122,8 @@ impl Definition {
     /// Validates the definition and converts it to a spec. Errors never quote a header or user
     /// name, which may contain a secret by mistake.
     pub fn spec(&self, name: &str) -> Result<api::ConnectionSpec, String> {
-        let is_allowed = |byte: u8| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-');
-        let begins_with_letter = name.starts_with(|it: char| it.is_ascii_lowercase());
-        if !begins_with_letter || name.len() > 48 || !name.bytes().all(is_allowed) {
-            return Err(
-                "a connection's name must have 1 to 48 lower-case letters, digits and hyphens, \
-                 and begin with a letter"
-                    .to_owned(),
-            );
-        }
+        name.parse::<ConnectionName>()
+            .map_err(|error| error.to_string())?;
         let provider = self.checked_provider()?;
         let upstreams = self.regional_upstreams();
         let upstreams = upstreams.iter().map(|it| it.message(self.no_secret));
