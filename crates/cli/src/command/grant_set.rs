@@ -10,6 +10,7 @@ use chancery_admin::{
 use chancery_client::{Client, api, reasons};
 use clap::{Args, Subcommand};
 use serde::Serialize;
+use serde_json::json;
 
 use crate::{
     cluster_args::ClusterArgs,
@@ -117,11 +118,6 @@ struct GrantSetView {
 struct PutView {
     grant_set: Option<GrantSetView>,
     held_killed: bool,
-    committed: CommittedView,
-}
-
-#[derive(Serialize)]
-struct RemoveView {
     committed: CommittedView,
 }
 
@@ -267,5 +263,5 @@ async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         found => found.map(|_| false),
     };
     let (committed, _) = stop::remove(&client, begin, request, is_gone).await?;
-    output.record(&RemoveView { committed }, &COMMITTED)
+    output.record(&json!({ "committed": committed }), &COMMITTED)
 }

@@ -5,11 +5,11 @@ use std::path::PathBuf;
 use chancery_admin::{
     ClusterAccess, Failure,
     time::{DurationArg, instant},
-    write::CommittedView,
 };
 use chancery_signin::login::{self, LoggedIn, LoginOptions};
 use clap::Args;
 use serde::Serialize;
+use serde_json::json;
 
 use super::operator::{api_role_name, role_name};
 use crate::{
@@ -88,11 +88,6 @@ const COLUMNS: [Column; 4] = [
     ("expires", "/expires_at"),
 ];
 
-#[derive(Serialize)]
-struct SignOutView {
-    committed: CommittedView,
-}
-
 const PERSON_COLUMNS: [Column; 5] = [
     ("person", "/person"),
     ("agents", "/agents"),
@@ -131,7 +126,7 @@ pub async fn login(args: &LoginArgs, output: Output) -> Result<(), Failure> {
 
 pub async fn logout(cluster: &ClusterArgs, output: Output) -> Result<(), Failure> {
     match login::logout(cluster, output.notes()).await? {
-        Some(committed) => output.record(&SignOutView { committed }, &COMMITTED),
+        Some(committed) => output.record(&json!({ "committed": committed }), &COMMITTED),
         None => Ok(()),
     }
 }

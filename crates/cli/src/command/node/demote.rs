@@ -3,7 +3,7 @@
 use chancery_admin::{Failure, write::CommittedView};
 use chancery_client::api;
 use clap::Args;
-use serde::Serialize;
+use serde_json::json;
 
 use crate::{
     cluster_args::ClusterArgs,
@@ -22,12 +22,6 @@ pub struct DemoteArgs {
     cluster: ClusterArgs,
 }
 
-#[derive(Serialize)]
-struct DemoteView {
-    node: u64,
-    committed: CommittedView,
-}
-
 pub async fn run(args: &DemoteArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let request = api::DemoteRequest {
@@ -36,11 +30,6 @@ pub async fn run(args: &DemoteArgs, output: Output) -> Result<(), Failure> {
     };
     let demoted = write.send(args.cluster.client()?.send(request)).await?;
     let committed = CommittedView::of(demoted.committed)?;
-    output.record(
-        &DemoteView {
-            node: args.node,
-            committed,
-        },
-        &COMMITTED,
-    )
+    let view = json!({ "node": args.node, "committed": committed });
+    output.record(&view, &COMMITTED)
 }

@@ -1,8 +1,8 @@
 //! `chancery node promote`: promotes a learner to a voter once it has caught up.
 
-use chancery_admin::{Failure, membership::promotion::promote, write::CommittedView};
+use chancery_admin::{Failure, membership::promotion::promote};
 use clap::Args;
-use serde::Serialize;
+use serde_json::json;
 
 use super::deadline::WaitArgs;
 use crate::{
@@ -24,21 +24,10 @@ pub struct PromoteArgs {
     cluster: ClusterArgs,
 }
 
-#[derive(Serialize)]
-struct PromoteView {
-    node: u64,
-    committed: CommittedView,
-}
-
 pub async fn run(args: &PromoteArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut deadline = args.wait.begin(output);
     let committed = promote(&client, &args.write.options(), args.node, &mut deadline).await?;
-    output.record(
-        &PromoteView {
-            node: args.node,
-            committed,
-        },
-        &COMMITTED,
-    )
+    let view = json!({ "node": args.node, "committed": committed });
+    output.record(&view, &COMMITTED)
 }
