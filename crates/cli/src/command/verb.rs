@@ -203,11 +203,10 @@ pub async fn suspend_subject(
         Err(failure) => return Err(with_hint(client, &subject, failure).await),
     };
     if answer.resumed {
-        let mut failure = Failure::needs_attention(format_args!(
+        let failure = Failure::needs_attention(format_args!(
             "{name} is not suspended: it was resumed after this request was first carried out"
         ));
-        "RESUMED_SINCE".clone_into(&mut failure.reason);
-        return Err(failure.next(
+        return Err(failure.with_reason("RESUMED_SINCE").next(
             "to suspend it again, repeat the command without --request-id; `chancery history \
              --command RESUME` shows who resumed it",
         ));
@@ -473,13 +472,12 @@ impl VerbView {
             return Ok(());
         }
         let similar = self.similar_names.join("` and `");
-        let mut failure = Failure::needs_attention(format_args!(
+        let failure = Failure::needs_attention(format_args!(
             "`{similar}` was not suspended: you named {}, which differs in upper or lower \
              case and is not registered",
             self.subject
         ));
-        "SIMILAR_NAME".clone_into(&mut failure.reason);
-        Err(failure.next(
+        Err(failure.with_reason("SIMILAR_NAME").next(
             "run the command again with the registered name; use `chancery resume` to end \
              the suspension of the misspelt name",
         ))
@@ -502,9 +500,8 @@ impl VerbView {
         );
         self.warn(&text);
         self.committed.reached.push_str(", in this cluster only");
-        let mut failure = Failure::needs_attention(text);
-        "OTHER_CLUSTER_SERVES".clone_into(&mut failure.reason);
-        Err(failure.next(
+        let failure = Failure::needs_attention(text);
+        Err(failure.with_reason("OTHER_CLUSTER_SERVES").next(
             "a second running cluster is expected during a restore drill. Otherwise, shut down \
              the nodes of the cluster that should not be in use; `chancery doctor` lists them. If \
              your profile points to the wrong cluster, run `chancery profile pin --endpoint \

@@ -5,7 +5,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_admin::{ClusterAccess, Failure, Kind, Notes, time::DurationArg, write::WriteRequest};
+use chancery_admin::{
+    ClusterAccess, Failure, Kind, Notes,
+    time::DurationArg,
+    write::{SECOND_PERSON_NEEDED, WriteRequest},
+};
 use chancery_admission::SubjectName;
 use chancery_client::{
     Client,
@@ -19,7 +23,7 @@ use crate::{
     api_server::{Api, private_directory},
     bundles::{self, Bundles},
     certificate_names,
-    nodes::{NEEDS_APPROVAL, Nodes, View},
+    nodes::{Nodes, View},
     plan::{Action, Member, State, next_actions},
     stateful_set::{self, Phase, Pod, PodName, Request},
 };
@@ -195,7 +199,7 @@ impl<A: NodeAdmin> Controller<'_, A> {
                 return Err(failure);
             }
             reasons.push(format!("{pod}: {}", failure.to_line()));
-            if failure.reason == NEEDS_APPROVAL {
+            if failure.reason == SECOND_PERSON_NEEDED {
                 pause = APPROVAL_POLL;
             }
             if failure.kind == Kind::Unknown {

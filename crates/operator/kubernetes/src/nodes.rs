@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chancery_admin::{ClusterAccess, Failure};
+use chancery_admin::{ClusterAccess, Failure, write::SECOND_PERSON_NEEDED};
 use chancery_client::{
     Client,
     api::{self, node::Standing},
@@ -14,9 +14,6 @@ use crate::{
     plan::{Member, Role},
     stateful_set::{Phase, Pod, PodName},
 };
-
-/// The reason code for a change that is waiting for two-person approval.
-pub const NEEDS_APPROVAL: &str = "SECOND_PERSON_NEEDED";
 
 /// The routes to the nodes: their DNS names in a pod, and forwarded ports elsewhere.
 pub struct Nodes<'a> {
@@ -157,7 +154,7 @@ async fn is_new(client: &Client, node: &api::Node, as_of: &str) -> Result<bool, 
         let page = client.send(request.clone()).await?;
         for entry in &page.entries {
             // With two-person approval, this entry is the only one that names the command.
-            let was_pending = entry.rejection == NEEDS_APPROVAL;
+            let was_pending = entry.rejection == SECOND_PERSON_NEEDED;
             match entry.command.as_str() {
                 "ADMIT_NODE" if entry.done || was_pending => return Ok(true),
                 "SEAT_NODE" if entry.done => return Ok(false),

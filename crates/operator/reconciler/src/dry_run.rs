@@ -51,12 +51,11 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
             let view = &step
                 .ok_or_else(|| Failure::unexpected("refused change"))?
                 .view;
-            let mut failure = Failure::refused(format_args!(
+            let failure = Failure::refused(format_args!(
                 "{} {} {}: {}",
                 view.action, view.kind, view.name, refusal.message
             ));
-            failure.reason = refusal.reason;
-            return Err(failure.next(refusal.remedy));
+            return Err(failure.with_reason(refusal.reason).next(refusal.remedy));
         }
         if done == 0 && count < planned.len() {
             notes.note(&format!(

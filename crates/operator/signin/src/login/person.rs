@@ -264,10 +264,9 @@ pub fn is_person(cluster: &ClusterAccess) -> bool {
 
 /// A failure that a new login resolves.
 pub fn login_required(message: impl std::fmt::Display) -> Failure {
-    Failure {
-        reason: reasons::LOGIN_REQUIRED.to_owned(),
-        ..Failure::refused(message).next("run `chancery login`")
-    }
+    Failure::refused(message)
+        .with_reason(reasons::LOGIN_REQUIRED)
+        .next("run `chancery login`")
 }
 
 #[cfg(test)]
