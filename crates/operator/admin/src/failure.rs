@@ -270,6 +270,14 @@ impl From<FileError> for Failure {
     }
 }
 
+/// The underlying error message, without the retry advice that is meant for writes.
+pub fn last_error(error: &Error) -> String {
+    match error {
+        Error::Unavailable { last, .. } | Error::Unknown { last } => last.clone(),
+        other => other.to_string(),
+    }
+}
+
 /// Whether the node runs a release without the method that was called.
 pub fn is_unsupported(error: &Error) -> bool {
     error.is_unknown_method()

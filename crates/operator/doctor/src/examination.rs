@@ -6,7 +6,7 @@ use std::{
 };
 
 use api::node::Standing;
-use chancery_admin::{Failure, membership::is_member};
+use chancery_admin::{Failure, last_error, membership::is_member};
 use chancery_client::{Client, Error, Metrics, api};
 use chancery_credential::ConsistencyToken;
 
@@ -40,7 +40,7 @@ impl NodeReport {
         let status = match asked {
             Ok(status) => status,
             Err(error) => {
-                let report = Self::unreachable(endpoint, why(&error));
+                let report = Self::unreachable(endpoint, last_error(&error));
                 let refused = matches!(error, Error::Refused(_)).then(|| error.into());
                 return Self { refused, ..report };
             }
@@ -81,14 +81,6 @@ impl NodeReport {
         let status = self.status.as_ref();
         let own = status.and_then(|it| it.nodes.iter().find(|node| node.number == it.node));
         own.map_or(&self.endpoint, |node| &node.name)
-    }
-}
-
-/// The underlying error message, without the retry advice that is meant for writes.
-fn why(error: &Error) -> String {
-    match error {
-        Error::Unavailable { last, .. } | Error::Unknown { last } => last.clone(),
-        other => other.to_string(),
     }
 }
 

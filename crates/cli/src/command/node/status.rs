@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use chancery_admin::{Failure, Kind, membership::upgrade_note, time::DurationArg};
-use chancery_client::{Client, Error, api};
+use chancery_admin::{Failure, Kind, last_error, membership::upgrade_note, time::DurationArg};
+use chancery_client::{Client, api};
 use futures::future::join_all;
 use serde::Serialize;
 
@@ -178,14 +178,10 @@ async fn ask(endpoint: &str, client: &Client) -> Answer {
             failure: None,
         },
         Err(error) => {
-            let why = match &error {
-                Error::Unavailable { last, .. } | Error::Unknown { last } => last.clone(),
-                other => other.to_string(),
-            };
             let view = StatusView {
                 endpoint,
                 status: None,
-                error: Some(why),
+                error: Some(last_error(&error)),
                 behind: None,
                 snapshot: None,
             };
