@@ -3,10 +3,10 @@
 
 use std::{
     collections::BTreeSet,
-    time::{Duration, UNIX_EPOCH},
+    time::{Duration, SystemTime},
 };
 
-use chancery_admin::plain::plain;
+use chancery_admin::{plain::plain, time::Moment};
 use chancery_client::{Client, api};
 use chancery_connection::digest;
 use futures::future::join_all;
@@ -18,13 +18,7 @@ const MAX_NAMED: usize = 10;
 /// A note, and not a finding: the agents may have grants, or may not be isolated.
 pub(crate) async fn note(client: &Client) -> Option<String> {
     let query = api::ListCallsRequest {
-        since_ms: UNIX_EPOCH
-            .elapsed()
-            .ok()?
-            .saturating_sub(PERIOD)
-            .as_millis()
-            .try_into()
-            .ok()?,
+        since_ms: Moment::Ago(PERIOD).milliseconds(SystemTime::now()),
         ..Default::default()
     };
     let searches = NEED_GRANT.map(|operation| {
