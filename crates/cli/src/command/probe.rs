@@ -25,7 +25,7 @@ pub async fn run(args: &ProbeArgs) -> Result<(), Failure> {
             .await
             .map(drop)
             .map_err(|error| {
-                Failure::local(format_args!("`{}`: {error}", socket.display()))
+                Failure::of_file(socket, error)
                     .next("start `chancery workload`; if it is already running, check its log")
             });
     }

@@ -313,7 +313,7 @@ fn listen(path: &Path, is_shared: bool) -> Result<(SocketFile, UnixListener), Fa
             }
             BindError::Io(_) => "set --socket to a path in a directory that you can write to",
         };
-        Failure::local(format_args!("`{}`: {error}", path.display())).next(next)
+        Failure::of_file(path, error).next(next)
     };
     SocketFile::bind(path, if is_shared { 0o666 } else { 0o600 }).map_err(failed)
 }

@@ -31,7 +31,7 @@ pub(crate) struct PidFile(ManuallyDrop<File>);
 impl PidFile {
     pub(crate) fn lock(directory: &Path) -> Result<Self, Failure> {
         let path = directory.join(FILE);
-        let failed = |error| Failure::local(format_args!("`{}`: {error}", path.display()));
+        let failed = |error| Failure::of_file(&path, error);
         let mut file = File::options()
             .create(true)
             .append(true)
@@ -63,10 +63,7 @@ pub(crate) async fn stop(directory: &Path, notes: Notes) -> Result<(), Failure> 
             Failure::local(problem).next("name the directory that you gave to `chancery dev`")
         );
     }
-    let holder = || {
-        lock_on(&path)
-            .map_err(|error| Failure::local(format_args!("`{}`: {error}", path.display())))
-    };
+    let holder = || lock_on(&path).map_err(|error| Failure::of_file(&path, error));
     let Some(lock) = holder()? else {
         notes.note(&format!("no development cluster is running in {shown}"));
         return Ok(());

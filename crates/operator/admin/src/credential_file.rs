@@ -26,7 +26,7 @@ impl CredentialFile {
         let found = match fs::symlink_metadata(path) {
             Ok(found) => found,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-            Err(error) => return Err(failed(path, &error)),
+            Err(error) => return Err(Failure::of_file(path, error)),
         };
         let read = || chancery_files::read(path, MAX_KEY_FILE).map(Zeroizing::new);
         if found.is_file() && read().is_ok_and(|text| text.is_empty() || self.matches(&text)) {
@@ -57,7 +57,7 @@ impl CredentialFile {
             file.write_all(content.as_bytes())
         })
         .map(drop)
-        .map_err(|error| failed(path, &error))
+        .map_err(|error| Failure::of_file(path, error))
     }
 
     /// Removes the file if it is empty or contains a credential of this kind. Ignores errors.
@@ -79,10 +79,6 @@ impl CredentialFile {
             Self::Certificates => certificates(text).is_ok_and(|all| !all.is_empty()),
         }
     }
-}
-
-fn failed(path: &Path, error: &std::io::Error) -> Failure {
-    Failure::local(format_args!("`{}`: {error}", path.display()))
 }
 
 #[cfg(test)]

@@ -1,6 +1,9 @@
 //! A command's failure: its kind, what went wrong, and what to do next.
 
-use std::fmt::{self, Write as _};
+use std::{
+    fmt::{self, Write as _},
+    path::Path,
+};
 
 use chancery_client::{
     Error, reasons,
@@ -57,6 +60,11 @@ impl Failure {
     /// A fault on this machine.
     pub fn local(message: impl fmt::Display) -> Self {
         Self::new(Kind::Local, message)
+    }
+
+    /// A fault of the file or directory at `path`.
+    pub fn of_file(path: &Path, error: impl fmt::Display) -> Self {
+        Self::local(format_args!("`{}`: {error}", path.display()))
     }
 
     /// An invalid command line.

@@ -165,10 +165,8 @@ pub fn write_identity(directory: &Path, identity: &Identity) -> Result<(), Failu
 pub fn read_identity(key: &Path) -> Result<Identity, Failure> {
     reject_certificate(key)?;
     Identity::from_file(key).map_err(|error| match error {
-        InvalidIdentity::Key(_) | InvalidIdentity::Certificate(_) => {
-            Failure::local(format_args!("`{}`: {error}", key.display()))
-                .next("`chancery agent key DIR` generates a key and its certificate")
-        }
+        InvalidIdentity::Key(_) | InvalidIdentity::Certificate(_) => Failure::of_file(key, error)
+            .next("`chancery agent key DIR` generates a key and its certificate"),
         error => Failure::local(error),
     })
 }

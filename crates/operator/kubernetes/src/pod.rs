@@ -56,14 +56,13 @@ pub fn request(
         has_data: data_directory(dir).exists() || dir.join(ADMISSION_FILE).exists(),
     };
     let report = serde_json::to_vec(&report).map_err(Failure::local)?;
-    fs::write(out, report)
-        .map_err(|error| Failure::local(format_args!("`{}`: {error}", out.display())))
+    fs::write(out, report).map_err(|error| Failure::of_file(out, error))
 }
 
 /// Moves a removed node's files into `archive`, to preserve its issuance log. The join request
 /// moves last, so that an interrupted move is resumed.
 fn move_node_files(directory: &Path, archive: &Path) -> Result<(), Failure> {
-    let failed = |error| Failure::local(format_args!("`{}`: {error}", directory.display()));
+    let failed = |error| Failure::of_file(directory, error);
     create_private_directory(archive)?;
     let mut names = Vec::new();
     for entry in fs::read_dir(directory).map_err(failed)? {

@@ -41,7 +41,7 @@ pub async fn create(api: &Api, name: &str, files: &Files) -> Result<bool, Failur
 }
 
 pub fn read_directory(directory: &Path) -> Result<Files, Failure> {
-    let failed = |error| Failure::local(format_args!("`{}`: {error}", directory.display()));
+    let failed = |error| Failure::of_file(directory, error);
     let mut files = Files::new();
     for entry in fs::read_dir(directory).map_err(failed)? {
         let entry = entry.map_err(failed)?;

@@ -66,8 +66,7 @@ pub fn write_key(directory: &Path, key: &SealingKey) -> Result<PathBuf, Failure>
 /// Checks that each `--upstream-ca` file has certificates.
 pub fn check_roots(files: &[PathBuf]) -> Result<(), Failure> {
     for file in files {
-        chancery_files::certificates(&read(file)?)
-            .map_err(|why| Failure::local(format_args!("`{}`: {why}", file.display())))?;
+        chancery_files::certificates(&read(file)?).map_err(|why| Failure::of_file(file, why))?;
     }
     Ok(())
 }

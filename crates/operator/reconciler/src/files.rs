@@ -273,7 +273,7 @@ fn collect(
     files: &mut Vec<PathBuf>,
     unread: &mut Vec<PathBuf>,
 ) -> Result<(), Failure> {
-    let unreadable = |error| Failure::local(format_args!("`{}`: {error}", path.display()));
+    let unreadable = |error| Failure::of_file(path, error);
     if !fs::metadata(path).map_err(unreadable)?.is_dir() {
         files.push(path.to_owned());
         return Ok(());

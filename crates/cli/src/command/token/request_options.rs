@@ -167,7 +167,7 @@ impl DpopKeyArgs {
 pub fn dpop_key(file: &Path) -> Result<DpopKey, Failure> {
     let text = read_secret(file).map_err(Failure::local)?;
     DpopKey::from_pem(&text).map_err(|error| {
-        Failure::local(format_args!("`{}`: {error}", file.display())).next(
+        Failure::of_file(file, error).next(
             "create a suitable key with `chancery agent key DIR`, which writes DIR/identity.key",
         )
     })

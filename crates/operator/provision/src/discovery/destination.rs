@@ -39,9 +39,7 @@ impl Destination {
             Self::Directory(directory) => {
                 let file = directory.join(path);
                 let parent = file.parent().unwrap_or(directory);
-                fs::create_dir_all(parent).map_err(|error| {
-                    Failure::local(format_args!("`{}`: {error}", parent.display()))
-                })?;
+                fs::create_dir_all(parent).map_err(|error| Failure::of_file(parent, error))?;
                 Ok(replace_public(&file, json.as_bytes())?)
             }
             Self::Bucket(bucket) => in_time(bucket.put_json(path, json, CACHE_CONTROL)).await,

@@ -162,8 +162,7 @@ fn unavailable(message: impl std::fmt::Display) -> Failure {
 async fn lock(directory: &Path, wait: Duration) -> Result<Option<File>, Failure> {
     let (path, deadline) = (directory.join(LOCK_FILE), Instant::now() + wait);
     while Instant::now() < deadline {
-        let file = File::create(&path)
-            .map_err(|error| Failure::local(format_args!("`{}`: {error}", path.display())))?;
+        let file = File::create(&path).map_err(|error| Failure::of_file(&path, error))?;
         if file.try_lock().is_ok() {
             return Ok(Some(file));
         }
