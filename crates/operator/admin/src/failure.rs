@@ -286,11 +286,6 @@ pub fn last_error(error: &Error) -> String {
     }
 }
 
-/// Whether the node runs a release without the method that was called.
-pub fn is_unsupported(error: &Error) -> bool {
-    error.is_unknown_method()
-}
-
 #[cfg(test)]
 mod tests {
     use tonic::Code;

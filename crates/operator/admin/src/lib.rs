@@ -44,6 +44,6 @@ pub mod write;
 
 pub use self::{
     cluster::ClusterAccess,
-    failure::{Failure, Kind, is_unsupported, last_error},
+    failure::{Failure, Kind, last_error},
     notes::{Notes, Reporter, Silent, Warning},
 };

@@ -1,6 +1,6 @@
 //! Validates a plan on a node without applying it, so that `diff` fails where `apply` would.
 
-use chancery_admin::{Failure, Notes, is_unsupported};
+use chancery_admin::{Failure, Notes};
 use chancery_client::{
     Client,
     api::{self, registry_change::Kind},
@@ -39,7 +39,7 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
         };
         let answer = match client.send(request).await {
             Ok(answer) => answer,
-            Err(error) if is_unsupported(&error) => {
+            Err(error) if error.is_unknown_method() => {
                 notes
                     .note("the changes were not validated, because the node runs an older release");
                 return Ok(());

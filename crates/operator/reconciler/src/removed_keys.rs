@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chancery_admin::{Failure, is_unsupported};
+use chancery_admin::Failure;
 use chancery_client::{Client, api};
 
 use crate::plan::Planned;
@@ -25,7 +25,7 @@ pub async fn mark(client: &Client, planned: &mut [Planned]) -> Result<(), Failur
         let found = match client.send(request).await {
             Ok(found) => found.keys,
             // Nodes of earlier releases do not track removed keys.
-            Err(error) if is_unsupported(&error) => break,
+            Err(error) if error.is_unknown_method() => break,
             Err(error) => return Err(error.into()),
         };
         removed.extend(found.into_iter().map(|it| (it.key_thumbprint, it.agent)));

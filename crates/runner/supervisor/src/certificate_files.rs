@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{Failure, Kind, is_unsupported};
+use chancery_admin::{Failure, Kind};
 use chancery_client::{BootTime, CertifiedKey, Client, Error, RetryPolicy, SystemClock};
 use chancery_files::managed::create_private_directory;
 
@@ -139,7 +139,7 @@ impl Written {
 /// Whether the error means that the cluster issues no certificates: it has no workload root, the
 /// node's release predates them, or the run acts for a person.
 fn issues_no_certificates(error: &Error) -> bool {
-    is_unsupported(error)
+    error.is_unknown_method()
         || matches!(error, Error::Refused(it) if matches!(&*it.reason, "NO_WORKLOAD_ROOT" | "CANNOT_NAME_PERSON"))
 }
 

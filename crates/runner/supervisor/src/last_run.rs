@@ -3,7 +3,7 @@
 
 use std::path::PathBuf;
 
-use chancery_admin::{Failure, is_unsupported};
+use chancery_admin::Failure;
 use chancery_client::{Client, Error, api, draw_request_id, reasons::REQUEST_TOO_OLD, v1};
 use chancery_credential::SecretHash;
 use chancery_files::managed::replace_public;
@@ -226,7 +226,7 @@ fn is_refused_as(error: &Error, reasons: &[&str]) -> bool {
 
 /// Whether the node's release or the cluster version is too old to track runs.
 fn is_run_tracking_unsupported(error: &Error) -> bool {
-    is_unsupported(error) || is_refused_as(error, &["VERSION_TOO_LOW"])
+    error.is_unknown_method() || is_refused_as(error, &["VERSION_TOO_LOW"])
 }
 
 #[cfg(test)]

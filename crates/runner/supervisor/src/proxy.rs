@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, ffi::OsStr, path::Path, process::Command};
 
-use chancery_admin::{Failure, Notes, is_unsupported};
+use chancery_admin::{Failure, Notes};
 use chancery_client::{Client, Profile, api};
 use chancery_connection::{AUDIENCE_PREFIX, ApiKind, api_kind};
 use chancery_proxy::{
@@ -29,7 +29,7 @@ pub(crate) async fn list_connections(
     let request = api::ListConnectionsRequest::default();
     match client.send(request).await {
         // A node of an earlier release, so the cluster has no connections.
-        Err(error) if is_unsupported(&error) => Ok(api::ListConnectionsResponse::default()),
+        Err(error) if error.is_unknown_method() => Ok(api::ListConnectionsResponse::default()),
         listed => Ok(listed?),
     }
 }

@@ -13,7 +13,6 @@ use crate::{
         grants, key_id_of, sealing_key,
         secret::SecretInput,
     },
-    is_unsupported,
     write::{CommittedView, SECOND_PERSON_NEEDED, WriteOptions},
 };
 
@@ -138,7 +137,7 @@ impl<'a> Change<'a> {
         }
         let request = api::ListRequirementsRequest::default();
         match self.client.send(request).await {
-            Err(error) if is_unsupported(&error) => failure.next(
+            Err(error) if error.is_unknown_method() => failure.next(
                 "this node runs an earlier release, which lacks some presets and options. If the \
                  values are right, upgrade every node and run `chancery cluster upgrade`",
             ),

@@ -7,7 +7,7 @@ use chancery_client::{
     api::{self, budget_key::Subject},
 };
 
-use crate::{Failure, is_unsupported, pages, price::Stored, write::WriteRequest};
+use crate::{Failure, pages, price::Stored, write::WriteRequest};
 
 const PAGE: u32 = 1_000;
 
@@ -20,7 +20,7 @@ pub async fn list_budgets(
     request.with_defaults = Some(true);
     let mut budgets = Vec::new();
     match pages::for_each(client, request, |budget| budgets.push(budget)).await {
-        Err(error) if !(is_unsupported(&error) && budgets.is_empty()) => Err(error.into()),
+        Err(error) if !(error.is_unknown_method() && budgets.is_empty()) => Err(error.into()),
         _ => Ok(budgets),
     }
 }

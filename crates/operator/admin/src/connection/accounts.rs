@@ -10,7 +10,7 @@ pub use chancery_connection::account::has_account;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use crate::{Failure, is_unsupported};
+use crate::Failure;
 
 const REVOCATION_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -25,7 +25,7 @@ pub async fn list(
     connection.clone_into(&mut request.connection);
     min_revision.clone_into(&mut request.min_revision);
     match client.send(request).await {
-        Err(error) if is_unsupported(&error) => Ok(api::ListAccountsResponse::default()),
+        Err(error) if error.is_unknown_method() => Ok(api::ListAccountsResponse::default()),
         response => Ok(response?),
     }
 }

@@ -16,7 +16,7 @@ use std::{net::IpAddr, num::NonZeroU16};
 use chancery_client::{Client, api};
 use chancery_connection::{GatewayStatus, account::has_account};
 
-use crate::{Failure, is_unsupported};
+use crate::Failure;
 
 /// A cluster's connections and gateways.
 #[derive(Debug, Default)]
@@ -57,7 +57,7 @@ impl Registry {
                 gateways: listed.gateways,
                 trust_domain: listed.trust_domain,
             })),
-            Err(error) if is_unsupported(&error) => Ok(None),
+            Err(error) if error.is_unknown_method() => Ok(None),
             Err(error) => Err(error.into()),
         }
     }
@@ -194,7 +194,7 @@ async fn requirements(
     let mut request = api::ListRequirementsRequest::default();
     request.min_revision.clone_from(&listed.consistency_token);
     match client.send(request).await {
-        Err(error) if is_unsupported(&error) => Ok(Vec::new()),
+        Err(error) if error.is_unknown_method() => Ok(Vec::new()),
         response => Ok(response?.requirements),
     }
 }
