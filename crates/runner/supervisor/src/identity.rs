@@ -160,10 +160,8 @@ fn set_key_aside(home: &Path) -> Result<(), Failure> {
         former.push(".former");
         match chancery_files::durable::rename(file, Path::new(&former)) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
-                return Err(
-                    Failure::local(format_args!("`{}`: {error}", file.display()))
-                        .next("set --dir to a directory that you can write to"),
-                );
+                return Err(Failure::of_file(file, error)
+                    .next("set --dir to a directory that you can write to"));
             }
             _ => {}
         }

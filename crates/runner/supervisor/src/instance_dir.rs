@@ -113,8 +113,7 @@ impl InstanceDir {
     /// use of one key, the cluster would treat that as theft.
     pub fn lock_exclusive(&self) -> Result<std::fs::File, Failure> {
         let path = self.path.join(".workload");
-        let failed =
-            |error: std::io::Error| Failure::local(format_args!("`{}`: {error}", path.display()));
+        let failed = |error: std::io::Error| Failure::of_file(&path, error);
         let file = open_lock_file(&path).map_err(failed)?;
         flock(&file, FlockOperation::NonBlockingLockExclusive).map_err(|_| {
             Failure::local(format_args!(
@@ -183,8 +182,7 @@ impl Instance {
             self.home.join(CLIENT_FILE),
             self.home.join(EXCLUSIVE_PROFILE_FILE),
         );
-        chancery_files::durable::rename(&from, &to)
-            .map_err(|error| Failure::local(format_args!("`{}`: {error}", from.display())))
+        chancery_files::durable::rename(&from, &to).map_err(|error| Failure::of_file(&from, error))
     }
 
     pub(crate) fn in_home(home: &Path, is_exclusive: bool) -> Result<Self, Failure> {
@@ -246,8 +244,7 @@ pub(crate) fn open_lock_file(path: &Path) -> std::io::Result<std::fs::File> {
 pub(crate) async fn lock_enrolment(home: &Path) -> Result<std::fs::File, Failure> {
     let path = home.join(".turn");
     let failed = |error: std::io::Error| {
-        Failure::local(format_args!("`{}`: {error}", path.display()))
-            .next("set --dir to a directory that you can write to")
+        Failure::of_file(&path, error).next("set --dir to a directory that you can write to")
     };
     let file = open_lock_file(&path).map_err(failed)?;
     while let Err(error) = flock(&file, FlockOperation::NonBlockingLockExclusive) {

@@ -191,7 +191,7 @@ impl LastRun {
     fn read(&self) -> Result<RunFile, Failure> {
         let file = self.home.join(FILE);
         let exists = file.try_exists().map_err(|error| {
-            Failure::local(format_args!("`{}`: {error}", file.display()))
+            Failure::of_file(&file, error)
                 .next("make the directory readable by the user who runs this command")
         })?;
         if !exists {

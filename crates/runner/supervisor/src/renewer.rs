@@ -267,7 +267,7 @@ impl Endpoint {
     fn open(agent: &watch::Sender<Option<Arc<Agent>>>) -> Result<Self, Failure> {
         let directory = InstanceDir::for_socket()?;
         let path = directory.path.join("socket");
-        let failed = |error| Failure::local(format_args!("`{}`: {error}", path.display()));
+        let failed = |error| Failure::of_file(&path, error);
         let listener = UnixListener::bind(&path).map_err(failed)?;
         let stop = CancellationToken::new();
         let identities = Identities {

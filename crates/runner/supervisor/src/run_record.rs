@@ -95,7 +95,7 @@ impl RunRecord {
         create_private_directory(&path).map_err(|error| Failure::local(error).next(remedy))?;
         let lock = describe(&path, &description).map_err(|error| {
             let _ = fs::remove_dir_all(&path);
-            Failure::local(format_args!("`{}`: {error}", path.display())).next(remedy)
+            Failure::of_file(&path, error).next(remedy)
         })?;
         Ok(Self {
             directory: RunDirectory(path),

@@ -111,7 +111,7 @@ pub fn exec(
         }
         _ => "check that the program after `--` is installed on this machine",
     };
-    Err(Failure::local(format_args!("`{}`: {error}", program.display())).next(next))
+    Err(Failure::of_file(program.as_ref(), error).next(next))
 }
 
 /// Ends this process as the program ended: with its exit code, or by its signal. No destructor runs.
