@@ -180,7 +180,7 @@ pub(crate) fn expired_through(directory: &Path) -> io::Result<Option<u64>> {
 }
 
 /// The numbers of the entries that are named by a number and `suffix`, in ascending order.
-fn numbered(directory: &Path, suffix: &str) -> io::Result<Vec<u64>> {
+pub(crate) fn numbered(directory: &Path, suffix: &str) -> io::Result<Vec<u64>> {
     let mut numbers = Vec::new();
     for entry in durable::if_present(fs::read_dir(directory))?
         .into_iter()

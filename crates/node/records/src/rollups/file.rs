@@ -40,16 +40,7 @@ pub(crate) fn path(directory: &Path, number: u64) -> PathBuf {
 /// # Errors
 /// The directory cannot be read. A missing directory is not an error.
 pub(crate) fn numbers(directory: &Path) -> io::Result<BTreeSet<u64>> {
-    let Some(entries) = if_present(fs::read_dir(directory.join(ROLLUPS_DIRECTORY)))? else {
-        return Ok(BTreeSet::new());
-    };
-    let mut numbers = BTreeSet::new();
-    for entry in entries {
-        let name = entry?.file_name();
-        let digits = name.to_str().and_then(|name| name.strip_suffix(SUFFIX));
-        numbers.extend(digits.and_then(|digits| digits.parse::<u64>().ok()));
-    }
-    Ok(numbers)
+    crate::inherited::numbered(&directory.join(ROLLUPS_DIRECTORY), SUFFIX).map(BTreeSet::from_iter)
 }
 
 /// The parsed contents of one file of hourly rollups.
