@@ -7,7 +7,7 @@ use chancery_oauth::Grant;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header, request::Builder};
 use serde_json::{Map, Value};
 
-use super::{CredentialRequest, FetchedCredential, ProviderError, Source, json_text, oauth};
+use super::{CredentialRequest, ProviderError, Source, json_text};
 use crate::hygiene;
 
 const BETA: HeaderName = HeaderName::from_static("anthropic-beta");
@@ -29,10 +29,6 @@ impl Source for OpenAi {
     ) -> Result<(Builder, String), Refusal> {
         let grant = Grant::TokenExchange(requested.assertion);
         Ok(with_json(post, grant, &self.0))
-    }
-
-    fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
-        oauth::answer(body)
     }
 
     fn problem(&self, response: &Response<Bytes>) -> ProviderError {
@@ -65,10 +61,6 @@ impl Source for Anthropic {
         let grant = Grant::JwtBearer(requested.assertion);
         let post = post.header(BETA, format!("{OAUTH_BETA},{FEDERATION_BETA}"));
         Ok(with_json(post, grant, &self.0))
-    }
-
-    fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
-        oauth::answer(body)
     }
 
     fn problem(&self, response: &Response<Bytes>) -> ProviderError {

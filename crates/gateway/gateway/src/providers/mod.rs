@@ -46,8 +46,10 @@ trait Source: Send + Sync {
         requested: &CredentialRequest<'_>,
     ) -> Result<(request::Builder, String), Refusal>;
 
-    /// Extracts the credential from the body of a successful response.
-    fn answer(&self, body: &[u8]) -> Option<FetchedCredential>;
+    /// Extracts the credential from the body of a successful response. Most are token responses.
+    fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
+        oauth::answer(body)
+    }
 
     /// Extracts the cause from an error response.
     fn problem(&self, response: &Response<bytes::Bytes>) -> ProviderError;

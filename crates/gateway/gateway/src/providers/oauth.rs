@@ -64,10 +64,6 @@ impl Source for Client {
         rests.any(|it| it.is_empty() || it.starts_with(['/', '.']))
     }
 
-    fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
-        answer(body)
-    }
-
     /// Reads an error response (RFC 6749 §5.2). Its description is left out, because it could quote
     /// part of the client secret.
     fn problem(&self, response: &Response<Bytes>) -> ProviderError {
