@@ -83,9 +83,18 @@ impl Refusal {
         response
     }
 
-    /// The error object of OpenAI's APIs, with `kind` as its type.
+    /// An `error` event for a WebSocket of the Responses and Realtime APIs. `stream_id` may be empty.
     #[must_use]
-    pub fn openai_error(&self, kind: &str) -> Value {
+    pub fn socket_event(&self, status: u16, kind: &str, stream_id: &str) -> String {
+        let mut event =
+            json!({ "type": "error", "status": status, "error": self.openai_error(kind) });
+        if let Some(event) = event.as_object_mut().filter(|_| !stream_id.is_empty()) {
+            event.insert("stream_id".to_owned(), stream_id.into());
+        }
+        event.to_string()
+    }
+
+    fn openai_error(&self, kind: &str) -> Value {
         let (code, message) = (self.reason.to_ascii_lowercase(), self.marked_message());
         json!({ "type": kind, "code": code, "message": message, "param": null })
     }
@@ -133,9 +142,7 @@ impl Refusal {
             return json!({ "jsonrpc": "2.0", "id": self.request_id, "error": error });
         }
         match spec.map_or("", |spec| &spec.error_format) {
-            "openai" => {
-                json!({ "error": { "message": message, "type": kind, "param": null, "code": code } })
-            }
+            "openai" => json!({ "error": self.openai_error(kind) }),
             "anthropic" => {
                 json!({ "type": "error", "error": { "type": kind, "message": message } })
             }

@@ -13,7 +13,6 @@ use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
-use serde_json::json;
 use tokio::{
     io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, BufReader},
     sync::mpsc,
@@ -162,14 +161,9 @@ fn error_event(refusal: &Refusal, message: &[u8]) -> String {
     struct Envelope {
         stream_id: String,
     }
-    let error = refusal.openai_error("invalid_request_error");
-    let mut event = json!({ "type": "error", "status": refusal.status.as_u16(), "error": error });
-    if let (Some(event), Ok(Envelope { stream_id })) =
-        (event.as_object_mut(), serde_json::from_slice(message))
-    {
-        event.insert("stream_id".to_owned(), stream_id.into());
-    }
-    event.to_string()
+    let stream_id =
+        serde_json::from_slice(message).map_or(String::new(), |it: Envelope| it.stream_id);
+    refusal.socket_event(refusal.status.as_u16(), "invalid_request_error", &stream_id)
 }
 
 /// Copies the gateway's frames, and inserts each of `replies` between two messages.

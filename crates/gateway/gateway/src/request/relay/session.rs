@@ -8,7 +8,6 @@ use std::{io, time::Duration};
 use bytes::Bytes;
 use chancery_connection::{Refusal, WEBSOCKET, operations::Operation};
 use parking_lot::Mutex;
-use serde_json::json;
 
 use crate::{
     agents::Reservation,
@@ -328,10 +327,5 @@ fn error_event(refusal: &Refusal, stream_id: &str) -> String {
         status @ 500.. => (status, "api_error"),
         status => (status, "invalid_request_error"),
     };
-    let error = refusal.openai_error(kind);
-    let mut event = json!({ "type": "error", "status": status, "error": error });
-    if let Some(event) = event.as_object_mut().filter(|_| !stream_id.is_empty()) {
-        event.insert("stream_id".to_owned(), stream_id.into());
-    }
-    event.to_string()
+    refusal.socket_event(status, kind, stream_id)
 }
