@@ -1,20 +1,32 @@
 //! An authorization server's metadata (RFC 8414 §2, OpenID Connect Discovery 1.0 §3, RFC 8628 §4).
 
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de::DeserializeOwned};
+use serde_json::Value;
 
 #[derive(Deserialize)]
 pub struct ServerMetadata {
     pub issuer: String,
     pub authorization_endpoint: String,
     pub token_endpoint: String,
+    #[serde(default, deserialize_with = "if_valid")]
     pub device_authorization_endpoint: Option<String>,
+    #[serde(default, deserialize_with = "if_valid")]
     pub claims_parameter_supported: Option<bool>,
+    #[serde(default, deserialize_with = "if_valid")]
     pub registration_endpoint: Option<String>,
     pub revocation_endpoint: Option<String>,
     pub scopes_supported: Option<Vec<String>>,
+    #[serde(default, deserialize_with = "if_valid")]
     pub code_challenge_methods_supported: Option<Vec<String>>,
     pub token_endpoint_auth_methods_supported: Option<Vec<String>>,
     pub authorization_response_iss_parameter_supported: Option<bool>,
+}
+
+/// Ignores a malformed field that only some flows use, so that it does not stop the others.
+fn if_valid<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    from: D,
+) -> Result<Option<T>, D::Error> {
+    Ok(serde_json::from_value(Value::deserialize(from)?).ok())
 }
 
 impl ServerMetadata {
@@ -28,4 +40,25 @@ impl ServerMetadata {
 /// Whether a list of the metadata has this value.
 pub fn has(list: Option<&[String]>, value: &str) -> bool {
     list.unwrap_or_default().iter().any(|it| it == value)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_malformed_field_of_another_flow_is_ignored() {
+        let document = r#"{
+            "issuer": "https://a.test",
+            "authorization_endpoint": "https://a.test/authorize",
+            "token_endpoint": "https://a.test/token",
+            "registration_endpoint": "https://a.test/register",
+            "claims_parameter_supported": "true",
+            "code_challenge_methods_supported": "S256"
+        }"#;
+        let metadata: ServerMetadata = serde_json::from_str(document).unwrap();
+        assert!(metadata.registration_endpoint.is_some());
+        assert_eq!(metadata.claims_parameter_supported, None);
+        assert_eq!(metadata.code_challenge_methods_supported, None);
+    }
 }
