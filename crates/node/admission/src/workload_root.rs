@@ -121,12 +121,6 @@ impl WorkloadRoot {
         Ok(Self { key, certificate })
     }
 
-    /// The certificate, PEM.
-    #[must_use]
-    pub fn certificate_pem(&self) -> &str {
-        &self.certificate
-    }
-
     /// The certificate, DER.
     ///
     /// # Errors
@@ -308,7 +302,7 @@ mod tests {
         let home = directory.path().join("ca");
         let root = WorkloadRoot::load_or_create(&home, &domain, now).unwrap();
         let again = WorkloadRoot::load_or_create(&home, &domain, now).unwrap();
-        assert_eq!(root.certificate_pem(), again.certificate_pem());
+        assert_eq!(root.certificate, again.certificate);
 
         let cas = [
             ca(directory.path(), 1, false),

@@ -6,8 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use chancery_credential::{
-    Algorithm, Audience, ConnectionName, GrantSetName, InstanceNumber, KeyThumbprint, Lineage,
-    OwnerName, PrincipalName, SpiffeId, Subject,
+    Algorithm, Audience, ConnectionName, GrantSetName, InstanceNumber, KeyThumbprint, OwnerName,
+    PrincipalName, SpiffeId, Subject,
 };
 
 use crate::agent::AgentRecord;
@@ -60,12 +60,10 @@ struct Tables {
     /// The token settings of audiences that do not use the defaults.
     token_forms: HashMap<Audience, TokenForm>,
     connections: ArcSwap<Connections>,
-    has_gateways: AtomicBool,
     everything_suspended: AtomicBool,
     /// The agents that are throttled.
     slowed: ArcSwap<BTreeMap<SpiffeId, Vec<Slowed>>>,
     settings: ArcSwapOption<Settings>,
-    lineage: ArcSwapOption<Lineage>,
 }
 
 /// An audience's token settings: the signature algorithm and whether to use a status list.
@@ -258,12 +256,6 @@ impl Directory {
         self.tables.load().connections.load_full()
     }
 
-    /// Whether any gateway is registered.
-    #[must_use]
-    pub fn has_gateways(&self) -> bool {
-        self.tables.load().has_gateways.load(Ordering::Acquire)
-    }
-
     /// Whether a service or a gateway may verify tokens and report calls for an audience. A gateway
     /// may for any `connection:` audience, and a service for its own audiences that are no
     /// connection's.
@@ -307,12 +299,6 @@ impl Directory {
     #[must_use]
     pub fn settings(&self) -> Option<Arc<Settings>> {
         self.tables.load().settings.load_full()
-    }
-
-    /// The cluster ID; none before the cluster was created.
-    #[must_use]
-    pub fn lineage(&self) -> Option<Lineage> {
-        self.tables.load().lineage.load().as_deref().copied()
     }
 
     /// A counter that increases after a change that may have deauthorized a caller is published.
@@ -387,7 +373,6 @@ impl Tables {
             tables.publish_audience(state, &record.audience);
         }
         tables.publish_platforms(state);
-        tables.publish_gateways(state);
         tables.publish_settings(state);
         tables.publish_everything(state);
         tables.slowed.store(Arc::new(state.slowed()));
@@ -405,12 +390,12 @@ impl Tables {
             }
             Event::ConnectionsChanged => self.publish_connections(state),
             Event::PlatformsChanged => self.publish_platforms(state),
-            Event::ServiceChanged(_) => self.publish_gateways(state),
             Event::SettingsChanged => self.publish_settings(state),
             Event::FindingsChanged => self.slowed.store(Arc::new(state.slowed())),
             Event::EverythingSuspended(_) => self.publish_everything(state),
             // Principals are published by their keys.
             Event::OperatorChanged(_)
+            | Event::ServiceChanged(_)
             | Event::KeyChanged(_)
             | Event::View(_)
             | Event::NodeChanged(_)
@@ -515,13 +500,8 @@ impl Tables {
         self.publish_connections(state);
     }
 
-    fn publish_gateways(&self, state: &State) {
-        (self.has_gateways).store(state.has_gateways(), Ordering::Release);
-    }
-
     fn publish_settings(&self, state: &State) {
         self.settings.store(state.settings().cloned());
-        self.lineage.store(state.lineage().map(Arc::new));
     }
 
     fn publish_everything(&self, state: &State) {

@@ -80,15 +80,6 @@ impl Definition {
     pub fn argument(&self, name: &str) -> Option<&Argument> {
         self.arguments.iter().find(|it| it.name == name)
     }
-
-    /// The names and known values of an operation's resource arguments.
-    pub fn resources<'a>(
-        &'a self,
-        operation: &'a Operation,
-    ) -> impl Iterator<Item = (&'a str, &'a Value)> {
-        let resources = self.arguments.iter().filter(|it| it.is_resource);
-        resources.filter_map(move |it| Some((it.name.as_str(), operation.arguments.get(&it.name)?)))
-    }
 }
 
 impl fmt::Display for Kind {

@@ -14,11 +14,9 @@ mod transitions;
 use std::ops::Deref;
 use std::sync::Arc;
 
-use chancery_credential::{Audience, GrantSetName, KeyThumbprint, OwnerName, SpiffeId};
+use chancery_credential::{Audience, GrantSetName, OwnerName, SpiffeId};
 
-use crate::access::role::Roles;
 use crate::agent::AgentRecord;
-use crate::command::stamped::Actor;
 use crate::instance::InstanceRecord;
 use crate::person::{LoginRecord, Person};
 use crate::principal::operator::OperatorRecord;
@@ -103,26 +101,6 @@ pub enum Principal {
 }
 
 impl Principal {
-    /// The `Actor` that identifies this principal as the sender of a command.
-    #[must_use]
-    pub fn actor(&self) -> Actor {
-        match self {
-            Self::Agent(entry) => Actor::Agent(entry.record.id.clone()),
-            Self::Operator(record) => Actor::Operator(record.name.clone()),
-            Self::Service(record) => Actor::Service(record.name.clone()),
-            Self::Person(login) => Actor::Person(login.person.id.clone()),
-        }
-    }
-
-    /// An operator's roles; empty for other principals.
-    #[must_use]
-    pub fn roles(&self) -> Roles {
-        match self {
-            Self::Operator(record) => record.roles,
-            Self::Agent(_) | Self::Service(_) | Self::Person(_) => Roles::NONE,
-        }
-    }
-
     /// Whether it is a gateway.
     #[must_use]
     pub fn is_gateway(&self) -> bool {
@@ -135,17 +113,6 @@ impl Principal {
         match self {
             Self::Service(record) => &record.audiences,
             Self::Agent(_) | Self::Operator(_) | Self::Person(_) => &[],
-        }
-    }
-
-    /// The keys that it is registered with.
-    #[must_use]
-    pub fn keys(&self) -> &[KeyThumbprint] {
-        match self {
-            Self::Agent(entry) => &entry.record.keys,
-            Self::Operator(record) => &record.keys,
-            Self::Service(record) => &record.keys,
-            Self::Person(login) => std::slice::from_ref(&login.key),
         }
     }
 

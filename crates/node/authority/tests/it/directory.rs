@@ -23,19 +23,18 @@ fn principals_are_found_by_their_keys() {
     let world = world();
     let directory = &world.consumers.directory;
     let principal_of = |name: &str| directory.principal(&key(name)).unwrap();
-    assert_eq!(
-        principal_of("a").actor().to_string(),
-        format!("agent:{}", agent_id("a"))
-    );
-    assert_eq!(principal_of("root").actor().to_string(), "operator:root");
-    assert!(principal_of("root").roles().contains(Role::Admin));
-    assert!(!principal_of("rita").roles().contains(Role::Admin));
+    assert!(matches!(principal_of("a"), Principal::Agent(it) if it.record.id == agent_id("a")));
+    for (name, is_admin) in [("root", true), ("rita", false)] {
+        let Principal::Operator(operator) = principal_of(name) else {
+            panic!("{name} is no operator");
+        };
+        assert_eq!(operator.name, principal(name));
+        assert_eq!(operator.roles.contains(Role::Admin), is_admin);
+    }
     assert_eq!(principal_of("s").audiences().len(), 1);
-    assert!(principal_of("s").roles().is_empty());
     assert_eq!(directory.principal(&key("stranger")), None);
     let peer = peer_key(1).public().thumbprint();
     assert_eq!(directory.principal(&peer), None, "nodes are no callers");
-    assert_eq!(directory.lineage(), Some(crate::support::LINEAGE));
 }
 
 #[test]
@@ -46,7 +45,6 @@ fn no_key_is_authorized_before_the_cluster_is_created() {
         Err(AccessDenial::Unknown)
     );
     assert!(directory.settings().is_none());
-    assert_eq!(directory.lineage(), None);
 }
 
 #[test]
@@ -110,7 +108,7 @@ fn answers(directory: &Directory) -> Vec<String> {
         .chain(sets)
         .chain([
             format!("{}", directory.everything_suspended()),
-            format!("{:?} {:?}", directory.settings(), directory.lineage()),
+            format!("{:?}", directory.settings()),
         ])
         .collect()
 }
@@ -143,8 +141,10 @@ fn concurrent_lookups_never_return_a_principal_that_lacks_the_key() {
             let mut seen = 0_u64;
             while !stop.load(std::sync::atomic::Ordering::Relaxed) {
                 if let Some(principal) = directory.principal(&key("shared")) {
-                    assert!(principal.keys().contains(&key("shared")), "{principal:?}");
-                    assert!(matches!(principal, Principal::Agent(_)));
+                    let Principal::Agent(agent) = principal else {
+                        panic!("{principal:?}");
+                    };
+                    assert!(agent.record.keys.contains(&key("shared")), "{agent:?}");
                     seen += 1;
                 }
             }

@@ -502,6 +502,6 @@ fn a_restore_keeps_gateways_connections_and_removed_names() {
     assert!(state.connection("github").unwrap().created_at <= state.view_revision());
     let directory = Directory::new();
     directory.replace(&state);
-    assert!(directory.has_gateways() && directory.principal(&key("g")).unwrap().is_gateway());
+    assert!(directory.principal(&key("g")).unwrap().is_gateway());
     assert_eq!(directory.connections().len(), 2);
 }
