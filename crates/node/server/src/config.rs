@@ -23,7 +23,8 @@ use crate::traces::TraceSettings;
 
 /// The longest configuration that is read, in bytes.
 const MAX_BYTES: usize = 1 << 20;
-/// The start of the comment line that records where a configuration was created.
+/// The start of the comment line that records where a configuration was created. Existing files
+/// have it, so it is part of their format and must not be reworded.
 const MADE_IN: &str = "# Made in ";
 
 /// Why a configuration cannot be used. The operator has to correct it.
