@@ -32,7 +32,8 @@ const (
 	HeldCallState_HELD_CALL_STATE_PENDING HeldCallState = 1
 	// It may be sent once, within 30 minutes.
 	HeldCallState_HELD_CALL_STATE_APPROVED HeldCallState = 2
-	// A gateway has claimed it, and may have sent it. It is kept for ten minutes.
+	// A gateway has claimed it, and may have sent it. It is kept for ten minutes. If `api_status` is a 4xx
+	// status other than 408, the same call becomes a new request.
 	HeldCallState_HELD_CALL_STATE_CLAIMED HeldCallState = 3
 	// Until it expires, the same run may make any call with the same `summary`.
 	HeldCallState_HELD_CALL_STATE_APPROVED_FOR_A_TIME HeldCallState = 4
@@ -91,6 +92,136 @@ func (HeldCallState) EnumDescriptor() ([]byte, []int) {
 	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{0}
 }
 
+// How much of a request its preview shows.
+type PreviewState int32
+
+const (
+	// There is no preview.
+	PreviewState_PREVIEW_STATE_UNSPECIFIED PreviewState = 0
+	// All of it.
+	PreviewState_PREVIEW_STATE_WHOLE PreviewState = 1
+	// A part is left out, because the request is too long.
+	PreviewState_PREVIEW_STATE_CUT PreviewState = 2
+	// Its body is not text, or has an unknown content coding.
+	PreviewState_PREVIEW_STATE_UNREADABLE PreviewState = 3
+)
+
+// Enum value maps for PreviewState.
+var (
+	PreviewState_name = map[int32]string{
+		0: "PREVIEW_STATE_UNSPECIFIED",
+		1: "PREVIEW_STATE_WHOLE",
+		2: "PREVIEW_STATE_CUT",
+		3: "PREVIEW_STATE_UNREADABLE",
+	}
+	PreviewState_value = map[string]int32{
+		"PREVIEW_STATE_UNSPECIFIED": 0,
+		"PREVIEW_STATE_WHOLE":       1,
+		"PREVIEW_STATE_CUT":         2,
+		"PREVIEW_STATE_UNREADABLE":  3,
+	}
+)
+
+func (x PreviewState) Enum() *PreviewState {
+	p := new(PreviewState)
+	*p = x
+	return p
+}
+
+func (x PreviewState) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (PreviewState) Descriptor() protoreflect.EnumDescriptor {
+	return file_chancery_v1_held_call_proto_enumTypes[1].Descriptor()
+}
+
+func (PreviewState) Type() protoreflect.EnumType {
+	return &file_chancery_v1_held_call_proto_enumTypes[1]
+}
+
+func (x PreviewState) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use PreviewState.Descriptor instead.
+func (PreviewState) EnumDescriptor() ([]byte, []int) {
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{1}
+}
+
+// An earlier request for the same call, or for one that differs only in headers.
+type EarlierAttempt struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// Its number.
+	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
+	// The names of the headers that differ.
+	DifferingHeaders []string `protobuf:"bytes,2,rep,name=differing_headers,json=differingHeaders,proto3" json:"differing_headers,omitempty"`
+	// As in `HeldCall`.
+	ApiStatus *uint32 `protobuf:"varint,3,opt,name=api_status,json=apiStatus,proto3,oneof" json:"api_status,omitempty"`
+	// Its state.
+	State         HeldCallState `protobuf:"varint,4,opt,name=state,proto3,enum=chancery.v1.HeldCallState" json:"state,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *EarlierAttempt) Reset() {
+	*x = EarlierAttempt{}
+	mi := &file_chancery_v1_held_call_proto_msgTypes[0]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *EarlierAttempt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*EarlierAttempt) ProtoMessage() {}
+
+func (x *EarlierAttempt) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_held_call_proto_msgTypes[0]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use EarlierAttempt.ProtoReflect.Descriptor instead.
+func (*EarlierAttempt) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{0}
+}
+
+func (x *EarlierAttempt) GetNumber() uint64 {
+	if x != nil {
+		return x.Number
+	}
+	return 0
+}
+
+func (x *EarlierAttempt) GetDifferingHeaders() []string {
+	if x != nil {
+		return x.DifferingHeaders
+	}
+	return nil
+}
+
+func (x *EarlierAttempt) GetApiStatus() uint32 {
+	if x != nil && x.ApiStatus != nil {
+		return *x.ApiStatus
+	}
+	return 0
+}
+
+func (x *EarlierAttempt) GetState() HeldCallState {
+	if x != nil {
+		return x.State
+	}
+	return HeldCallState_HELD_CALL_STATE_UNSPECIFIED
+}
+
 // A call that needs approval.
 type HeldCall struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -108,7 +239,7 @@ type HeldCall struct {
 	Instance uint64 `protobuf:"varint,6,opt,name=instance,proto3" json:"instance,omitempty"`
 	// The connection's name.
 	Connection string `protobuf:"bytes,7,opt,name=connection,proto3" json:"connection,omitempty"`
-	// The operation and its resources, such as `pulls.merge(repo=acme/app, number=7)`.
+	// The operation and its resources, such as `pulls.merge(repo=acme/app, number=7, base=main)`.
 	Summary string `protobuf:"bytes,8,opt,name=summary,proto3" json:"summary,omitempty"`
 	// What else the call is bound to, such as a commit. May be empty.
 	Effect string `protobuf:"bytes,9,opt,name=effect,proto3" json:"effect,omitempty"`
@@ -123,14 +254,18 @@ type HeldCall struct {
 	// In a list: why the caller may not approve it. Empty if they may.
 	CannotApprove string `protobuf:"bytes,14,opt,name=cannot_approve,json=cannotApprove,proto3" json:"cannot_approve,omitempty"`
 	// Who started the run, as in `Instance.started_by`. May be empty.
-	StartedBy     string `protobuf:"bytes,15,opt,name=started_by,json=startedBy,proto3" json:"started_by,omitempty"`
+	StartedBy string `protobuf:"bytes,15,opt,name=started_by,json=startedBy,proto3" json:"started_by,omitempty"`
+	// The HTTP status with which the API answered a claimed call, if its gateway has reported one.
+	ApiStatus *uint32 `protobuf:"varint,16,opt,name=api_status,json=apiStatus,proto3,oneof" json:"api_status,omitempty"`
+	// Set only when one pending call is read, and from cluster version 22 on.
+	Earlier       *EarlierAttempt `protobuf:"bytes,17,opt,name=earlier,proto3,oneof" json:"earlier,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HeldCall) Reset() {
 	*x = HeldCall{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[0]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -142,7 +277,7 @@ func (x *HeldCall) String() string {
 func (*HeldCall) ProtoMessage() {}
 
 func (x *HeldCall) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[0]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -155,7 +290,7 @@ func (x *HeldCall) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HeldCall.ProtoReflect.Descriptor instead.
 func (*HeldCall) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{0}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *HeldCall) GetNumber() uint64 {
@@ -263,6 +398,20 @@ func (x *HeldCall) GetStartedBy() string {
 	return ""
 }
 
+func (x *HeldCall) GetApiStatus() uint32 {
+	if x != nil && x.ApiStatus != nil {
+		return *x.ApiStatus
+	}
+	return 0
+}
+
+func (x *HeldCall) GetEarlier() *EarlierAttempt {
+	if x != nil {
+		return x.Earlier
+	}
+	return nil
+}
+
 // The request of `HeldCallService.ListHeldCalls`.
 type ListHeldCallsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -282,7 +431,7 @@ type ListHeldCallsRequest struct {
 
 func (x *ListHeldCallsRequest) Reset() {
 	*x = ListHeldCallsRequest{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[1]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -294,7 +443,7 @@ func (x *ListHeldCallsRequest) String() string {
 func (*ListHeldCallsRequest) ProtoMessage() {}
 
 func (x *ListHeldCallsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[1]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -307,7 +456,7 @@ func (x *ListHeldCallsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHeldCallsRequest.ProtoReflect.Descriptor instead.
 func (*ListHeldCallsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{1}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ListHeldCallsRequest) GetNumber() uint64 {
@@ -356,14 +505,16 @@ type ListHeldCallsResponse struct {
 	NextPageToken string `protobuf:"bytes,3,opt,name=next_page_token,json=nextPageToken,proto3" json:"next_page_token,omitempty"`
 	// The preview of the call that `number` names, if it is pending and the caller may answer it. Only
 	// the memory of a node has it, so it is unset after that node has stopped, until the agent retries.
-	Preview       *string `protobuf:"bytes,4,opt,name=preview,proto3,oneof" json:"preview,omitempty"`
+	Preview *string `protobuf:"bytes,4,opt,name=preview,proto3,oneof" json:"preview,omitempty"`
+	// How much of the request `preview` shows.
+	PreviewState  *PreviewState `protobuf:"varint,5,opt,name=preview_state,json=previewState,proto3,enum=chancery.v1.PreviewState,oneof" json:"preview_state,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListHeldCallsResponse) Reset() {
 	*x = ListHeldCallsResponse{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[2]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -375,7 +526,7 @@ func (x *ListHeldCallsResponse) String() string {
 func (*ListHeldCallsResponse) ProtoMessage() {}
 
 func (x *ListHeldCallsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[2]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -388,7 +539,7 @@ func (x *ListHeldCallsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListHeldCallsResponse.ProtoReflect.Descriptor instead.
 func (*ListHeldCallsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{2}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ListHeldCallsResponse) GetConsistencyToken() string {
@@ -419,6 +570,13 @@ func (x *ListHeldCallsResponse) GetPreview() string {
 	return ""
 }
 
+func (x *ListHeldCallsResponse) GetPreviewState() PreviewState {
+	if x != nil && x.PreviewState != nil {
+		return *x.PreviewState
+	}
+	return PreviewState_PREVIEW_STATE_UNSPECIFIED
+}
+
 // The request of `HeldCallService.AnswerHeldCall`.
 type AnswerHeldCallRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -437,7 +595,7 @@ type AnswerHeldCallRequest struct {
 
 func (x *AnswerHeldCallRequest) Reset() {
 	*x = AnswerHeldCallRequest{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[3]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -449,7 +607,7 @@ func (x *AnswerHeldCallRequest) String() string {
 func (*AnswerHeldCallRequest) ProtoMessage() {}
 
 func (x *AnswerHeldCallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[3]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -462,7 +620,7 @@ func (x *AnswerHeldCallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnswerHeldCallRequest.ProtoReflect.Descriptor instead.
 func (*AnswerHeldCallRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{3}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *AnswerHeldCallRequest) GetMeta() *CommandMeta {
@@ -504,7 +662,7 @@ type AnswerHeldCallResponse struct {
 
 func (x *AnswerHeldCallResponse) Reset() {
 	*x = AnswerHeldCallResponse{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[4]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -516,7 +674,7 @@ func (x *AnswerHeldCallResponse) String() string {
 func (*AnswerHeldCallResponse) ProtoMessage() {}
 
 func (x *AnswerHeldCallResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[4]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -529,7 +687,7 @@ func (x *AnswerHeldCallResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AnswerHeldCallResponse.ProtoReflect.Descriptor instead.
 func (*AnswerHeldCallResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{4}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *AnswerHeldCallResponse) GetCommitted() *Committed {
@@ -552,18 +710,27 @@ type HoldCallRequest struct {
 	Summary string `protobuf:"bytes,4,opt,name=summary,proto3" json:"summary,omitempty"`
 	// As in `HeldCall`: at most 1,024 bytes without control characters. It is stored in the audit log.
 	Effect string `protobuf:"bytes,5,opt,name=effect,proto3" json:"effect,omitempty"`
-	// The request for an approver to read: at most 16 KiB, whose only control character is the line feed.
-	// It is never stored on a disk.
+	// The request for an approver to read: at most 960 KiB, whose only control character is the line feed.
+	// It is never stored on a disk. Nodes before 0.11.0 accept 16 KiB.
 	Preview string `protobuf:"bytes,6,opt,name=preview,proto3" json:"preview,omitempty"`
 	// Whether a new request supersedes the run's unclaimed ones with the same `scope`.
-	Supersedes    bool `protobuf:"varint,7,opt,name=supersedes,proto3" json:"supersedes,omitempty"`
+	Supersedes bool `protobuf:"varint,7,opt,name=supersedes,proto3" json:"supersedes,omitempty"`
+	// How much of the request `preview` shows.
+	PreviewState *PreviewState `protobuf:"varint,8,opt,name=preview_state,json=previewState,proto3,enum=chancery.v1.PreviewState,oneof" json:"preview_state,omitempty"`
+	// The hash of the call without its headers, by which a node finds an `EarlierAttempt`.
+	ContentHash *uint64 `protobuf:"fixed64,9,opt,name=content_hash,json=contentHash,proto3,oneof" json:"content_hash,omitempty"`
+	// The names of at most 32 bound headers, each with a short hash of its value.
+	HeaderHashes map[string]uint32 `protobuf:"bytes,10,rep,name=header_hashes,json=headerHashes,proto3" json:"header_hashes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"`
+	// The digests that identical calls have if they wait at the same time. A request for one of these is
+	// returned if only it is approved, or if it is pending and that for `digest` has been used or declined.
+	TwinDigests   [][]byte `protobuf:"bytes,11,rep,name=twin_digests,json=twinDigests,proto3" json:"twin_digests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *HoldCallRequest) Reset() {
 	*x = HoldCallRequest{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[5]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -575,7 +742,7 @@ func (x *HoldCallRequest) String() string {
 func (*HoldCallRequest) ProtoMessage() {}
 
 func (x *HoldCallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[5]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -588,7 +755,7 @@ func (x *HoldCallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldCallRequest.ProtoReflect.Descriptor instead.
 func (*HoldCallRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{5}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *HoldCallRequest) GetToken() string {
@@ -640,6 +807,34 @@ func (x *HoldCallRequest) GetSupersedes() bool {
 	return false
 }
 
+func (x *HoldCallRequest) GetPreviewState() PreviewState {
+	if x != nil && x.PreviewState != nil {
+		return *x.PreviewState
+	}
+	return PreviewState_PREVIEW_STATE_UNSPECIFIED
+}
+
+func (x *HoldCallRequest) GetContentHash() uint64 {
+	if x != nil && x.ContentHash != nil {
+		return *x.ContentHash
+	}
+	return 0
+}
+
+func (x *HoldCallRequest) GetHeaderHashes() map[string]uint32 {
+	if x != nil {
+		return x.HeaderHashes
+	}
+	return nil
+}
+
+func (x *HoldCallRequest) GetTwinDigests() [][]byte {
+	if x != nil {
+		return x.TwinDigests
+	}
+	return nil
+}
+
 // The response of `HeldCallService.HoldCall`.
 type HoldCallResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -653,7 +848,7 @@ type HoldCallResponse struct {
 
 func (x *HoldCallResponse) Reset() {
 	*x = HoldCallResponse{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[6]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -665,7 +860,7 @@ func (x *HoldCallResponse) String() string {
 func (*HoldCallResponse) ProtoMessage() {}
 
 func (x *HoldCallResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[6]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -678,7 +873,7 @@ func (x *HoldCallResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldCallResponse.ProtoReflect.Descriptor instead.
 func (*HoldCallResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{6}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *HoldCallResponse) GetConsistencyToken() string {
@@ -708,7 +903,7 @@ type PollHeldCallsRequest struct {
 
 func (x *PollHeldCallsRequest) Reset() {
 	*x = PollHeldCallsRequest{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[7]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -720,7 +915,7 @@ func (x *PollHeldCallsRequest) String() string {
 func (*PollHeldCallsRequest) ProtoMessage() {}
 
 func (x *PollHeldCallsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[7]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -733,7 +928,7 @@ func (x *PollHeldCallsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollHeldCallsRequest.ProtoReflect.Descriptor instead.
 func (*PollHeldCallsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{7}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *PollHeldCallsRequest) GetNumbers() []uint64 {
@@ -753,7 +948,8 @@ func (x *PollHeldCallsRequest) GetMinRevision() string {
 // The response of `HeldCallService.PollHeldCalls`.
 type PollHeldCallsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The calls in the order of the request, each with only `number`, `state`, `answered_by` and `reason`.
+	// The calls in the order of the request, each with only `number`, `state`, `answered_by`, `reason` and
+	// `api_status`.
 	Calls         []*HeldCall `protobuf:"bytes,1,rep,name=calls,proto3" json:"calls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -761,7 +957,7 @@ type PollHeldCallsResponse struct {
 
 func (x *PollHeldCallsResponse) Reset() {
 	*x = PollHeldCallsResponse{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[8]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -773,7 +969,7 @@ func (x *PollHeldCallsResponse) String() string {
 func (*PollHeldCallsResponse) ProtoMessage() {}
 
 func (x *PollHeldCallsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[8]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -786,7 +982,7 @@ func (x *PollHeldCallsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollHeldCallsResponse.ProtoReflect.Descriptor instead.
 func (*PollHeldCallsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{8}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *PollHeldCallsResponse) GetCalls() []*HeldCall {
@@ -804,14 +1000,17 @@ type ClaimHeldCallRequest struct {
 	// A random, non-zero number that the gateway uses for only one attempt to send the call.
 	Holder uint64 `protobuf:"fixed64,2,opt,name=holder,proto3" json:"holder,omitempty"`
 	// Returns the claim instead. Only a holder that has sent nothing, and never will, may do so.
-	Release       bool `protobuf:"varint,3,opt,name=release,proto3" json:"release,omitempty"`
+	Release bool `protobuf:"varint,3,opt,name=release,proto3" json:"release,omitempty"`
+	// Reports the status of the API's response instead. A 4xx response must have been complete. Ignored
+	// before cluster version 22.
+	ApiStatus     *uint32 `protobuf:"varint,4,opt,name=api_status,json=apiStatus,proto3,oneof" json:"api_status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ClaimHeldCallRequest) Reset() {
 	*x = ClaimHeldCallRequest{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[9]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -823,7 +1022,7 @@ func (x *ClaimHeldCallRequest) String() string {
 func (*ClaimHeldCallRequest) ProtoMessage() {}
 
 func (x *ClaimHeldCallRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[9]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -836,7 +1035,7 @@ func (x *ClaimHeldCallRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimHeldCallRequest.ProtoReflect.Descriptor instead.
 func (*ClaimHeldCallRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{9}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ClaimHeldCallRequest) GetNumber() uint64 {
@@ -860,6 +1059,13 @@ func (x *ClaimHeldCallRequest) GetRelease() bool {
 	return false
 }
 
+func (x *ClaimHeldCallRequest) GetApiStatus() uint32 {
+	if x != nil && x.ApiStatus != nil {
+		return *x.ApiStatus
+	}
+	return 0
+}
+
 // The response of `HeldCallService.ClaimHeldCall`.
 type ClaimHeldCallResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -869,7 +1075,7 @@ type ClaimHeldCallResponse struct {
 
 func (x *ClaimHeldCallResponse) Reset() {
 	*x = ClaimHeldCallResponse{}
-	mi := &file_chancery_v1_held_call_proto_msgTypes[10]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -881,7 +1087,7 @@ func (x *ClaimHeldCallResponse) String() string {
 func (*ClaimHeldCallResponse) ProtoMessage() {}
 
 func (x *ClaimHeldCallResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_held_call_proto_msgTypes[10]
+	mi := &file_chancery_v1_held_call_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -894,14 +1100,21 @@ func (x *ClaimHeldCallResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClaimHeldCallResponse.ProtoReflect.Descriptor instead.
 func (*ClaimHeldCallResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{10}
+	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{11}
 }
 
 var File_chancery_v1_held_call_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_held_call_proto_rawDesc = "" +
 	"\n" +
-	"\x1bchancery/v1/held_call.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1dchancery/v1/consistency.proto\"\xde\x03\n" +
+	"\x1bchancery/v1/held_call.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1dchancery/v1/consistency.proto\"\xba\x01\n" +
+	"\x0eEarlierAttempt\x12\x16\n" +
+	"\x06number\x18\x01 \x01(\x04R\x06number\x12+\n" +
+	"\x11differing_headers\x18\x02 \x03(\tR\x10differingHeaders\x12\"\n" +
+	"\n" +
+	"api_status\x18\x03 \x01(\rH\x00R\tapiStatus\x88\x01\x01\x120\n" +
+	"\x05state\x18\x04 \x01(\x0e2\x1a.chancery.v1.HeldCallStateR\x05stateB\r\n" +
+	"\v_api_status\"\xd9\x04\n" +
 	"\bHeldCall\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x120\n" +
 	"\x05state\x18\x02 \x01(\x0e2\x1a.chancery.v1.HeldCallStateR\x05state\x12\x14\n" +
@@ -924,28 +1137,36 @@ const file_chancery_v1_held_call_proto_rawDesc = "" +
 	"\x06reason\x18\r \x01(\tR\x06reason\x12%\n" +
 	"\x0ecannot_approve\x18\x0e \x01(\tR\rcannotApprove\x12\x1d\n" +
 	"\n" +
-	"started_by\x18\x0f \x01(\tR\tstartedBy\"\xb2\x01\n" +
+	"started_by\x18\x0f \x01(\tR\tstartedBy\x12\"\n" +
+	"\n" +
+	"api_status\x18\x10 \x01(\rH\x00R\tapiStatus\x88\x01\x01\x12:\n" +
+	"\aearlier\x18\x11 \x01(\v2\x1b.chancery.v1.EarlierAttemptH\x01R\aearlier\x88\x01\x01B\r\n" +
+	"\v_api_statusB\n" +
+	"\n" +
+	"\b_earlier\"\xb2\x01\n" +
 	"\x14ListHeldCallsRequest\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12#\n" +
 	"\rwith_answered\x18\x02 \x01(\bR\fwithAnswered\x12\x1b\n" +
 	"\tpage_size\x18\x03 \x01(\rR\bpageSize\x12\x1d\n" +
 	"\n" +
 	"page_token\x18\x04 \x01(\tR\tpageToken\x12!\n" +
-	"\fmin_revision\x18\x05 \x01(\tR\vminRevision\"\xc4\x01\n" +
+	"\fmin_revision\x18\x05 \x01(\tR\vminRevision\"\x9b\x02\n" +
 	"\x15ListHeldCallsResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12+\n" +
 	"\x05calls\x18\x02 \x03(\v2\x15.chancery.v1.HeldCallR\x05calls\x12&\n" +
 	"\x0fnext_page_token\x18\x03 \x01(\tR\rnextPageToken\x12\x1d\n" +
-	"\apreview\x18\x04 \x01(\tH\x00R\apreview\x88\x01\x01B\n" +
+	"\apreview\x18\x04 \x01(\tH\x00R\apreview\x88\x01\x01\x12C\n" +
+	"\rpreview_state\x18\x05 \x01(\x0e2\x19.chancery.v1.PreviewStateH\x01R\fpreviewState\x88\x01\x01B\n" +
 	"\n" +
-	"\b_preview\"\xa8\x01\n" +
+	"\b_previewB\x10\n" +
+	"\x0e_preview_state\"\xa8\x01\n" +
 	"\x15AnswerHeldCallRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\x12\x18\n" +
 	"\aapprove\x18\x03 \x01(\bR\aapprove\x12/\n" +
 	"\x05lasts\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x05lasts\"N\n" +
 	"\x16AnswerHeldCallResponse\x124\n" +
-	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\xc1\x01\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\x8a\x04\n" +
 	"\x0fHoldCallRequest\x12\x14\n" +
 	"\x05token\x18\x01 \x01(\tR\x05token\x12\x16\n" +
 	"\x06digest\x18\x02 \x01(\fR\x06digest\x12\x14\n" +
@@ -955,7 +1176,17 @@ const file_chancery_v1_held_call_proto_rawDesc = "" +
 	"\apreview\x18\x06 \x01(\tR\apreview\x12\x1e\n" +
 	"\n" +
 	"supersedes\x18\a \x01(\bR\n" +
-	"supersedes\"j\n" +
+	"supersedes\x12C\n" +
+	"\rpreview_state\x18\b \x01(\x0e2\x19.chancery.v1.PreviewStateH\x00R\fpreviewState\x88\x01\x01\x12&\n" +
+	"\fcontent_hash\x18\t \x01(\x06H\x01R\vcontentHash\x88\x01\x01\x12S\n" +
+	"\rheader_hashes\x18\n" +
+	" \x03(\v2..chancery.v1.HoldCallRequest.HeaderHashesEntryR\fheaderHashes\x12!\n" +
+	"\ftwin_digests\x18\v \x03(\fR\vtwinDigests\x1a?\n" +
+	"\x11HeaderHashesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\aR\x05value:\x028\x01B\x10\n" +
+	"\x0e_preview_stateB\x0f\n" +
+	"\r_content_hash\"j\n" +
 	"\x10HoldCallResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12)\n" +
 	"\x04call\x18\x02 \x01(\v2\x15.chancery.v1.HeldCallR\x04call\"S\n" +
@@ -963,11 +1194,14 @@ const file_chancery_v1_held_call_proto_rawDesc = "" +
 	"\anumbers\x18\x01 \x03(\x04R\anumbers\x12!\n" +
 	"\fmin_revision\x18\x02 \x01(\tR\vminRevision\"D\n" +
 	"\x15PollHeldCallsResponse\x12+\n" +
-	"\x05calls\x18\x01 \x03(\v2\x15.chancery.v1.HeldCallR\x05calls\"`\n" +
+	"\x05calls\x18\x01 \x03(\v2\x15.chancery.v1.HeldCallR\x05calls\"\x93\x01\n" +
 	"\x14ClaimHeldCallRequest\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x16\n" +
 	"\x06holder\x18\x02 \x01(\x06R\x06holder\x12\x18\n" +
-	"\arelease\x18\x03 \x01(\bR\arelease\"\x17\n" +
+	"\arelease\x18\x03 \x01(\bR\arelease\x12\"\n" +
+	"\n" +
+	"api_status\x18\x04 \x01(\rH\x00R\tapiStatus\x88\x01\x01B\r\n" +
+	"\v_api_status\"\x17\n" +
 	"\x15ClaimHeldCallResponse*\xef\x01\n" +
 	"\rHeldCallState\x12\x1f\n" +
 	"\x1bHELD_CALL_STATE_UNSPECIFIED\x10\x00\x12\x1b\n" +
@@ -976,7 +1210,12 @@ const file_chancery_v1_held_call_proto_rawDesc = "" +
 	"\x17HELD_CALL_STATE_CLAIMED\x10\x03\x12'\n" +
 	"#HELD_CALL_STATE_APPROVED_FOR_A_TIME\x10\x04\x12\x1c\n" +
 	"\x18HELD_CALL_STATE_DECLINED\x10\x05\x12\x1e\n" +
-	"\x1aHELD_CALL_STATE_SUPERSEDED\x10\x062\xbd\x03\n" +
+	"\x1aHELD_CALL_STATE_SUPERSEDED\x10\x06*{\n" +
+	"\fPreviewState\x12\x1d\n" +
+	"\x19PREVIEW_STATE_UNSPECIFIED\x10\x00\x12\x17\n" +
+	"\x13PREVIEW_STATE_WHOLE\x10\x01\x12\x15\n" +
+	"\x11PREVIEW_STATE_CUT\x10\x02\x12\x1c\n" +
+	"\x18PREVIEW_STATE_UNREADABLE\x10\x032\xbd\x03\n" +
 	"\x0fHeldCallService\x12V\n" +
 	"\rListHeldCalls\x12!.chancery.v1.ListHeldCallsRequest\x1a\".chancery.v1.ListHeldCallsResponse\x12Y\n" +
 	"\x0eAnswerHeldCall\x12\".chancery.v1.AnswerHeldCallRequest\x1a#.chancery.v1.AnswerHeldCallResponse\x12G\n" +
@@ -997,49 +1236,57 @@ func file_chancery_v1_held_call_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_held_call_proto_rawDescData
 }
 
-var file_chancery_v1_held_call_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_chancery_v1_held_call_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_chancery_v1_held_call_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_chancery_v1_held_call_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_chancery_v1_held_call_proto_goTypes = []any{
 	(HeldCallState)(0),             // 0: chancery.v1.HeldCallState
-	(*HeldCall)(nil),               // 1: chancery.v1.HeldCall
-	(*ListHeldCallsRequest)(nil),   // 2: chancery.v1.ListHeldCallsRequest
-	(*ListHeldCallsResponse)(nil),  // 3: chancery.v1.ListHeldCallsResponse
-	(*AnswerHeldCallRequest)(nil),  // 4: chancery.v1.AnswerHeldCallRequest
-	(*AnswerHeldCallResponse)(nil), // 5: chancery.v1.AnswerHeldCallResponse
-	(*HoldCallRequest)(nil),        // 6: chancery.v1.HoldCallRequest
-	(*HoldCallResponse)(nil),       // 7: chancery.v1.HoldCallResponse
-	(*PollHeldCallsRequest)(nil),   // 8: chancery.v1.PollHeldCallsRequest
-	(*PollHeldCallsResponse)(nil),  // 9: chancery.v1.PollHeldCallsResponse
-	(*ClaimHeldCallRequest)(nil),   // 10: chancery.v1.ClaimHeldCallRequest
-	(*ClaimHeldCallResponse)(nil),  // 11: chancery.v1.ClaimHeldCallResponse
-	(*durationpb.Duration)(nil),    // 12: google.protobuf.Duration
-	(*CommandMeta)(nil),            // 13: chancery.v1.CommandMeta
-	(*Committed)(nil),              // 14: chancery.v1.Committed
+	(PreviewState)(0),              // 1: chancery.v1.PreviewState
+	(*EarlierAttempt)(nil),         // 2: chancery.v1.EarlierAttempt
+	(*HeldCall)(nil),               // 3: chancery.v1.HeldCall
+	(*ListHeldCallsRequest)(nil),   // 4: chancery.v1.ListHeldCallsRequest
+	(*ListHeldCallsResponse)(nil),  // 5: chancery.v1.ListHeldCallsResponse
+	(*AnswerHeldCallRequest)(nil),  // 6: chancery.v1.AnswerHeldCallRequest
+	(*AnswerHeldCallResponse)(nil), // 7: chancery.v1.AnswerHeldCallResponse
+	(*HoldCallRequest)(nil),        // 8: chancery.v1.HoldCallRequest
+	(*HoldCallResponse)(nil),       // 9: chancery.v1.HoldCallResponse
+	(*PollHeldCallsRequest)(nil),   // 10: chancery.v1.PollHeldCallsRequest
+	(*PollHeldCallsResponse)(nil),  // 11: chancery.v1.PollHeldCallsResponse
+	(*ClaimHeldCallRequest)(nil),   // 12: chancery.v1.ClaimHeldCallRequest
+	(*ClaimHeldCallResponse)(nil),  // 13: chancery.v1.ClaimHeldCallResponse
+	nil,                            // 14: chancery.v1.HoldCallRequest.HeaderHashesEntry
+	(*durationpb.Duration)(nil),    // 15: google.protobuf.Duration
+	(*CommandMeta)(nil),            // 16: chancery.v1.CommandMeta
+	(*Committed)(nil),              // 17: chancery.v1.Committed
 }
 var file_chancery_v1_held_call_proto_depIdxs = []int32{
-	0,  // 0: chancery.v1.HeldCall.state:type_name -> chancery.v1.HeldCallState
-	12, // 1: chancery.v1.HeldCall.ends_in:type_name -> google.protobuf.Duration
-	1,  // 2: chancery.v1.ListHeldCallsResponse.calls:type_name -> chancery.v1.HeldCall
-	13, // 3: chancery.v1.AnswerHeldCallRequest.meta:type_name -> chancery.v1.CommandMeta
-	12, // 4: chancery.v1.AnswerHeldCallRequest.lasts:type_name -> google.protobuf.Duration
-	14, // 5: chancery.v1.AnswerHeldCallResponse.committed:type_name -> chancery.v1.Committed
-	1,  // 6: chancery.v1.HoldCallResponse.call:type_name -> chancery.v1.HeldCall
-	1,  // 7: chancery.v1.PollHeldCallsResponse.calls:type_name -> chancery.v1.HeldCall
-	2,  // 8: chancery.v1.HeldCallService.ListHeldCalls:input_type -> chancery.v1.ListHeldCallsRequest
-	4,  // 9: chancery.v1.HeldCallService.AnswerHeldCall:input_type -> chancery.v1.AnswerHeldCallRequest
-	6,  // 10: chancery.v1.HeldCallService.HoldCall:input_type -> chancery.v1.HoldCallRequest
-	8,  // 11: chancery.v1.HeldCallService.PollHeldCalls:input_type -> chancery.v1.PollHeldCallsRequest
-	10, // 12: chancery.v1.HeldCallService.ClaimHeldCall:input_type -> chancery.v1.ClaimHeldCallRequest
-	3,  // 13: chancery.v1.HeldCallService.ListHeldCalls:output_type -> chancery.v1.ListHeldCallsResponse
-	5,  // 14: chancery.v1.HeldCallService.AnswerHeldCall:output_type -> chancery.v1.AnswerHeldCallResponse
-	7,  // 15: chancery.v1.HeldCallService.HoldCall:output_type -> chancery.v1.HoldCallResponse
-	9,  // 16: chancery.v1.HeldCallService.PollHeldCalls:output_type -> chancery.v1.PollHeldCallsResponse
-	11, // 17: chancery.v1.HeldCallService.ClaimHeldCall:output_type -> chancery.v1.ClaimHeldCallResponse
-	13, // [13:18] is the sub-list for method output_type
-	8,  // [8:13] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	0,  // 0: chancery.v1.EarlierAttempt.state:type_name -> chancery.v1.HeldCallState
+	0,  // 1: chancery.v1.HeldCall.state:type_name -> chancery.v1.HeldCallState
+	15, // 2: chancery.v1.HeldCall.ends_in:type_name -> google.protobuf.Duration
+	2,  // 3: chancery.v1.HeldCall.earlier:type_name -> chancery.v1.EarlierAttempt
+	3,  // 4: chancery.v1.ListHeldCallsResponse.calls:type_name -> chancery.v1.HeldCall
+	1,  // 5: chancery.v1.ListHeldCallsResponse.preview_state:type_name -> chancery.v1.PreviewState
+	16, // 6: chancery.v1.AnswerHeldCallRequest.meta:type_name -> chancery.v1.CommandMeta
+	15, // 7: chancery.v1.AnswerHeldCallRequest.lasts:type_name -> google.protobuf.Duration
+	17, // 8: chancery.v1.AnswerHeldCallResponse.committed:type_name -> chancery.v1.Committed
+	1,  // 9: chancery.v1.HoldCallRequest.preview_state:type_name -> chancery.v1.PreviewState
+	14, // 10: chancery.v1.HoldCallRequest.header_hashes:type_name -> chancery.v1.HoldCallRequest.HeaderHashesEntry
+	3,  // 11: chancery.v1.HoldCallResponse.call:type_name -> chancery.v1.HeldCall
+	3,  // 12: chancery.v1.PollHeldCallsResponse.calls:type_name -> chancery.v1.HeldCall
+	4,  // 13: chancery.v1.HeldCallService.ListHeldCalls:input_type -> chancery.v1.ListHeldCallsRequest
+	6,  // 14: chancery.v1.HeldCallService.AnswerHeldCall:input_type -> chancery.v1.AnswerHeldCallRequest
+	8,  // 15: chancery.v1.HeldCallService.HoldCall:input_type -> chancery.v1.HoldCallRequest
+	10, // 16: chancery.v1.HeldCallService.PollHeldCalls:input_type -> chancery.v1.PollHeldCallsRequest
+	12, // 17: chancery.v1.HeldCallService.ClaimHeldCall:input_type -> chancery.v1.ClaimHeldCallRequest
+	5,  // 18: chancery.v1.HeldCallService.ListHeldCalls:output_type -> chancery.v1.ListHeldCallsResponse
+	7,  // 19: chancery.v1.HeldCallService.AnswerHeldCall:output_type -> chancery.v1.AnswerHeldCallResponse
+	9,  // 20: chancery.v1.HeldCallService.HoldCall:output_type -> chancery.v1.HoldCallResponse
+	11, // 21: chancery.v1.HeldCallService.PollHeldCalls:output_type -> chancery.v1.PollHeldCallsResponse
+	13, // 22: chancery.v1.HeldCallService.ClaimHeldCall:output_type -> chancery.v1.ClaimHeldCallResponse
+	18, // [18:23] is the sub-list for method output_type
+	13, // [13:18] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_held_call_proto_init() }
@@ -1048,14 +1295,18 @@ func file_chancery_v1_held_call_proto_init() {
 		return
 	}
 	file_chancery_v1_consistency_proto_init()
-	file_chancery_v1_held_call_proto_msgTypes[2].OneofWrappers = []any{}
+	file_chancery_v1_held_call_proto_msgTypes[0].OneofWrappers = []any{}
+	file_chancery_v1_held_call_proto_msgTypes[1].OneofWrappers = []any{}
+	file_chancery_v1_held_call_proto_msgTypes[3].OneofWrappers = []any{}
+	file_chancery_v1_held_call_proto_msgTypes[6].OneofWrappers = []any{}
+	file_chancery_v1_held_call_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_held_call_proto_rawDesc), len(file_chancery_v1_held_call_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   11,
+			NumEnums:      2,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

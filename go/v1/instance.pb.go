@@ -962,7 +962,7 @@ type ConfirmPersonResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token of a state that has the confirmation.
 	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	// The person, with the new `valid_until`.
+	// The person, with the new `valid_until`. For a login key, that of a run with this token.
 	Person        *Person `protobuf:"bytes,2,opt,name=person,proto3" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1010,6 +1010,89 @@ func (x *ConfirmPersonResponse) GetPerson() *Person {
 		return x.Person
 	}
 	return nil
+}
+
+// The request of `InstanceService.ExposeKey`.
+type ExposeKeyRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The thumbprint of the instance's key, as in `Instance`.
+	KeyThumbprint string `protobuf:"bytes,1,opt,name=key_thumbprint,json=keyThumbprint,proto3" json:"key_thumbprint,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExposeKeyRequest) Reset() {
+	*x = ExposeKeyRequest{}
+	mi := &file_chancery_v1_instance_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExposeKeyRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExposeKeyRequest) ProtoMessage() {}
+
+func (x *ExposeKeyRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_instance_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExposeKeyRequest.ProtoReflect.Descriptor instead.
+func (*ExposeKeyRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *ExposeKeyRequest) GetKeyThumbprint() string {
+	if x != nil {
+		return x.KeyThumbprint
+	}
+	return ""
+}
+
+// The response of `InstanceService.ExposeKey`.
+type ExposeKeyResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ExposeKeyResponse) Reset() {
+	*x = ExposeKeyResponse{}
+	mi := &file_chancery_v1_instance_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ExposeKeyResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ExposeKeyResponse) ProtoMessage() {}
+
+func (x *ExposeKeyResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_instance_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ExposeKeyResponse.ProtoReflect.Descriptor instead.
+func (*ExposeKeyResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_instance_proto_rawDescGZIP(), []int{16}
 }
 
 var File_chancery_v1_instance_proto protoreflect.FileDescriptor
@@ -1090,7 +1173,10 @@ const file_chancery_v1_instance_proto_rawDesc = "" +
 	"\bid_token\x18\x01 \x01(\tR\aidToken\"q\n" +
 	"\x15ConfirmPersonResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12+\n" +
-	"\x06person\x18\x02 \x01(\v2\x13.chancery.v1.PersonR\x06person2\xb4\x04\n" +
+	"\x06person\x18\x02 \x01(\v2\x13.chancery.v1.PersonR\x06person\"9\n" +
+	"\x10ExposeKeyRequest\x12%\n" +
+	"\x0ekey_thumbprint\x18\x01 \x01(\tR\rkeyThumbprint\"\x13\n" +
+	"\x11ExposeKeyResponse2\x80\x05\n" +
 	"\x0fInstanceService\x12S\n" +
 	"\fAddEnrolment\x12 .chancery.v1.AddEnrolmentRequest\x1a!.chancery.v1.AddEnrolmentResponse\x12>\n" +
 	"\x05Enrol\x12\x19.chancery.v1.EnrolRequest\x1a\x1a.chancery.v1.EnrolResponse\x12R\n" +
@@ -1098,7 +1184,8 @@ const file_chancery_v1_instance_proto_rawDesc = "" +
 	"\x04List\x12!.chancery.v1.ListInstancesRequest\x1a\".chancery.v1.ListInstancesResponse\x12H\n" +
 	"\x03End\x12\x1f.chancery.v1.EndInstanceRequest\x1a .chancery.v1.EndInstanceResponse\x12G\n" +
 	"\bBeginRun\x12\x1c.chancery.v1.BeginRunRequest\x1a\x1d.chancery.v1.BeginRunResponse\x12V\n" +
-	"\rConfirmPerson\x12!.chancery.v1.ConfirmPersonRequest\x1a\".chancery.v1.ConfirmPersonResponseB9\n" +
+	"\rConfirmPerson\x12!.chancery.v1.ConfirmPersonRequest\x1a\".chancery.v1.ConfirmPersonResponse\x12J\n" +
+	"\tExposeKey\x12\x1d.chancery.v1.ExposeKeyRequest\x1a\x1e.chancery.v1.ExposeKeyResponseB9\n" +
 	"\vchancery.v1B\x12InstanceOuterClassZ\x16chancery/v1;chanceryv1b\x06proto3"
 
 var (
@@ -1113,7 +1200,7 @@ func file_chancery_v1_instance_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_instance_proto_rawDescData
 }
 
-var file_chancery_v1_instance_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_chancery_v1_instance_proto_msgTypes = make([]protoimpl.MessageInfo, 17)
 var file_chancery_v1_instance_proto_goTypes = []any{
 	(*AddEnrolmentRequest)(nil),    // 0: chancery.v1.AddEnrolmentRequest
 	(*InteractiveRun)(nil),         // 1: chancery.v1.InteractiveRun
@@ -1130,28 +1217,30 @@ var file_chancery_v1_instance_proto_goTypes = []any{
 	(*EndInstanceResponse)(nil),    // 12: chancery.v1.EndInstanceResponse
 	(*ConfirmPersonRequest)(nil),   // 13: chancery.v1.ConfirmPersonRequest
 	(*ConfirmPersonResponse)(nil),  // 14: chancery.v1.ConfirmPersonResponse
-	(*CommandMeta)(nil),            // 15: chancery.v1.CommandMeta
-	(*durationpb.Duration)(nil),    // 16: google.protobuf.Duration
-	(*Committed)(nil),              // 17: chancery.v1.Committed
-	(*Person)(nil),                 // 18: chancery.v1.Person
+	(*ExposeKeyRequest)(nil),       // 15: chancery.v1.ExposeKeyRequest
+	(*ExposeKeyResponse)(nil),      // 16: chancery.v1.ExposeKeyResponse
+	(*CommandMeta)(nil),            // 17: chancery.v1.CommandMeta
+	(*durationpb.Duration)(nil),    // 18: google.protobuf.Duration
+	(*Committed)(nil),              // 19: chancery.v1.Committed
+	(*Person)(nil),                 // 20: chancery.v1.Person
 }
 var file_chancery_v1_instance_proto_depIdxs = []int32{
-	15, // 0: chancery.v1.AddEnrolmentRequest.meta:type_name -> chancery.v1.CommandMeta
-	16, // 1: chancery.v1.AddEnrolmentRequest.valid_for:type_name -> google.protobuf.Duration
-	16, // 2: chancery.v1.AddEnrolmentRequest.instance_lasts:type_name -> google.protobuf.Duration
+	17, // 0: chancery.v1.AddEnrolmentRequest.meta:type_name -> chancery.v1.CommandMeta
+	18, // 1: chancery.v1.AddEnrolmentRequest.valid_for:type_name -> google.protobuf.Duration
+	18, // 2: chancery.v1.AddEnrolmentRequest.instance_lasts:type_name -> google.protobuf.Duration
 	1,  // 3: chancery.v1.AddEnrolmentRequest.run:type_name -> chancery.v1.InteractiveRun
-	17, // 4: chancery.v1.AddEnrolmentResponse.committed:type_name -> chancery.v1.Committed
-	15, // 5: chancery.v1.EnrolRequest.meta:type_name -> chancery.v1.CommandMeta
-	15, // 6: chancery.v1.EnrolByPlatformRequest.meta:type_name -> chancery.v1.CommandMeta
-	17, // 7: chancery.v1.EnrolResponse.committed:type_name -> chancery.v1.Committed
+	19, // 4: chancery.v1.AddEnrolmentResponse.committed:type_name -> chancery.v1.Committed
+	17, // 5: chancery.v1.EnrolRequest.meta:type_name -> chancery.v1.CommandMeta
+	17, // 6: chancery.v1.EnrolByPlatformRequest.meta:type_name -> chancery.v1.CommandMeta
+	19, // 7: chancery.v1.EnrolResponse.committed:type_name -> chancery.v1.Committed
 	6,  // 8: chancery.v1.EnrolResponse.instance:type_name -> chancery.v1.Instance
-	16, // 9: chancery.v1.Instance.ends_in:type_name -> google.protobuf.Duration
-	18, // 10: chancery.v1.Instance.person:type_name -> chancery.v1.Person
+	18, // 9: chancery.v1.Instance.ends_in:type_name -> google.protobuf.Duration
+	20, // 10: chancery.v1.Instance.person:type_name -> chancery.v1.Person
 	6,  // 11: chancery.v1.ListInstancesResponse.instances:type_name -> chancery.v1.Instance
-	15, // 12: chancery.v1.BeginRunRequest.meta:type_name -> chancery.v1.CommandMeta
-	15, // 13: chancery.v1.EndInstanceRequest.meta:type_name -> chancery.v1.CommandMeta
-	17, // 14: chancery.v1.EndInstanceResponse.committed:type_name -> chancery.v1.Committed
-	18, // 15: chancery.v1.ConfirmPersonResponse.person:type_name -> chancery.v1.Person
+	17, // 12: chancery.v1.BeginRunRequest.meta:type_name -> chancery.v1.CommandMeta
+	17, // 13: chancery.v1.EndInstanceRequest.meta:type_name -> chancery.v1.CommandMeta
+	19, // 14: chancery.v1.EndInstanceResponse.committed:type_name -> chancery.v1.Committed
+	20, // 15: chancery.v1.ConfirmPersonResponse.person:type_name -> chancery.v1.Person
 	0,  // 16: chancery.v1.InstanceService.AddEnrolment:input_type -> chancery.v1.AddEnrolmentRequest
 	3,  // 17: chancery.v1.InstanceService.Enrol:input_type -> chancery.v1.EnrolRequest
 	4,  // 18: chancery.v1.InstanceService.EnrolByPlatform:input_type -> chancery.v1.EnrolByPlatformRequest
@@ -1159,15 +1248,17 @@ var file_chancery_v1_instance_proto_depIdxs = []int32{
 	11, // 20: chancery.v1.InstanceService.End:input_type -> chancery.v1.EndInstanceRequest
 	9,  // 21: chancery.v1.InstanceService.BeginRun:input_type -> chancery.v1.BeginRunRequest
 	13, // 22: chancery.v1.InstanceService.ConfirmPerson:input_type -> chancery.v1.ConfirmPersonRequest
-	2,  // 23: chancery.v1.InstanceService.AddEnrolment:output_type -> chancery.v1.AddEnrolmentResponse
-	5,  // 24: chancery.v1.InstanceService.Enrol:output_type -> chancery.v1.EnrolResponse
-	5,  // 25: chancery.v1.InstanceService.EnrolByPlatform:output_type -> chancery.v1.EnrolResponse
-	8,  // 26: chancery.v1.InstanceService.List:output_type -> chancery.v1.ListInstancesResponse
-	12, // 27: chancery.v1.InstanceService.End:output_type -> chancery.v1.EndInstanceResponse
-	10, // 28: chancery.v1.InstanceService.BeginRun:output_type -> chancery.v1.BeginRunResponse
-	14, // 29: chancery.v1.InstanceService.ConfirmPerson:output_type -> chancery.v1.ConfirmPersonResponse
-	23, // [23:30] is the sub-list for method output_type
-	16, // [16:23] is the sub-list for method input_type
+	15, // 23: chancery.v1.InstanceService.ExposeKey:input_type -> chancery.v1.ExposeKeyRequest
+	2,  // 24: chancery.v1.InstanceService.AddEnrolment:output_type -> chancery.v1.AddEnrolmentResponse
+	5,  // 25: chancery.v1.InstanceService.Enrol:output_type -> chancery.v1.EnrolResponse
+	5,  // 26: chancery.v1.InstanceService.EnrolByPlatform:output_type -> chancery.v1.EnrolResponse
+	8,  // 27: chancery.v1.InstanceService.List:output_type -> chancery.v1.ListInstancesResponse
+	12, // 28: chancery.v1.InstanceService.End:output_type -> chancery.v1.EndInstanceResponse
+	10, // 29: chancery.v1.InstanceService.BeginRun:output_type -> chancery.v1.BeginRunResponse
+	14, // 30: chancery.v1.InstanceService.ConfirmPerson:output_type -> chancery.v1.ConfirmPersonResponse
+	16, // 31: chancery.v1.InstanceService.ExposeKey:output_type -> chancery.v1.ExposeKeyResponse
+	24, // [24:32] is the sub-list for method output_type
+	16, // [16:24] is the sub-list for method input_type
 	16, // [16:16] is the sub-list for extension type_name
 	16, // [16:16] is the sub-list for extension extendee
 	0,  // [0:16] is the sub-list for field type_name
@@ -1189,7 +1280,7 @@ func file_chancery_v1_instance_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_instance_proto_rawDesc), len(file_chancery_v1_instance_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   17,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -26,6 +26,7 @@ const (
 	InstanceService_End_FullMethodName             = "/chancery.v1.InstanceService/End"
 	InstanceService_BeginRun_FullMethodName        = "/chancery.v1.InstanceService/BeginRun"
 	InstanceService_ConfirmPerson_FullMethodName   = "/chancery.v1.InstanceService/ConfirmPerson"
+	InstanceService_ExposeKey_FullMethodName       = "/chancery.v1.InstanceService/ExposeKey"
 )
 
 // InstanceServiceClient is the client API for InstanceService service.
@@ -59,8 +60,13 @@ type InstanceServiceClient interface {
 	BeginRun(ctx context.Context, in *BeginRunRequest, opts ...grpc.CallOption) (*BeginRunResponse, error)
 	// Presents a new ID token for the calling instance's person. Without one, the instance stops minting
 	// when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
-	// version 20.
+	// version 20. From version 22, a person may also call it with their login key, which approves calls
+	// only while their account has a token that recent.
 	ConfirmPerson(ctx context.Context, in *ConfirmPersonRequest, opts ...grpc.CallOption) (*ConfirmPersonResponse, error)
+	// Reports that an instance's program can read the calling operator's or person's key. The operator can
+	// then not approve the instance's calls, and the person's logins can approve no call. Needs cluster
+	// version 22.
+	ExposeKey(ctx context.Context, in *ExposeKeyRequest, opts ...grpc.CallOption) (*ExposeKeyResponse, error)
 }
 
 type instanceServiceClient struct {
@@ -141,6 +147,16 @@ func (c *instanceServiceClient) ConfirmPerson(ctx context.Context, in *ConfirmPe
 	return out, nil
 }
 
+func (c *instanceServiceClient) ExposeKey(ctx context.Context, in *ExposeKeyRequest, opts ...grpc.CallOption) (*ExposeKeyResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExposeKeyResponse)
+	err := c.cc.Invoke(ctx, InstanceService_ExposeKey_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // InstanceServiceServer is the server API for InstanceService service.
 // All implementations must embed UnimplementedInstanceServiceServer
 // for forward compatibility.
@@ -172,8 +188,13 @@ type InstanceServiceServer interface {
 	BeginRun(context.Context, *BeginRunRequest) (*BeginRunResponse, error)
 	// Presents a new ID token for the calling instance's person. Without one, the instance stops minting
 	// when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
-	// version 20.
+	// version 20. From version 22, a person may also call it with their login key, which approves calls
+	// only while their account has a token that recent.
 	ConfirmPerson(context.Context, *ConfirmPersonRequest) (*ConfirmPersonResponse, error)
+	// Reports that an instance's program can read the calling operator's or person's key. The operator can
+	// then not approve the instance's calls, and the person's logins can approve no call. Needs cluster
+	// version 22.
+	ExposeKey(context.Context, *ExposeKeyRequest) (*ExposeKeyResponse, error)
 	mustEmbedUnimplementedInstanceServiceServer()
 }
 
@@ -204,6 +225,9 @@ func (UnimplementedInstanceServiceServer) BeginRun(context.Context, *BeginRunReq
 }
 func (UnimplementedInstanceServiceServer) ConfirmPerson(context.Context, *ConfirmPersonRequest) (*ConfirmPersonResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ConfirmPerson not implemented")
+}
+func (UnimplementedInstanceServiceServer) ExposeKey(context.Context, *ExposeKeyRequest) (*ExposeKeyResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ExposeKey not implemented")
 }
 func (UnimplementedInstanceServiceServer) mustEmbedUnimplementedInstanceServiceServer() {}
 func (UnimplementedInstanceServiceServer) testEmbeddedByValue()                         {}
@@ -352,6 +376,24 @@ func _InstanceService_ConfirmPerson_Handler(srv interface{}, ctx context.Context
 	return interceptor(ctx, in, info, handler)
 }
 
+func _InstanceService_ExposeKey_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExposeKeyRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(InstanceServiceServer).ExposeKey(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: InstanceService_ExposeKey_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(InstanceServiceServer).ExposeKey(ctx, req.(*ExposeKeyRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // InstanceService_ServiceDesc is the grpc.ServiceDesc for InstanceService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -386,6 +428,10 @@ var InstanceService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ConfirmPerson",
 			Handler:    _InstanceService_ConfirmPerson_Handler,
+		},
+		{
+			MethodName: "ExposeKey",
+			Handler:    _InstanceService_ExposeKey_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -539,7 +539,10 @@ type ListPlatformsResponse struct {
 	// The consistency token of the state that this response reflects.
 	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
 	// The identity providers.
-	Platforms     []*PlatformStatus `protobuf:"bytes,2,rep,name=platforms,proto3" json:"platforms,omitempty"`
+	Platforms []*PlatformStatus `protobuf:"bytes,2,rep,name=platforms,proto3" json:"platforms,omitempty"`
+	// The people whom their provider has renamed, at most 4,096. Each key is the SPIFFE ID that the rules
+	// would give such a person now, and its value is the one that the person keeps.
+	RenamedPeople map[string]string `protobuf:"bytes,3,rep,name=renamed_people,json=renamedPeople,proto3" json:"renamed_people,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -584,6 +587,13 @@ func (x *ListPlatformsResponse) GetConsistencyToken() string {
 func (x *ListPlatformsResponse) GetPlatforms() []*PlatformStatus {
 	if x != nil {
 		return x.Platforms
+	}
+	return nil
+}
+
+func (x *ListPlatformsResponse) GetRenamedPeople() map[string]string {
+	if x != nil {
+		return x.RenamedPeople
 	}
 	return nil
 }
@@ -753,6 +763,125 @@ func (x *RemovePlatformResponse) GetCommitted() *Committed {
 	return nil
 }
 
+// The request of `PlatformService.ReleaseNames`.
+type ReleaseNamesRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The request id, the reason and how long to wait.
+	Meta *CommandMeta `protobuf:"bytes,1,opt,name=meta,proto3" json:"meta,omitempty"`
+	// The identity provider's name.
+	Platform string `protobuf:"bytes,2,opt,name=platform,proto3" json:"platform,omitempty"`
+	// The SPIFFE IDs of at most 64 people.
+	People []string `protobuf:"bytes,3,rep,name=people,proto3" json:"people,omitempty"`
+	// Releases all names that the provider's rules can give, instead of `people`.
+	Everyone      bool `protobuf:"varint,4,opt,name=everyone,proto3" json:"everyone,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseNamesRequest) Reset() {
+	*x = ReleaseNamesRequest{}
+	mi := &file_chancery_v1_platform_proto_msgTypes[11]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseNamesRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseNamesRequest) ProtoMessage() {}
+
+func (x *ReleaseNamesRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_platform_proto_msgTypes[11]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseNamesRequest.ProtoReflect.Descriptor instead.
+func (*ReleaseNamesRequest) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_platform_proto_rawDescGZIP(), []int{11}
+}
+
+func (x *ReleaseNamesRequest) GetMeta() *CommandMeta {
+	if x != nil {
+		return x.Meta
+	}
+	return nil
+}
+
+func (x *ReleaseNamesRequest) GetPlatform() string {
+	if x != nil {
+		return x.Platform
+	}
+	return ""
+}
+
+func (x *ReleaseNamesRequest) GetPeople() []string {
+	if x != nil {
+		return x.People
+	}
+	return nil
+}
+
+func (x *ReleaseNamesRequest) GetEveryone() bool {
+	if x != nil {
+		return x.Everyone
+	}
+	return false
+}
+
+// The response of `PlatformService.ReleaseNames`.
+type ReleaseNamesResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The consistency token of the change, and how far it is enforced.
+	Committed     *Committed `protobuf:"bytes,1,opt,name=committed,proto3" json:"committed,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ReleaseNamesResponse) Reset() {
+	*x = ReleaseNamesResponse{}
+	mi := &file_chancery_v1_platform_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ReleaseNamesResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ReleaseNamesResponse) ProtoMessage() {}
+
+func (x *ReleaseNamesResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_platform_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ReleaseNamesResponse.ProtoReflect.Descriptor instead.
+func (*ReleaseNamesResponse) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_platform_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *ReleaseNamesResponse) GetCommitted() *Committed {
+	if x != nil {
+		return x.Committed
+	}
+	return nil
+}
+
 var File_chancery_v1_platform_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_platform_proto_rawDesc = "" +
@@ -791,10 +920,14 @@ const file_chancery_v1_platform_proto_rawDesc = "" +
 	"\x13PutPlatformResponse\x124\n" +
 	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"9\n" +
 	"\x14ListPlatformsRequest\x12!\n" +
-	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\x7f\n" +
+	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\x9f\x02\n" +
 	"\x15ListPlatformsResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x129\n" +
-	"\tplatforms\x18\x02 \x03(\v2\x1b.chancery.v1.PlatformStatusR\tplatforms\"q\n" +
+	"\tplatforms\x18\x02 \x03(\v2\x1b.chancery.v1.PlatformStatusR\tplatforms\x12\\\n" +
+	"\x0erenamed_people\x18\x03 \x03(\v25.chancery.v1.ListPlatformsResponse.RenamedPeopleEntryR\rrenamedPeople\x1a@\n" +
+	"\x12RenamedPeopleEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\tR\x05value:\x028\x01\"q\n" +
 	"\x0ePlatformStatus\x121\n" +
 	"\bplatform\x18\x01 \x01(\v2\x15.chancery.v1.PlatformR\bplatform\x12\x12\n" +
 	"\x04keys\x18\x02 \x01(\rR\x04keys\x12\x18\n" +
@@ -803,11 +936,19 @@ const file_chancery_v1_platform_proto_rawDesc = "" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\"N\n" +
 	"\x16RemovePlatformResponse\x124\n" +
-	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted2\xfd\x01\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\x93\x01\n" +
+	"\x13ReleaseNamesRequest\x12,\n" +
+	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x1a\n" +
+	"\bplatform\x18\x02 \x01(\tR\bplatform\x12\x16\n" +
+	"\x06people\x18\x03 \x03(\tR\x06people\x12\x1a\n" +
+	"\beveryone\x18\x04 \x01(\bR\beveryone\"L\n" +
+	"\x14ReleaseNamesResponse\x124\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted2\xd2\x02\n" +
 	"\x0fPlatformService\x12H\n" +
 	"\x03Put\x12\x1f.chancery.v1.PutPlatformRequest\x1a .chancery.v1.PutPlatformResponse\x12M\n" +
 	"\x04List\x12!.chancery.v1.ListPlatformsRequest\x1a\".chancery.v1.ListPlatformsResponse\x12Q\n" +
-	"\x06Remove\x12\".chancery.v1.RemovePlatformRequest\x1a#.chancery.v1.RemovePlatformResponseB9\n" +
+	"\x06Remove\x12\".chancery.v1.RemovePlatformRequest\x1a#.chancery.v1.RemovePlatformResponse\x12S\n" +
+	"\fReleaseNames\x12 .chancery.v1.ReleaseNamesRequest\x1a!.chancery.v1.ReleaseNamesResponseB9\n" +
 	"\vchancery.v1B\x12PlatformOuterClassZ\x16chancery/v1;chanceryv1b\x06proto3"
 
 var (
@@ -822,7 +963,7 @@ func file_chancery_v1_platform_proto_rawDescGZIP() []byte {
 	return file_chancery_v1_platform_proto_rawDescData
 }
 
-var file_chancery_v1_platform_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_chancery_v1_platform_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
 var file_chancery_v1_platform_proto_goTypes = []any{
 	(*Platform)(nil),               // 0: chancery.v1.Platform
 	(*PlatformRule)(nil),           // 1: chancery.v1.PlatformRule
@@ -835,37 +976,45 @@ var file_chancery_v1_platform_proto_goTypes = []any{
 	(*PlatformStatus)(nil),         // 8: chancery.v1.PlatformStatus
 	(*RemovePlatformRequest)(nil),  // 9: chancery.v1.RemovePlatformRequest
 	(*RemovePlatformResponse)(nil), // 10: chancery.v1.RemovePlatformResponse
-	nil,                            // 11: chancery.v1.PlatformRule.ClaimsEntry
-	(*durationpb.Duration)(nil),    // 12: google.protobuf.Duration
-	(Role)(0),                      // 13: chancery.v1.Role
-	(*CommandMeta)(nil),            // 14: chancery.v1.CommandMeta
-	(*Committed)(nil),              // 15: chancery.v1.Committed
+	(*ReleaseNamesRequest)(nil),    // 11: chancery.v1.ReleaseNamesRequest
+	(*ReleaseNamesResponse)(nil),   // 12: chancery.v1.ReleaseNamesResponse
+	nil,                            // 13: chancery.v1.PlatformRule.ClaimsEntry
+	nil,                            // 14: chancery.v1.ListPlatformsResponse.RenamedPeopleEntry
+	(*durationpb.Duration)(nil),    // 15: google.protobuf.Duration
+	(Role)(0),                      // 16: chancery.v1.Role
+	(*CommandMeta)(nil),            // 17: chancery.v1.CommandMeta
+	(*Committed)(nil),              // 18: chancery.v1.Committed
 }
 var file_chancery_v1_platform_proto_depIdxs = []int32{
 	1,  // 0: chancery.v1.Platform.rules:type_name -> chancery.v1.PlatformRule
-	11, // 1: chancery.v1.PlatformRule.claims:type_name -> chancery.v1.PlatformRule.ClaimsEntry
-	12, // 2: chancery.v1.PlatformRule.instance_lasts:type_name -> google.protobuf.Duration
+	13, // 1: chancery.v1.PlatformRule.claims:type_name -> chancery.v1.PlatformRule.ClaimsEntry
+	15, // 2: chancery.v1.PlatformRule.instance_lasts:type_name -> google.protobuf.Duration
 	3,  // 3: chancery.v1.PlatformRule.people:type_name -> chancery.v1.People
 	2,  // 4: chancery.v1.PlatformRule.operators:type_name -> chancery.v1.OperatorRule
-	13, // 5: chancery.v1.OperatorRule.roles:type_name -> chancery.v1.Role
-	14, // 6: chancery.v1.PutPlatformRequest.meta:type_name -> chancery.v1.CommandMeta
+	16, // 5: chancery.v1.OperatorRule.roles:type_name -> chancery.v1.Role
+	17, // 6: chancery.v1.PutPlatformRequest.meta:type_name -> chancery.v1.CommandMeta
 	0,  // 7: chancery.v1.PutPlatformRequest.platform:type_name -> chancery.v1.Platform
-	15, // 8: chancery.v1.PutPlatformResponse.committed:type_name -> chancery.v1.Committed
+	18, // 8: chancery.v1.PutPlatformResponse.committed:type_name -> chancery.v1.Committed
 	8,  // 9: chancery.v1.ListPlatformsResponse.platforms:type_name -> chancery.v1.PlatformStatus
-	0,  // 10: chancery.v1.PlatformStatus.platform:type_name -> chancery.v1.Platform
-	14, // 11: chancery.v1.RemovePlatformRequest.meta:type_name -> chancery.v1.CommandMeta
-	15, // 12: chancery.v1.RemovePlatformResponse.committed:type_name -> chancery.v1.Committed
-	4,  // 13: chancery.v1.PlatformService.Put:input_type -> chancery.v1.PutPlatformRequest
-	6,  // 14: chancery.v1.PlatformService.List:input_type -> chancery.v1.ListPlatformsRequest
-	9,  // 15: chancery.v1.PlatformService.Remove:input_type -> chancery.v1.RemovePlatformRequest
-	5,  // 16: chancery.v1.PlatformService.Put:output_type -> chancery.v1.PutPlatformResponse
-	7,  // 17: chancery.v1.PlatformService.List:output_type -> chancery.v1.ListPlatformsResponse
-	10, // 18: chancery.v1.PlatformService.Remove:output_type -> chancery.v1.RemovePlatformResponse
-	16, // [16:19] is the sub-list for method output_type
-	13, // [13:16] is the sub-list for method input_type
-	13, // [13:13] is the sub-list for extension type_name
-	13, // [13:13] is the sub-list for extension extendee
-	0,  // [0:13] is the sub-list for field type_name
+	14, // 10: chancery.v1.ListPlatformsResponse.renamed_people:type_name -> chancery.v1.ListPlatformsResponse.RenamedPeopleEntry
+	0,  // 11: chancery.v1.PlatformStatus.platform:type_name -> chancery.v1.Platform
+	17, // 12: chancery.v1.RemovePlatformRequest.meta:type_name -> chancery.v1.CommandMeta
+	18, // 13: chancery.v1.RemovePlatformResponse.committed:type_name -> chancery.v1.Committed
+	17, // 14: chancery.v1.ReleaseNamesRequest.meta:type_name -> chancery.v1.CommandMeta
+	18, // 15: chancery.v1.ReleaseNamesResponse.committed:type_name -> chancery.v1.Committed
+	4,  // 16: chancery.v1.PlatformService.Put:input_type -> chancery.v1.PutPlatformRequest
+	6,  // 17: chancery.v1.PlatformService.List:input_type -> chancery.v1.ListPlatformsRequest
+	9,  // 18: chancery.v1.PlatformService.Remove:input_type -> chancery.v1.RemovePlatformRequest
+	11, // 19: chancery.v1.PlatformService.ReleaseNames:input_type -> chancery.v1.ReleaseNamesRequest
+	5,  // 20: chancery.v1.PlatformService.Put:output_type -> chancery.v1.PutPlatformResponse
+	7,  // 21: chancery.v1.PlatformService.List:output_type -> chancery.v1.ListPlatformsResponse
+	10, // 22: chancery.v1.PlatformService.Remove:output_type -> chancery.v1.RemovePlatformResponse
+	12, // 23: chancery.v1.PlatformService.ReleaseNames:output_type -> chancery.v1.ReleaseNamesResponse
+	20, // [20:24] is the sub-list for method output_type
+	16, // [16:20] is the sub-list for method input_type
+	16, // [16:16] is the sub-list for extension type_name
+	16, // [16:16] is the sub-list for extension extendee
+	0,  // [0:16] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_platform_proto_init() }
@@ -885,7 +1034,7 @@ func file_chancery_v1_platform_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_platform_proto_rawDesc), len(file_chancery_v1_platform_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   15,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -19,9 +19,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	PlatformService_Put_FullMethodName    = "/chancery.v1.PlatformService/Put"
-	PlatformService_List_FullMethodName   = "/chancery.v1.PlatformService/List"
-	PlatformService_Remove_FullMethodName = "/chancery.v1.PlatformService/Remove"
+	PlatformService_Put_FullMethodName          = "/chancery.v1.PlatformService/Put"
+	PlatformService_List_FullMethodName         = "/chancery.v1.PlatformService/List"
+	PlatformService_Remove_FullMethodName       = "/chancery.v1.PlatformService/Remove"
+	PlatformService_ReleaseNames_FullMethodName = "/chancery.v1.PlatformService/ReleaseNames"
 )
 
 // PlatformServiceClient is the client API for PlatformService service.
@@ -44,6 +45,10 @@ type PlatformServiceClient interface {
 	// its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
 	// rules set `operators`.
 	Remove(ctx context.Context, in *RemovePlatformRequest, opts ...grpc.CallOption) (*RemovePlatformResponse, error)
+	// Frees people's names. An account keeps the first name that a rule gave it, and no other account gets
+	// that name until it is released. The next account then takes it with its budgets and records. A
+	// suspended person's name is not released. Needs the admin role and cluster version 22.
+	ReleaseNames(ctx context.Context, in *ReleaseNamesRequest, opts ...grpc.CallOption) (*ReleaseNamesResponse, error)
 }
 
 type platformServiceClient struct {
@@ -84,6 +89,16 @@ func (c *platformServiceClient) Remove(ctx context.Context, in *RemovePlatformRe
 	return out, nil
 }
 
+func (c *platformServiceClient) ReleaseNames(ctx context.Context, in *ReleaseNamesRequest, opts ...grpc.CallOption) (*ReleaseNamesResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ReleaseNamesResponse)
+	err := c.cc.Invoke(ctx, PlatformService_ReleaseNames_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // PlatformServiceServer is the server API for PlatformService service.
 // All implementations must embed UnimplementedPlatformServiceServer
 // for forward compatibility.
@@ -104,6 +119,10 @@ type PlatformServiceServer interface {
 	// its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
 	// rules set `operators`.
 	Remove(context.Context, *RemovePlatformRequest) (*RemovePlatformResponse, error)
+	// Frees people's names. An account keeps the first name that a rule gave it, and no other account gets
+	// that name until it is released. The next account then takes it with its budgets and records. A
+	// suspended person's name is not released. Needs the admin role and cluster version 22.
+	ReleaseNames(context.Context, *ReleaseNamesRequest) (*ReleaseNamesResponse, error)
 	mustEmbedUnimplementedPlatformServiceServer()
 }
 
@@ -122,6 +141,9 @@ func (UnimplementedPlatformServiceServer) List(context.Context, *ListPlatformsRe
 }
 func (UnimplementedPlatformServiceServer) Remove(context.Context, *RemovePlatformRequest) (*RemovePlatformResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Remove not implemented")
+}
+func (UnimplementedPlatformServiceServer) ReleaseNames(context.Context, *ReleaseNamesRequest) (*ReleaseNamesResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ReleaseNames not implemented")
 }
 func (UnimplementedPlatformServiceServer) mustEmbedUnimplementedPlatformServiceServer() {}
 func (UnimplementedPlatformServiceServer) testEmbeddedByValue()                         {}
@@ -198,6 +220,24 @@ func _PlatformService_Remove_Handler(srv interface{}, ctx context.Context, dec f
 	return interceptor(ctx, in, info, handler)
 }
 
+func _PlatformService_ReleaseNames_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ReleaseNamesRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(PlatformServiceServer).ReleaseNames(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: PlatformService_ReleaseNames_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(PlatformServiceServer).ReleaseNames(ctx, req.(*ReleaseNamesRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // PlatformService_ServiceDesc is the grpc.ServiceDesc for PlatformService service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -216,6 +256,10 @@ var PlatformService_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "Remove",
 			Handler:    _PlatformService_Remove_Handler,
+		},
+		{
+			MethodName: "ReleaseNames",
+			Handler:    _PlatformService_ReleaseNames_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

@@ -2117,7 +2117,9 @@ type Person struct {
 	// since the Unix epoch. 0 for an instance that the provider's rules no longer allow.
 	ValidUntil uint64 `protobuf:"varint,5,opt,name=valid_until,json=validUntil,proto3" json:"valid_until,omitempty"`
 	// How long an ID token keeps an instance minting: the setting `person_grace_s`.
-	GraceS        uint64 `protobuf:"varint,6,opt,name=grace_s,json=graceS,proto3" json:"grace_s,omitempty"`
+	GraceS uint64 `protobuf:"varint,6,opt,name=grace_s,json=graceS,proto3" json:"grace_s,omitempty"`
+	// The seconds until `valid_until`, by the node's clock.
+	ValidForS     *uint64 `protobuf:"varint,7,opt,name=valid_for_s,json=validForS,proto3,oneof" json:"valid_for_s,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2190,6 +2192,13 @@ func (x *Person) GetValidUntil() uint64 {
 func (x *Person) GetGraceS() uint64 {
 	if x != nil {
 		return x.GraceS
+	}
+	return 0
+}
+
+func (x *Person) GetValidForS() uint64 {
+	if x != nil && x.ValidForS != nil {
+		return *x.ValidForS
 	}
 	return 0
 }
@@ -2453,7 +2462,7 @@ const file_chancery_v1_principal_proto_rawDesc = "" +
 	"\x0eSignOutRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\"G\n" +
 	"\x0fSignOutResponse\x124\n" +
-	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\xa3\x01\n" +
+	"\tcommitted\x18\x01 \x01(\v2\x16.chancery.v1.CommittedR\tcommitted\"\xd8\x01\n" +
 	"\x06Person\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\tR\x02id\x12\x1a\n" +
 	"\bplatform\x18\x02 \x01(\tR\bplatform\x12\x1b\n" +
@@ -2461,7 +2470,9 @@ const file_chancery_v1_principal_proto_rawDesc = "" +
 	"\x06agents\x18\x04 \x03(\tR\x06agents\x12\x1f\n" +
 	"\vvalid_until\x18\x05 \x01(\x04R\n" +
 	"validUntil\x12\x17\n" +
-	"\agrace_s\x18\x06 \x01(\x04R\x06graceS\"\x83\x01\n" +
+	"\agrace_s\x18\x06 \x01(\x04R\x06graceS\x12#\n" +
+	"\vvalid_for_s\x18\a \x01(\x04H\x00R\tvalidForS\x88\x01\x01B\x0e\n" +
+	"\f_valid_for_s\"\x83\x01\n" +
 	"\fLogInRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x14\n" +
 	"\x05token\x18\x02 \x01(\tR\x05token\x12/\n" +
@@ -2637,6 +2648,7 @@ func file_chancery_v1_principal_proto_init() {
 		(*RemovePrincipalRequest_Service)(nil),
 	}
 	file_chancery_v1_principal_proto_msgTypes[23].OneofWrappers = []any{}
+	file_chancery_v1_principal_proto_msgTypes[31].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

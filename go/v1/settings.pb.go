@@ -132,8 +132,10 @@ type Settings struct {
 	PersonGraceS *uint64 `protobuf:"varint,21,opt,name=person_grace_s,json=personGraceS,proto3,oneof" json:"person_grace_s,omitempty"`
 	// Whether people and operators may approve the calls of their own runs that are not isolated.
 	UnisolatedSelfApproval *bool `protobuf:"varint,22,opt,name=unisolated_self_approval,json=unisolatedSelfApproval,proto3,oneof" json:"unisolated_self_approval,omitempty"`
-	unknownFields          protoimpl.UnknownFields
-	sizeCache              protoimpl.SizeCache
+	// How long after a person's last login their ID tokens are refused, in seconds. 0 disables this.
+	PersonLoginS  *uint64 `protobuf:"varint,23,opt,name=person_login_s,json=personLoginS,proto3,oneof" json:"person_login_s,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Settings) Reset() {
@@ -320,6 +322,13 @@ func (x *Settings) GetUnisolatedSelfApproval() bool {
 	return false
 }
 
+func (x *Settings) GetPersonLoginS() uint64 {
+	if x != nil && x.PersonLoginS != nil {
+		return *x.PersonLoginS
+	}
+	return 0
+}
+
 // A list of audience patterns.
 type AudiencePatterns struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -420,8 +429,11 @@ type SettingsChange struct {
 	// Whether people and operators may approve the calls of their own runs that are not isolated. Needs
 	// cluster version 20.
 	UnisolatedSelfApproval *bool `protobuf:"varint,22,opt,name=unisolated_self_approval,json=unisolatedSelfApproval,proto3,oneof" json:"unisolated_self_approval,omitempty"`
-	unknownFields          protoimpl.UnknownFields
-	sizeCache              protoimpl.SizeCache
+	// How long after a person's last login their ID tokens are refused: at least 10 seconds, or 0 to
+	// disable this. Needs cluster version 22.
+	PersonLoginS  *uint64 `protobuf:"varint,23,opt,name=person_login_s,json=personLoginS,proto3,oneof" json:"person_login_s,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *SettingsChange) Reset() {
@@ -592,6 +604,13 @@ func (x *SettingsChange) GetUnisolatedSelfApproval() bool {
 		return *x.UnisolatedSelfApproval
 	}
 	return false
+}
+
+func (x *SettingsChange) GetPersonLoginS() uint64 {
+	if x != nil && x.PersonLoginS != nil {
+		return *x.PersonLoginS
+	}
+	return 0
 }
 
 // A constraint that the settings must satisfy.
@@ -1085,7 +1104,7 @@ var File_chancery_v1_settings_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\n" +
-	"\x1achancery/v1/settings.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\"\xe8\x06\n" +
+	"\x1achancery/v1/settings.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\"\xa6\a\n" +
 	"\bSettings\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x1d\n" +
 	"\n" +
@@ -1112,11 +1131,13 @@ const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\tsensitive\x18\x13 \x03(\tR\tsensitive\x12$\n" +
 	"\x0ehold_idle_days\x18\x14 \x01(\x04R\fholdIdleDays\x12)\n" +
 	"\x0eperson_grace_s\x18\x15 \x01(\x04H\x00R\fpersonGraceS\x88\x01\x01\x12=\n" +
-	"\x18unisolated_self_approval\x18\x16 \x01(\bH\x01R\x16unisolatedSelfApproval\x88\x01\x01B\x11\n" +
+	"\x18unisolated_self_approval\x18\x16 \x01(\bH\x01R\x16unisolatedSelfApproval\x88\x01\x01\x12)\n" +
+	"\x0eperson_login_s\x18\x17 \x01(\x04H\x02R\fpersonLoginS\x88\x01\x01B\x11\n" +
 	"\x0f_person_grace_sB\x1b\n" +
-	"\x19_unisolated_self_approval\".\n" +
+	"\x19_unisolated_self_approvalB\x11\n" +
+	"\x0f_person_login_s\".\n" +
 	"\x10AudiencePatterns\x12\x1a\n" +
-	"\bpatterns\x18\x01 \x03(\tR\bpatterns\"\xbc\t\n" +
+	"\bpatterns\x18\x01 \x03(\tR\bpatterns\"\xfa\t\n" +
 	"\x0eSettingsChange\x12\"\n" +
 	"\n" +
 	"issuer_url\x18\x02 \x01(\tH\x00R\tissuerUrl\x88\x01\x01\x12&\n" +
@@ -1141,7 +1162,8 @@ const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\tsensitive\x18\x13 \x01(\v2\x1d.chancery.v1.AudiencePatternsR\tsensitive\x12)\n" +
 	"\x0ehold_idle_days\x18\x14 \x01(\x04H\x10R\fholdIdleDays\x88\x01\x01\x12)\n" +
 	"\x0eperson_grace_s\x18\x15 \x01(\x04H\x11R\fpersonGraceS\x88\x01\x01\x12=\n" +
-	"\x18unisolated_self_approval\x18\x16 \x01(\bH\x12R\x16unisolatedSelfApproval\x88\x01\x01B\r\n" +
+	"\x18unisolated_self_approval\x18\x16 \x01(\bH\x12R\x16unisolatedSelfApproval\x88\x01\x01\x12)\n" +
+	"\x0eperson_login_s\x18\x17 \x01(\x04H\x13R\fpersonLoginS\x88\x01\x01B\r\n" +
 	"\v_issuer_urlB\x0f\n" +
 	"\r_freshness_msB\n" +
 	"\n" +
@@ -1163,7 +1185,8 @@ const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\x0e_second_personB\x11\n" +
 	"\x0f_hold_idle_daysB\x11\n" +
 	"\x0f_person_grace_sB\x1b\n" +
-	"\x19_unisolated_self_approval\"V\n" +
+	"\x19_unisolated_self_approvalB\x11\n" +
+	"\x0f_person_login_s\"V\n" +
 	"\x04Rule\x12\x18\n" +
 	"\asetting\x18\x01 \x01(\tR\asetting\x12\x1e\n" +
 	"\n" +

@@ -1,7 +1,7 @@
 //! What an OAuth provider needs beyond the standards. For an account it becomes part of the connection's
 //! settings, so gateways and later sign-ins need neither this table nor the user's file.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::LazyLock};
 
 use serde::{Deserialize, Deserializer, de::Error as _};
 use url::Url;
@@ -18,6 +18,10 @@ pub struct Provider {
     pub issuers: Vec<String>,
     /// Further issuers, which are recognized only for the logins of people and operators.
     pub login_issuers: Vec<String>,
+    /// How many seconds before its creation the provider dates an ID token.
+    pub backdates_s: u64,
+    /// What else ends when a person's refresh token is revoked.
+    pub revocation_ends: RevocationScope,
     pub client_help: String,
     pub undeclared_pkce: bool,
     pub needs_scope: bool,
@@ -29,6 +33,19 @@ pub struct Provider {
     #[serde(deserialize_with = "as_text")]
     pub settings: Values,
     api: OwnApi,
+}
+
+/// The refresh tokens that a revocation of one ends.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "kebab-case")]
+pub enum RevocationScope {
+    /// Only that token.
+    #[default]
+    Token,
+    /// All whose ID tokens have the same `sid`.
+    Session,
+    /// All that the user has for the client, on any machine.
+    Grant,
 }
 
 /// The provider's own API, which unlike an MCP server does not name its authorization server.
@@ -61,6 +78,15 @@ pub fn built_in() -> Result<Vec<Provider>, toml::de::Error> {
     Ok(table.into_iter().map(named).collect())
 }
 
+/// See [`Provider::backdates_s`]. 0 for an unknown issuer.
+pub fn backdating_s(issuer: &str) -> u64 {
+    static TABLE: LazyLock<Vec<Provider>> = LazyLock::new(|| built_in().unwrap_or_default());
+    let mut backdating = TABLE.iter().filter(|it| it.backdates_s != 0);
+    backdating
+        .find(|it| it.logs_in_at(issuer))
+        .map_or(0, |it| it.backdates_s)
+}
+
 impl Provider {
     /// The built-in provider with this issuer or endpoint or, if there is no URL, with this API host.
     pub fn recognized(url: Option<&str>, host: &str) -> Result<Self, toml::de::Error> {
@@ -73,11 +99,13 @@ impl Provider {
 
     /// The built-in provider at which people or operators log in.
     pub fn for_login(issuer: &str) -> Result<Self, toml::de::Error> {
-        let found = built_in()?.into_iter().find(|provider| {
-            let mut patterns = provider.issuers.iter().chain(&provider.login_issuers);
-            patterns.any(|it| matches_url(it, issuer))
-        });
+        let found = built_in()?.into_iter().find(|it| it.logs_in_at(issuer));
         Ok(found.unwrap_or_default())
+    }
+
+    fn logs_in_at(&self, issuer: &str) -> bool {
+        let mut patterns = self.issuers.iter().chain(&self.login_issuers);
+        patterns.any(|it| matches_url(it, issuer))
     }
 
     pub fn serves(&self, host: &str) -> bool {

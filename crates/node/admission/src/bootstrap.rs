@@ -97,7 +97,8 @@ macro_rules! define {
                     second_person: false,
                     hold_idle_days: 0,
                     person_grace_s: chancery_authority::DEFAULT_PERSON_GRACE_S,
-                    unisolated_self_approval: false,
+                    person_login_s: 0,
+ unisolated_self_approval: false,
                     sensitive: Vec::new(),
                     former: FormerSpans::default(),
                 })

@@ -126,7 +126,8 @@ pub use finding::{
     Slowing,
 };
 pub use held_call::{
-    CallAnswer, CallSpec, CallState, HeldCallRecord, MAX_HELD_CALLS, MAX_HELD_CALLS_OF_RUN,
+    CallAnswer, CallHeaders, CallSpec, CallState, HeldCallRecord, MAX_CALL_HEADERS, MAX_HELD_CALLS,
+    MAX_HELD_CALLS_OF_RUN,
 };
 pub use identity_provider::rule::{People, PlatformClaim, PlatformRule};
 pub use identity_provider::{
@@ -143,7 +144,8 @@ pub use pending_change::{
 };
 pub use person::{
     LogIn, LoginRecord, MAX_CONFIRMED_AT_ONCE, MAX_LOGINS, MAX_OPERATOR_RUNS, MAX_PERSON_RUNS,
-    Origin, Person, RUNS_FOR_PEOPLE_SINCE, RunStart,
+    Naming, Origin, PERSON_ACCOUNTS_SINCE, Person, PersonName, PersonRecord, RUNS_FOR_PEOPLE_SINCE,
+    RunStart,
 };
 pub use principal::keys::KeyChange;
 pub use principal::operator::{MAX_OPERATOR_OWNERS, OperatorChange, OperatorRecord, OperatorSpec};

@@ -3,9 +3,10 @@
 use std::sync::Arc;
 
 use axum::Router;
+use chancery_authority::Command;
 use chancery_revocation::SignedTokens;
 use chancery_server_listener::listener::Limits;
-use chancery_server_replica::{feed::RevocationFeed, instance_renewal::Confirmations};
+use chancery_server_replica::{feed::RevocationFeed, instance_renewal::Batch};
 use chancery_wire::api::{
     activity_service_server::ActivityServiceServer, agent_service_server::AgentServiceServer,
     approval_service_server::ApprovalServiceServer, audience_service_server::AudienceServiceServer,
@@ -76,6 +77,9 @@ const LEASE_BUDGETS: &str = "/chancery.v1.BudgetService/LeaseBudgets";
 const REPORT_CALLS: &str = "/chancery.v1.CallService/ReportCalls";
 const RECORD_CALLS: &str = "/chancery.v1.CallService/RecordCalls";
 
+/// The path of `HoldCall`, whose preview may be larger than [`MESSAGE_BYTES`].
+const HOLD_CALL: &str = "/chancery.v1.HeldCallService/HoldCall";
+
 /// The approximate capacity of the cache of verified tokens, in bytes.
 const SIGNED_TOKENS_BYTES: usize = 16 << 20;
 
@@ -103,7 +107,8 @@ pub fn router(
         replica: node.replica.clone(),
         provider_keys: node.provider_keys.clone(),
         reviewer: node.reviewer.clone(),
-        confirmations: Confirmations::default(),
+        confirmations: Batch::new(Command::ConfirmPeople),
+        namings: Batch::new(|all| Command::NotePeople(all.into_iter().map(|it| it.1).collect())),
     });
     let mut grpc = GrpcServices::default();
     let member_lists = Arc::new(MemberLists::new(node.status.clone(), node.callers.clone()));
@@ -226,8 +231,11 @@ fn add_gateways(grpc: &mut GrpcServices, node: &Components, tokens: Tokens) {
     add_services!(
         grpc,
         BudgetServiceServer(budgets.clone()),
-        HeldCallServiceServer(held_calls)
+        HeldCallServiceServer(held_calls.clone())
     );
+    let holds =
+        HeldCallServiceServer::new(held_calls).max_decoding_message_size(Limits::BATCH_BYTES);
+    grpc.add_at(HOLD_CALL, holds);
     let prices = PriceServiceServer::new(budgets.clone());
     grpc.add_service(prices.max_decoding_message_size(PRICES_REQUEST_BYTES));
     let leases = BudgetServiceServer::new(budgets).max_decoding_message_size(LEASE_REQUEST_BYTES);

@@ -117,6 +117,7 @@ const fn changes_existing(command: &Command) -> bool {
         }
         | Command::ShareGrantSet { .. }
         | Command::RemovePlatform(_)
+        | Command::ReleaseNames { .. }
         | Command::CertifyIssuingCas(_)
         | Command::PutTrustDomain(_)
         | Command::RemoveTrustDomain(_)
@@ -171,6 +172,9 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::HoldCall(_)
         | Command::AnswerCall { .. }
         | Command::ClaimCall { .. }
+        | Command::ReportCall { .. }
+        | Command::NotePeople(_)
+        | Command::ExposeKey(_)
         | Command::Decline(_) => false,
     }
 }

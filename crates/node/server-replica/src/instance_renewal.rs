@@ -1,9 +1,9 @@
 //! Extends the expiry of instances that call this node. An instance only has to keep making calls;
-//! one that stops calling expires. Also stores the confirmations of instances' people.
+//! one that stops calling expires. Also stores what people's tokens prove.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use chancery_authority::{Command, MAX_CONFIRMED_AT_ONCE, MAX_RENEWED_AT_ONCE, Person};
+use chancery_authority::{Command, MAX_CONFIRMED_AT_ONCE, MAX_RENEWED_AT_ONCE};
 use chancery_consensus::Consensus;
 use chancery_credential::InstanceNumber;
 use parking_lot::Mutex;
@@ -49,31 +49,46 @@ async fn propose(consensus: &Consensus, command: Command) -> Result<(), String> 
     consensus.propose_own(command, reason, PROPOSAL_WAIT).await
 }
 
-/// The confirmations of people that wait for a command. Those that arrive together share one, so a node
-/// writes only a few log entries a second however many runs there are.
-#[derive(Default)]
-pub struct Confirmations {
-    waiting: Mutex<BTreeMap<InstanceNumber, Person>>,
+/// What tokens have proved about people, while it waits for a command. Items that arrive together share
+/// one, so a node writes only a few log entries a second however many runs there are.
+pub struct Batch<K, V> {
+    waiting: Mutex<BTreeMap<K, V>>,
     proposing: tokio::sync::Mutex<()>,
+    command: fn(Vec<(K, V)>) -> Command,
 }
 
-impl Confirmations {
-    /// Returns when a command with the confirmation has been applied, or has failed. The state says which.
-    pub async fn confirm(&self, consensus: &Consensus, instance: InstanceNumber, person: Person) {
-        self.waiting.lock().insert(instance, person);
+impl<K: Ord + Copy, V> Batch<K, V> {
+    /// `command` makes the command for a batch.
+    pub fn new(command: fn(Vec<(K, V)>) -> Command) -> Self {
+        Self {
+            waiting: Mutex::default(),
+            proposing: tokio::sync::Mutex::default(),
+            command,
+        }
+    }
+
+    /// Whether an item with this key waits for a command.
+    pub fn is_waiting(&self, key: &K) -> bool {
+        self.waiting.lock().contains_key(key)
+    }
+
+    /// Returns when a command with the item has been applied, or has failed. The state says which.
+    pub async fn submit(&self, consensus: &Consensus, key: K, value: V) {
+        self.waiting.lock().insert(key, value);
         let _turn = self.proposing.lock().await;
-        while self.waiting.lock().contains_key(&instance) {
+        while self.is_waiting(&key) {
             tokio::time::sleep(BATCH_WAIT).await;
             let batch = {
                 let mut waiting = self.waiting.lock();
                 let batch = std::iter::from_fn(|| waiting.pop_first());
                 batch.take(MAX_CONFIRMED_AT_ONCE).collect()
             };
-            if let Err(why) = propose(consensus, Command::ConfirmPeople(batch)).await {
+            if let Err(why) = propose(consensus, (self.command)(batch)).await {
                 warn!(
                     why,
-                    "could not confirm the people of some instances, which will try again"
+                    "could not store what some people's tokens prove; their next tokens will"
                 );
+                self.waiting.lock().remove(&key);
                 return;
             }
         }

@@ -34,7 +34,9 @@ class _HeldCallStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_HeldCal
     HELD_CALL_STATE_APPROVED: _HeldCallState.ValueType  # 2
     """It may be sent once, within 30 minutes."""
     HELD_CALL_STATE_CLAIMED: _HeldCallState.ValueType  # 3
-    """A gateway has claimed it, and may have sent it. It is kept for ten minutes."""
+    """A gateway has claimed it, and may have sent it. It is kept for ten minutes. If `api_status` is a 4xx
+    status other than 408, the same call becomes a new request.
+    """
     HELD_CALL_STATE_APPROVED_FOR_A_TIME: _HeldCallState.ValueType  # 4
     """Until it expires, the same run may make any call with the same `summary`."""
     HELD_CALL_STATE_DECLINED: _HeldCallState.ValueType  # 5
@@ -52,7 +54,9 @@ HELD_CALL_STATE_PENDING: HeldCallState.ValueType  # 1
 HELD_CALL_STATE_APPROVED: HeldCallState.ValueType  # 2
 """It may be sent once, within 30 minutes."""
 HELD_CALL_STATE_CLAIMED: HeldCallState.ValueType  # 3
-"""A gateway has claimed it, and may have sent it. It is kept for ten minutes."""
+"""A gateway has claimed it, and may have sent it. It is kept for ten minutes. If `api_status` is a 4xx
+status other than 408, the same call becomes a new request.
+"""
 HELD_CALL_STATE_APPROVED_FOR_A_TIME: HeldCallState.ValueType  # 4
 """Until it expires, the same run may make any call with the same `summary`."""
 HELD_CALL_STATE_DECLINED: HeldCallState.ValueType  # 5
@@ -60,6 +64,72 @@ HELD_CALL_STATE_DECLINED: HeldCallState.ValueType  # 5
 HELD_CALL_STATE_SUPERSEDED: HeldCallState.ValueType  # 6
 """The same run has requested the same operation with another effect."""
 Global___HeldCallState: _TypeAlias = HeldCallState  # noqa: Y015
+
+class _PreviewState:
+    ValueType = _typing.NewType("ValueType", _builtins.int)
+    V: _TypeAlias = ValueType  # noqa: Y015
+
+class _PreviewStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PreviewState.ValueType], _builtins.type):
+    DESCRIPTOR: _descriptor.EnumDescriptor
+    PREVIEW_STATE_UNSPECIFIED: _PreviewState.ValueType  # 0
+    """There is no preview."""
+    PREVIEW_STATE_WHOLE: _PreviewState.ValueType  # 1
+    """All of it."""
+    PREVIEW_STATE_CUT: _PreviewState.ValueType  # 2
+    """A part is left out, because the request is too long."""
+    PREVIEW_STATE_UNREADABLE: _PreviewState.ValueType  # 3
+    """Its body is not text, or has an unknown content coding."""
+
+class PreviewState(_PreviewState, metaclass=_PreviewStateEnumTypeWrapper):
+    """How much of a request its preview shows."""
+
+PREVIEW_STATE_UNSPECIFIED: PreviewState.ValueType  # 0
+"""There is no preview."""
+PREVIEW_STATE_WHOLE: PreviewState.ValueType  # 1
+"""All of it."""
+PREVIEW_STATE_CUT: PreviewState.ValueType  # 2
+"""A part is left out, because the request is too long."""
+PREVIEW_STATE_UNREADABLE: PreviewState.ValueType  # 3
+"""Its body is not text, or has an unknown content coding."""
+Global___PreviewState: _TypeAlias = PreviewState  # noqa: Y015
+
+@_typing.final
+class EarlierAttempt(_message.Message):
+    """An earlier request for the same call, or for one that differs only in headers."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NUMBER_FIELD_NUMBER: _builtins.int
+    DIFFERING_HEADERS_FIELD_NUMBER: _builtins.int
+    API_STATUS_FIELD_NUMBER: _builtins.int
+    STATE_FIELD_NUMBER: _builtins.int
+    number: _builtins.int
+    """Its number."""
+    api_status: _builtins.int
+    """As in `HeldCall`."""
+    state: Global___HeldCallState.ValueType
+    """Its state."""
+    @_builtins.property
+    def differing_headers(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The names of the headers that differ."""
+
+    def __init__(
+        self,
+        *,
+        number: _builtins.int = ...,
+        differing_headers: _abc.Iterable[_builtins.str] | None = ...,
+        api_status: _builtins.int | None = ...,
+        state: Global___HeldCallState.ValueType = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_api_status", b"_api_status", "api_status", b"api_status"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_api_status", b"_api_status", "api_status", b"api_status", "differing_headers", b"differing_headers", "number", b"number", "state", b"state"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__api_status: _TypeAlias = _typing.Literal["api_status"]  # noqa: Y015
+    _WhichOneofArgType__api_status: _TypeAlias = _typing.Literal["_api_status", b"_api_status"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__api_status) -> _WhichOneofReturnType__api_status | None: ...
+
+Global___EarlierAttempt: _TypeAlias = EarlierAttempt  # noqa: Y015
 
 @_typing.final
 class HeldCall(_message.Message):
@@ -82,6 +152,8 @@ class HeldCall(_message.Message):
     REASON_FIELD_NUMBER: _builtins.int
     CANNOT_APPROVE_FIELD_NUMBER: _builtins.int
     STARTED_BY_FIELD_NUMBER: _builtins.int
+    API_STATUS_FIELD_NUMBER: _builtins.int
+    EARLIER_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """The number by which to answer it."""
     state: Global___HeldCallState.ValueType
@@ -95,7 +167,7 @@ class HeldCall(_message.Message):
     connection: _builtins.str
     """The connection's name."""
     summary: _builtins.str
-    """The operation and its resources, such as `pulls.merge(repo=acme/app, number=7)`."""
+    """The operation and its resources, such as `pulls.merge(repo=acme/app, number=7, base=main)`."""
     effect: _builtins.str
     """What else the call is bound to, such as a commit. May be empty."""
     asked_ms: _builtins.int
@@ -108,6 +180,8 @@ class HeldCall(_message.Message):
     """In a list: why the caller may not approve it. Empty if they may."""
     started_by: _builtins.str
     """Who started the run, as in `Instance.started_by`. May be empty."""
+    api_status: _builtins.int
+    """The HTTP status with which the API answered a claimed call, if its gateway has reported one."""
     @_builtins.property
     def delegators(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The agents that delegated the token, starting with the last one."""
@@ -115,6 +189,10 @@ class HeldCall(_message.Message):
     @_builtins.property
     def ends_in(self) -> _duration_pb2.Duration:
         """The time until it expires."""
+
+    @_builtins.property
+    def earlier(self) -> Global___EarlierAttempt:
+        """Set only when one pending call is read, and from cluster version 22 on."""
 
     def __init__(
         self,
@@ -134,12 +212,21 @@ class HeldCall(_message.Message):
         reason: _builtins.str = ...,
         cannot_approve: _builtins.str = ...,
         started_by: _builtins.str = ...,
+        api_status: _builtins.int | None = ...,
+        earlier: Global___EarlierAttempt | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["ends_in", b"ends_in"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_api_status", b"_api_status", "_earlier", b"_earlier", "api_status", b"api_status", "earlier", b"earlier", "ends_in", b"ends_in"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agent", b"agent", "answered_by", b"answered_by", "asked_ms", b"asked_ms", "cannot_approve", b"cannot_approve", "connection", b"connection", "delegators", b"delegators", "effect", b"effect", "ends_in", b"ends_in", "instance", b"instance", "number", b"number", "person", b"person", "reason", b"reason", "started_by", b"started_by", "state", b"state", "summary", b"summary"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_api_status", b"_api_status", "_earlier", b"_earlier", "agent", b"agent", "answered_by", b"answered_by", "api_status", b"api_status", "asked_ms", b"asked_ms", "cannot_approve", b"cannot_approve", "connection", b"connection", "delegators", b"delegators", "earlier", b"earlier", "effect", b"effect", "ends_in", b"ends_in", "instance", b"instance", "number", b"number", "person", b"person", "reason", b"reason", "started_by", b"started_by", "state", b"state", "summary", b"summary"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__api_status: _TypeAlias = _typing.Literal["api_status"]  # noqa: Y015
+    _WhichOneofArgType__api_status: _TypeAlias = _typing.Literal["_api_status", b"_api_status"]  # noqa: Y015
+    _WhichOneofReturnType__earlier: _TypeAlias = _typing.Literal["earlier"]  # noqa: Y015
+    _WhichOneofArgType__earlier: _TypeAlias = _typing.Literal["_earlier", b"_earlier"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__api_status) -> _WhichOneofReturnType__api_status | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__earlier) -> _WhichOneofReturnType__earlier | None: ...
 
 Global___HeldCall: _TypeAlias = HeldCall  # noqa: Y015
 
@@ -191,6 +278,7 @@ class ListHeldCallsResponse(_message.Message):
     CALLS_FIELD_NUMBER: _builtins.int
     NEXT_PAGE_TOKEN_FIELD_NUMBER: _builtins.int
     PREVIEW_FIELD_NUMBER: _builtins.int
+    PREVIEW_STATE_FIELD_NUMBER: _builtins.int
     consistency_token: _builtins.str
     """The consistency token of the state that this response reflects."""
     next_page_token: _builtins.str
@@ -199,6 +287,8 @@ class ListHeldCallsResponse(_message.Message):
     """The preview of the call that `number` names, if it is pending and the caller may answer it. Only
     the memory of a node has it, so it is unset after that node has stopped, until the agent retries.
     """
+    preview_state: Global___PreviewState.ValueType
+    """How much of the request `preview` shows."""
     @_builtins.property
     def calls(self) -> _containers.RepeatedCompositeFieldContainer[Global___HeldCall]:
         """The calls on this page."""
@@ -210,14 +300,20 @@ class ListHeldCallsResponse(_message.Message):
         calls: _abc.Iterable[Global___HeldCall] | None = ...,
         next_page_token: _builtins.str = ...,
         preview: _builtins.str | None = ...,
+        preview_state: Global___PreviewState.ValueType | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_preview", b"_preview", "preview", b"preview"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_preview", b"_preview", "_preview_state", b"_preview_state", "preview", b"preview", "preview_state", b"preview_state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_preview", b"_preview", "calls", b"calls", "consistency_token", b"consistency_token", "next_page_token", b"next_page_token", "preview", b"preview"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_preview", b"_preview", "_preview_state", b"_preview_state", "calls", b"calls", "consistency_token", b"consistency_token", "next_page_token", b"next_page_token", "preview", b"preview", "preview_state", b"preview_state"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__preview: _TypeAlias = _typing.Literal["preview"]  # noqa: Y015
     _WhichOneofArgType__preview: _TypeAlias = _typing.Literal["_preview", b"_preview"]  # noqa: Y015
+    _WhichOneofReturnType__preview_state: _TypeAlias = _typing.Literal["preview_state"]  # noqa: Y015
+    _WhichOneofArgType__preview_state: _TypeAlias = _typing.Literal["_preview_state", b"_preview_state"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__preview) -> _WhichOneofReturnType__preview | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__preview_state) -> _WhichOneofReturnType__preview_state | None: ...
 
 Global___ListHeldCallsResponse: _TypeAlias = ListHeldCallsResponse  # noqa: Y015
 
@@ -291,6 +387,26 @@ class HoldCallRequest(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class HeaderHashesEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.int
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.int = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     TOKEN_FIELD_NUMBER: _builtins.int
     DIGEST_FIELD_NUMBER: _builtins.int
     SCOPE_FIELD_NUMBER: _builtins.int
@@ -298,6 +414,10 @@ class HoldCallRequest(_message.Message):
     EFFECT_FIELD_NUMBER: _builtins.int
     PREVIEW_FIELD_NUMBER: _builtins.int
     SUPERSEDES_FIELD_NUMBER: _builtins.int
+    PREVIEW_STATE_FIELD_NUMBER: _builtins.int
+    CONTENT_HASH_FIELD_NUMBER: _builtins.int
+    HEADER_HASHES_FIELD_NUMBER: _builtins.int
+    TWIN_DIGESTS_FIELD_NUMBER: _builtins.int
     token: _builtins.str
     """The token that the gateway has verified."""
     digest: _builtins.bytes
@@ -309,11 +429,25 @@ class HoldCallRequest(_message.Message):
     effect: _builtins.str
     """As in `HeldCall`: at most 1,024 bytes without control characters. It is stored in the audit log."""
     preview: _builtins.str
-    """The request for an approver to read: at most 16 KiB, whose only control character is the line feed.
-    It is never stored on a disk.
+    """The request for an approver to read: at most 960 KiB, whose only control character is the line feed.
+    It is never stored on a disk. Nodes before 0.11.0 accept 16 KiB.
     """
     supersedes: _builtins.bool
     """Whether a new request supersedes the run's unclaimed ones with the same `scope`."""
+    preview_state: Global___PreviewState.ValueType
+    """How much of the request `preview` shows."""
+    content_hash: _builtins.int
+    """The hash of the call without its headers, by which a node finds an `EarlierAttempt`."""
+    @_builtins.property
+    def header_hashes(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
+        """The names of at most 32 bound headers, each with a short hash of its value."""
+
+    @_builtins.property
+    def twin_digests(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
+        """The digests that identical calls have if they wait at the same time. A request for one of these is
+        returned if only it is approved, or if it is pending and that for `digest` has been used or declined.
+        """
+
     def __init__(
         self,
         *,
@@ -324,12 +458,23 @@ class HoldCallRequest(_message.Message):
         effect: _builtins.str = ...,
         preview: _builtins.str = ...,
         supersedes: _builtins.bool = ...,
+        preview_state: Global___PreviewState.ValueType | None = ...,
+        content_hash: _builtins.int | None = ...,
+        header_hashes: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
+        twin_digests: _abc.Iterable[_builtins.bytes] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_content_hash", b"_content_hash", "_preview_state", b"_preview_state", "content_hash", b"content_hash", "preview_state", b"preview_state"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["digest", b"digest", "effect", b"effect", "preview", b"preview", "scope", b"scope", "summary", b"summary", "supersedes", b"supersedes", "token", b"token"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_content_hash", b"_content_hash", "_preview_state", b"_preview_state", "content_hash", b"content_hash", "digest", b"digest", "effect", b"effect", "header_hashes", b"header_hashes", "preview", b"preview", "preview_state", b"preview_state", "scope", b"scope", "summary", b"summary", "supersedes", b"supersedes", "token", b"token", "twin_digests", b"twin_digests"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__content_hash: _TypeAlias = _typing.Literal["content_hash"]  # noqa: Y015
+    _WhichOneofArgType__content_hash: _TypeAlias = _typing.Literal["_content_hash", b"_content_hash"]  # noqa: Y015
+    _WhichOneofReturnType__preview_state: _TypeAlias = _typing.Literal["preview_state"]  # noqa: Y015
+    _WhichOneofArgType__preview_state: _TypeAlias = _typing.Literal["_preview_state", b"_preview_state"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__content_hash) -> _WhichOneofReturnType__content_hash | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__preview_state) -> _WhichOneofReturnType__preview_state | None: ...
 
 Global___HoldCallRequest: _TypeAlias = HoldCallRequest  # noqa: Y015
 
@@ -398,7 +543,9 @@ class PollHeldCallsResponse(_message.Message):
     CALLS_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def calls(self) -> _containers.RepeatedCompositeFieldContainer[Global___HeldCall]:
-        """The calls in the order of the request, each with only `number`, `state`, `answered_by` and `reason`."""
+        """The calls in the order of the request, each with only `number`, `state`, `answered_by`, `reason` and
+        `api_status`.
+        """
 
     def __init__(
         self,
@@ -422,24 +569,32 @@ class ClaimHeldCallRequest(_message.Message):
     NUMBER_FIELD_NUMBER: _builtins.int
     HOLDER_FIELD_NUMBER: _builtins.int
     RELEASE_FIELD_NUMBER: _builtins.int
+    API_STATUS_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """The call's number."""
     holder: _builtins.int
     """A random, non-zero number that the gateway uses for only one attempt to send the call."""
     release: _builtins.bool
     """Returns the claim instead. Only a holder that has sent nothing, and never will, may do so."""
+    api_status: _builtins.int
+    """Reports the status of the API's response instead. A 4xx response must have been complete. Ignored
+    before cluster version 22.
+    """
     def __init__(
         self,
         *,
         number: _builtins.int = ...,
         holder: _builtins.int = ...,
         release: _builtins.bool = ...,
+        api_status: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_api_status", b"_api_status", "api_status", b"api_status"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["holder", b"holder", "number", b"number", "release", b"release"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_api_status", b"_api_status", "api_status", b"api_status", "holder", b"holder", "number", b"number", "release", b"release"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__api_status: _TypeAlias = _typing.Literal["api_status"]  # noqa: Y015
+    _WhichOneofArgType__api_status: _TypeAlias = _typing.Literal["_api_status", b"_api_status"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__api_status) -> _WhichOneofReturnType__api_status | None: ...
 
 Global___ClaimHeldCallRequest: _TypeAlias = ClaimHeldCallRequest  # noqa: Y015
 

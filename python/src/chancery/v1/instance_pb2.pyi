@@ -539,7 +539,7 @@ class ConfirmPersonResponse(_message.Message):
     """The consistency token of a state that has the confirmation."""
     @_builtins.property
     def person(self) -> _principal_pb2.Person:
-        """The person, with the new `valid_until`."""
+        """The person, with the new `valid_until`. For a login key, that of a run with this token."""
 
     def __init__(
         self,
@@ -554,3 +554,42 @@ class ConfirmPersonResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ConfirmPersonResponse: _TypeAlias = ConfirmPersonResponse  # noqa: Y015
+
+@_typing.final
+class ExposeKeyRequest(_message.Message):
+    """The request of `InstanceService.ExposeKey`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    KEY_THUMBPRINT_FIELD_NUMBER: _builtins.int
+    key_thumbprint: _builtins.str
+    """The thumbprint of the instance's key, as in `Instance`."""
+    def __init__(
+        self,
+        *,
+        key_thumbprint: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["key_thumbprint", b"key_thumbprint"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExposeKeyRequest: _TypeAlias = ExposeKeyRequest  # noqa: Y015
+
+@_typing.final
+class ExposeKeyResponse(_message.Message):
+    """The response of `InstanceService.ExposeKey`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    def __init__(
+        self,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ExposeKeyResponse: _TypeAlias = ExposeKeyResponse  # noqa: Y015

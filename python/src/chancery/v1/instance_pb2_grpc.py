@@ -72,6 +72,11 @@ class InstanceServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_instance__pb2.ConfirmPersonRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_instance__pb2.ConfirmPersonResponse.FromString,
                 _registered_method=True)
+        self.ExposeKey = channel.unary_unary(
+                '/chancery.v1.InstanceService/ExposeKey',
+                request_serializer=chancery_dot_v1_dot_instance__pb2.ExposeKeyRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_instance__pb2.ExposeKeyResponse.FromString,
+                _registered_method=True)
 
 
 class InstanceServiceServicer(object):
@@ -134,7 +139,17 @@ class InstanceServiceServicer(object):
     def ConfirmPerson(self, request, context):
         """Presents a new ID token for the calling instance's person. Without one, the instance stops minting
         when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
-        version 20.
+        version 20. From version 22, a person may also call it with their login key, which approves calls
+        only while their account has a token that recent.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def ExposeKey(self, request, context):
+        """Reports that an instance's program can read the calling operator's or person's key. The operator can
+        then not approve the instance's calls, and the person's logins can approve no call. Needs cluster
+        version 22.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -177,6 +192,11 @@ def add_InstanceServiceServicer_to_server(servicer, server):
                     servicer.ConfirmPerson,
                     request_deserializer=chancery_dot_v1_dot_instance__pb2.ConfirmPersonRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_instance__pb2.ConfirmPersonResponse.SerializeToString,
+            ),
+            'ExposeKey': grpc.unary_unary_rpc_method_handler(
+                    servicer.ExposeKey,
+                    request_deserializer=chancery_dot_v1_dot_instance__pb2.ExposeKeyRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_instance__pb2.ExposeKeyResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -371,6 +391,33 @@ class InstanceService(object):
             '/chancery.v1.InstanceService/ConfirmPerson',
             chancery_dot_v1_dot_instance__pb2.ConfirmPersonRequest.SerializeToString,
             chancery_dot_v1_dot_instance__pb2.ConfirmPersonResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ExposeKey(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.InstanceService/ExposeKey',
+            chancery_dot_v1_dot_instance__pb2.ExposeKeyRequest.SerializeToString,
+            chancery_dot_v1_dot_instance__pb2.ExposeKeyResponse.FromString,
             options,
             channel_credentials,
             insecure,

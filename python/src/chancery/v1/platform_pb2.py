@@ -27,7 +27,7 @@ from chancery.v1 import consistency_pb2 as chancery_dot_v1_dot_consistency__pb2
 from chancery.v1 import principal_pb2 as chancery_dot_v1_dot_principal__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1a\x63hancery/v1/platform.proto\x12\x0b\x63hancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1d\x63hancery/v1/consistency.proto\x1a\x1b\x63hancery/v1/principal.proto\"\xb6\x01\n\x08Platform\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06issuer\x18\x02 \x01(\t\x12\x10\n\x08\x61udience\x18\x03 \x01(\t\x12\x12\n\x08keys_url\x18\x04 \x01(\tH\x00\x12\x11\n\x07key_set\x18\x05 \x01(\tH\x00\x12\r\n\x05roots\x18\x06 \x01(\t\x12\x12\n\nreview_url\x18\x07 \x01(\t\x12(\n\x05rules\x18\x08 \x03(\x0b\x32\x19.chancery.v1.PlatformRuleB\x06\n\x04keys\"\x97\x02\n\x0cPlatformRule\x12\x35\n\x06\x63laims\x18\x01 \x03(\x0b\x32%.chancery.v1.PlatformRule.ClaimsEntry\x12\r\n\x05\x61gent\x18\x02 \x01(\t\x12\x0c\n\x04like\x18\x03 \x01(\t\x12\x31\n\x0einstance_lasts\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12#\n\x06people\x18\x05 \x01(\x0b\x32\x13.chancery.v1.People\x12,\n\toperators\x18\x06 \x01(\x0b\x32\x19.chancery.v1.OperatorRule\x1a-\n\x0b\x43laimsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"@\n\x0cOperatorRule\x12 \n\x05roles\x18\x01 \x03(\x0e\x32\x11.chancery.v1.Role\x12\x0e\n\x06owners\x18\x02 \x03(\t\"+\n\x06People\x12\x11\n\tgrant_set\x18\x01 \x01(\t\x12\x0e\n\x06\x61gents\x18\x02 \x03(\t\"e\n\x12PutPlatformRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\'\n\x08platform\x18\x02 \x01(\x0b\x32\x15.chancery.v1.Platform\"@\n\x13PutPlatformResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\",\n\x14ListPlatformsRequest\x12\x14\n\x0cmin_revision\x18\x01 \x01(\t\"b\n\x15ListPlatformsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12.\n\tplatforms\x18\x02 \x03(\x0b\x32\x1b.chancery.v1.PlatformStatus\"X\n\x0ePlatformStatus\x12\'\n\x08platform\x18\x01 \x01(\x0b\x32\x15.chancery.v1.Platform\x12\x0c\n\x04keys\x18\x02 \x01(\r\x12\x0f\n\x07problem\x18\x03 \x01(\t\"M\n\x15RemovePlatformRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0c\n\x04name\x18\x02 \x01(\t\"C\n\x16RemovePlatformResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed2\xfd\x01\n\x0fPlatformService\x12H\n\x03Put\x12\x1f.chancery.v1.PutPlatformRequest\x1a .chancery.v1.PutPlatformResponse\x12M\n\x04List\x12!.chancery.v1.ListPlatformsRequest\x1a\".chancery.v1.ListPlatformsResponse\x12Q\n\x06Remove\x12\".chancery.v1.RemovePlatformRequest\x1a#.chancery.v1.RemovePlatformResponseB9\n\x0b\x63hancery.v1B\x12PlatformOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1a\x63hancery/v1/platform.proto\x12\x0b\x63hancery.v1\x1a\x1egoogle/protobuf/duration.proto\x1a\x1d\x63hancery/v1/consistency.proto\x1a\x1b\x63hancery/v1/principal.proto\"\xb6\x01\n\x08Platform\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0e\n\x06issuer\x18\x02 \x01(\t\x12\x10\n\x08\x61udience\x18\x03 \x01(\t\x12\x12\n\x08keys_url\x18\x04 \x01(\tH\x00\x12\x11\n\x07key_set\x18\x05 \x01(\tH\x00\x12\r\n\x05roots\x18\x06 \x01(\t\x12\x12\n\nreview_url\x18\x07 \x01(\t\x12(\n\x05rules\x18\x08 \x03(\x0b\x32\x19.chancery.v1.PlatformRuleB\x06\n\x04keys\"\x97\x02\n\x0cPlatformRule\x12\x35\n\x06\x63laims\x18\x01 \x03(\x0b\x32%.chancery.v1.PlatformRule.ClaimsEntry\x12\r\n\x05\x61gent\x18\x02 \x01(\t\x12\x0c\n\x04like\x18\x03 \x01(\t\x12\x31\n\x0einstance_lasts\x18\x04 \x01(\x0b\x32\x19.google.protobuf.Duration\x12#\n\x06people\x18\x05 \x01(\x0b\x32\x13.chancery.v1.People\x12,\n\toperators\x18\x06 \x01(\x0b\x32\x19.chancery.v1.OperatorRule\x1a-\n\x0b\x43laimsEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"@\n\x0cOperatorRule\x12 \n\x05roles\x18\x01 \x03(\x0e\x32\x11.chancery.v1.Role\x12\x0e\n\x06owners\x18\x02 \x03(\t\"+\n\x06People\x12\x11\n\tgrant_set\x18\x01 \x01(\t\x12\x0e\n\x06\x61gents\x18\x02 \x03(\t\"e\n\x12PutPlatformRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\'\n\x08platform\x18\x02 \x01(\x0b\x32\x15.chancery.v1.Platform\"@\n\x13PutPlatformResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\",\n\x14ListPlatformsRequest\x12\x14\n\x0cmin_revision\x18\x01 \x01(\t\"\xe7\x01\n\x15ListPlatformsResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12.\n\tplatforms\x18\x02 \x03(\x0b\x32\x1b.chancery.v1.PlatformStatus\x12M\n\x0erenamed_people\x18\x03 \x03(\x0b\x32\x35.chancery.v1.ListPlatformsResponse.RenamedPeopleEntry\x1a\x34\n\x12RenamedPeopleEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"X\n\x0ePlatformStatus\x12\'\n\x08platform\x18\x01 \x01(\x0b\x32\x15.chancery.v1.Platform\x12\x0c\n\x04keys\x18\x02 \x01(\r\x12\x0f\n\x07problem\x18\x03 \x01(\t\"M\n\x15RemovePlatformRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x0c\n\x04name\x18\x02 \x01(\t\"C\n\x16RemovePlatformResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed\"q\n\x13ReleaseNamesRequest\x12&\n\x04meta\x18\x01 \x01(\x0b\x32\x18.chancery.v1.CommandMeta\x12\x10\n\x08platform\x18\x02 \x01(\t\x12\x0e\n\x06people\x18\x03 \x03(\t\x12\x10\n\x08\x65veryone\x18\x04 \x01(\x08\"A\n\x14ReleaseNamesResponse\x12)\n\tcommitted\x18\x01 \x01(\x0b\x32\x16.chancery.v1.Committed2\xd2\x02\n\x0fPlatformService\x12H\n\x03Put\x12\x1f.chancery.v1.PutPlatformRequest\x1a .chancery.v1.PutPlatformResponse\x12M\n\x04List\x12!.chancery.v1.ListPlatformsRequest\x1a\".chancery.v1.ListPlatformsResponse\x12Q\n\x06Remove\x12\".chancery.v1.RemovePlatformRequest\x1a#.chancery.v1.RemovePlatformResponse\x12S\n\x0cReleaseNames\x12 .chancery.v1.ReleaseNamesRequest\x1a!.chancery.v1.ReleaseNamesResponseB9\n\x0b\x63hancery.v1B\x12PlatformOuterClassZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,6 +37,8 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['DESCRIPTOR']._serialized_options = b'\n\013chancery.v1B\022PlatformOuterClassZ\026chancery/v1;chanceryv1'
   _globals['_PLATFORMRULE_CLAIMSENTRY']._loaded_options = None
   _globals['_PLATFORMRULE_CLAIMSENTRY']._serialized_options = b'8\001'
+  _globals['_LISTPLATFORMSRESPONSE_RENAMEDPEOPLEENTRY']._loaded_options = None
+  _globals['_LISTPLATFORMSRESPONSE_RENAMEDPEOPLEENTRY']._serialized_options = b'8\001'
   _globals['_PLATFORM']._serialized_start=136
   _globals['_PLATFORM']._serialized_end=318
   _globals['_PLATFORMRULE']._serialized_start=321
@@ -53,14 +55,20 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_PUTPLATFORMRESPONSE']._serialized_end=880
   _globals['_LISTPLATFORMSREQUEST']._serialized_start=882
   _globals['_LISTPLATFORMSREQUEST']._serialized_end=926
-  _globals['_LISTPLATFORMSRESPONSE']._serialized_start=928
-  _globals['_LISTPLATFORMSRESPONSE']._serialized_end=1026
-  _globals['_PLATFORMSTATUS']._serialized_start=1028
-  _globals['_PLATFORMSTATUS']._serialized_end=1116
-  _globals['_REMOVEPLATFORMREQUEST']._serialized_start=1118
-  _globals['_REMOVEPLATFORMREQUEST']._serialized_end=1195
-  _globals['_REMOVEPLATFORMRESPONSE']._serialized_start=1197
-  _globals['_REMOVEPLATFORMRESPONSE']._serialized_end=1264
-  _globals['_PLATFORMSERVICE']._serialized_start=1267
-  _globals['_PLATFORMSERVICE']._serialized_end=1520
+  _globals['_LISTPLATFORMSRESPONSE']._serialized_start=929
+  _globals['_LISTPLATFORMSRESPONSE']._serialized_end=1160
+  _globals['_LISTPLATFORMSRESPONSE_RENAMEDPEOPLEENTRY']._serialized_start=1108
+  _globals['_LISTPLATFORMSRESPONSE_RENAMEDPEOPLEENTRY']._serialized_end=1160
+  _globals['_PLATFORMSTATUS']._serialized_start=1162
+  _globals['_PLATFORMSTATUS']._serialized_end=1250
+  _globals['_REMOVEPLATFORMREQUEST']._serialized_start=1252
+  _globals['_REMOVEPLATFORMREQUEST']._serialized_end=1329
+  _globals['_REMOVEPLATFORMRESPONSE']._serialized_start=1331
+  _globals['_REMOVEPLATFORMRESPONSE']._serialized_end=1398
+  _globals['_RELEASENAMESREQUEST']._serialized_start=1400
+  _globals['_RELEASENAMESREQUEST']._serialized_end=1513
+  _globals['_RELEASENAMESRESPONSE']._serialized_start=1515
+  _globals['_RELEASENAMESRESPONSE']._serialized_end=1580
+  _globals['_PLATFORMSERVICE']._serialized_start=1583
+  _globals['_PLATFORMSERVICE']._serialized_end=1921
 # @@protoc_insertion_point(module_scope)

@@ -317,23 +317,51 @@ class ListPlatformsResponse(_message.Message):
 
     DESCRIPTOR: _descriptor.Descriptor
 
+    @_typing.final
+    class RenamedPeopleEntry(_message.Message):
+        DESCRIPTOR: _descriptor.Descriptor
+
+        KEY_FIELD_NUMBER: _builtins.int
+        VALUE_FIELD_NUMBER: _builtins.int
+        key: _builtins.str
+        value: _builtins.str
+        def __init__(
+            self,
+            *,
+            key: _builtins.str = ...,
+            value: _builtins.str = ...,
+        ) -> None: ...
+        _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+        def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+        _ClearFieldArgType: _TypeAlias = _typing.Literal["key", b"key", "value", b"value"]  # noqa: Y015
+        def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+        def WhichOneof(self, oneof_group: _Never) -> None: ...
+
     CONSISTENCY_TOKEN_FIELD_NUMBER: _builtins.int
     PLATFORMS_FIELD_NUMBER: _builtins.int
+    RENAMED_PEOPLE_FIELD_NUMBER: _builtins.int
     consistency_token: _builtins.str
     """The consistency token of the state that this response reflects."""
     @_builtins.property
     def platforms(self) -> _containers.RepeatedCompositeFieldContainer[Global___PlatformStatus]:
         """The identity providers."""
 
+    @_builtins.property
+    def renamed_people(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
+        """The people whom their provider has renamed, at most 4,096. Each key is the SPIFFE ID that the rules
+        would give such a person now, and its value is the one that the person keeps.
+        """
+
     def __init__(
         self,
         *,
         consistency_token: _builtins.str = ...,
         platforms: _abc.Iterable[Global___PlatformStatus] | None = ...,
+        renamed_people: _abc.Mapping[_builtins.str, _builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["consistency_token", b"consistency_token", "platforms", b"platforms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["consistency_token", b"consistency_token", "platforms", b"platforms", "renamed_people", b"renamed_people"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -422,3 +450,65 @@ class RemovePlatformResponse(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___RemovePlatformResponse: _TypeAlias = RemovePlatformResponse  # noqa: Y015
+
+@_typing.final
+class ReleaseNamesRequest(_message.Message):
+    """The request of `PlatformService.ReleaseNames`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    META_FIELD_NUMBER: _builtins.int
+    PLATFORM_FIELD_NUMBER: _builtins.int
+    PEOPLE_FIELD_NUMBER: _builtins.int
+    EVERYONE_FIELD_NUMBER: _builtins.int
+    platform: _builtins.str
+    """The identity provider's name."""
+    everyone: _builtins.bool
+    """Releases all names that the provider's rules can give, instead of `people`."""
+    @_builtins.property
+    def meta(self) -> _consistency_pb2.CommandMeta:
+        """The request id, the reason and how long to wait."""
+
+    @_builtins.property
+    def people(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The SPIFFE IDs of at most 64 people."""
+
+    def __init__(
+        self,
+        *,
+        meta: _consistency_pb2.CommandMeta | None = ...,
+        platform: _builtins.str = ...,
+        people: _abc.Iterable[_builtins.str] | None = ...,
+        everyone: _builtins.bool = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["meta", b"meta"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["everyone", b"everyone", "meta", b"meta", "people", b"people", "platform", b"platform"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReleaseNamesRequest: _TypeAlias = ReleaseNamesRequest  # noqa: Y015
+
+@_typing.final
+class ReleaseNamesResponse(_message.Message):
+    """The response of `PlatformService.ReleaseNames`."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    COMMITTED_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def committed(self) -> _consistency_pb2.Committed:
+        """The consistency token of the change, and how far it is enforced."""
+
+    def __init__(
+        self,
+        *,
+        committed: _consistency_pb2.Committed | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["committed", b"committed"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ReleaseNamesResponse: _TypeAlias = ReleaseNamesResponse  # noqa: Y015

@@ -52,6 +52,11 @@ class PlatformServiceStub(object):
                 request_serializer=chancery_dot_v1_dot_platform__pb2.RemovePlatformRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_platform__pb2.RemovePlatformResponse.FromString,
                 _registered_method=True)
+        self.ReleaseNames = channel.unary_unary(
+                '/chancery.v1.PlatformService/ReleaseNames',
+                request_serializer=chancery_dot_v1_dot_platform__pb2.ReleaseNamesRequest.SerializeToString,
+                response_deserializer=chancery_dot_v1_dot_platform__pb2.ReleaseNamesResponse.FromString,
+                _registered_method=True)
 
 
 class PlatformServiceServicer(object):
@@ -87,6 +92,15 @@ class PlatformServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def ReleaseNames(self, request, context):
+        """Frees people's names. An account keeps the first name that a rule gave it, and no other account gets
+        that name until it is released. The next account then takes it with its budgets and records. A
+        suspended person's name is not released. Needs the admin role and cluster version 22.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_PlatformServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -104,6 +118,11 @@ def add_PlatformServiceServicer_to_server(servicer, server):
                     servicer.Remove,
                     request_deserializer=chancery_dot_v1_dot_platform__pb2.RemovePlatformRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_platform__pb2.RemovePlatformResponse.SerializeToString,
+            ),
+            'ReleaseNames': grpc.unary_unary_rpc_method_handler(
+                    servicer.ReleaseNames,
+                    request_deserializer=chancery_dot_v1_dot_platform__pb2.ReleaseNamesRequest.FromString,
+                    response_serializer=chancery_dot_v1_dot_platform__pb2.ReleaseNamesResponse.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -190,6 +209,33 @@ class PlatformService(object):
             '/chancery.v1.PlatformService/Remove',
             chancery_dot_v1_dot_platform__pb2.RemovePlatformRequest.SerializeToString,
             chancery_dot_v1_dot_platform__pb2.RemovePlatformResponse.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def ReleaseNames(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_unary(
+            request,
+            target,
+            '/chancery.v1.PlatformService/ReleaseNames',
+            chancery_dot_v1_dot_platform__pb2.ReleaseNamesRequest.SerializeToString,
+            chancery_dot_v1_dot_platform__pb2.ReleaseNamesResponse.FromString,
             options,
             channel_credentials,
             insecure,

@@ -50,6 +50,11 @@ class PlatformServiceStub:
     its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
     rules set `operators`.
     """
+    ReleaseNames: _grpc.UnaryUnaryMultiCallable[_platform_pb2.ReleaseNamesRequest, _platform_pb2.ReleaseNamesResponse]
+    """Frees people's names. An account keeps the first name that a rule gave it, and no other account gets
+    that name until it is released. The next account then takes it with its budgets and records. A
+    suspended person's name is not released. Needs the admin role and cluster version 22.
+    """
 
 @_typing.type_check_only
 class PlatformServiceAsyncStub(PlatformServiceStub):
@@ -72,6 +77,11 @@ class PlatformServiceAsyncStub(PlatformServiceStub):
     have already enrolled remain. From cluster version 12 on, tokens minted under the grant sets in
     its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
     rules set `operators`.
+    """
+    ReleaseNames: _aio.UnaryUnaryMultiCallable[_platform_pb2.ReleaseNamesRequest, _platform_pb2.ReleaseNamesResponse]  # type: ignore[assignment]
+    """Frees people's names. An account keeps the first name that a rule gave it, and no other account gets
+    that name until it is released. The next account then takes it with its budgets and records. A
+    suspended person's name is not released. Needs the admin role and cluster version 22.
     """
 
 class PlatformServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -110,6 +120,17 @@ class PlatformServiceServicer(metaclass=_abc_1.ABCMeta):
         have already enrolled remain. From cluster version 12 on, tokens minted under the grant sets in
         its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
         rules set `operators`.
+        """
+
+    @_abc_1.abstractmethod
+    def ReleaseNames(
+        self,
+        request: _platform_pb2.ReleaseNamesRequest,
+        context: _ServicerContext,
+    ) -> _typing.Union[_platform_pb2.ReleaseNamesResponse, _abc.Awaitable[_platform_pb2.ReleaseNamesResponse]]:
+        """Frees people's names. An account keeps the first name that a rule gave it, and no other account gets
+        that name until it is released. The next account then takes it with its budgets and records. A
+        suspended person's name is not released. Needs the admin role and cluster version 22.
         """
 
 def add_PlatformServiceServicer_to_server(servicer: PlatformServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

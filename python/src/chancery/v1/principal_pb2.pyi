@@ -1113,6 +1113,7 @@ class Person(_message.Message):
     AGENTS_FIELD_NUMBER: _builtins.int
     VALID_UNTIL_FIELD_NUMBER: _builtins.int
     GRACE_S_FIELD_NUMBER: _builtins.int
+    VALID_FOR_S_FIELD_NUMBER: _builtins.int
     id: _builtins.str
     """The person's SPIFFE ID."""
     platform: _builtins.str
@@ -1125,6 +1126,8 @@ class Person(_message.Message):
     """
     grace_s: _builtins.int
     """How long an ID token keeps an instance minting: the setting `person_grace_s`."""
+    valid_for_s: _builtins.int
+    """The seconds until `valid_until`, by the node's clock."""
     @_builtins.property
     def agents(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The SPIFFE IDs of the agents that the person may run. Empty if the provider's rule has changed since."""
@@ -1138,12 +1141,15 @@ class Person(_message.Message):
         agents: _abc.Iterable[_builtins.str] | None = ...,
         valid_until: _builtins.int = ...,
         grace_s: _builtins.int = ...,
+        valid_for_s: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_valid_for_s", b"_valid_for_s", "valid_for_s", b"valid_for_s"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["agents", b"agents", "grace_s", b"grace_s", "grant_set", b"grant_set", "id", b"id", "platform", b"platform", "valid_until", b"valid_until"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_valid_for_s", b"_valid_for_s", "agents", b"agents", "grace_s", b"grace_s", "grant_set", b"grant_set", "id", b"id", "platform", b"platform", "valid_for_s", b"valid_for_s", "valid_until", b"valid_until"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__valid_for_s: _TypeAlias = _typing.Literal["valid_for_s"]  # noqa: Y015
+    _WhichOneofArgType__valid_for_s: _TypeAlias = _typing.Literal["_valid_for_s", b"_valid_for_s"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__valid_for_s) -> _WhichOneofReturnType__valid_for_s | None: ...
 
 Global___Person: _TypeAlias = Person  # noqa: Y015
 

@@ -78,6 +78,7 @@ class Settings(_message.Message):
     HOLD_IDLE_DAYS_FIELD_NUMBER: _builtins.int
     PERSON_GRACE_S_FIELD_NUMBER: _builtins.int
     UNISOLATED_SELF_APPROVAL_FIELD_NUMBER: _builtins.int
+    PERSON_LOGIN_S_FIELD_NUMBER: _builtins.int
     trust_domain: _builtins.str
     """The trust domain in every agent's SPIFFE ID. It is fixed when the cluster is created."""
     issuer_url: _builtins.str
@@ -136,6 +137,8 @@ class Settings(_message.Message):
     """How long after a person's last ID token was issued their runs stop, in seconds."""
     unisolated_self_approval: _builtins.bool
     """Whether people and operators may approve the calls of their own runs that are not isolated."""
+    person_login_s: _builtins.int
+    """How long after a person's last login their ID tokens are refused, in seconds. 0 disables this."""
     @_builtins.property
     def sensitive(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Patterns of sensitive audiences. Giving an agent a grant for one of them also needs two-person
@@ -167,17 +170,22 @@ class Settings(_message.Message):
         hold_idle_days: _builtins.int = ...,
         person_grace_s: _builtins.int | None = ...,
         unisolated_self_approval: _builtins.bool | None = ...,
+        person_login_s: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_person_grace_s", b"_person_grace_s", "_unisolated_self_approval", b"_unisolated_self_approval", "person_grace_s", b"person_grace_s", "unisolated_self_approval", b"unisolated_self_approval"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_unisolated_self_approval", b"_unisolated_self_approval", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "unisolated_self_approval", b"unisolated_self_approval"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_person_grace_s", b"_person_grace_s", "_unisolated_self_approval", b"_unisolated_self_approval", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "records_when_behind", b"records_when_behind", "rho_percent", b"rho_percent", "second_person", b"second_person", "sensitive", b"sensitive", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "trust_domain", b"trust_domain", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_unisolated_self_approval", b"_unisolated_self_approval", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "records_when_behind", b"records_when_behind", "rho_percent", b"rho_percent", "second_person", b"second_person", "sensitive", b"sensitive", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "trust_domain", b"trust_domain", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__person_grace_s: _TypeAlias = _typing.Literal["person_grace_s"]  # noqa: Y015
     _WhichOneofArgType__person_grace_s: _TypeAlias = _typing.Literal["_person_grace_s", b"_person_grace_s"]  # noqa: Y015
+    _WhichOneofReturnType__person_login_s: _TypeAlias = _typing.Literal["person_login_s"]  # noqa: Y015
+    _WhichOneofArgType__person_login_s: _TypeAlias = _typing.Literal["_person_login_s", b"_person_login_s"]  # noqa: Y015
     _WhichOneofReturnType__unisolated_self_approval: _TypeAlias = _typing.Literal["unisolated_self_approval"]  # noqa: Y015
     _WhichOneofArgType__unisolated_self_approval: _TypeAlias = _typing.Literal["_unisolated_self_approval", b"_unisolated_self_approval"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__person_grace_s) -> _WhichOneofReturnType__person_grace_s | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__person_login_s) -> _WhichOneofReturnType__person_login_s | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__unisolated_self_approval) -> _WhichOneofReturnType__unisolated_self_approval | None: ...
 
@@ -235,6 +243,7 @@ class SettingsChange(_message.Message):
     HOLD_IDLE_DAYS_FIELD_NUMBER: _builtins.int
     PERSON_GRACE_S_FIELD_NUMBER: _builtins.int
     UNISOLATED_SELF_APPROVAL_FIELD_NUMBER: _builtins.int
+    PERSON_LOGIN_S_FIELD_NUMBER: _builtins.int
     issuer_url: _builtins.str
     """The `iss` claim of every token. Tokens with a different issuer URL are rejected, even if they
     were minted before this value was set.
@@ -293,6 +302,10 @@ class SettingsChange(_message.Message):
     """Whether people and operators may approve the calls of their own runs that are not isolated. Needs
     cluster version 20.
     """
+    person_login_s: _builtins.int
+    """How long after a person's last login their ID tokens are refused: at least 10 seconds, or 0 to
+    disable this. Needs cluster version 22.
+    """
     @_builtins.property
     def sensitive(self) -> Global___AudiencePatterns:
         """The complete new list of sensitive audience patterns, at most 64. Needs cluster version 10."""
@@ -320,10 +333,11 @@ class SettingsChange(_message.Message):
         hold_idle_days: _builtins.int | None = ...,
         person_grace_s: _builtins.int | None = ...,
         unisolated_self_approval: _builtins.bool | None = ...,
+        person_login_s: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_election_max_ms", b"_election_max_ms", "_election_min_ms", b"_election_min_ms", "_epoch_s", b"_epoch_s", "_freshness_ms", b"_freshness_ms", "_heartbeat_ms", b"_heartbeat_ms", "_hold_idle_days", b"_hold_idle_days", "_issuer_url", b"_issuer_url", "_jwks_max_age_s", b"_jwks_max_age_s", "_leeway_s", b"_leeway_s", "_person_grace_s", b"_person_grace_s", "_records_when_behind", b"_records_when_behind", "_second_person", b"_second_person", "_slow_on_alert", b"_slow_on_alert", "_tick_ms", b"_tick_ms", "_ttl_cap_s", b"_ttl_cap_s", "_ttl_default_s", b"_ttl_default_s", "_unisolated_self_approval", b"_unisolated_self_approval", "_v_default_ms", b"_v_default_ms", "_v_max_ms", b"_v_max_ms", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "records_when_behind", b"records_when_behind", "second_person", b"second_person", "sensitive", b"sensitive", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_election_max_ms", b"_election_max_ms", "_election_min_ms", b"_election_min_ms", "_epoch_s", b"_epoch_s", "_freshness_ms", b"_freshness_ms", "_heartbeat_ms", b"_heartbeat_ms", "_hold_idle_days", b"_hold_idle_days", "_issuer_url", b"_issuer_url", "_jwks_max_age_s", b"_jwks_max_age_s", "_leeway_s", b"_leeway_s", "_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_records_when_behind", b"_records_when_behind", "_second_person", b"_second_person", "_slow_on_alert", b"_slow_on_alert", "_tick_ms", b"_tick_ms", "_ttl_cap_s", b"_ttl_cap_s", "_ttl_default_s", b"_ttl_default_s", "_unisolated_self_approval", b"_unisolated_self_approval", "_v_default_ms", b"_v_default_ms", "_v_max_ms", b"_v_max_ms", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "records_when_behind", b"records_when_behind", "second_person", b"second_person", "sensitive", b"sensitive", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_election_max_ms", b"_election_max_ms", "_election_min_ms", b"_election_min_ms", "_epoch_s", b"_epoch_s", "_freshness_ms", b"_freshness_ms", "_heartbeat_ms", b"_heartbeat_ms", "_hold_idle_days", b"_hold_idle_days", "_issuer_url", b"_issuer_url", "_jwks_max_age_s", b"_jwks_max_age_s", "_leeway_s", b"_leeway_s", "_person_grace_s", b"_person_grace_s", "_records_when_behind", b"_records_when_behind", "_second_person", b"_second_person", "_slow_on_alert", b"_slow_on_alert", "_tick_ms", b"_tick_ms", "_ttl_cap_s", b"_ttl_cap_s", "_ttl_default_s", b"_ttl_default_s", "_unisolated_self_approval", b"_unisolated_self_approval", "_v_default_ms", b"_v_default_ms", "_v_max_ms", b"_v_max_ms", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "records_when_behind", b"records_when_behind", "second_person", b"second_person", "sensitive", b"sensitive", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_election_max_ms", b"_election_max_ms", "_election_min_ms", b"_election_min_ms", "_epoch_s", b"_epoch_s", "_freshness_ms", b"_freshness_ms", "_heartbeat_ms", b"_heartbeat_ms", "_hold_idle_days", b"_hold_idle_days", "_issuer_url", b"_issuer_url", "_jwks_max_age_s", b"_jwks_max_age_s", "_leeway_s", b"_leeway_s", "_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_records_when_behind", b"_records_when_behind", "_second_person", b"_second_person", "_slow_on_alert", b"_slow_on_alert", "_tick_ms", b"_tick_ms", "_ttl_cap_s", b"_ttl_cap_s", "_ttl_default_s", b"_ttl_default_s", "_unisolated_self_approval", b"_unisolated_self_approval", "_v_default_ms", b"_v_default_ms", "_v_max_ms", b"_v_max_ms", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "records_when_behind", b"records_when_behind", "second_person", b"second_person", "sensitive", b"sensitive", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__election_max_ms: _TypeAlias = _typing.Literal["election_max_ms"]  # noqa: Y015
     _WhichOneofArgType__election_max_ms: _TypeAlias = _typing.Literal["_election_max_ms", b"_election_max_ms"]  # noqa: Y015
@@ -345,6 +359,8 @@ class SettingsChange(_message.Message):
     _WhichOneofArgType__leeway_s: _TypeAlias = _typing.Literal["_leeway_s", b"_leeway_s"]  # noqa: Y015
     _WhichOneofReturnType__person_grace_s: _TypeAlias = _typing.Literal["person_grace_s"]  # noqa: Y015
     _WhichOneofArgType__person_grace_s: _TypeAlias = _typing.Literal["_person_grace_s", b"_person_grace_s"]  # noqa: Y015
+    _WhichOneofReturnType__person_login_s: _TypeAlias = _typing.Literal["person_login_s"]  # noqa: Y015
+    _WhichOneofArgType__person_login_s: _TypeAlias = _typing.Literal["_person_login_s", b"_person_login_s"]  # noqa: Y015
     _WhichOneofReturnType__records_when_behind: _TypeAlias = _typing.Literal["records_when_behind"]  # noqa: Y015
     _WhichOneofArgType__records_when_behind: _TypeAlias = _typing.Literal["_records_when_behind", b"_records_when_behind"]  # noqa: Y015
     _WhichOneofReturnType__second_person: _TypeAlias = _typing.Literal["second_person"]  # noqa: Y015
@@ -383,6 +399,8 @@ class SettingsChange(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__leeway_s) -> _WhichOneofReturnType__leeway_s | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__person_grace_s) -> _WhichOneofReturnType__person_grace_s | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__person_login_s) -> _WhichOneofReturnType__person_login_s | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__records_when_behind) -> _WhichOneofReturnType__records_when_behind | None: ...
     @_typing.overload

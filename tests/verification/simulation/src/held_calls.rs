@@ -124,5 +124,6 @@ fn spec(call: u64) -> CallSpec {
         summary: format!("refunds.create(order={call})"),
         effect: String::new(),
         supersedes: false,
+        headers: None,
     }
 }

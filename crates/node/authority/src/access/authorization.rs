@@ -187,6 +187,7 @@ impl State {
                         | Command::UpdateAccount(_)
                         | Command::HoldCall(_)
                         | Command::ClaimCall { .. }
+                        | Command::ReportCall { .. }
                 );
                 let gateway = || self.gateway(name).filter(|_| is_for_gateways);
                 let record = self.service(name).or_else(gateway).ok_or_else(unknown)?;

@@ -179,18 +179,24 @@ impl State {
             Command::AddOperator(spec) => Some(of_new_operator(spec)),
             Command::UpdateOperator(change) => self.of_operator_change(change),
             Command::PutPlatform(spec) => Some(self.of_platform(spec)),
+            // Another account can then get a person's budgets and records.
+            Command::ReleaseNames { platform, people } => {
+                let names = people.iter().map(|id| setting("released-name", id));
+                let all = people.is_empty().then(|| setting("released-names", "all"));
+                one(Grantee::Platform(platform.clone()), names.chain(all).collect())
+            }
             Command::PutTrustDomain(spec) => Some(of_trust_domain(spec)),
             Command::PutGateway(spec) => Some(self.of_gateway(spec)),
             Command::PutConnection {
                 connection,
                 replaces,
             } => Some(self.of_connection(connection, replaces.is_none())),
-// Any edit can widen a grant, so approvers see the whole file.
-Command::PutRoutes { connection, routes } => {
-let text = if routes.is_empty() { "none" } else { routes.as_str() };
-let gains = vec![setting("routes-sha256", hash_of(routes)), setting("routes", text)];
-one(Grantee::Connection(connection.clone()), gains)
-}
+            // Any edit can widen a grant, so approvers see the whole file.
+            Command::PutRoutes { connection, routes } => {
+                let text = if routes.is_empty() { "none" } else { routes.as_str() };
+                let gains = vec![setting("routes-sha256", hash_of(routes)), setting("routes", text)];
+                one(Grantee::Connection(connection.clone()), gains)
+            }
             // Recording less hides what agents do, and recording more discloses it to operators.
             Command::PutRecording { connection, recording } => {
                 let gains = vec![setting("recording", recording)];
@@ -246,6 +252,8 @@ one(Grantee::Connection(connection.clone()), gains)
             | Command::HoldCall(_)
             | Command::AnswerCall { .. }
             | Command::ClaimCall { .. }
+            | Command::ReportCall { .. }
+            | Command::NotePeople(_)
             | Command::RenewInstances(_)
             | Command::LeaseBudgets(_)
             | Command::UpdateAccount(_)
@@ -278,6 +286,7 @@ one(Grantee::Connection(connection.clone()), gains)
             | Command::RemoveGateway(_)
             | Command::RemoveConnection(_)
             | Command::EndInstance(_)
+            | Command::ExposeKey(_)
             | Command::SlowAgent { .. }
             | Command::Decline(_)
             | Command::SignOut

@@ -48,10 +48,16 @@ impl Command {
             | Self::ShareGrantSet { .. } => Operation::RegisterAgents,
             Self::SignIn(_) | Self::LogIn(_) => Operation::SignIn,
             Self::AnswerCall { .. } => Operation::AnswerCalls,
-            Self::HoldCall(_) | Self::ClaimCall { .. } => Operation::HoldCalls,
+            Self::HoldCall(_) | Self::ClaimCall { .. } | Self::ReportCall { .. } => {
+                Operation::HoldCalls
+            }
+            Self::ReleaseNames { .. } => Operation::ReleaseNames,
+            Self::ExposeKey(_) => Operation::ExposeKey,
             Self::SignOut => Operation::SignOut,
             Self::Enrol { .. } | Self::EnrolByPlatform(_) => Operation::Enrol,
-            Self::RenewInstances(_) | Self::ConfirmPeople(_) => Operation::RenewInstances,
+            Self::RenewInstances(_) | Self::ConfirmPeople(_) | Self::NotePeople(_) => {
+                Operation::RenewInstances
+            }
             Self::EndInstance(_) => Operation::EndInstance,
             Self::BeginRun { .. } => Operation::BeginRun,
             Self::AddService(_)
@@ -162,9 +168,10 @@ impl Command {
                 }
                 true
             }
-            (Actor::Node(_), Self::RenewInstances(_) | Self::ConfirmPeople(_)) => {
-                who.has(Who::NODE)
-            }
+            (
+                Actor::Node(_),
+                Self::RenewInstances(_) | Self::ConfirmPeople(_) | Self::NotePeople(_),
+            ) => who.has(Who::NODE),
             // Which node leads is not part of the state, so here every node may send the leader's
             // commands. The leader refuses them from others (`propose/forwarded.rs`).
             (Actor::Node(_), _) => who.has(Who::LEADER),

@@ -66,7 +66,9 @@ operations! {
     SignIn: "Sign in through SSO, as an operator or a person", Who::ANYONE, &[EvidenceKind::PlatformToken];
     SignOut: "End the caller's own SSO session", Who::OPERATOR.or(Who::PERSON), KEY;
     StartRun: "Start a run that acts for the calling person", Who::PERSON, KEY;
-    ConfirmPerson: "Present a new ID token of the calling instance's person", Who::AGENT, KEY;
+    ConfirmPerson: "Present a new ID token of the calling person, or of the calling instance's person", Who::AGENT.or(Who::PERSON), KEY;
+    ExposeKey: "Report that an instance can read the caller's key", Who::OPERATOR.or(Who::PERSON), KEY;
+    ReleaseNames: "Free people's names for other accounts", Who::ADMIN, KEY;
     ReadOwnRuns: "Read the calling person's own runs, calls, held calls, budgets and spending", Who::PERSON, KEY;
     AnswerCalls: "Approve or decline a held call (a person only those that are made for them)", Who::PERSON.or(Who::REGISTRAR).or(Who::RESPONDER), KEY;
     HoldCalls: "Request approval of a call, and claim an approved one (only gateways)", Who::SERVICE, KEY;

@@ -149,7 +149,7 @@ impl Team<'_> {
                 limit,
                 reservation,
             } => self.check_budget(key, *limit, *reservation),
-            Command::SignOut => Ok(()),
+            Command::SignOut | Command::ExposeKey(_) => Ok(()),
             Command::AnswerCall { number, answer } => self.check_answer(*number, *answer),
             Command::Approve(number) | Command::Decline(number) => {
                 // A pending command is never an approval or a decline, so this recursion ends.

@@ -68,6 +68,32 @@ impl State {
         ledger
     }
 
+    /// The usage of the default budget that takes over a person's own budget, which is being removed.
+    /// Gateways no longer report on that one, so what they have leased of it counts as spent.
+    pub(super) fn after_own_budget(&self, own: &BudgetRecord, now_ms: u64) -> Option<BudgetRecord> {
+        let BudgetSubject::Agent(person) = &own.key.subject else {
+            return None;
+        };
+        let default = self
+            .default_for(&own.key)
+            .filter(|_| self.has_person_accounts())?;
+        let (mut record, usage) = (
+            self.person_budget(default, person),
+            own.ledger.usage(now_ms),
+        );
+        let ledger = &mut record.ledger;
+        if now_ms >= ledger.resets_ms {
+            (ledger.resets_ms, ledger.settled, ledger.overdraft) = (usage.resets_ms, 0, None);
+            ledger.slices.clear();
+            (record.warned, record.refused) = (false, None);
+        }
+        // The person's own budget began with what the default had counted until then.
+        let charged = usage.spent.saturating_add(usage.leased);
+        let missing = charged.saturating_sub(ledger.usage(now_ms).spent);
+        ledger.settled = ledger.settled.saturating_add(missing);
+        Some(record)
+    }
+
     /// The ledger that a gateway's report is about. `None` if there is none, or no room for it.
     #[must_use]
     pub fn reported_budget(&self, report: &SliceReport) -> Option<Arc<BudgetRecord>> {

@@ -69,9 +69,13 @@ impl Transition<'_> {
                 warned: false,
                 refused: None,
                 ledger: BudgetLedger {
-                    reservation: match is_incremental {
-                        true => ReservationRule::Incremental,
-                        false => ReservationRule::Requested,
+                    reservation: match self.state.default_for(key) {
+                        // A person's own budget overrides only the limit of the default.
+                        Some(default) if self.state.has_person_accounts() => {
+                            default.ledger.reservation
+                        }
+                        _ if is_incremental => ReservationRule::Incremental,
+                        _ => ReservationRule::Requested,
                     },
                     ..self.state.new_ledger(key, limit, self.now.calendar_ms())
                 },
@@ -108,7 +112,11 @@ impl Transition<'_> {
             return refuse(Reason::BudgetUnknown, key);
         };
         self.check_not_outdated(record.asked_ms, format_args!("the budget for {key}"))?;
+        let usage = self.state.after_own_budget(record, self.now.calendar_ms());
         self.erase(RowKey::Budget(record.id));
+        if let Some(usage) = usage {
+            self.put(Row::PersonBudget(Arc::new(usage)));
+        }
         self.emit(Event::ConnectionsChanged);
         Ok(Answer::Nothing)
     }

@@ -7,6 +7,7 @@ use crate::bounds::CLUSTER_VERSION;
 use crate::cluster::{CalendarRecord, VersionRecord};
 use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
+use crate::person::PERSON_ACCOUNTS_SINCE;
 use crate::state::row::Row;
 use crate::transition::Transition;
 
@@ -34,6 +35,10 @@ impl Transition<'_> {
             }
             if former < ALGORITHMS_SINCE && number >= ALGORITHMS_SINCE {
                 self.open_epoch_for_new_keys();
+            }
+            if former < PERSON_ACCOUNTS_SINCE && number >= PERSON_ACCOUNTS_SINCE {
+                self.bind_existing_names();
+                self.expose_existing_logins();
             }
         }
         Ok(Answer::Nothing)

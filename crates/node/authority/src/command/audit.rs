@@ -114,6 +114,10 @@ impl Command {
         Self::AnswerCall { answer: CallAnswer::No, .. } => "DECLINE_CALL",
         Self::ClaimCall { release: false, .. } => "CLAIM_CALL",
         Self::ClaimCall { .. } => "RELEASE_CALL",
+        Self::ReportCall { .. } => "REPORT_CALL",
+        Self::NotePeople(_) => "NOTE_PEOPLE",
+        Self::ReleaseNames { .. } => "RELEASE_NAMES",
+        Self::ExposeKey(_) => "EXPOSE_KEY",
     }
 
     /// The subjects of the command: `everything`, or `kind:name` with an [`AboutKind`].
@@ -191,8 +195,16 @@ impl Command {
                 let parties = spec.parties().map(|id| AboutKind::Agent.subject(id));
                 parties.chain([AboutKind::Connection.subject(&spec.connection)]).collect()
             }
-            Self::AnswerCall { number, .. } | Self::ClaimCall { number, .. } => one(AboutKind::Call, number),
+            Self::AnswerCall { number, .. }
+            | Self::ClaimCall { number, .. }
+            | Self::ReportCall { number, .. } => one(AboutKind::Call, number),
+            Self::NotePeople(namings) => namings.iter().map(|it| AboutKind::Agent.subject(&it.name)).collect(),
+            Self::ReleaseNames { platform, people } => {
+                let people = people.iter().map(|id| AboutKind::Agent.subject(id));
+                [AboutKind::Platform.subject(platform)].into_iter().chain(people).collect()
+            }
             Self::EndInstance(number)
+            | Self::ExposeKey(number)
             | Self::BeginRun {
                 instance: number, ..
             } => vec![number.subject().to_string()],
@@ -314,6 +326,8 @@ impl Command {
                 details.field("lasts-s", log_in.lasts_ms / 1_000);
             }
             Self::HoldCall(spec) => spec.describe(&mut details),
+            Self::ReportCall { status, .. } => details.field("status", status),
+            Self::ReleaseNames { people, .. } => details.flag("everyone", people.is_empty()),
             Self::AnswerCall {
                 answer: CallAnswer::Once,
                 ..

@@ -171,6 +171,7 @@ impl SettingsChange {
             ("slow_on_alert", one(self.slow_on_alert)),
             ("hold_idle_days", one(self.hold_idle_days)),
             ("person_grace_s", one(self.person_grace_s)),
+            ("person_login_s", one(self.person_login_s)),
             (
                 "unisolated_self_approval",
                 one(self.unisolated_self_approval),

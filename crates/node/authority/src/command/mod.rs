@@ -40,7 +40,7 @@ use crate::instance::{EXCLUSIVE_RUNS_SINCE, EnrolmentSpec, INSTANCES_SINCE, RUNS
 use crate::node::NodeSpec;
 use crate::node::issuance_log_head::{ISSUANCE_LOG_HEADS_SINCE, RecordsHead};
 use crate::pending_change::APPROVALS_SINCE;
-use crate::person::{LogIn, Person, RUNS_FOR_PEOPLE_SINCE};
+use crate::person::{LogIn, Naming, PERSON_ACCOUNTS_SINCE, Person, RUNS_FOR_PEOPLE_SINCE};
 use crate::principal::operator::{OperatorChange, OperatorSpec};
 use crate::principal::service::{ServiceChange, ServiceSpec};
 use crate::public_key::PUBLIC_KEYS_SINCE;
@@ -394,6 +394,26 @@ pub enum Command {
         /// Whether the holder returns the claim, having sent nothing.
         release: bool,
     },
+    /// The holder of a claim reports the API's answer.
+    ReportCall {
+        /// The call.
+        number: Revision,
+        /// The holder of its claim.
+        holder: u64,
+        /// The response's HTTP status.
+        status: u16,
+    },
+    /// Stores what the tokens of up to 256 accounts say about their names.
+    NotePeople(Vec<Naming>),
+    /// Frees people's names for other accounts.
+    ReleaseNames {
+        /// The identity provider whose rules give the names.
+        platform: PrincipalName,
+        /// The names. Empty stands for all that are not suspended.
+        people: Vec<SpiffeId>,
+    },
+    /// Records that an instance's program can read the actor's key.
+    ExposeKey(InstanceNumber),
 }
 
 impl Command {
@@ -441,11 +461,25 @@ impl Command {
         }
     }
 
-    /// Whether the command needs cluster version 20.
+    /// Whether the command needs cluster version 22.
+    const fn needs_person_accounts(&self) -> bool {
+        match self {
+            Self::ReportCall { .. }
+            | Self::NotePeople(_)
+            | Self::ReleaseNames { .. }
+            | Self::ExposeKey(_) => true,
+            Self::HoldCall(spec) => spec.headers.is_some(),
+            Self::SetSettings(change) => change.person_login_s.is_some(),
+            _ => false,
+        }
+    }
+
+    /// Whether the command needs cluster version 20, and no later one.
     pub(crate) fn is_about_people(&self) -> bool {
         let of_grants = |grants: &[Grant]| grants.iter().any(Grant::needs_approval);
         let of_agent = |it: &AgentSpec| it.terms.limits.people_only || of_grants(&it.terms.grants);
         match self {
+            _ if self.needs_person_accounts() => false,
             Self::LogIn(_)
             | Self::ConfirmPeople(_)
             | Self::HoldCall(_)
@@ -471,6 +505,7 @@ impl Command {
     #[must_use]
     pub fn needs_version(&self) -> u32 {
         match self {
+            _ if self.needs_person_accounts() => PERSON_ACCOUNTS_SINCE,
             _ if self.is_about_people() => RUNS_FOR_PEOPLE_SINCE,
             Self::PutConnection { connection, .. } if connection.spec.api_kind.is_some() => {
                 crate::API_KINDS_SINCE

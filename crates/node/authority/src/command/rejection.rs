@@ -625,7 +625,13 @@ reasons! {
 
     PersonNameTaken "PERSON_NAME_TAKEN" AlreadyExists
         "the name {} belongs to an agent, or to another account at the identity provider"
-        "ask a registrar to name people by `sub`, or to end the other account's runs (`chancery agent instances --person NAME`); its login keys expire within 12 hours"
+        "if both accounts are one person's, ask an admin to run `chancery platform rebind PROVIDER --person NAME`; otherwise the new account needs another name at the identity provider, or a rule with another pattern"
+    PersonUnknown "PERSON_UNKNOWN" NotFound
+        "no account of this identity provider has the name {}"
+        "check the name; a person gets it when they first log in"
+    PeopleFull "PEOPLE_FULL" ResourceExhausted
+        "the cluster already knows {} accounts, which is the limit"
+        "ask an admin to free the names of people who have left, with `chancery platform rebind`"
     AgentNotForPerson "AGENT_NOT_FOR_PERSON" PermissionDenied
         "the identity provider's rule for this person does not list agent {}"
         "run an agent that `chancery whoami` lists, or ask a registrar to add `agent=NAME` to the rule"
@@ -637,7 +643,16 @@ reasons! {
         "log in again with the same account as before, or start a new run"
     IdTokenTooOld "ID_TOKEN_TOO_OLD" PermissionDenied
         "the ID token was issued more than {} s ago"
+        "run `chancery login`; if the identity provider backdates its tokens, ask an admin to raise the setting `person-grace-s`"
+    LoginTooOld "LOGIN_TOO_OLD" PermissionDenied
+        "the person last logged in more than {} s ago, which is the setting `person-login-s`"
         "run `chancery login`"
+    PersonUnconfirmed "PERSON_UNCONFIRMED" PermissionDenied
+        "call {} cannot be approved, because the identity provider has not confirmed your account within the grace period"
+        "run `chancery login`"
+    ExposedKeysFull "EXPOSED_KEYS_FULL" ResourceExhausted
+        "instance {} can already read the keys of 64 people and operators, which is the limit"
+        "enrol a new instance"
     RunsFull "RUNS_FULL" ResourceExhausted
         "the caller already has {} runs, which is the limit"
         "stop the runs that you no longer need, or wait until idle runs expire"
@@ -660,8 +675,8 @@ reasons! {
         "call {} is from a run that you started without isolation, so its agent could have sent this approval with your key"
         "ask a registrar or responder of the agent to approve it, or run the agent with `--isolate` and without `--dir`; an admin can allow this with `chancery settings set --unisolated-self-approval true`"
     LoginExposed "LOGIN_EXPOSED" PermissionDenied
-        "call {} cannot be approved with a login key that has started a run without isolation, because that agent could read the key"
-        "stop your runs that `chancery agent instances` shows as not isolated, and then run `chancery login` again"
+        "call {} cannot be approved with a login that existed during one of your runs without isolation, because that agent could read its key"
+        "stop your runs that `chancery agent instances` shows as not isolated, and any that you started with `--secret` or `--platform`, and then run `chancery login` again"
 
     RevokedTokensFull "REVOKED_TOKENS_FULL" ResourceExhausted
         "signing key {} has reached the limit of individually revoked tokens"

@@ -31,7 +31,8 @@ impl Transition<'_> {
         routes: &str,
     ) -> Result<Answer, Rejection> {
         let record = self.known_connection(name)?;
-        if record.rule_kind() != RuleKind::Http {
+        // From cluster version 22 on, its file can declare varying headers.
+        if record.rule_kind() != RuleKind::Http && !self.state.has_person_accounts() {
             return refuse(
                 Reason::RoutesInvalid,
                 "an MCP server has tools instead of routes",

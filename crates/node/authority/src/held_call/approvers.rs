@@ -4,11 +4,11 @@ use chancery_credential::KeyThumbprint;
 
 use super::HeldCallRecord;
 use crate::access::role::Roles;
+use crate::cluster::wall_clock::Now;
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
 use crate::held_call::CallAnswer;
-use crate::person::{Origin, account_of};
 use crate::state::State;
 
 impl State {
@@ -39,9 +39,8 @@ impl State {
         if answer == CallAnswer::No || is_allowed {
             return Ok(());
         }
-        let instances = call.spec.instances().filter_map(|it| self.instance(it));
-        let mut origins = instances.filter_map(|instance| instance.origin.as_deref());
-        if origins.any(|origin| !origin.run.is_isolated && self.has_started(actor, origin)) {
+        let mut instances = call.spec.instances().filter_map(|it| self.instance(it));
+        if instances.any(|it| self.is_exposed_to(it, actor, key)) {
             return Err(Rejection::new(Reason::RunNotIsolated, number));
         }
         match login.is_some_and(|login| login.is_exposed) {
@@ -50,14 +49,20 @@ impl State {
         }
     }
 
-    /// Whether the actor started a run, also as a person with the account that it signed in with.
-    fn has_started(&self, actor: &Actor, origin: &Origin) -> bool {
-        let signed_in = self
-            .operator_of(actor)
-            .and_then(|it| it.signed_in.as_deref());
-        let account = signed_in
-            .and_then(|it| account_of(&self.platform(&it.platform)?.spec.issuer, &it.claims));
-        origin.actor == *actor
-            || (origin.run.person.as_ref()).is_some_and(|person| Some(person.account) == account)
+    /// Whether a login's account has had an ID token within the grace period. A login outlasts that, and
+    /// must not approve for a person who has been disabled. True for any other key.
+    pub(super) fn is_confirmed(&self, key: Option<&KeyThumbprint>, now: Now) -> bool {
+        let login = key.and_then(|key| self.login(key));
+        let grace_s = self.settings().map_or(0, |it| it.person_grace_s);
+        login
+            .filter(|_| self.has_person_accounts())
+            .is_none_or(|login| {
+                let person = &login.person;
+                self.person_record(&person.account).is_some_and(|record| {
+                    record.names.iter().any(|it| it.id == person.id)
+                        && self.suspension_of(&person.account, &person.id).is_none()
+                        && now.calendar_ms() / 1_000 < record.confirmed_at.saturating_add(grace_s)
+                })
+            })
     }
 }

@@ -7,6 +7,8 @@
 //!    └─────► Superseded                 also from Approved
 //! ```
 //!
+//! A claim records the API's answer. After a definite refusal, the same call becomes a new request.
+//!
 //! Every state expires by log time. That stands still while the cluster is stopped, so a request or an
 //! approval also expires by the cluster wall clock. Revoking the tokens of anything that a call's token
 //! names voids its request and its approval.
@@ -14,6 +16,7 @@
 mod approvers;
 mod transitions;
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::Arc;
 
@@ -29,14 +32,27 @@ use crate::state::encoding::Canonical;
 
 /// Maximum number of held calls in any state.
 pub const MAX_HELD_CALLS: usize = 16_384;
-/// Maximum number of open requests of one run.
+/// Maximum number of open requests that one run makes for one subject.
 pub const MAX_HELD_CALLS_OF_RUN: usize = 16;
 /// Maximum number of open requests for one person or delegating agent.
 const MAX_HELD_CALLS_OF_SUBJECT: usize = 64;
+/// Maximum number of held calls in any state for one person or delegating agent.
+const MAX_KEPT_CALLS_OF_SUBJECT: usize = 1_024;
 /// Maximum number of open requests of one agent.
 const MAX_HELD_CALLS_OF_AGENT: usize = 1_024;
 /// Longest summary, and longest effect, of a call, in bytes.
 const MAX_TEXT_BYTES: usize = 1_024;
+/// Maximum number of [`CallHeaders::hashes`].
+pub const MAX_CALL_HEADERS: usize = 32;
+
+/// Shows in which headers two attempts of a call differ. It decides nothing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CallHeaders {
+    /// The hash of the call without its headers.
+    pub rest: u64,
+    /// The name of each bound header, with a short hash of its value.
+    pub hashes: BTreeMap<String, u32>,
+}
 
 /// A call that needs approval, as its gateway describes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -61,6 +77,8 @@ pub struct CallSpec {
     pub effect: String,
     /// Whether it supersedes the run's unclaimed requests with the same scope.
     pub supersedes: bool,
+    /// Its headers. From cluster version 22 on.
+    pub headers: Option<CallHeaders>,
 }
 
 /// The state of a held call.
@@ -112,6 +130,8 @@ pub struct HeldCallRecord {
     pub answered_by: Option<Actor>,
     /// The reason for that answer.
     pub reason: String,
+    /// The HTTP status with which the API answered. 0 if it is unknown. From cluster version 22 on.
+    pub status: u16,
 }
 
 impl CallSpec {
@@ -170,6 +190,12 @@ impl HeldCallRecord {
         )
     }
 
+    /// Whether the API has definitely not executed the call. After a 408, it may have.
+    #[must_use]
+    pub const fn is_refused(&self) -> bool {
+        matches!(self.status, 400..=407 | 409..=499)
+    }
+
     /// The time until its state expires, in milliseconds.
     fn left_ms(&self, now: Now) -> u64 {
         let by_log = self.ends_ms.saturating_sub(now.log_ms);
@@ -194,6 +220,7 @@ impl HeldCallRecord {
                     summary,
                     effect,
                     supersedes,
+                    headers,
                 },
             state,
             holder,
@@ -202,6 +229,7 @@ impl HeldCallRecord {
             deadline_ms,
             answered_by,
             reason,
+            status,
         } = self;
         for number in [
             number.0,
@@ -229,6 +257,16 @@ impl HeldCallRecord {
         out.fixed(digest);
         out.fixed(scope);
         out.flag(*supersedes);
+        if *status != 0 || headers.is_some() {
+            out.u64(u64::from(*status));
+            out.list(headers.as_slice(), |out, CallHeaders { rest, hashes }| {
+                out.u64(*rest);
+                out.list(&Vec::from_iter(hashes), |out, (name, hash)| {
+                    out.text(name);
+                    out.u64(u64::from(**hash));
+                });
+            });
+        }
     }
 }
 
@@ -262,6 +300,23 @@ impl State {
         numbers.filter_map(|number| self.held_call(*number))
     }
 
+    /// The latest earlier request of the same caller that differs from this one in nothing but headers,
+    /// with the names of those.
+    #[must_use]
+    pub fn earlier_attempt<'a>(
+        &'a self,
+        call: &'a HeldCallRecord,
+    ) -> Option<(&'a HeldCallRecord, BTreeSet<&'a String>)> {
+        let own = call.spec.headers.as_ref()?;
+        let earlier = (self.held_calls_of(&call.spec.run()))
+            .filter(|it| it.number < call.number && it.spec.has_same_caller(&call.spec))
+            .filter_map(|it| Some((it, it.spec.headers.as_ref()?)));
+        let (earlier, other) = earlier.filter(|(_, it)| it.rest == own.rest).last()?;
+        let names = own.hashes.keys().chain(other.hashes.keys());
+        let names = names.filter(|it| own.hashes.get(*it) != other.hashes.get(*it));
+        Some((earlier, names.collect()))
+    }
+
     /// What decides a call: its run's request with the same digest, or else an approval for a time with
     /// the same scope.
     #[must_use]
@@ -269,6 +324,7 @@ impl State {
         let own = || (self.held_calls_of(&spec.run())).filter(|it| it.spec.has_same_caller(spec));
         let is_same = |it: &&Arc<HeldCallRecord>| {
             it.spec.digest == spec.digest
+                && !it.is_refused()
                 && !matches!(
                     it.state,
                     CallState::Superseded | CallState::ApprovedForATime

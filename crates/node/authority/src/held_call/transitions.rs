@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{MAX_ACTORS, MAX_GRANT_SETS, MAX_OWNERS, Revision, Subject};
+use chancery_credential::{
+    MAX_ACTORS, MAX_GRANT_SETS, MAX_OWNERS, PrincipalName, Revision, Subject,
+};
 
 use super::{
-    CallAnswer, CallSpec, CallState, HeldCallRecord, MAX_HELD_CALLS, MAX_HELD_CALLS_OF_AGENT,
-    MAX_HELD_CALLS_OF_RUN, MAX_HELD_CALLS_OF_SUBJECT, MAX_TEXT_BYTES,
+    CallAnswer, CallSpec, CallState, HeldCallRecord, MAX_CALL_HEADERS, MAX_HELD_CALLS,
+    MAX_HELD_CALLS_OF_AGENT, MAX_HELD_CALLS_OF_RUN, MAX_HELD_CALLS_OF_SUBJECT,
+    MAX_KEPT_CALLS_OF_SUBJECT, MAX_TEXT_BYTES,
 };
 use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
@@ -44,15 +47,28 @@ impl State {
         {
             return refuse(Reason::HeldCallInvalid, "its token names too many parties");
         }
+        if (spec.headers.as_ref()).is_some_and(|it| it.hashes.len() > MAX_CALL_HEADERS) {
+            return refuse(Reason::HeldCallInvalid, "it names too many headers");
+        }
         let open = |subject: &Subject| self.held_calls_of(subject).filter(|it| it.is_open());
         let run = spec.run();
         let [agent, subject] = [spec.agent(), &spec.subject].map(|it| Subject::Agent(it.clone()));
-        let of_run = open(&run).filter(|it| it.spec.run() == run).count();
+        // A service acts for many people in one run, and each of them has a queue of their own.
+        let is_personal = self.has_person_accounts();
+        let of_run = open(&run)
+            .filter(|it| it.spec.run() == run && (!is_personal || it.spec.subject == spec.subject))
+            .count();
+        // Answered calls count against the cluster's limit too, and a person answers their own.
+        let kept = self
+            .held_calls_of(&subject)
+            .filter(|it| !it.spec.actors.is_empty());
+        let kept = kept.count() * usize::from(is_personal && !spec.actors.is_empty());
         let of_subject = open(&subject).filter(|it| !it.spec.actors.is_empty());
         let of_subject = of_subject.count() * usize::from(!spec.actors.is_empty());
         let limits = [
             (of_run, MAX_HELD_CALLS_OF_RUN, "this run"),
             (of_subject, MAX_HELD_CALLS_OF_SUBJECT, spec.subject.as_str()),
+            (kept, MAX_KEPT_CALLS_OF_SUBJECT, spec.subject.as_str()),
             (open(&agent).count(), MAX_HELD_CALLS_OF_AGENT, "this agent"),
             (self.tables.held_calls.len(), MAX_HELD_CALLS, "the cluster"),
         ];
@@ -92,6 +108,7 @@ impl Transition<'_> {
             deadline_ms: 0,
             answered_by: None,
             reason: String::new(),
+            status: 0,
         };
         self.put_call(call, CallState::Pending, PENDING_MS);
         Ok(Answer::Nothing)
@@ -104,6 +121,9 @@ impl Transition<'_> {
     ) -> Result<Answer, Rejection> {
         let mut call = self.known_call(number)?;
         (self.state).check_approver(self.actor, self.evidence.key(), &call, answer)?;
+        if answer != CallAnswer::No && !self.state.is_confirmed(self.evidence.key(), self.now) {
+            return refuse(Reason::PersonUnconfirmed, number);
+        }
         let (state, lasts_ms) = match (answer, call.state) {
             (CallAnswer::For(ms), _) if !(MINUTE_MS..=LONGEST_APPROVAL_MS).contains(&ms) => {
                 let why = "an approval for a time must last 1 minute to 4 hours";
@@ -165,6 +185,33 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
+    /// Stores the API's answer, which makes the claim final.
+    pub(crate) fn report_call(
+        &mut self,
+        number: Revision,
+        holder: u64,
+        status: u16,
+    ) -> Result<Answer, Rejection> {
+        self.check_gateway()?;
+        let call = self.known_call(number)?;
+        if holder == 0 || call.holder != holder {
+            return Err(changed(&call));
+        }
+        self.keep_claimed(HeldCallRecord { status, ..call });
+        Ok(Answer::Nothing)
+    }
+
+    /// Drops the unused approvals of an operator who has been removed or restricted.
+    pub(crate) fn void_approvals_by(&mut self, operator: &PrincipalName) {
+        let is_own = |it: &&Arc<HeldCallRecord>| {
+            (it.answered_by.as_ref()).is_some_and(|by| by.is_operator(operator))
+        };
+        if self.state.has_person_accounts() {
+            let calls = self.state.tables.held_calls.values().filter(is_own);
+            self.void(calls.cloned().collect());
+        }
+    }
+
     /// Drops the requests and approvals of calls whose token names `subject`. A claimed or declined
     /// call stays, so that its retries are still refused, but its claim can no longer be returned.
     pub(crate) fn void_calls(&mut self, subject: &Subject) {
@@ -176,6 +223,10 @@ impl Transition<'_> {
                 .filter_map(|number| tables.held_calls.get(number).cloned())
                 .collect(),
         };
+        self.void(calls);
+    }
+
+    fn void(&mut self, calls: Vec<Arc<HeldCallRecord>>) {
         for call in calls {
             match call.state {
                 CallState::Claimed => self.keep_claimed(HeldCallRecord::clone(&call)),

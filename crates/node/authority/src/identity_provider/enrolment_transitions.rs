@@ -102,6 +102,7 @@ impl Transition<'_> {
             workload: workload.map(Box::new),
             run: None,
             origin: None,
+            exposes: Box::default(),
         });
         Ok(Answer::Instance(number))
     }

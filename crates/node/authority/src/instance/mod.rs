@@ -49,6 +49,9 @@ pub struct InstanceRecord {
     pub run: Option<Box<Run>>,
     /// Who started it, if it is an interactive run. From cluster version 20 on.
     pub origin: Option<Box<Origin>>,
+    /// The hashes that identify the people and operators whose keys its program can read, besides its
+    /// own person. From cluster version 22 on.
+    pub exposes: Box<[SecretHash]>,
 }
 
 /// One start of the process that stores an instance's key on disk. Each run names its predecessor,
@@ -88,6 +91,7 @@ impl InstanceRecord {
             workload,
             run,
             origin,
+            exposes,
         } = self;
         out.u64(number.0);
         out.text(agent.as_str());
@@ -114,6 +118,10 @@ impl InstanceRecord {
         }
         if let Some(origin) = origin {
             origin.encode(out);
+        }
+        if !exposes.is_empty() {
+            out.text("exposes");
+            out.list(exposes, |out, owner| out.fixed(owner.as_bytes()));
         }
     }
 

@@ -72,7 +72,9 @@ impl Transition<'_> {
             workload: None,
             run: None,
             origin: enrolment.origin.clone(),
+            exposes: Box::default(),
         });
+        self.expose_starter(number);
         Ok(Answer::Instance(number))
     }
 

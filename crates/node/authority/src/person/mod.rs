@@ -5,6 +5,8 @@
 //! instance. It is checked against the provider's current rules whenever it is used, so a change of
 //! the rules rewrites no rows.
 
+mod exposure;
+mod names;
 mod transitions;
 
 use std::sync::Arc;
@@ -25,6 +27,8 @@ use crate::sso::ACCOUNT;
 use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::row::RowKey;
+
+pub use names::{Naming, PERSON_ACCOUNTS_SINCE, PersonName, PersonRecord};
 
 /// The first cluster version with runs for people, their budgets, and the approval of calls.
 pub const RUNS_FOR_PEOPLE_SINCE: u32 = 20;
@@ -52,7 +56,7 @@ pub struct Person {
     pub rule: SecretHash,
     /// The rule's grant set.
     pub grant_set: GrantSetName,
-    /// When the token was issued, in seconds since the Unix epoch.
+    /// When the token was issued, corrected for a provider that backdates it, in seconds since the Unix epoch.
     pub confirmed_at: u64,
 }
 
@@ -76,7 +80,7 @@ pub struct LoginRecord {
     pub person: Person,
     /// When the key expires, in seconds since the Unix epoch.
     pub expires_at: u64,
-    /// Whether the key has started a run without isolation, whose program could have read it.
+    /// Whether the program of a run without isolation could have read the key.
     pub is_exposed: bool,
 }
 
@@ -216,7 +220,7 @@ impl InstanceRecord {
 }
 
 impl State {
-    /// The person that a validated ID token names. `issued_at` is its `iat` claim.
+    /// The person that a validated ID token names. `issued_at` becomes [`Person::confirmed_at`].
     ///
     /// # Errors
     /// The token matches no rule for people, or the person is suspended.
@@ -230,14 +234,14 @@ impl State {
         let no_rule = || Rejection::new(Reason::PlatformNoRule, &spec.name);
         let (rule, people) = spec.people_rule_for(claims).ok_or_else(no_rule)?;
         let no_account = || Rejection::new(Reason::PlatformAgent, "the token has no claim `sub`");
-        let id = rule.agent_of(claims)?;
-        if let Some(subject) =
-            self.suspension_under_previous_rules(platform, claims, None, |_| true)
-        {
+        let (id, naming) = (rule.agent_of(claims)?, self.naming(spec, claims));
+        let suspension = (self.suspension_under_previous_rules(platform, claims, None, |_| true))
+            .or_else(|| self.suspension_of(&naming.as_ref()?.account, &id));
+        if let Some(subject) = suspension {
             return Err(Rejection::new(Reason::ActorSuspended, subject));
         }
         let person = Person {
-            id,
+            id: naming.map_or(Ok(id), |it| self.kept_name(&it))?,
             platform: spec.name.clone(),
             platform_changed_at: platform.changed_at,
             account: account_of(&spec.issuer, claims).ok_or_else(no_account)?,
@@ -260,22 +264,48 @@ impl State {
         if self.is_suspended(&Subject::Agent(person.id.clone())) {
             return Err(Rejection::new(Reason::ActorSuspended, actor));
         }
-        // Every current row of a name is of one account, so the first one tells.
-        let known = self.tables.rows_of(&actor).find_map(|key| match key {
+        let is_taken = !self.has_person_accounts()
+            && (self.account_in_rows(&person.id)).is_some_and(|it| it != person.account);
+        if self.agent(&person.id).is_some() || is_taken {
+            return Err(Rejection::new(Reason::PersonNameTaken, &person.id));
+        }
+        if self.has_person_accounts() {
+            self.check_name(person)?;
+        }
+        match agent.filter(|agent| !person.agents(platform).contains(agent)) {
+            Some(agent) => Err(Rejection::new(Reason::AgentNotForPerson, agent)),
+            None => Ok(()),
+        }
+    }
+
+    fn person_in_row(&self, row: &RowKey) -> Option<&Person> {
+        match row {
             RowKey::Login(key) => self.login(key).map(|login| &login.person),
             RowKey::Instance(number) => self.current_instance(*number)?.person(),
             RowKey::Enrolment(secret) => {
                 self.enrolment(secret)?.origin.as_ref()?.run.person.as_ref()
             }
             _ => None,
-        });
-        if self.agent(&person.id).is_some() || known.is_some_and(|it| it.account != person.account)
-        {
-            return Err(Rejection::new(Reason::PersonNameTaken, &person.id));
         }
-        match agent.filter(|agent| !person.agents(platform).contains(agent)) {
-            Some(agent) => Err(Rejection::new(Reason::AgentNotForPerson, agent)),
-            None => Ok(()),
+    }
+
+    /// The account of a name's logins and runs, which is the same for all of them.
+    fn account_in_rows(&self, name: &SpiffeId) -> Option<SecretHash> {
+        let actor = Actor::Person(name.clone());
+        let mut rows = self.tables.rows_of(&actor);
+        rows.find_map(|row| Some(self.person_in_row(row)?.account))
+    }
+
+    /// Checks the setting `person_login_s`. A provider may renew ID tokens without checking the account.
+    ///
+    /// # Errors
+    /// The person must log in again.
+    pub fn check_last_login(&self, person: &Person) -> Result<(), Rejection> {
+        let limit_s = self.settings().map_or(0, |it| it.person_login_s);
+        let last = (self.person_record(&person.account)).map_or(0, |it| it.logged_in_at);
+        match limit_s != 0 && last.saturating_add(limit_s) <= self.calendar_ms() / 1_000 {
+            true => Err(Rejection::new(Reason::LoginTooOld, limit_s)),
+            false => Ok(()),
         }
     }
 
@@ -292,7 +322,8 @@ impl State {
         if !instance.person().is_some_and(is_same) {
             return Err(Rejection::new(Reason::OtherPerson, &person.id));
         }
-        self.check_person(person, Some(&instance.agent))
+        self.check_person(person, Some(&instance.agent))?;
+        self.check_last_login(person)
     }
 
     /// When an instance stops acting for its person, in seconds since the Unix epoch. `None` if it has

@@ -17,6 +17,9 @@ use crate::sso::{LONGEST_SIGN_IN_MS, SHORTEST_SIGN_IN_MS};
 use crate::state::row::{Row, RowKey};
 use crate::transition::{Transition, refuse};
 
+/// How many login keys an account remembers.
+const REMEMBERED_KEYS: usize = 2 * MAX_LOGINS;
+
 impl Transition<'_> {
     /// Registers a person's key. Repeating that changes nothing.
     pub(crate) fn log_in(&mut self, log_in: &LogIn) -> Result<Answer, Rejection> {
@@ -36,6 +39,15 @@ impl Transition<'_> {
             return Ok(Answer::Nothing);
         }
         self.check_holder(key, None)?;
+        if (self.state.person_record(&person.account)).is_some_and(|it| it.keys.contains(key)) {
+            return refuse(Reason::SignInTokenUsed, &person.id);
+        }
+        let now_s = self.now.calendar_ms() / 1_000;
+        self.confirm_account(person, |record| {
+            record.logged_in_at = now_s;
+            record.keys.insert(0, *key);
+            record.keys.truncate(REMEMBERED_KEYS);
+        });
         let actor = Actor::Person(person.id.clone());
         let logins = self
             .state
@@ -53,12 +65,12 @@ impl Transition<'_> {
             key: *key,
             person: person.clone(),
             expires_at: self.now.calendar_ms().saturating_add(*lasts_ms) / 1_000,
-            is_exposed: false,
+            is_exposed: self.state.has_unisolated_run(&person.account),
         });
         Ok(Answer::Nothing)
     }
 
-    fn put_login(&mut self, login: LoginRecord) {
+    pub(super) fn put_login(&mut self, login: LoginRecord) {
         self.keys_changed(&[login.key]);
         self.put(Row::Login(Arc::new(login)));
     }
@@ -91,6 +103,10 @@ impl Transition<'_> {
             (None, _) => MAX_OPERATOR_RUNS,
             (Some(person), Some(login)) if login.person.id == person.id => {
                 self.state.check_person(person, Some(agent))?;
+                if self.state.has_person_accounts() && login.person.account != person.account {
+                    return refuse(Reason::OtherPerson, &person.id);
+                }
+                self.state.check_last_login(person)?;
                 let grace_s = self.state.settings().map_or(0, |it| it.person_grace_s);
                 if person.confirmed_at.saturating_add(grace_s) <= self.now.calendar_ms() / 1_000 {
                     return refuse(Reason::IdTokenTooOld, grace_s);
@@ -116,6 +132,9 @@ impl Transition<'_> {
                 is_exposed: true,
                 ..LoginRecord::clone(&login)
             });
+        }
+        if let Some(person) = &run.person {
+            self.confirm_account(person, |_| ());
         }
         let run = run.clone();
         Ok(Origin { actor, run })
@@ -149,11 +168,12 @@ impl Transition<'_> {
             instance.ends_ms = self.now.log_ms.saturating_add(instance.lifetime_ms);
             self.keys_changed(&[instance.key]);
             self.put(Row::Instance(Arc::new(instance)));
+            self.confirm_account(person, |_| ());
         }
         Ok(Answer::Nothing)
     }
 
-    /// Removes the interactive runs that an actor has started, and revokes their tokens.
+    /// Removes an actor's logins and interactive runs, and revokes their tokens.
     pub(crate) fn end_runs_of(&mut self, actor: &Actor) {
         let rows: Vec<_> = self.state.tables.rows_of(actor).cloned().collect();
         for key in rows {
@@ -163,6 +183,7 @@ impl Transition<'_> {
                         self.remove_instance(&instance);
                     }
                 }
+                RowKey::Login(key) => self.log_out(*key),
                 _ => self.erase(key),
             }
         }

@@ -71,6 +71,13 @@ impl Deref for OperatorRecord {
 }
 
 impl OperatorSpec {
+    /// Whether the operator has a role, or manages agents, that these roles and owners would not give.
+    pub(crate) fn exceeds(&self, roles: Roles, owners: &[OwnerName]) -> bool {
+        let has_more_owners =
+            self.owners.is_empty() || self.owners.iter().any(|it| !owners.contains(it));
+        self.roles.iter().any(|it| !roles.contains(it)) || !owners.is_empty() && has_more_owners
+    }
+
     /// Whether the operator is an admin with no expiry date.
     pub(crate) fn is_permanent_admin(&self) -> bool {
         self.roles.contains(Role::Admin) && self.expires_at == 0

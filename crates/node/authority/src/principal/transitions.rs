@@ -151,6 +151,9 @@ impl Transition<'_> {
             self.must_leave_an_admin(name)?;
         }
         let asked_ms = self.asked_ms_to_record().max(former.asked_ms);
+        if former.exceeds(spec.roles, &spec.owners) || !change.keys.removed.is_empty() {
+            self.void_approvals_by(name);
+        }
         self.keys_changed(&change.keys.removed);
         self.put_operator_since(&spec, former.added_at, asked_ms);
         self.emit(Event::AuthorizationLost);
@@ -171,19 +174,24 @@ impl Transition<'_> {
         }
     }
 
-    /// Removes an operator, and ends the interactive runs that they started. Those outlast an expired
-    /// registration or SSO session, so a name that has only runs can be removed too.
+    /// Removes an operator, and ends their interactive runs and their approvals. Those outlast an
+    /// expired registration or SSO session, so a name that has nothing else can be removed too.
     pub(crate) fn remove_operator(&mut self, name: &PrincipalName) -> Result<Answer, Rejection> {
         let actor = Actor::Operator(name.clone());
         let Some(record) = self.state.operator(name).cloned() else {
-            if self.state.tables.rows_of(&actor).next().is_none() {
+            let mut calls = self.state.tables.held_calls.values();
+            let has_answered = self.state.has_person_accounts()
+                && calls.any(|it| it.answered_by.as_ref() == Some(&actor));
+            if !has_answered && self.state.tables.rows_of(&actor).next().is_none() {
                 return Err(Rejection::new(Reason::OperatorUnknown, name));
             }
             self.end_runs_of(&actor);
+            self.void_approvals_by(name);
             return Ok(Answer::Nothing);
         };
         self.must_leave_an_admin(name)?;
         self.end_runs_of(&actor);
+        self.void_approvals_by(name);
         self.erase(RowKey::Operator(name.clone()));
         self.emit(Event::OperatorChanged(name.clone()));
         self.keys_changed(&record.keys);

@@ -84,6 +84,9 @@ impl Settings {
         self.check_issuer_url(&mut rules);
         rules.at_least("person_grace_s", self.person_grace_s, 10, "ten seconds");
         rules.at_most("person_grace_s", self.person_grace_s, 86_400, "a day");
+        if self.person_login_s != 0 {
+            rules.at_least("person_login_s", self.person_login_s, 10, "ten seconds");
+        }
         let mut rules = rules.only_broken();
         self.check_freshness(&mut rules);
         self.check_verifiers(&mut rules);

@@ -86,6 +86,9 @@ macro_rules! define {
             /// bounds both the time to offboard a person, and the outage of their identity provider
             /// that runs survive. Needs cluster version 20.
             pub person_grace_s: u64,
+            /// How long after a person's last `chancery login` their ID tokens are refused, in
+            /// seconds. 0 disables this. Needs cluster version 22.
+            pub person_login_s: u64,
             /// Whether people and operators may approve the calls of their own runs that are not
             /// isolated, although such an agent can read their key. Needs cluster version 20.
             pub unisolated_self_approval: bool,
@@ -109,6 +112,7 @@ macro_rules! define {
                     sensitive: Vec::new(),
                     hold_idle_days: 0,
                     person_grace_s: DEFAULT_PERSON_GRACE_S,
+                    person_login_s: 0,
                     unisolated_self_approval: false,
                     former: FormerSpans::default(),
                 }
@@ -142,6 +146,8 @@ macro_rules! define {
             pub hold_idle_days: Option<u64>,
             /// See [`Settings::person_grace_s`].
             pub person_grace_s: Option<u64>,
+            /// See [`Settings::person_login_s`].
+            pub person_login_s: Option<u64>,
             /// See [`Settings::unisolated_self_approval`].
             pub unisolated_self_approval: Option<bool>,
         }
@@ -172,6 +178,7 @@ macro_rules! define {
                         .unwrap_or_else(|| present.sensitive.clone()),
                     hold_idle_days: self.hold_idle_days.unwrap_or(present.hold_idle_days),
                     person_grace_s: self.person_grace_s.unwrap_or(present.person_grace_s),
+                    person_login_s: self.person_login_s.unwrap_or(present.person_login_s),
                     unisolated_self_approval: (self.unisolated_self_approval)
                         .unwrap_or(present.unisolated_self_approval),
                 };

@@ -69,6 +69,9 @@ impl Transition<'_> {
             barred: true,
         })));
         if let Some(former) = former {
+            if former.exceeds(terms.roles, &terms.owners) {
+                self.void_approvals_by(name);
+            }
             self.drop_operator(&former);
         }
         let lasts_s = terms.lifetime_ms.min(sign_in.lasts_ms) / 1_000;
@@ -113,6 +116,7 @@ impl Transition<'_> {
     pub(crate) fn end_sign_ins(&mut self, platform: &PrincipalName, rules: Option<&PlatformSpec>) {
         let over = self.state.signed_out_by(platform, rules);
         for operator in over.into_iter().cloned().collect::<Vec<_>>() {
+            self.void_approvals_by(&operator.name);
             self.drop_operator(&operator);
         }
     }

@@ -106,6 +106,7 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
         Row::Budget(budget) | Row::PersonBudget(budget) => budget.encode(&mut out),
         Row::Login(login) => login.encode(&mut out),
         Row::HeldCall(call) => call.encode(&mut out),
+        Row::Person(person) => person.encode(&mut out),
         Row::Prices(list) => list.encode(&mut out),
     }
     out.0
@@ -240,6 +241,10 @@ impl Canonical {
             self.text("people");
             self.u64(settings.person_grace_s);
             self.flag(settings.unisolated_self_approval);
+        }
+        if settings.person_login_s != 0 {
+            self.text("login");
+            self.u64(settings.person_login_s);
         }
     }
 

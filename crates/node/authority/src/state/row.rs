@@ -21,7 +21,7 @@ use crate::identity_provider::{PlatformRecord, PlatformTokenRecord};
 use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::node::NodeRecord;
 use crate::pending_change::PendingRecord;
-use crate::person::LoginRecord;
+use crate::person::{LoginRecord, PersonRecord};
 use crate::principal::operator::OperatorRecord;
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
@@ -109,11 +109,13 @@ pub enum Table {
     PersonBudget = 35,
     /// Calls that need approval, from cluster version 20 on.
     HeldCall = 36,
+    /// People's accounts, from cluster version 22 on.
+    Person = 37,
 }
 
 impl Table {
     /// All of them, in order.
-    pub const ALL: [Self; 36] = [
+    pub const ALL: [Self; 37] = [
         Self::Clock,
         Self::Meta,
         Self::Settings,
@@ -150,6 +152,7 @@ impl Table {
         Self::Login,
         Self::PersonBudget,
         Self::HeldCall,
+        Self::Person,
     ];
 
     /// Whether builds of cluster version 1 know the table. The others are empty until the version
@@ -234,6 +237,8 @@ pub enum RowKey {
     PersonBudget(Box<(Revision, BudgetSubject)>),
     /// A row of [`Table::HeldCall`].
     HeldCall(Revision),
+    /// A row of [`Table::Person`].
+    Person(SecretHash),
 }
 
 impl RowKey {
@@ -277,6 +282,7 @@ impl RowKey {
             Self::Login(_) => Table::Login,
             Self::PersonBudget(_) => Table::PersonBudget,
             Self::HeldCall(_) => Table::HeldCall,
+            Self::Person(_) => Table::Person,
         }
     }
 }
@@ -356,6 +362,8 @@ pub enum Row {
     PersonBudget(Arc<BudgetRecord>),
     /// A row of [`Table::HeldCall`].
     HeldCall(Arc<HeldCallRecord>),
+    /// A row of [`Table::Person`].
+    Person(Arc<PersonRecord>),
 }
 
 impl Row {
@@ -399,6 +407,7 @@ impl Row {
             Self::Login(record) => RowKey::Login(record.key),
             Self::PersonBudget(record) => RowKey::PersonBudget(Box::new(record.person_key())),
             Self::HeldCall(record) => RowKey::HeldCall(record.number),
+            Self::Person(record) => RowKey::Person(record.account),
         }
     }
 }

@@ -25,7 +25,7 @@ use crate::identity_provider::{PlatformRecord, PlatformTokenRecord};
 use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::node::NodeRecord;
 use crate::pending_change::PendingRecord;
-use crate::person::LoginRecord;
+use crate::person::{LoginRecord, PersonRecord};
 use crate::principal::operator::OperatorRecord;
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
@@ -80,6 +80,14 @@ pub(crate) struct Tables {
     pub(crate) logins: BTreeMap<KeyThumbprint, Arc<LoginRecord>>,
     pub(crate) person_budgets: BTreeMap<(Revision, BudgetSubject), Arc<BudgetRecord>>,
     pub(crate) held_calls: BTreeMap<Revision, Arc<HeldCallRecord>>,
+    pub(crate) people: BTreeMap<SecretHash, Arc<PersonRecord>>,
+    /// Index: the account of each person's name.
+    pub(crate) name_accounts: BTreeMap<SpiffeId, SecretHash>,
+    /// Index: the accounts that their provider has renamed, by the new name. Never an empty set.
+    pub(crate) renamed_accounts: BTreeMap<SpiffeId, BTreeSet<SecretHash>>,
+    /// Index: the logins of each key owner, and the instances that can read the owner's keys. Never an
+    /// empty set.
+    pub(crate) owner_rows: BTreeMap<SecretHash, BTreeSet<RowKey>>,
     /// Index: the login keys of each person, and the instances and enrolment secrets of each person's
     /// and operator's interactive runs. Never an empty set.
     pub(crate) actor_rows: BTreeMap<Actor, BTreeSet<RowKey>>,
@@ -226,6 +234,7 @@ impl Tables {
                 self.person_budgets.get(key).cloned().map(Row::PersonBudget)
             }
             RowKey::HeldCall(number) => self.held_calls.get(number).cloned().map(Row::HeldCall),
+            RowKey::Person(account) => self.people.get(account).cloned().map(Row::Person),
             RowKey::WorkloadRoot => self.workload_root.clone().map(Row::WorkloadRoot),
             RowKey::PublicKey(key) => self.public_keys.get(key).cloned().map(Row::PublicKey),
             RowKey::TrustDomain(name) => {
@@ -287,6 +296,7 @@ impl Tables {
             .chain(self.logins.values().cloned().map(Row::Login))
             .chain(self.person_budgets.values().cloned().map(Row::PersonBudget))
             .chain(self.held_calls.values().cloned().map(Row::HeldCall))
+            .chain(self.people.values().cloned().map(Row::Person))
     }
 
     pub(crate) fn row_count(&self) -> usize {
@@ -330,6 +340,7 @@ impl Tables {
             + self.logins.len()
             + self.person_budgets.len()
             + self.held_calls.len()
+            + self.people.len()
     }
 
     pub(crate) fn is_revoked(&self, token: &TokenId) -> bool {
@@ -477,6 +488,9 @@ impl Tables {
             Row::HeldCall(record) => {
                 self.held_calls.insert(record.number, record);
             }
+            Row::Person(record) => {
+                self.people.insert(record.account, record);
+            }
             Row::Prices(list) => {
                 self.prices.insert(list.connection.clone(), list);
             }
@@ -576,6 +590,9 @@ impl Tables {
             RowKey::HeldCall(number) => {
                 self.held_calls.remove(number);
             }
+            RowKey::Person(account) => {
+                self.people.remove(account);
+            }
             RowKey::Prices(name) => {
                 self.prices.remove(name);
             }
@@ -593,6 +610,20 @@ impl Tables {
     fn index(&mut self, row: &Row) {
         if let Some(actor) = actor_of(row) {
             self.actor_rows.entry(actor).or_default().insert(row.key());
+        }
+        for owner in key_owners(row) {
+            self.owner_rows.entry(owner).or_default().insert(row.key());
+        }
+        if let Row::Person(person) = row {
+            let names = person
+                .names
+                .iter()
+                .map(|it| (it.id.clone(), person.account));
+            self.name_accounts.extend(names);
+            for name in person.renames() {
+                let accounts = self.renamed_accounts.entry(name.latest.clone());
+                accounts.or_default().insert(person.account);
+            }
         }
         if let Row::PersonBudget(budget) = row {
             self.person_budget_ends
@@ -651,6 +682,15 @@ impl Tables {
     fn unindex(&mut self, row: &Row) {
         if let Some(actor) = actor_of(row) {
             remove_from(&mut self.actor_rows, &actor, &row.key());
+        }
+        for owner in key_owners(row) {
+            remove_from(&mut self.owner_rows, &owner, &row.key());
+        }
+        if let Row::Person(person) = row {
+            for name in &person.names {
+                self.name_accounts.remove(&name.id);
+                remove_from(&mut self.renamed_accounts, &name.latest, &person.account);
+            }
         }
         if let Row::PersonBudget(budget) = row {
             self.person_budget_ends
@@ -742,6 +782,15 @@ fn actor_of(row: &Row) -> Option<Actor> {
         Row::Instance(instance) => Some(instance.origin.as_ref()?.actor.clone()),
         Row::Enrolment(enrolment) => Some(enrolment.origin.as_ref()?.actor.clone()),
         _ => None,
+    }
+}
+
+/// The account of a login, or the owners of the keys that an instance can read.
+fn key_owners(row: &Row) -> Vec<SecretHash> {
+    match row {
+        Row::Login(login) => vec![login.person.account],
+        Row::Instance(instance) => instance.exposed_owners().collect(),
+        _ => Vec::new(),
     }
 }
 

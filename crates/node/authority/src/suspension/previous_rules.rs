@@ -44,6 +44,8 @@ impl State {
         present.is_none_or(|present| present.changed_at != platform.changed_at)
             || self.is_suspended(&Subject::Agent(person.clone()))
             || self.agent(person).is_some()
+            || (self.naming(&platform.spec, claims))
+                .is_some_and(|it| self.suspension_of(&it.account, &it.name).is_some())
             || (self.suspension_under_previous_rules(platform, claims, None, is_taken)).is_some()
     }
 

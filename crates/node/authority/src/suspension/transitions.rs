@@ -1,5 +1,7 @@
 //! Suspending and resuming subjects, and revoking their tokens.
 
+use std::collections::BTreeSet;
+
 use chancery_credential::{GrantSetName, Revision, Subject};
 
 use crate::bounds::{MAX_SUSPENDED_BY, SUSPENSIONS_DROP_SINCE};
@@ -71,7 +73,8 @@ impl Transition<'_> {
         }
     }
 
-    /// The subject and, if it is an instance, its agent's other instances in the same pod or job.
+    /// The subject and, for an instance, its agent's other instances in the same pod or job. For a
+    /// person, their other names.
     fn with_siblings(&self, subject: &Subject) -> Vec<Subject> {
         let state = &*self.state;
         let instance = (state.instance_of(subject)).and_then(|number| state.instance(number));
@@ -83,7 +86,15 @@ impl Transition<'_> {
             all.filter(|other| other.agent == own.agent && other.number != own.number)
         });
         let siblings = siblings.map(|instance| instance.number.subject());
-        std::iter::once(subject.clone()).chain(siblings).collect()
+        let names = match subject {
+            Subject::Agent(id) => state.other_names(id),
+            _ => BTreeSet::new(),
+        };
+        let names = names.into_iter().cloned().map(Subject::Agent);
+        (std::iter::once(subject.clone())
+            .chain(siblings)
+            .chain(names))
+        .collect()
     }
 
     /// Revokes the tokens that name the subject, those of agents created from it, and those that
@@ -174,6 +185,11 @@ impl Transition<'_> {
     pub(crate) fn revoke_tokens(&mut self, subject: &Subject) -> Result<Answer, Rejection> {
         self.check_subject(subject)?;
         self.revoke_all_under(subject);
+        if let Subject::Agent(_) = subject {
+            for name in self.with_siblings(subject).into_iter().skip(1) {
+                self.revoke_tokens_of(name);
+            }
+        }
         Ok(Answer::MayMintAnew(self.may_mint(subject)))
     }
 

@@ -277,6 +277,14 @@ impl<'a> Transition<'a> {
                 holder,
                 release,
             } => self.claim_call(*number, *holder, *release),
+            Command::ReportCall {
+                number,
+                holder,
+                status,
+            } => self.report_call(*number, *holder, *status),
+            Command::NotePeople(namings) => self.note_people(namings),
+            Command::ReleaseNames { platform, people } => self.release_names(platform, people),
+            Command::ExposeKey(number) => self.expose_key(*number),
         }
     }
 

@@ -23,6 +23,7 @@ mod operation_rules;
 mod people;
 mod permissions;
 mod persistent_keys;
+mod person_accounts;
 mod prices;
 mod principals;
 mod providers;

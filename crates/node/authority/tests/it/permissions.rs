@@ -277,6 +277,26 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (Command::SignOut, &["root", "rita", "rob", "ada"]),
         (people::log_in(people::stranger(), "a new one"), &[]),
         (Command::ConfirmPeople(Vec::new()), nodes),
+        (Command::NotePeople(Vec::new()), nodes),
+        (
+            Command::ReleaseNames {
+                platform: principal("staff"),
+                people: Vec::new(),
+            },
+            &["root"],
+        ),
+        (
+            Command::ExposeKey(InstanceNumber(1)),
+            &["root", "rita", "rob", "ada"],
+        ),
+        (
+            Command::ReportCall {
+                number: Revision(1),
+                holder: 1,
+                status: 200,
+            },
+            &["service:s"],
+        ),
         (
             Command::HoldCall(people::call(&world.state, &agent_id("a"), None, 1).into()),
             &["service:s"],
@@ -377,8 +397,8 @@ fn combining_roles_grants_only_the_union_of_their_permissions() {
     for (command, allowed) in table(&world()) {
         let actor = Actor::Operator(principal("x"));
         let judged = |roles| command.check_permission(&actor, roles);
-        // Everybody may end their own sign-in.
-        let is_own = matches!(command, Command::SignOut);
+        // Everybody may end their own sign-in, and report that their own key is exposed.
+        let is_own = matches!(command, Command::SignOut | Command::ExposeKey(_));
         assert_eq!(judged(auditor).is_ok(), is_own, "{command:?}");
         assert!(judged(Roles::NONE).is_err(), "{command:?}");
         let by_operators = allowed.iter().any(|name| !name.contains(':'));

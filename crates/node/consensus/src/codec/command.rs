@@ -244,6 +244,21 @@ pub(super) fn command(command: &Command) -> pb::Command {
             holder: *holder,
             release: *release,
         }),
+        Command::ReportCall {
+            number,
+            holder,
+            status,
+        } => Kind::ReportCall(pb::ReportCall {
+            number: number.0,
+            holder: *holder,
+            status: (*status).into(),
+        }),
+        Command::NotePeople(it) => Kind::NotePeople(person::namings(it)),
+        Command::ReleaseNames { platform, people } => Kind::ReleaseNames(pb::ReleaseNames {
+            platform: text(platform),
+            people: texts(people),
+        }),
+        Command::ExposeKey(number) => Kind::ExposeKey(number.0),
         Command::PutPrices(list) => Kind::PutPrices(price::list(list)),
         Command::PutProviderPolicy {
             connection,
@@ -433,6 +448,17 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
             Kind::ConfirmPeople(it) => Command::ConfirmPeople(person::read_confirmations(it)?),
             Kind::HoldCall(it) => Command::HoldCall(Box::new(held_call::read_spec(it)?)),
             Kind::AnswerCall(it) => held_call::read_answer(it)?,
+            Kind::ReportCall(it) => Command::ReportCall {
+                number: Revision(it.number),
+                holder: it.holder,
+                status: held_call::read_status(it.status)?,
+            },
+            Kind::NotePeople(it) => Command::NotePeople(person::read_namings(it)?),
+            Kind::ReleaseNames(it) => Command::ReleaseNames {
+                platform: parse("a platform's name", &it.platform)?,
+                people: parse_all("a person's id", &it.people)?,
+            },
+            Kind::ExposeKey(number) => Command::ExposeKey(InstanceNumber(*number)),
             Kind::ClaimCall(it) => Command::ClaimCall {
                 number: Revision(it.number),
                 holder: it.holder,

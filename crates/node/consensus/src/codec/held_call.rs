@@ -1,8 +1,8 @@
 //! Calls that need approval, in commands and in rows.
 
-use chancery_authority::{CallAnswer, CallSpec, CallState, Command, HeldCallRecord};
+use chancery_authority::{CallAnswer, CallHeaders, CallSpec, CallState, Command, HeldCallRecord};
 use chancery_credential::Revision;
-use chancery_wire::log::{self as pb, answer_call::Answer};
+use chancery_wire::log::{self as pb, answer_call::Answer, call_headers::Header};
 
 use super::{
     Undecodable,
@@ -32,6 +32,15 @@ pub(super) fn spec(spec: &CallSpec) -> pb::CallSpec {
         summary: spec.summary.clone(),
         effect: spec.effect.clone(),
         supersedes: spec.supersedes,
+        headers: spec.headers.as_ref().map(|it| pb::CallHeaders {
+            rest: it.rest,
+            hashes: Vec::from_iter(
+                it.hashes
+                    .clone()
+                    .into_iter()
+                    .map(|(name, hash)| Header { name, hash }),
+            ),
+        }),
     }
 }
 
@@ -47,7 +56,19 @@ pub(super) fn read_spec(spec: &pb::CallSpec) -> Result<CallSpec, Undecodable> {
         summary: spec.summary.clone(),
         effect: spec.effect.clone(),
         supersedes: spec.supersedes,
+        headers: spec.headers.as_ref().map(|it| CallHeaders {
+            rest: it.rest,
+            hashes: it
+                .hashes
+                .iter()
+                .map(|it| (it.name.clone(), it.hash))
+                .collect(),
+        }),
     })
+}
+
+pub(super) fn read_status(status: u32) -> Result<u16, Undecodable> {
+    (status.try_into()).map_err(|_| Undecodable::Unknown("an HTTP status"))
 }
 
 pub(super) const fn answer(number: Revision, answer: CallAnswer) -> pb::AnswerCall {
@@ -84,6 +105,7 @@ pub(super) fn row(call: &HeldCallRecord) -> pb::HeldCall {
         deadline_ms: call.deadline_ms,
         answered_by: call.answered_by.as_ref().map(actor),
         reason: call.reason.clone(),
+        status: call.status.into(),
     }
 }
 
@@ -103,6 +125,7 @@ pub(super) fn read_row(row: &pb::HeldCall) -> Result<HeldCallRecord, Undecodable
             .map(|it| read_actor(Some(it)))
             .transpose()?,
         reason: row.reason.clone(),
+        status: read_status(row.status)?,
     })
 }
 
@@ -147,6 +170,10 @@ pub(crate) mod samples {
                     connection,
                     digest,
                     scope,
+                    headers: supersedes.then(|| CallHeaders {
+                        rest: digest[0].into(),
+                        hashes: [(effect.clone(), scope[0].into())].into(),
+                    }),
                     summary,
                     effect,
                     supersedes,
@@ -182,6 +209,7 @@ pub(crate) mod samples {
                         deadline_ms,
                         answered_by,
                         reason,
+                        status: holder as u16,
                     }
                 },
             )

@@ -25,6 +25,7 @@ pub(super) fn instance(record: &InstanceRecord) -> pb::Instance {
         workload,
         run,
         origin,
+        exposes,
     } = record;
     pb::Instance {
         number: number.0,
@@ -36,6 +37,7 @@ pub(super) fn instance(record: &InstanceRecord) -> pb::Instance {
         platform_token: platform_token.as_ref().map(|it| bytes(it.as_bytes())),
         workload: workload.as_ref().map(|it| bytes(it.as_bytes())),
         origin: origin.as_deref().map(person::origin),
+        exposes: exposes.iter().map(|it| bytes(it.as_bytes())).collect(),
         run: run.as_ref().map(|run| pb::Run {
             number: run.number,
             from: text(&run.from),
@@ -56,6 +58,11 @@ pub(super) fn read_instance(row: &pb::Instance) -> Result<InstanceRecord, Undeco
         ends_ms: row.ends_ms,
         platform_token: hash(row.platform_token.as_deref())?,
         workload: hash(row.workload.as_deref())?,
+        exposes: row
+            .exposes
+            .iter()
+            .map(|it| read_secret_hash(it))
+            .collect::<Result<_, _>>()?,
         run: row.run.as_ref().map(read_run).transpose()?.map(Box::new),
         origin: row.origin.as_ref().map(person::read_origin).transpose()?,
     })
@@ -179,6 +186,7 @@ pub(crate) mod samples {
                     lifetime_ms,
                     ends_ms,
                     platform_token: platform_token.map(Box::new),
+                    exposes: workload.into_iter().chain(platform_token).collect(),
                     workload: workload.map(Box::new),
                     run: run.map(Box::new),
                     origin,

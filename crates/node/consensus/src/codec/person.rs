@@ -1,8 +1,10 @@
 //! People, their login keys, and the origins of interactive runs.
 
-use chancery_authority::{LogIn, LoginRecord, Origin, Person, RunStart};
+use chancery_authority::{
+    LogIn, LoginRecord, Naming, Origin, Person, PersonName, PersonRecord, RunStart,
+};
 use chancery_credential::{InstanceNumber, Revision};
-use chancery_wire::log::{self as pb, confirm_people::Confirmation};
+use chancery_wire::log::{self as pb, confirm_people::Confirmation, note_people, person_account};
 
 use super::{
     Undecodable,
@@ -134,16 +136,80 @@ pub(super) fn read_confirmations(
     command.confirmations.iter().map(one).collect()
 }
 
+pub(super) fn namings(all: &[Naming]) -> pb::NotePeople {
+    let one = |it: &Naming| note_people::Naming {
+        account: bytes(it.account.as_bytes()),
+        pattern: bytes(it.pattern.as_bytes()),
+        name: text(&it.name),
+        confirmed_at: it.confirmed_at,
+    };
+    pb::NotePeople {
+        namings: all.iter().map(one).collect(),
+    }
+}
+
+pub(super) fn read_namings(command: &pb::NotePeople) -> Result<Vec<Naming>, Undecodable> {
+    let one = |it: &note_people::Naming| {
+        Ok(Naming {
+            account: read_secret_hash(&it.account)?,
+            pattern: read_secret_hash(&it.pattern)?,
+            name: parse("a person's id", &it.name)?,
+            confirmed_at: it.confirmed_at,
+        })
+    };
+    command.namings.iter().map(one).collect()
+}
+
+pub(super) fn account(record: &PersonRecord) -> pb::PersonAccount {
+    let name = |it: &PersonName| person_account::Name {
+        id: text(&it.id),
+        pattern: bytes(it.pattern.as_bytes()),
+        latest: text(&it.latest),
+    };
+    pb::PersonAccount {
+        account: bytes(record.account.as_bytes()),
+        names: record.names.iter().map(name).collect(),
+        logged_in_at: record.logged_in_at,
+        confirmed_at: record.confirmed_at,
+        keys: record.keys.iter().map(|it| bytes(it.as_bytes())).collect(),
+    }
+}
+
+pub(super) fn read_account(row: &pb::PersonAccount) -> Result<PersonRecord, Undecodable> {
+    let name = |it: &person_account::Name| {
+        Ok(PersonName {
+            id: parse("a person's id", &it.id)?,
+            pattern: read_secret_hash(&it.pattern)?,
+            latest: parse("a person's id", &it.latest)?,
+        })
+    };
+    Ok(PersonRecord {
+        account: read_secret_hash(&row.account)?,
+        names: row
+            .names
+            .iter()
+            .map(name)
+            .collect::<Result<_, Undecodable>>()?,
+        logged_in_at: row.logged_in_at,
+        confirmed_at: row.confirmed_at,
+        keys: row
+            .keys
+            .iter()
+            .map(|it| read_thumbprint(it))
+            .collect::<Result<_, _>>()?,
+    })
+}
+
 #[cfg(test)]
 pub(crate) mod samples {
     //! Strategies for arbitrary people and origins.
 
-    use proptest::{option, prelude::*};
+    use proptest::{collection::vec, option, prelude::*};
 
     use super::*;
     use crate::codec::{
         instance::samples::secret,
-        samples::{actor, agent_id, grant_set_name, principal_name, revision},
+        samples::{actor, agent_id, grant_set_name, principal_name, revision, thumbprint},
     };
 
     pub(crate) fn person() -> impl Strategy<Value = Person> {
@@ -161,6 +227,41 @@ pub(crate) mod samples {
                 }
             },
         )
+    }
+
+    pub(crate) fn naming() -> impl Strategy<Value = Naming> {
+        (secret(), secret(), agent_id(), any::<u64>()).prop_map(
+            |(account, pattern, name, confirmed_at)| Naming {
+                account,
+                pattern,
+                name,
+                confirmed_at,
+            },
+        )
+    }
+
+    pub(crate) fn person_record() -> impl Strategy<Value = PersonRecord> {
+        let name =
+            (agent_id(), secret(), agent_id()).prop_map(|(id, pattern, latest)| PersonName {
+                id,
+                pattern,
+                latest,
+            });
+        (
+            secret(),
+            vec(name, 0..3),
+            any::<[u64; 2]>(),
+            vec(thumbprint(), 0..3),
+        )
+            .prop_map(|(account, names, [logged_in_at, confirmed_at], keys)| {
+                PersonRecord {
+                    account,
+                    names,
+                    logged_in_at,
+                    confirmed_at,
+                    keys,
+                }
+            })
     }
 
     pub(crate) fn run_start() -> BoxedStrategy<RunStart> {

@@ -37,7 +37,9 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
         RowKey::Node(number) | RowKey::IssuingCa(number) => bytes(&number.0.to_be_bytes()),
         RowKey::Issuer(number) => bytes(&number.0.to_be_bytes()),
         RowKey::Instance(number) => bytes(&number.0.to_be_bytes()),
-        RowKey::Enrolment(secret) | RowKey::PlatformToken(secret) => bytes(secret.as_bytes()),
+        RowKey::Enrolment(secret) | RowKey::PlatformToken(secret) | RowKey::Person(secret) => {
+            bytes(secret.as_bytes())
+        }
         RowKey::PersonBudget(key) => [&key.0.0.to_be_bytes(), key.1.to_string().as_bytes()]
             .concat()
             .into(),
@@ -113,6 +115,7 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         Row::Login(it) => Kind::Login(person::login(it)),
         Row::PersonBudget(it) => Kind::PersonBudget(budget::row(it)),
         Row::HeldCall(it) => Kind::HeldCall(held_call::row(it)),
+        Row::Person(it) => Kind::Person(person::account(it)),
     };
     pb::Row {
         version: VERSION,
@@ -182,6 +185,7 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
             Kind::Login(it) => Row::Login(Arc::new(person::read_login(&it)?)),
             Kind::PersonBudget(it) => Row::PersonBudget(Arc::new(budget::read_row(&it)?)),
             Kind::HeldCall(it) => Row::HeldCall(Arc::new(held_call::read_row(&it)?)),
+            Kind::Person(it) => Row::Person(Arc::new(person::read_account(&it)?)),
             Kind::PlatformToken(it) => {
                 Row::PlatformToken(Arc::new(platform::read_platform_token(&it)?))
             }

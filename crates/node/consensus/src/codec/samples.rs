@@ -208,6 +208,7 @@ fn settings() -> impl Strategy<Value = Settings> {
                 second_person,
                 hold_idle_days,
                 person_grace_s: hold_idle_days.max(1),
+                person_login_s: hold_idle_days / 2,
                 unisolated_self_approval: !slow_on_alert,
                 sensitive: grants.into_iter().map(|grant| grant.audience).collect(),
                 ..numbers.applied_to(&settings)
@@ -250,6 +251,7 @@ fn settings_change() -> impl Strategy<Value = SettingsChange> {
                 second_person,
                 hold_idle_days,
                 person_grace_s: hold_idle_days.map(|it| !it),
+                person_login_s: hold_idle_days.map(|it| it / 2),
                 unisolated_self_approval: slow_on_alert.map(|it| !it),
                 sensitive: grants
                     .map(|grants| grants.into_iter().map(|grant| grant.audience).collect()),

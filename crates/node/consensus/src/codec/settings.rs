@@ -29,6 +29,7 @@ macro_rules! convert {
                     DEFAULT_PERSON_GRACE_S => 0,
                     seconds => seconds,
                 },
+                person_login_s: settings.person_login_s,
                 unisolated_self_approval: settings.unisolated_self_approval,
                 former: (*left != FormerSpans::default()).then(|| former(left)),
             }
@@ -50,6 +51,7 @@ macro_rules! convert {
                     0 => DEFAULT_PERSON_GRACE_S,
                     seconds => seconds,
                 },
+                person_login_s: settings.person_login_s,
                 unisolated_self_approval: settings.unisolated_self_approval,
                 former: former.unwrap_or_default(),
             })
@@ -64,6 +66,7 @@ macro_rules! convert {
                 second_person: change.second_person,
                 hold_idle_days: change.hold_idle_days,
                 person_grace_s: change.person_grace_s,
+                person_login_s: change.person_login_s,
                 unisolated_self_approval: change.unisolated_self_approval,
                 sensitive: change.sensitive.as_ref().map(|all| pb::AudiencePatterns {
                     patterns: all.iter().map(text).collect(),
@@ -83,6 +86,7 @@ macro_rules! convert {
                 second_person: change.second_person,
                 hold_idle_days: change.hold_idle_days,
                 person_grace_s: change.person_grace_s,
+                person_login_s: change.person_login_s,
                 unisolated_self_approval: change.unisolated_self_approval,
                 sensitive: (change.sensitive.as_ref())
                     .map(|all| read_audiences(&all.patterns))

@@ -30,7 +30,10 @@ fn names_for_numbers(state: &State, command: &Command) -> Vec<String> {
         let agent = state.finding(*number).and_then(|known| known.agent.clone());
         return agent.iter().map(|agent| format!("agent:{agent}")).collect();
     }
-    if let Command::AnswerCall { number, .. } | Command::ClaimCall { number, .. } = command {
+    if let Command::AnswerCall { number, .. }
+    | Command::ClaimCall { number, .. }
+    | Command::ReportCall { number, .. } = command
+    {
         let Some(call) = state.held_call(*number) else {
             return Vec::new();
         };

@@ -280,5 +280,6 @@ pub(crate) fn is_recorded(command: &Command) -> bool {
             | Command::CompareState { .. }
             | Command::LeaseBudgets(_)
             | Command::ConfirmPeople(_)
+            | Command::NotePeople(_)
     )
 }

@@ -99,6 +99,7 @@ macro_rules! convert {
                 second_person: settings.second_person,
                 hold_idle_days: settings.hold_idle_days,
                 person_grace_s: Some(settings.person_grace_s),
+                person_login_s: Some(settings.person_login_s),
                 unisolated_self_approval: Some(settings.unisolated_self_approval),
                 sensitive: settings.sensitive.iter().map(ToString::to_string).collect(),
             }
@@ -116,6 +117,7 @@ macro_rules! convert {
                 second_person: message.second_person,
                 hold_idle_days: message.hold_idle_days,
                 person_grace_s: message.person_grace_s,
+                person_login_s: message.person_login_s,
                 unisolated_self_approval: message.unisolated_self_approval,
                 sensitive: message.sensitive.map(sensitive).transpose()?,
             })

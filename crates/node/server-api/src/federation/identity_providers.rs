@@ -25,6 +25,9 @@ use crate::{
 /// How long operators stay signed in when their rule does not say.
 const WORKING_DAY: Duration = Duration::from_secs(10 * 3_600);
 
+/// Keeps a list of the providers within the size of a response.
+const MAX_RENAMED_LISTED: usize = 4_096;
+
 /// The `PlatformService` of a node.
 pub(crate) struct Platforms {
     pub replica: Replica,
@@ -50,8 +53,16 @@ impl PlatformService for Platforms {
         request: Request<api::ListPlatformsRequest>,
     ) -> Result<Response<api::ListPlatformsResponse>, Status> {
         let message = request.into_inner();
-        let list = |state: &State| state.platforms().cloned().collect::<Vec<_>>();
-        let (platforms, revision) = self.replica.read_after(&message.min_revision, list).await?;
+        let list = |state: &State| {
+            let renamed = state.renamed_people().take(MAX_RENAMED_LISTED);
+            let renamed = renamed.map(|(new, kept)| (new.to_string(), kept.to_string()));
+            (
+                state.platforms().cloned().collect::<Vec<_>>(),
+                renamed.collect(),
+            )
+        };
+        let ((platforms, renamed_people), revision) =
+            self.replica.read_after(&message.min_revision, list).await?;
         let status = |record: &Arc<PlatformRecord>| {
             let (keys, problem) = self.provider_keys.status(&record.spec.name);
             api::PlatformStatus {
@@ -63,6 +74,7 @@ impl PlatformService for Platforms {
         Ok(Response::new(api::ListPlatformsResponse {
             consistency_token: self.replica.token_for(revision),
             platforms: platforms.iter().map(status).collect(),
+            renamed_people,
         }))
     }
 
@@ -75,6 +87,26 @@ impl PlatformService for Platforms {
         let command = Command::RemovePlatform(name);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
         Ok(Response::new(api::RemovePlatformResponse { committed }))
+    }
+
+    async fn release_names(
+        &self,
+        request: Request<api::ReleaseNamesRequest>,
+    ) -> Result<Response<api::ReleaseNamesResponse>, Status> {
+        let (caller, message) = split(request)?;
+        if message.people.is_empty() != message.everyone {
+            return Err(parse::invalid(
+                "people",
+                "give either `people` or `everyone`",
+            ));
+        }
+        let people = message.people.iter().map(|it| parse::field("people", it));
+        let command = Command::ReleaseNames {
+            platform: parse::field("platform", &message.platform)?,
+            people: people.collect::<Result<_, _>>()?,
+        };
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::ReleaseNamesResponse { committed }))
     }
 }
 

@@ -1,13 +1,15 @@
 //! People's logins, and the ID tokens with which they start and confirm runs. An invalid token is refused
 //! before anything is proposed.
 
-use std::time::Duration;
+use std::{fmt::Display, sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, Command, Evidence, InstanceRecord, LONGEST_SIGN_IN_MS, LogIn, Person, Principal,
-    RUNS_FOR_PEOPLE_SINCE, Reason, Rejection, State,
+    Actor, Command, Evidence, InstanceRecord, LONGEST_SIGN_IN_MS, LogIn, Naming,
+    PERSON_ACCOUNTS_SINCE, Person, PlatformRecord, Principal, RUNS_FOR_PEOPLE_SINCE, Reason,
+    Rejection, State,
 };
-use chancery_credential::SpiffeId;
+use chancery_credential::{KeyThumbprint, SpiffeId};
+use chancery_oauth::providers;
 use chancery_server_federation::identity_providers::{ProviderToken, Purpose};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::{command::rejected, parse};
@@ -20,6 +22,14 @@ use crate::registry::instances::milliseconds;
 impl ProviderTokens {
     /// Validates an ID token, and returns its person.
     pub(crate) async fn person(&self, token: &str) -> Result<(Person, ProviderToken), Status> {
+        let (person, shown, _) = self.named_person(token).await?;
+        Ok((person, shown))
+    }
+
+    async fn named_person(
+        &self,
+        token: &str,
+    ) -> Result<(Person, ProviderToken, Option<Naming>), Status> {
         if self.replica.read_state(State::version).await?.0 < RUNS_FOR_PEOPLE_SINCE {
             return Err(rejected(&Rejection::new(
                 Reason::VersionTooLow,
@@ -35,9 +45,63 @@ impl ProviderTokens {
                 "present an OpenID Connect ID token",
             )
         })?;
-        let person = |state: &State| state.person_in(&platform, &shown.claims, issued_at);
-        let person = self.replica.consensus.read_state(person);
-        Ok((person.map_err(|rejection| rejected(&rejection))?, shown))
+        let issued_at = issued_at.saturating_add(providers::backdating_s(&platform.spec.issuer));
+        let issued_at = issued_at.min(self.replica.now_s());
+        let consensus = &self.replica.consensus;
+        let read = |state: &State| {
+            let person = state.person_in(&platform, &shown.claims, issued_at);
+            let naming = state.naming(&platform.spec, &shown.claims);
+            // The command for a valid token binds a first name itself. A suspended person's is bound
+            // here, so that they cannot escape by taking another.
+            let is_new = naming.as_ref().is_some_and(|naming| {
+                (person.as_ref().ok().map(|it| &it.id) != Some(&naming.name)
+                    || state.person_record(&naming.account).is_some())
+                    && state.noted(naming).is_some()
+            });
+            (person, naming, is_new)
+        };
+        let (person, naming, is_new) = consensus.read_state(read);
+        if let Some(naming) = naming.clone().filter(|_| is_new) {
+            self.namings.submit(consensus, naming.account, naming).await;
+        }
+        Ok((
+            person.map_err(|rejection| rejected(&rejection))?,
+            shown,
+            naming,
+        ))
+    }
+
+    /// The name under which an agent acts for the person of an exchanged token, whose rule gives `name`.
+    /// A new name is stored in the background, because minting waits for no command.
+    pub(crate) fn exchanged_name(
+        self: &Arc<Self>,
+        platform: &PlatformRecord,
+        shown: &ProviderToken,
+        name: SpiffeId,
+    ) -> Result<SpiffeId, Status> {
+        let read = |state: &State| {
+            let naming = state.naming(&platform.spec, &shown.claims)?;
+            Some((
+                state.kept_name(&naming),
+                state.noted(&naming).map(|_| naming),
+            ))
+        };
+        let Some((kept, new)) = self.replica.consensus.read_state(read) else {
+            return Ok(name);
+        };
+        // A name that has only the subject can be neither changed nor reused.
+        let rule = platform.spec.people_rule_for(&shown.claims);
+        let is_stable =
+            rule.is_some_and(|(rule, _)| !rule.agent.replace("{sub}", "").contains('{'));
+        if let Some(naming) = new.filter(|it| !is_stable && !self.namings.is_waiting(&it.account)) {
+            let this = Arc::clone(self);
+            tokio::spawn(async move {
+                this.namings
+                    .submit(&this.replica.consensus, naming.account, naming)
+                    .await;
+            });
+        }
+        kept.map_err(|rejection| rejected(&rejection))
     }
 
     /// Registers the caller's key for the person whose ID token names it.
@@ -81,12 +145,54 @@ impl ProviderTokens {
         })
     }
 
-    /// Stores what a new ID token proves about the person of the calling instance.
+    /// Stores that the account of the calling login is still active. Checks the token as a run's start would.
+    async fn confirm_login(
+        &self,
+        key: &KeyThumbprint,
+        token: &str,
+    ) -> Result<api::ConfirmPersonResponse, Status> {
+        let (person, _, naming) = self.named_person(token).await?;
+        let refused = |reason, about: &dyn Display| rejected(&Rejection::new(reason, about));
+        let naming =
+            naming.ok_or_else(|| refused(Reason::VersionTooLow, &PERSON_ACCOUNTS_SINCE))?;
+        let naming = Naming {
+            confirmed_at: person.confirmed_at,
+            ..naming
+        };
+        let consensus = &self.replica.consensus;
+        let check = |state: &State| {
+            let own = state
+                .login(key)
+                .map(|it| (&it.person.id, it.person.account));
+            if own != Some((&person.id, person.account)) {
+                return Err(Rejection::new(Reason::OtherPerson, &person.id));
+            }
+            state.check_last_login(&person)?;
+            Ok(state.noted(&naming).is_some())
+        };
+        if consensus.read_state(check).map_err(|it| rejected(&it))? {
+            self.namings.submit(consensus, naming.account, naming).await;
+        }
+        let settled = |state: &State| {
+            let is_stored =
+                state.person_record(&person.account)?.confirmed_at >= person.confirmed_at;
+            let until = person
+                .confirmed_at
+                .saturating_add(state.settings()?.person_grace_s);
+            is_stored.then(|| person_message(state, &person, until))
+        };
+        self.confirmed(settled).await
+    }
+
+    /// Stores what a new ID token proves about the calling person, or the person of the calling instance.
     pub(crate) async fn confirm(
         &self,
         caller: &Caller,
         token: &str,
     ) -> Result<api::ConfirmPersonResponse, Status> {
+        if let Some(key) = caller.identity.person().and(caller.evidence.key()) {
+            return self.confirm_login(key, token).await;
+        }
         let instance = self.replica.agent_of(caller).and_then(|it| it.instance);
         let instance = instance
             .map(|it| it.record)
@@ -110,9 +216,17 @@ impl ProviderTokens {
         };
         if consensus.read_state(settled).is_none() {
             self.confirmations
-                .confirm(consensus, instance.number, person.clone())
+                .submit(consensus, instance.number, person.clone())
                 .await;
         }
+        self.confirmed(settled).await
+    }
+
+    /// The response to a confirmation, once `settled` finds it in the state.
+    async fn confirmed(
+        &self,
+        settled: impl Fn(&State) -> Option<api::Person>,
+    ) -> Result<api::ConfirmPersonResponse, Status> {
         let (stored, revision) = self.replica.find_in_state(settled).await?;
         let stored = stored.ok_or_else(|| {
             refuse(
@@ -165,6 +279,7 @@ fn person_message(state: &State, person: &Person, valid_until: u64) -> api::Pers
         grant_set: person.grant_set.to_string(),
         agents: agents.map(ToString::to_string).collect(),
         valid_until,
+        valid_for_s: Some(valid_until.saturating_sub(state.calendar_ms().div_ceil(1_000))),
         grace_s: state.settings().map_or(0, |it| it.person_grace_s),
     }
 }

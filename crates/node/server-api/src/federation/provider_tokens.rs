@@ -4,15 +4,15 @@
 use std::sync::Arc;
 
 use chancery_authority::{
-    Actor, Answer, Command, Evidence, PlatformClaim, PlatformEnrolment, PlatformKeys,
-    PlatformRecord, Reason, Rejection, State,
+    Actor, Answer, Command, Evidence, Naming, Person, PlatformClaim, PlatformEnrolment,
+    PlatformKeys, PlatformRecord, Reason, Rejection, State,
 };
-use chancery_credential::{InstanceNumber, KeyThumbprint};
+use chancery_credential::{InstanceNumber, KeyThumbprint, SecretHash};
 use chancery_server_federation::identity_providers::{
     ProviderKeys, ProviderToken, Purpose, TokenError, TokenReviewer, check, issuer_of,
 };
 use chancery_server_listener::caller::{Caller, refuse};
-use chancery_server_replica::{Replica, command::rejected, instance_renewal::Confirmations};
+use chancery_server_replica::{Replica, command::rejected, instance_renewal::Batch};
 use chancery_wire::api;
 use tonic::{Code, Status};
 
@@ -21,7 +21,8 @@ pub(crate) struct ProviderTokens {
     pub replica: Replica,
     pub provider_keys: Arc<ProviderKeys>,
     pub reviewer: TokenReviewer,
-    pub confirmations: Confirmations,
+    pub confirmations: Batch<InstanceNumber, Person>,
+    pub namings: Batch<SecretHash, Naming>,
 }
 
 impl ProviderTokens {

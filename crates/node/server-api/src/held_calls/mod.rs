@@ -5,7 +5,8 @@ mod previews;
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, CallAnswer, CallSpec, CallState, Command, HeldCallRecord, Reason, Rejection, State,
+    Actor, CallAnswer, CallHeaders, CallSpec, CallState, Command, HeldCallRecord,
+    PERSON_ACCOUNTS_SINCE, Reason, Rejection, State,
 };
 use chancery_credential::{Revision, Subject, UnverifiedToken};
 use chancery_server_listener::caller::Caller;
@@ -13,8 +14,8 @@ use chancery_server_replica::{Replica, command::rejected, parse};
 use chancery_wire::api::{self, held_call_service_server::HeldCallService};
 use tonic::{Request, Response, Status};
 
-use self::previews::MAX_PREVIEW_BYTES;
 pub use self::previews::Previews;
+use self::previews::{MAX_PREVIEW_BYTES, Preview};
 use crate::{
     gateways::gateway_key,
     page::{self, PAGE_BYTES},
@@ -23,8 +24,10 @@ use crate::{
 };
 
 const MAX_POLLED: usize = 512;
+const MAX_TWINS: usize = 16;
 
 /// The `HeldCallService` of a node.
+#[derive(Clone)]
 pub(crate) struct HeldCalls {
     pub replica: Replica,
     pub previews: Arc<Previews>,
@@ -63,6 +66,7 @@ impl HeldCallService for HeldCalls {
             calls,
             next_page_token,
             preview: None,
+            preview_state: None,
         }))
     }
 
@@ -105,8 +109,14 @@ impl HeldCallService for HeldCalls {
     ) -> Result<Response<api::HoldCallResponse>, Status> {
         let (caller, message) = split(request)?;
         gateway_key(&self.replica, &caller)?;
-        let spec = read_spec(&message)?;
-        let find = |state: &State| state.held_call_for(&spec).map(|it| call_message(state, it));
+        let spec = read_spec(&message, self.has_person_accounts())?;
+        let twins = message.twin_digests.iter().take(MAX_TWINS);
+        let twins: Vec<[u8; 32]> = twins.filter_map(|it| it[..].try_into().ok()).collect();
+        let find = |state: &State| {
+            let call = request_for(state, &spec, &twins)?;
+            let is_own = call.spec.digest == spec.digest;
+            Some((with_earlier(state, call, call_message(state, call)), is_own))
+        };
         let check = |state: &State| {
             find(state).map_or_else(
                 || state.check_new_call(&spec).map(|()| None),
@@ -120,19 +130,15 @@ impl HeldCallService for HeldCalls {
             self.replica.command(&caller, None, command).await?;
             (call, revision) = self.replica.find_in_state(find).await?;
         }
-        if let Some(call) = call
-            .as_ref()
-            .filter(|it| it.state() == api::HeldCallState::Pending)
-        {
-            self.previews.keep(
-                &self.replica.consensus,
-                Revision(call.number),
-                message.preview,
-            );
+        let (call, is_own) = call.unwrap_or_default();
+        if is_own && call.state() == api::HeldCallState::Pending {
+            let preview = Preview::new(message.preview_state(), message.preview);
+            self.previews
+                .keep(&self.replica.consensus, Revision(call.number), preview);
         }
         Ok(Response::new(api::HoldCallResponse {
             consistency_token: self.replica.token_for(revision),
-            call: Some(call.unwrap_or_default()),
+            call: Some(call),
         }))
     }
 
@@ -168,10 +174,22 @@ impl HeldCallService for HeldCalls {
     ) -> Result<Response<api::ClaimHeldCallResponse>, Status> {
         let (caller, message) = split(request)?;
         gateway_key(&self.replica, &caller)?;
-        let command = Command::ClaimCall {
-            number: Revision(message.number),
-            holder: message.holder,
-            release: message.release,
+        let (number, holder, release) = (Revision(message.number), message.holder, message.release);
+        let command = match message.api_status.map(u16::try_from) {
+            None => Command::ClaimCall {
+                number,
+                holder,
+                release,
+            },
+            Some(_) if !self.has_person_accounts() => {
+                return Ok(Response::new(api::ClaimHeldCallResponse {}));
+            }
+            Some(Ok(status @ 100..=999)) => Command::ReportCall {
+                number,
+                holder,
+                status,
+            },
+            Some(_) => return Err(parse::invalid("api_status", "expected 100 to 999")),
         };
         self.replica.command(&caller, None, command).await?;
         Ok(Response::new(api::ClaimHeldCallResponse {}))
@@ -179,6 +197,10 @@ impl HeldCallService for HeldCalls {
 }
 
 impl HeldCalls {
+    fn has_person_accounts(&self) -> bool {
+        self.replica.consensus.read_state(State::version) >= PERSON_ACCOUNTS_SINCE
+    }
+
     /// One call, with its preview if the caller may answer it.
     async fn get(
         &self,
@@ -195,26 +217,72 @@ impl HeldCalls {
                 .check_approver(&actor, caller.evidence.key(), call, CallAnswer::No)
                 .is_ok();
             let has_preview = may_answer && call.state == CallState::Pending;
-            (may_answer || caller.identity.person().is_none())
-                .then(|| (listed(state, caller, &actor, call), has_preview))
+            (may_answer || caller.identity.person().is_none()).then(|| {
+                (
+                    with_earlier(state, call, listed(state, caller, &actor, call)),
+                    has_preview,
+                )
+            })
         };
         let (found, revision) = self.replica.find_in_state(find).await?;
         let (call, has_preview) =
             found.ok_or_else(|| rejected(&Rejection::new(Reason::HeldCallUnknown, number)))?;
+        let preview = match has_preview {
+            true => self.previews.find(&self.replica.consensus, number).await,
+            false => None,
+        };
         Ok(api::ListHeldCallsResponse {
             consistency_token: self.replica.token_for(revision),
             calls: vec![call],
             next_page_token: String::new(),
-            preview: match has_preview {
-                true => self.previews.find(&self.replica.consensus, number).await,
-                false => None,
-            },
+            preview_state: preview.as_ref().map(|it| it.state.into()),
+            preview: preview.map(|it| it.text),
         })
     }
 }
 
+/// The request that decides a call. An identical call's request does if only that one is approved, or if
+/// it is pending and the call's own has been used or declined.
+fn request_for<'a>(
+    state: &'a State,
+    spec: &CallSpec,
+    twins: &[[u8; 32]],
+) -> Option<&'a Arc<HeldCallRecord>> {
+    let own = state.held_call_for(spec);
+    let twin = |wanted| {
+        let mut all = twins.iter().filter_map(|&digest| {
+            state.held_call_for(&CallSpec {
+                digest,
+                ..spec.clone()
+            })
+        });
+        all.find(|it| it.state == wanted)
+    };
+    match own.map(|it| it.state) {
+        None | Some(CallState::Pending) => twin(CallState::Approved).or(own),
+        Some(CallState::Claimed | CallState::Declined) => twin(CallState::Approved)
+            .or_else(|| twin(CallState::Pending))
+            .or(own),
+        Some(_) => own,
+    }
+}
+
+/// Adds what a pending call repeats. That scans the run's calls, so lists leave it out.
+fn with_earlier(state: &State, call: &HeldCallRecord, message: api::HeldCall) -> api::HeldCall {
+    let earlier = (call.state == CallState::Pending).then(|| state.earlier_attempt(call));
+    let earlier = earlier
+        .flatten()
+        .map(|(earlier, headers)| api::EarlierAttempt {
+            number: earlier.number.0,
+            differing_headers: headers.into_iter().cloned().collect(),
+            api_status: status_message(earlier).api_status,
+            state: status_message(earlier).state,
+        });
+    api::HeldCall { earlier, ..message }
+}
+
 /// The call in a request. The gateway has verified its token.
-fn read_spec(message: &api::HoldCallRequest) -> Result<CallSpec, Status> {
+fn read_spec(message: &api::HoldCallRequest, keeps_headers: bool) -> Result<CallSpec, Status> {
     let token =
         UnverifiedToken::parse(&message.token).map_err(|why| parse::invalid("token", why))?;
     let token = token.claims();
@@ -229,9 +297,19 @@ fn read_spec(message: &api::HoldCallRequest) -> Result<CallSpec, Status> {
     {
         return Err(parse::invalid(
             "preview",
-            "expected at most 16 KiB, and no control characters but line feeds",
+            "expected at most 960 KiB, and no control characters but line feeds",
         ));
     }
+    let is_name = |it: &String| it.len() <= 64 && it.bytes().all(|it| it.is_ascii_graphic());
+    let hashes = message
+        .header_hashes
+        .clone()
+        .into_iter()
+        .filter(|it| is_name(&it.0));
+    let headers = (message.content_hash.filter(|_| keeps_headers)).map(|rest| CallHeaders {
+        rest,
+        hashes: hashes.collect(),
+    });
     Ok(CallSpec {
         subject: token.sub.clone(),
         actors: token.act.clone(),
@@ -243,6 +321,7 @@ fn read_spec(message: &api::HoldCallRequest) -> Result<CallSpec, Status> {
         summary: message.summary.clone(),
         effect: message.effect.clone(),
         supersedes: message.supersedes,
+        headers,
     })
 }
 
@@ -264,6 +343,7 @@ fn status_message(call: &HeldCallRecord) -> api::HeldCall {
             .map(Actor::to_string)
             .unwrap_or_default(),
         reason: call.reason.clone(),
+        api_status: (call.status != 0).then_some(call.status.into()),
         ..api::HeldCall::default()
     }
 }

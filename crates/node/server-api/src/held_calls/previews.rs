@@ -3,28 +3,51 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use chancery_authority::{CallState, State};
+use chancery_authority::{CallState, MAX_HELD_CALLS, State};
 use chancery_consensus::{Consensus, PeerContext, PeerHandler};
 use chancery_credential::Revision;
-use chancery_wire::peer;
+use chancery_wire::{api::PreviewState, peer};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tonic::Status;
 
 /// Longest preview, in bytes.
-pub(super) const MAX_PREVIEW_BYTES: usize = 16 << 10;
-/// Beyond this many, the oldest preview is dropped.
-const MAX_PREVIEWS: usize = 4_096;
+pub(super) const MAX_PREVIEW_BYTES: usize = 960 << 10;
+/// Beyond this total, the longest preview is dropped. Each call that a cluster can hold has 8 KiB.
+const MAX_TOTAL_BYTES: usize = MAX_HELD_CALLS * (8 << 10);
+/// Gateways before 0.11.0 cut a preview at this length, and send no state.
+const RELEASED_CUT_BYTES: usize = (16 << 10) - 64;
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// A request as text for an approver.
+#[derive(Clone)]
+pub(super) struct Preview {
+    pub(super) state: PreviewState,
+    pub(super) text: String,
+}
+
+impl Preview {
+    pub(super) fn new(state: PreviewState, text: String) -> Self {
+        let state = match state {
+            PreviewState::Unspecified if text.len() >= RELEASED_CUT_BYTES => PreviewState::Cut,
+            PreviewState::Unspecified if text.contains(char::REPLACEMENT_CHARACTER) => {
+                PreviewState::Unreadable
+            }
+            PreviewState::Unspecified => PreviewState::Whole,
+            known => known,
+        };
+        Self { state, text }
+    }
+}
 
 /// The previews that this node has received, by the numbers of their calls.
 #[derive(Default)]
-pub struct Previews(Mutex<BTreeMap<Revision, String>>);
+pub struct Previews(Mutex<BTreeMap<Revision, Preview>>);
 
 impl Previews {
     /// Keeps a preview, and drops those of calls that are no longer pending. The first one stays, so an
     /// agent cannot change what an approver is reading.
-    pub(super) fn keep(&self, consensus: &Consensus, number: Revision, preview: String) {
+    pub(super) fn keep(&self, consensus: &Consensus, number: Revision, preview: Preview) {
         let mut all = self.0.lock();
         if all.contains_key(&number) {
             return;
@@ -36,13 +59,15 @@ impl Previews {
                 .is_some_and(|it| it.state == CallState::Pending)
         };
         consensus.read_state(|state| all.retain(|number, _| is_pending(state, *number)));
-        if all.len() > MAX_PREVIEWS {
-            all.pop_first();
+        while all.values().map(|it| it.text.len()).sum::<usize>() > MAX_TOTAL_BYTES
+            && let Some((&longest, _)) = all.iter().max_by_key(|it| it.1.text.len())
+        {
+            all.remove(&longest);
         }
     }
 
     /// Finds a preview at this node or at any peer.
-    pub(super) async fn find(&self, consensus: &Consensus, number: Revision) -> Option<String> {
+    pub(super) async fn find(&self, consensus: &Consensus, number: Revision) -> Option<Preview> {
         if let Some(preview) = self.0.lock().get(&number) {
             return Some(preview.clone());
         }
@@ -64,8 +89,12 @@ impl Previews {
             .map(|peer| consensus.send(peer, request, PEER_TIMEOUT))
             .collect();
         while let Some(answer) = answers.next().await {
-            if let Some(preview) = answer.ok().and_then(|it| it.preview) {
-                return Some(preview);
+            if let Ok(peer::FindPreviewResponse {
+                preview: Some(text),
+                state,
+            }) = answer
+            {
+                return Some(Preview::new(state.try_into().unwrap_or_default(), text));
             }
         }
         None
@@ -80,6 +109,9 @@ impl PeerHandler<peer::FindPreviewRequest> for Previews {
         request: peer::FindPreviewRequest,
     ) -> Result<peer::FindPreviewResponse, Status> {
         let preview = self.0.lock().get(&Revision(request.number)).cloned();
-        Ok(peer::FindPreviewResponse { preview })
+        Ok(peer::FindPreviewResponse {
+            state: preview.as_ref().map_or(0, |it| it.state.into()),
+            preview: preview.map(|it| it.text),
+        })
     }
 }

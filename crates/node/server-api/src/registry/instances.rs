@@ -270,6 +270,30 @@ impl InstanceService for Instances {
             .map(Response::new)
     }
 
+    async fn expose_key(
+        &self,
+        request: Request<api::ExposeKeyRequest>,
+    ) -> Result<Response<api::ExposeKeyResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let (actor, key) = (
+            caller.actor()?,
+            parse::field("key_thumbprint", &message.key_thumbprint)?,
+        );
+        let find = |state: &State| {
+            let instance = instance_of_key(state, &key)?;
+            Some((
+                instance.number,
+                state.is_exposed_to(&instance, &actor, caller.evidence.key()),
+            ))
+        };
+        if let Some((number, false)) = self.replica.find_in_state(find).await?.0 {
+            self.replica
+                .command(&caller, None, Command::ExposeKey(number))
+                .await?;
+        }
+        Ok(Response::new(api::ExposeKeyResponse {}))
+    }
+
     async fn end(
         &self,
         request: Request<api::EndInstanceRequest>,

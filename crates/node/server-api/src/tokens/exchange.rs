@@ -75,6 +75,10 @@ impl Tokens {
             let (platform, shown) = shown.await?;
             let id_jag = id_jag_for(&self.0.replica, requester.agent, token)?;
             let (id, grant_set) = person(&platform, &shown, requester.agent)?;
+            let id = self
+                .0
+                .provider_tokens
+                .exchanged_name(&platform, &shown, id)?;
             let former = id_jag.as_ref().map(IdJag::former);
             let wanted = wanted(former.unwrap_or_default())?;
             id_jag.map_or(Ok(()), |id_jag| id_jag.check(&wanted))?;

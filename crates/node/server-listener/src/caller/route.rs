@@ -156,12 +156,12 @@ pub const METRICS_PATH: &str = "/metrics";
 
 use Operation::{
     AnswerCalls, Approve, BackUp, BeginRun, Certify, CertifyIssuingCas, ChangeSettings,
-    CheckTokens, ConfirmPerson, EndInstance, Enrol, FindSignIns, HoldCalls, Introduce,
+    CheckTokens, ConfirmPerson, EndInstance, Enrol, ExposeKey, FindSignIns, HoldCalls, Introduce,
     LeaseBudgets, ListConnections, ManageBudgets, ManageGateways, ManageNodes, ManageTrustDomains,
     Mint, Probe, RaiseVersion, ReadHistory, ReadMetrics, ReadOwnCalls, ReadOwnRuns, ReadPrincipals,
-    ReadRegistry, RegisterAgents, RegisterOperators, RegisterServices, Resume, RevokeKeys,
-    RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut, SlowAgents, StartRun, Suspend,
-    UpdateAccounts, UseOauth, WatchConnections,
+    ReadRegistry, RegisterAgents, RegisterOperators, RegisterServices, ReleaseNames, Resume,
+    RevokeKeys, RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut, SlowAgents, StartRun,
+    Suspend, UpdateAccounts, UseOauth, WatchConnections,
 };
 use Shape::{Batches, Connections, Form, Http, HttpPages, Pages, Policy, Streaming, Unary, Urgent};
 
@@ -499,6 +499,11 @@ pub const ROUTES: &[Route] = &[
         Unary,
     ),
     route(
+        "/chancery.v1.InstanceService/ExposeKey",
+        &[ExposeKey],
+        Unary,
+    ),
+    route(
         "/chancery.v1.InstanceService/List",
         &[ReadRegistry, ReadOwnRuns],
         Pages,
@@ -527,6 +532,11 @@ pub const ROUTES: &[Route] = &[
     route(
         "/chancery.v1.PlatformService/Put",
         &[RegisterAgents, RegisterOperators],
+        Unary,
+    ),
+    route(
+        "/chancery.v1.PlatformService/ReleaseNames",
+        &[ReleaseNames],
         Unary,
     ),
     route(

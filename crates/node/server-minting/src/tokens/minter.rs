@@ -301,7 +301,35 @@ impl<C: Clock + Clone> Minter<C> {
         Ok(minted)
     }
 
+    /// Rules that only narrow a grant with `approval=required` inherit that option.
     fn authorise_and_sign(
+        &self,
+        serving: &Serving,
+        requester: Requester<'_>,
+        wanted: &TokenRequest,
+        delegator: Option<Delegator<'_>>,
+    ) -> Result<Signed, MintError> {
+        let may_inherit = || {
+            wanted
+                .narrowed
+                .tool_calls
+                .iter()
+                .any(|it| !it.needs_approval())
+                && self.directory.connection(&wanted.audience).is_some()
+        };
+        match self.sign_as_requested(serving, requester, wanted, delegator) {
+            Err(MintError::Refused(_) | MintError::NotDelegated(_)) if may_inherit() => {
+                let mut wanted = wanted.clone();
+                for rule in &mut wanted.narrowed.tool_calls {
+                    *rule = rule.clone().with_approval(true);
+                }
+                self.sign_as_requested(serving, requester, &wanted, delegator)
+            }
+            signed => signed,
+        }
+    }
+
+    fn sign_as_requested(
         &self,
         serving: &Serving,
         requester: Requester<'_>,

@@ -90,7 +90,9 @@ fn opened_by(command: &Command) -> Option<Way> {
         EnrolByPlatform(_) => Some(ProviderToken),
         PutPlatform(_) => Some(Template),
         OfferIssuingCa { .. } | CertifyIssuingCas(_) => Some(Certificate),
-        PutGrantSet { .. } | LogIn(_) | ConfirmPeople(_) => Some(ForPerson),
+        PutGrantSet { .. } | LogIn(_) | ConfirmPeople(_) | NotePeople(_) | ReleaseNames { .. } => {
+            Some(ForPerson)
+        }
         // These give no agent a credential.
         AddOperator(_)
         | AddOwner { .. }
@@ -104,6 +106,8 @@ fn opened_by(command: &Command) -> Option<Way> {
         | CompareState { .. }
         | Decline(_)
         | EndInstance(_)
+        | ExposeKey(_)
+        | ReportCall { .. }
         | ExpireInstances
         | ExpireIssuer(_)
         | ExpireRegistrations

@@ -17,6 +17,7 @@ struct Call {
     spec: CallSpec,
     /// The approval, until it is withdrawn or voided.
     approval: Option<CallAnswer>,
+    approver: Option<Actor>,
     /// Whether no answer may approve it any more.
     is_closed: bool,
     /// The gateway attempt that may have sent it.
@@ -87,6 +88,7 @@ impl Calls {
                 let call = Call {
                     spec: (**spec).clone(),
                     approval: None,
+                    approver: None,
                     is_closed: false,
                     holder: None,
                 };
@@ -105,7 +107,7 @@ impl Calls {
                         is_open && call.may_approve(&before.state, runs, sender),
                         || format!("L9: {sender} may not approve call {number}"),
                     )?;
-                    call.approval = Some(*answer);
+                    (call.approval, call.approver) = (Some(*answer), Some(sender.clone()));
                 }
             }
             Command::ClaimCall {
@@ -119,6 +121,13 @@ impl Calls {
                     format!("L9: call {number} is claimed without an unused approval")
                 })?;
                 call.holder = (!release).then_some(*holder);
+            }
+            // A call that the API has answered is never sent again on the same approval.
+            Command::ReportCall { number, .. } => self.0.get_mut(number).unwrap().close(),
+            Command::RemoveOperator(name) => {
+                let removed = Some(Actor::Operator(name.clone()));
+                let approved = self.0.values_mut().filter(|it| it.approver == removed);
+                approved.for_each(Call::close);
             }
             Command::Suspend(subject) | Command::RevokeTokens(subject) => {
                 let named = self.0.values_mut().filter(|it| it.names(subject));

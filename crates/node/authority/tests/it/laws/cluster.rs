@@ -104,8 +104,8 @@ impl Cluster {
     }
 
     /// Like [`Self::new`], with people who may run the agents `a` and `b`.
-    pub fn with_people(two_person_approval: bool) -> Self {
-        let mut cluster = Self::new(chancery_authority::CLUSTER_VERSION, two_person_approval);
+    pub fn with_people(version: u32, two_person_approval: bool) -> Self {
+        let mut cluster = Self::new(version, two_person_approval);
         let put = Request::by("anna", Command::PutPlatform(staff(&["a", "b"])));
         if let Answer::Pending(number) = cluster.send(&put).unwrap() {
             cluster

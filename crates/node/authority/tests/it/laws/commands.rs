@@ -133,8 +133,16 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::RaiseFinding(_)
         | Command::CloseFinding { .. }
         | Command::SlowAgent { .. }
-// `run_steps` draws these.
-| Command::LogIn(_) | Command::ConfirmPeople(_) | Command::HoldCall(_) | Command::AnswerCall { .. } | Command::ClaimCall { .. } => false,
+        // `run_steps` draws these.
+        | Command::LogIn(_)
+        | Command::ConfirmPeople(_)
+        | Command::NotePeople(_)
+        | Command::ReleaseNames { .. }
+        | Command::ExposeKey(_)
+        | Command::HoldCall(_)
+        | Command::AnswerCall { .. }
+        | Command::ClaimCall { .. }
+        | Command::ReportCall { .. } => false,
     }
 }
 

@@ -10,6 +10,7 @@ use chancery_credential::{GrantSetName, InstanceNumber, Revision, SecretHash, Sp
 
 use super::{
     access::{AUDIENCES, Holder, Path, paths, reaches, standing},
+    accounts::Accounts,
     approvals::{check_one_operator, check_removals},
     calls::Calls,
     cluster::{Cluster, Request},
@@ -38,6 +39,7 @@ pub struct Model {
     instances: BTreeMap<Subject, SpiffeId>,
     tokens: Vec<Token>,
     limits: Limits,
+    accounts: Accounts,
     runs: Runs,
     calls: Calls,
     restorer: Option<Actor>,
@@ -69,6 +71,8 @@ impl Model {
         after: &Cluster,
     ) -> Verdict {
         check_removals(before, request, outcome, after)?;
+        let broken = self.accounts.check(before, request, outcome, after);
+        require(broken.is_empty(), || broken.join(", "))?;
         if outcome.as_ref().map_or(true, |it| it.pending().is_some()) {
             return Ok(());
         }

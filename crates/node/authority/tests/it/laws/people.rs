@@ -90,7 +90,7 @@ impl Runs {
             Command::EndInstance(number) => (state.instance(*number))
                 .and_then(|it| self.enrolled.get(&it.key))
                 .is_some_and(|it| it.starter == Actor::Person(id.clone())),
-            Command::AnswerCall { .. } | Command::SignOut => true,
+            Command::AnswerCall { .. } | Command::SignOut | Command::ExposeKey(_) => true,
             _ => false,
         };
         is_own && !state.is_suspended(&Subject::Agent(id.clone()))

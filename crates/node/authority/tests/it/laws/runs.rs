@@ -1,7 +1,7 @@
 //! Generates steps in which people and operators run agents, and calls wait for approval.
 
-use chancery_authority::{Actor, CallAnswer, CallSpec, Command, Evidence, Person};
-use chancery_credential::{Revision, SecretHash, Subject};
+use chancery_authority::{Actor, CallAnswer, CallSpec, Command, Evidence, Person, Row};
+use chancery_credential::{InstanceNumber, Revision, SecretHash, Subject};
 
 use super::{
     cluster::Request,
@@ -9,11 +9,13 @@ use super::{
 };
 use crate::support::{
     agent_id, key,
-    people::{call, claim, log_in, person, person_id, reply, staff, start},
+    people::{call, claim, log_in, naming, person, person_id, reply, staff, start},
     principal,
 };
 
 const PEOPLE: [&str; 2] = ["ann", "bea"];
+/// The names that the provider gives people. An account's first name is its `sub`.
+const NAMES: [&str; 3] = ["ann", "bea", "smith"];
 const STARTERS: [&str; 5] = ["person:ann", "person:ann", "person:bea", "rita", "eve"];
 const APPROVERS: [&str; 9] = [
     "person:ann",
@@ -31,25 +33,45 @@ impl Generator<'_> {
     pub fn run_steps(&mut self) -> Vec<Step> {
         let state = &self.cluster.state;
         let send = |name: &str, command| Some(Step::Send(Request::by(name, command)));
-        let step = match self.below(42) {
+        let step = match self.below(48) {
             0..6 => return self.start_run(),
             6..8 => self.confirmation().and_then(|it| send("node:1", it)),
-            8 => (self.pick_among(state.instances()))
-                .and_then(|it| send(self.pick(&STARTERS), Command::EndInstance(it.number))),
+            8 | 42 => (self.pick_among(state.instances()))
+                .map(|it| self.by_one_of(&STARTERS, Command::EndInstance(it.number))),
             9..14 => (self.call()).and_then(|it| send("service:g", Command::HoldCall(it.into()))),
-            14..21 => self.held_call().and_then(|number| {
+            14..21 => self.held_call().map(|number| {
                 let answers = [CallAnswer::Once, CallAnswer::For(60_000), CallAnswer::No];
                 let answer = answers[self.pick(&[0, 0, 0, 0, 1, 2])];
-                send(self.pick(&APPROVERS), reply(number, answer))
+                self.by_one_of(&APPROVERS, reply(number, answer))
             }),
-            21..28 => self.held_call().and_then(|number| {
+            43 => {
+                let account = self.pick(&PEOPLE);
+                self.log_in(account).map(Step::Send)
+            }
+            // Someone runs a saved instance without isolation.
+            44 => (self.pick_among(state.instances()))
+                .map(|it| self.by_one_of(&STARTERS, Command::ExposeKey(it.number))),
+            45 => naming(
+                state,
+                self.pick(&NAMES),
+                self.pick(&PEOPLE),
+                self.cluster.now_ms / 1_000,
+            )
+            .and_then(|it| send("node:1", Command::NotePeople(vec![it]))),
+            46 if self.one_in(2) => {
+                let people = self.pick::<&[&str]>(&[&[], &["ann"], &["smith"]]);
+                let people = people.iter().map(|it| person_id(it)).collect();
                 send(
-                    "service:g",
-                    claim(number, self.pick(&[1, 2]), self.one_in(3)),
+                    "anna",
+                    Command::ReleaseNames {
+                        platform: principal("staff"),
+                        people,
+                    },
                 )
-            }),
+            }
+            21..28 | 47 => return self.attempt(),
             28 | 29 => {
-                let subject = Subject::Agent(person_id(self.pick(&PEOPLE)));
+                let subject = Subject::Agent(person_id(self.pick(&NAMES)));
                 let commands = [Command::Suspend, Command::Resume, Command::Resume];
                 send("rob", self.pick(&commands)(subject))
             }
@@ -59,7 +81,7 @@ impl Generator<'_> {
             }
             31 => {
                 let command = self.pick(&self.cluster.samples).command;
-                send(self.pick(&STARTERS[..3]), command)
+                Some(self.by_one_of(&STARTERS[..3], command))
             }
             32 if self.one_in(2) => send("anna", Command::RemoveOperator(principal("eve"))),
             32 => Some(Step::BackUp),
@@ -73,34 +95,70 @@ impl Generator<'_> {
         step.into_iter().collect()
     }
 
-    /// What an ID token proves. It is sometimes old, or of another account with the same name.
-    fn id_token(&mut self, name: &str) -> Option<Person> {
-        let account = if self.one_in(8) { "other" } else { name };
+    /// A command of one of the named actors. A person sends it with any of their logins.
+    fn by_one_of(&mut self, names: &[&str], command: Command) -> Step {
+        let request = Request::by(self.pick(names), command);
+        let logins = self.cluster.state.rows().filter_map(|row| match row {
+            Row::Login(it) if request.actor == Actor::Person(it.person.id.clone()) => Some(it.key),
+            _ => None,
+        });
+        let login = self.pick_among(logins.collect::<Vec<_>>().into_iter());
+        Step::Send(Request {
+            evidence: login.map_or(request.evidence, Evidence::RegisteredKey),
+            ..request
+        })
+    }
+
+    /// What an ID token of an account proves. It is sometimes old, has another name, or is of another
+    /// account with the same name.
+    fn id_token(&mut self, account: &str) -> Option<Person> {
+        let (name, account) = match self.below(10) {
+            0 => (account, "other"),
+            1 | 2 => (self.pick(&NAMES), account),
+            _ => (account, account),
+        };
         let issued_at = self.cluster.now_ms / 1_000 - self.pick(&[0, 0, 0, 20, 700]);
         person(&self.cluster.state, name, account, issued_at)
+    }
+
+    /// A login with a new key.
+    fn log_in(&mut self, account: &str) -> Option<Request> {
+        let (person, name) = (self.id_token(account)?, format!("login {}", self.random));
+        let token = Evidence::PlatformToken(SecretHash::of_secret(&name));
+        Some(Request::of(
+            Actor::Platform(principal("staff")),
+            token,
+            log_in(person, &name),
+        ))
     }
 
     fn start_run(&mut self) -> Vec<Step> {
         let (starter, agent) = (self.pick(&STARTERS), self.pick(&["a", "a", "b"]));
         let secret = self.random.to_string();
         let hash = SecretHash::of_secret(&secret);
-        let (mut requests, mut person) = (Vec::new(), None);
-        if let Some(name) = starter.strip_prefix("person:") {
-            requests.extend(self.id_token(name).map(|it| {
-                let provider = Actor::Platform(principal("staff"));
-                Request::of(provider, Evidence::PlatformToken(hash), log_in(it, name))
-            }));
-            let name = if self.one_in(8) { "bea" } else { name };
-            person = self.id_token(name);
+        let account = starter.strip_prefix("person:");
+        let mut requests = Vec::from_iter(account.and_then(|it| self.log_in(it)));
+        let account = account.map(|it| if self.one_in(8) { "bea" } else { it });
+        let person = account.and_then(|it| self.id_token(it));
+        let mut request = Request::by(starter, start(agent, &secret, person, !self.one_in(5)));
+        if let Some(Command::LogIn(it)) = requests.first().map(|it| &it.command) {
+            request.actor = Actor::Person(it.person.id.clone());
+            request.evidence = Evidence::RegisteredKey(it.key);
         }
-        let command = start(agent, &secret, person, !self.one_in(5));
-        requests.push(Request::by(starter, command));
+        // The run's program uses a secret, and can read its operator's key.
+        let has_secret = account.is_none() && self.one_in(2);
+        if let Command::AddEnrolment(spec) = &mut request.command {
+            spec.run.take_if(|_| has_secret);
+        }
+        requests.push(request);
         let enrol = Command::Enrol {
             key: key(&secret),
             description: "".into(),
         };
         let actor = Actor::Agent(agent_id(agent));
         requests.push(Request::of(actor, Evidence::EnrolmentSecret(hash), enrol));
+        let number = InstanceNumber(self.cluster.state.revision().0 + requests.len() as u64);
+        requests.extend(has_secret.then(|| Request::by(starter, Command::ExposeKey(number))));
         requests.into_iter().map(Step::Send).collect()
     }
 
@@ -118,6 +176,31 @@ impl Generator<'_> {
             supersedes: self.one_in(4),
             ..call(state, &instance.agent, Some(instance.number), digest)
         })
+    }
+
+    /// A gateway claims a call, usually an approved one. It then returns the claim, reports the API's
+    /// answer, or crashes.
+    fn attempt(&mut self) -> Vec<Step> {
+        let calls = self.cluster.state.held_calls_after(Revision(0));
+        let approved = calls
+            .filter(|it| it.answered_by.is_some())
+            .map(|it| it.number);
+        let approved = self.pick_among(approved).filter(|_| !self.one_in(4));
+        let Some(number) = approved.or_else(|| self.held_call()) else {
+            return Vec::new();
+        };
+        let (holder, status) = (self.pick(&[1, 2]), self.pick(&[200, 405]));
+        let report = Command::ReportCall {
+            number,
+            holder,
+            status,
+        };
+        let then = self.pick(&[Some(claim(number, holder, true)), Some(report), None]);
+        let commands = [claim(number, holder, self.one_in(4))]
+            .into_iter()
+            .chain(then);
+        let requests = commands.map(|it| Request::by("service:g", it));
+        requests.map(Step::Send).collect()
     }
 
     /// One of the latest held calls.

@@ -1,8 +1,9 @@
 //! People who log in and run agents, and the calls of their runs.
 
 use chancery_authority::{
-    Actor, Answer, CallAnswer, CallSpec, Command, EnrolmentSpec, Event, Evidence, LogIn, People,
-    Person, PlatformKeys, PlatformRule, PlatformSpec, Rejection, RunStart, State,
+    Actor, Answer, CallAnswer, CallSpec, Command, EnrolmentSpec, Event, Evidence, LogIn, Naming,
+    People, Person, PlatformClaim, PlatformKeys, PlatformRule, PlatformSpec, Rejection, RunStart,
+    State,
 };
 use chancery_credential::{InstanceNumber, Revision, SecretHash, SpiffeId};
 
@@ -39,11 +40,25 @@ pub fn person_id(name: &str) -> SpiffeId {
     agent_id(&format!("users/{name}"))
 }
 
+/// The claims of an ID token of `staff` with this name and `sub`.
+pub fn shown(name: &str, account: &str) -> Vec<PlatformClaim> {
+    claims(&[("groups", "developers"), ("name", name), ("sub", account)])
+}
+
+/// What such a token with this `iat` says about its account.
+pub fn naming(state: &State, name: &str, account: &str, iat: u64) -> Option<Naming> {
+    let spec = &state.platform(&principal("staff"))?.spec;
+    let naming = state.naming(spec, &shown(name, account))?;
+    Some(Naming {
+        confirmed_at: iat,
+        ..naming
+    })
+}
+
 /// What a node finds in an ID token of `staff` with this name, `sub` and `iat`.
 pub fn person(state: &State, name: &str, account: &str, iat: u64) -> Option<Person> {
-    let shown = claims(&[("groups", "developers"), ("name", name), ("sub", account)]);
     let platform = state.platform(&principal("staff"))?;
-    state.person_in(platform, &shown, iat).ok()
+    state.person_in(platform, &shown(name, account), iat).ok()
 }
 
 /// A person whom no identity provider knows.
@@ -98,6 +113,7 @@ pub fn call(state: &State, agent: &SpiffeId, run: Option<InstanceNumber>, digest
         summary: "refunds.create".to_owned(),
         effect: String::new(),
         supersedes: false,
+        headers: None,
     }
 }
 
@@ -117,8 +133,11 @@ impl World {
     /// A cluster with the gateway `g`, the connection `pay`, and the agents `a` and `b`. Ann and Bea
     /// have logged in, and may run `a`.
     pub fn with_people() -> Self {
+        Self::with_people_at(chancery_authority::CLUSTER_VERSION)
+    }
+
+    pub fn with_people_at(version: u32) -> Self {
         let mut world = Self::with_owners_and_set();
-        let version = chancery_authority::RUNS_FOR_PEOPLE_SINCE;
         world.must("root", Command::RaiseVersion(version));
         world.must("root", Command::PutGateway(gateway::gateway_spec("g")));
         world.must("root", gateway::create("pay"));

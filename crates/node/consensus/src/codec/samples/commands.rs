@@ -15,7 +15,7 @@ use crate::codec::{
     gateway::samples::{connection, connection_name, gateway_spec},
     held_call::samples::call_spec,
     instance::samples::{address, enrolment_spec, secret},
-    person::samples::person,
+    person::samples::{naming, person},
     platform::samples::{platform_enrolment, platform_spec, sign_in},
     price::samples::price_list,
     trust_domain::samples::{renewal, trust_domain_spec},
@@ -305,6 +305,20 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
                 release,
             })
             .boxed(),
+        (revision(), any::<u64>(), any::<u16>())
+            .prop_map(|(number, holder, status)| Command::ReportCall {
+                number,
+                holder,
+                status,
+            })
+            .boxed(),
+        vec(naming(), 0..3).prop_map(Command::NotePeople).boxed(),
+        (principal_name(), vec(agent_id(), 0..3))
+            .prop_map(|(platform, people)| Command::ReleaseNames { platform, people })
+            .boxed(),
+        any::<u64>()
+            .prop_map(|it| Command::ExposeKey(InstanceNumber(it)))
+            .boxed(),
     ]
 }
 
@@ -401,5 +415,9 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::HoldCall(_) => 78,
         Command::AnswerCall { .. } => 79,
         Command::ClaimCall { .. } => 80,
+        Command::ReportCall { .. } => 81,
+        Command::NotePeople(_) => 82,
+        Command::ReleaseNames { .. } => 83,
+        Command::ExposeKey(_) => 84,
     }
 }

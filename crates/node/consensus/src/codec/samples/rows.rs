@@ -18,7 +18,7 @@ use crate::codec::{
     gateway::samples::{connection_record, gateway_spec},
     held_call::samples::held_call,
     instance::samples::{enrolment_record, instance_record},
-    person::samples::person,
+    person::samples::{person, person_record},
     platform::samples::{claims, platform_record, platform_token_record},
     price::samples::price_list,
     suspension::samples::{link_row, suspension_row},
@@ -341,6 +341,9 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
             .boxed(),
         held_call()
             .prop_map(|record| Row::HeldCall(Arc::new(record)))
+            .boxed(),
+        person_record()
+            .prop_map(|record| Row::Person(Arc::new(record)))
             .boxed(),
     ]);
     rows

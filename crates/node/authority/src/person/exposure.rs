@@ -1,0 +1,138 @@
+//! Which keys a run without isolation can read. Such a program could approve calls with them.
+//!
+//! A login that has existed at any moment of such a run is marked for good, because the instance is
+//! erased when it ends. An operator's key is permanent, so only the instance records it. Before cluster
+//! version 22, only the login that starts the run is marked.
+
+use std::sync::Arc;
+
+use chancery_credential::{InstanceNumber, KeyThumbprint, SecretHash};
+
+use super::{LoginRecord, account_of};
+use crate::command::event::Answer;
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::instance::InstanceRecord;
+use crate::state::State;
+use crate::state::row::{Row, RowKey};
+use crate::transition::{Transition, refuse};
+
+/// Maximum number of people and operators whose keys one instance can read.
+const MAX_EXPOSED: usize = 64;
+
+impl InstanceRecord {
+    /// The [owners](State::key_owner) of the keys that the instance's program can read.
+    pub(crate) fn exposed_owners(&self) -> impl Iterator<Item = SecretHash> {
+        let run = self.origin.as_ref().map(|it| &it.run);
+        let person = run.and_then(|it| it.person.as_ref().filter(|_| !it.is_isolated));
+        (person.map(|it| it.account).into_iter()).chain(self.exposes.iter().copied())
+    }
+}
+
+impl State {
+    /// Identifies whose key this is: the account of a person or of an operator who has signed in, or
+    /// else the operator's name.
+    pub(crate) fn key_owner(
+        &self,
+        actor: &Actor,
+        key: Option<&KeyThumbprint>,
+    ) -> Option<SecretHash> {
+        let Some(operator) = self.operator_of(actor) else {
+            return Some(self.login(key?)?.person.account);
+        };
+        let signed_in = operator.signed_in.as_deref();
+        let account = signed_in
+            .and_then(|it| account_of(&self.platform(&it.platform)?.spec.issuer, &it.claims));
+        account.or_else(|| Some(SecretHash::of_secret(operator.name.as_str())))
+    }
+
+    /// Whether an instance is already known to be able to read the actor's key.
+    #[must_use]
+    pub fn is_exposed_to(
+        &self,
+        instance: &InstanceRecord,
+        actor: &Actor,
+        key: Option<&KeyThumbprint>,
+    ) -> bool {
+        let owner = self.key_owner(actor, key);
+        let origin = instance.origin.as_deref();
+        origin.is_some_and(|it| !it.run.is_isolated && it.actor == *actor)
+            || instance.exposed_owners().any(|it| Some(it) == owner)
+    }
+
+    fn rows_of_owner(&self, owner: &SecretHash) -> impl Iterator<Item = &RowKey> + use<'_> {
+        self.tables.owner_rows.get(owner).into_iter().flatten()
+    }
+
+    pub(super) fn logins_of(
+        &self,
+        account: &SecretHash,
+    ) -> impl Iterator<Item = &Arc<LoginRecord>> + use<'_> {
+        self.rows_of_owner(account).filter_map(|row| match row {
+            RowKey::Login(key) => self.login(key),
+            _ => None,
+        })
+    }
+
+    /// Whether a run that still exists can read the account's logins.
+    pub(super) fn has_unisolated_run(&self, account: &SecretHash) -> bool {
+        self.has_person_accounts()
+            && self.rows_of_owner(account).any(
+                |row| matches!(row, RowKey::Instance(it) if self.current_instance(*it).is_some()),
+            )
+    }
+}
+
+impl Transition<'_> {
+    /// Records that an instance can read the actor's key. It may have ended since.
+    pub(crate) fn expose_key(&mut self, number: InstanceNumber) -> Result<Answer, Rejection> {
+        let owner = self.state.key_owner(self.actor, self.evidence.key());
+        match owner.zip(self.state.current_instance(number).cloned()) {
+            Some((_, instance)) if instance.exposes.len() >= MAX_EXPOSED => {
+                return refuse(Reason::ExposedKeysFull, number);
+            }
+            Some((owner, instance)) => self.expose(&instance, Some(owner)),
+            None => {}
+        }
+        Ok(Answer::Nothing)
+    }
+
+    /// Marks the keys of whoever has started an instance without isolation.
+    pub(crate) fn expose_starter(&mut self, number: InstanceNumber) {
+        let instance = self.state.current_instance(number).cloned();
+        if let Some(instance) = instance.filter(|_| self.state.has_person_accounts())
+            && let Some(origin) = instance.origin.as_ref().filter(|it| !it.run.is_isolated)
+        {
+            self.expose(&instance, self.state.key_owner(&origin.actor, None));
+        }
+    }
+
+    /// Marks the logins of the runs that an earlier cluster version has stored.
+    pub(crate) fn expose_existing_logins(&mut self) {
+        let rows = self.state.tables.actor_rows.values().flatten();
+        for row in rows.cloned().collect::<Vec<_>>() {
+            if let RowKey::Instance(number) = row {
+                self.expose_starter(number);
+            }
+        }
+    }
+
+    /// Adds an owner to an instance, and marks every login that the instance can read.
+    fn expose(&mut self, instance: &InstanceRecord, owner: Option<SecretHash>) {
+        let mut instance = instance.clone();
+        if let Some(owner) = owner.filter(|new| instance.exposed_owners().all(|it| it != *new)) {
+            instance.exposes = [&*instance.exposes, &[owner]].concat().into();
+            self.keys_changed(&[instance.key]);
+            self.put(Row::Instance(Arc::new(instance.clone())));
+        }
+        let owners = instance.exposed_owners();
+        let logins = owners.flat_map(|it| self.state.logins_of(&it));
+        let logins = logins.filter(|it| !it.is_exposed).cloned();
+        for login in logins.collect::<Vec<_>>() {
+            self.put_login(LoginRecord {
+                is_exposed: true,
+                ..LoginRecord::clone(&login)
+            });
+        }
+    }
+}

@@ -1,0 +1,373 @@
+//! Binds people's names to their accounts. Available from cluster version 22.
+//!
+//! Suspensions, budgets, runs and records refer to a person by name, but an identity provider can
+//! change a name or give it to someone else. So an account keeps the first name that a rule's pattern
+//! gave it, and no other account gets that name until an admin releases it.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use chancery_credential::{KeyThumbprint, PrincipalName, SecretHash, SpiffeId, Subject};
+
+use super::{MAX_CONFIRMED_AT_ONCE, Person, account_of};
+use crate::command::event::Answer;
+use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
+use crate::identity_provider::PlatformSpec;
+use crate::identity_provider::rule::PlatformClaim;
+use crate::state::State;
+use crate::state::encoding::Canonical;
+use crate::state::row::{Row, RowKey};
+use crate::transition::{Transition, refuse};
+
+/// The first cluster version that binds names to accounts, and tracks which runs can read a key.
+pub const PERSON_ACCOUNTS_SINCE: u32 = 22;
+/// Maximum number of accounts. Token exchanges add only half as many, so they cannot block logins.
+const MAX_ACCOUNTS: usize = 200_000;
+/// Maximum number of names that one command lists.
+const MAX_RELEASED_AT_ONCE: usize = 64;
+
+/// A person's account at an identity provider.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PersonRecord {
+    /// The primary key: the hash of the issuer and the subject.
+    pub account: SecretHash,
+    /// Its names. Of several with the same pattern, the first is in use.
+    pub names: Vec<PersonName>,
+    /// When the person last logged in, in seconds since the Unix epoch.
+    pub logged_in_at: u64,
+    /// The newest [`Person::confirmed_at`] of the account.
+    pub confirmed_at: u64,
+    /// The latest login keys. A refreshed ID token may repeat its nonce, and must not register one again.
+    pub keys: Vec<KeyThumbprint>,
+}
+
+/// A name of an account.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PersonName {
+    /// The name in tokens, budgets and records.
+    pub id: SpiffeId,
+    /// The hash of the pattern that gave it.
+    pub pattern: SecretHash,
+    /// What the pattern gives the account now. It differs from `id` after a rename.
+    pub latest: SpiffeId,
+}
+
+/// What a validated token says about its account.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Naming {
+    /// See [`PersonRecord::account`].
+    pub account: SecretHash,
+    /// See [`PersonName::pattern`].
+    pub pattern: SecretHash,
+    /// The name that the pattern gives the token.
+    pub name: SpiffeId,
+    /// See [`Person::confirmed_at`]. 0 if only the name is to be stored.
+    pub confirmed_at: u64,
+}
+
+impl PersonRecord {
+    fn name_by(&self, pattern: &SecretHash) -> Option<&SpiffeId> {
+        let name = self.names.iter().find(|it| it.pattern == *pattern);
+        name.map(|it| &it.id)
+    }
+
+    /// The names that the provider has replaced.
+    pub(crate) fn renames(&self) -> impl Iterator<Item = &PersonName> {
+        self.names.iter().filter(|it| it.latest != it.id)
+    }
+
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            account,
+            names,
+            logged_in_at,
+            confirmed_at,
+            keys,
+        } = self;
+        out.fixed(account.as_bytes());
+        out.list(names, |out, name| {
+            out.text(name.id.as_str());
+            out.fixed(name.pattern.as_bytes());
+            out.text(name.latest.as_str());
+        });
+        out.u64(*logged_in_at);
+        out.u64(*confirmed_at);
+        out.list(keys, |out, key| out.fixed(key.as_bytes()));
+    }
+}
+
+impl State {
+    pub(crate) fn has_person_accounts(&self) -> bool {
+        self.version() >= PERSON_ACCOUNTS_SINCE
+    }
+
+    /// The record of an account.
+    #[must_use]
+    pub fn person_record(&self, account: &SecretHash) -> Option<&Arc<PersonRecord>> {
+        self.tables.people.get(account)
+    }
+
+    /// What a token with these claims says. `None` if it has no subject or names no person, and before
+    /// cluster version 22.
+    #[must_use]
+    pub fn naming(&self, spec: &PlatformSpec, claims: &[PlatformClaim]) -> Option<Naming> {
+        let (rule, _) = (spec.people_rule_for(claims)).filter(|_| self.has_person_accounts())?;
+        Some(Naming {
+            account: account_of(&spec.issuer, claims)?,
+            pattern: SecretHash::of_secret(&rule.agent),
+            name: rule.agent_of(claims).ok()?,
+            confirmed_at: 0,
+        })
+    }
+
+    /// The same for a person that a node has derived from a token.
+    fn naming_of(&self, person: &Person) -> Option<Naming> {
+        let spec = &self.platform(&person.platform)?.spec;
+        let mut rules = spec.rules.iter().filter(|it| it.people.is_some());
+        let own = rules.clone().zip(spec.people_rules());
+        let mut own = own.filter_map(|(rule, (hash, _))| (hash == person.rule).then_some(rule));
+        // An old row's rule may have changed since.
+        let rule = (own.next()).or_else(|| rules.find(|it| it.may_name(&person.id)))?;
+        Some(Naming {
+            account: person.account,
+            pattern: SecretHash::of_secret(&rule.agent),
+            name: person.id.clone(),
+            confirmed_at: person.confirmed_at,
+        })
+    }
+
+    /// The name under which a token's account acts.
+    ///
+    /// # Errors
+    /// The account has no name yet, and the token's name belongs to another.
+    pub fn kept_name(&self, naming: &Naming) -> Result<SpiffeId, Rejection> {
+        let record = self.person_record(&naming.account);
+        match record.and_then(|it| it.name_by(&naming.pattern)) {
+            Some(id) => Ok(id.clone()),
+            None if self.is_taken(&naming.name, &naming.account) => {
+                refuse(Reason::PersonNameTaken, &naming.name)
+            }
+            None => Ok(naming.name.clone()),
+        }
+    }
+
+    fn is_taken(&self, name: &SpiffeId, account: &SecretHash) -> bool {
+        (self.tables.name_accounts.get(name)).is_some_and(|holder| holder != account)
+    }
+
+    /// An account's names, and the new names that its provider has given it, unless those are another's.
+    fn names_of(&self, account: &SecretHash) -> impl Iterator<Item = &SpiffeId> + use<'_> {
+        let record = self.person_record(account);
+        record.into_iter().flat_map(|record| {
+            let new = record.renames().map(|it| &it.latest);
+            let new = new.filter(|it| !self.is_taken(it, &record.account));
+            let all = record.names.iter().map(|it| &it.id).chain(new);
+            all.filter(|it| self.agent(it).is_none())
+        })
+    }
+
+    /// The other names of whoever has this one. They are suspended and resumed together.
+    pub(crate) fn other_names(&self, name: &SpiffeId) -> BTreeSet<&SpiffeId> {
+        let holder = self.tables.name_accounts.get(name);
+        let renamed = (self.tables.renamed_accounts.get(name)).filter(|_| holder.is_none());
+        let accounts = holder.into_iter().chain(renamed.into_iter().flatten());
+        let names = accounts.flat_map(|it| self.names_of(it));
+        (names.filter(|it| *it != name && self.agent(name).is_none())).collect()
+    }
+
+    /// Each new name that a provider has given a person, with the name that the person keeps.
+    pub fn renamed_people(&self) -> impl Iterator<Item = (&SpiffeId, &SpiffeId)> {
+        let renamed = self.tables.renamed_accounts.iter();
+        let renamed = renamed.filter(|(new, _)| !self.tables.name_accounts.contains_key(*new));
+        renamed.filter_map(|(new, accounts)| {
+            let mut renames = self.person_record(accounts.first()?)?.renames();
+            Some((new, &renames.find(|it| it.latest == *new)?.id))
+        })
+    }
+
+    /// A suspension of `name`, or of any name of the account.
+    pub(crate) fn suspension_of(&self, account: &SecretHash, name: &SpiffeId) -> Option<Subject> {
+        let names = self.names_of(account).chain([name]);
+        let mut subjects = names.map(|it| Subject::Agent(it.clone()));
+        subjects.find(|it| self.is_suspended(it))
+    }
+
+    /// Checks that a person that a node has derived from a token has, or can get, their name.
+    pub(super) fn check_name(&self, person: &Person) -> Result<(), Rejection> {
+        if let Some(subject) = self.suspension_of(&person.account, &person.id) {
+            return refuse(Reason::ActorSuspended, subject);
+        }
+        let changed = || Rejection::new(Reason::PlatformChanged, &person.platform);
+        let naming = self.naming_of(person).ok_or_else(changed)?;
+        if self.kept_name(&naming)? != person.id {
+            return Err(changed());
+        }
+        match self.with_name(&naming, MAX_ACCOUNTS) {
+            Some(_) => Ok(()),
+            None => refuse(Reason::PeopleFull, MAX_ACCOUNTS),
+        }
+    }
+
+    /// The account's record, with the token's time and, if its pattern has given none, with its name.
+    /// `None` if the name is taken, or if the account is new and there are `limit` others.
+    fn with_name(&self, naming: &Naming, limit: usize) -> Option<PersonRecord> {
+        let mut record = match self.person_record(&naming.account) {
+            Some(known) => PersonRecord::clone(known),
+            None if self.tables.people.len() >= limit => return None,
+            None => PersonRecord {
+                account: naming.account,
+                names: Vec::new(),
+                logged_in_at: 0,
+                confirmed_at: 0,
+                keys: Vec::new(),
+            },
+        };
+        if record.name_by(&naming.pattern).is_none() {
+            record.names.push(name_in(naming));
+            self.kept_name(naming).ok()?;
+        }
+        record.confirmed_at = record.confirmed_at.max(naming.confirmed_at);
+        Some(record)
+    }
+
+    /// The account's record after [`Command::NotePeople`](crate::Command::NotePeople), if that changes it.
+    #[must_use]
+    pub fn noted(&self, naming: &Naming) -> Option<PersonRecord> {
+        // The suspension of another account may rest on this name.
+        let mut renamed = self
+            .tables
+            .renamed_accounts
+            .get(&naming.name)
+            .into_iter()
+            .flatten();
+        let is_suspended = self.is_suspended(&Subject::Agent(naming.name.clone()));
+        if is_suspended && renamed.any(|it| *it != naming.account) {
+            return None;
+        }
+        let mut record = self.with_name(naming, MAX_ACCOUNTS / 2)?;
+        let name = (record.names.iter_mut()).find(|it| it.pattern == naming.pattern)?;
+        // A suspension may rest on the previous new name.
+        if self.suspension_of(&naming.account, &name.id).is_none() {
+            name.latest = naming.name.clone();
+        }
+        let known = self.person_record(&naming.account);
+        known.is_none_or(|it| **it != record).then_some(record)
+    }
+}
+
+fn name_in(naming: &Naming) -> PersonName {
+    PersonName {
+        id: naming.name.clone(),
+        pattern: naming.pattern,
+        latest: naming.name.clone(),
+    }
+}
+
+impl Transition<'_> {
+    /// Stores what a checked person proves about their account, and any further `change`.
+    pub(super) fn confirm_account(
+        &mut self,
+        person: &Person,
+        change: impl FnOnce(&mut PersonRecord),
+    ) {
+        let naming = (self.state.naming_of(person)).filter(|_| self.state.has_person_accounts());
+        if let Some(mut record) = naming.and_then(|it| self.state.with_name(&it, MAX_ACCOUNTS)) {
+            change(&mut record);
+            self.put_person(record);
+        }
+    }
+
+    pub(crate) fn note_people(&mut self, namings: &[Naming]) -> Result<Answer, Rejection> {
+        if namings.len() > MAX_CONFIRMED_AT_ONCE {
+            return refuse(Reason::InstancesCount, namings.len());
+        }
+        for naming in namings {
+            if let Some(record) = self.state.noted(naming) {
+                self.put_person(record);
+            }
+        }
+        Ok(Answer::Nothing)
+    }
+
+    /// An account that takes a released name ends the logins and runs of its previous holder.
+    fn put_person(&mut self, record: PersonRecord) {
+        for PersonName { id, .. } in &record.names {
+            if (self.state.account_in_rows(id)).is_some_and(|it| it != record.account) {
+                self.end_runs_of(&Actor::Person(id.clone()));
+            }
+        }
+        self.put(Row::Person(Arc::new(record)));
+    }
+
+    /// Frees names for the next accounts that get them from the provider. An empty list stands for all
+    /// of the provider's names that are not suspended.
+    pub(crate) fn release_names(
+        &mut self,
+        platform: &PrincipalName,
+        people: &[SpiffeId],
+    ) -> Result<Answer, Rejection> {
+        let state = &*self.state;
+        let Some(spec) = state.platform(platform).map(|it| &it.spec) else {
+            return refuse(Reason::PlatformUnknown, platform);
+        };
+        if people.len() > MAX_RELEASED_AT_ONCE {
+            let why = "one command can release at most 64 names";
+            return refuse(Reason::PlatformInvalid, why);
+        }
+        let holders = &state.tables.name_accounts;
+        let is_own =
+            |id: &SpiffeId| (spec.rules.iter()).any(|it| it.people.is_some() && it.may_name(id));
+        let mut released = Vec::new();
+        for id in people {
+            let Some(account) = holders.get(id).filter(|_| is_own(id)) else {
+                return refuse(Reason::PersonUnknown, id);
+            };
+            if let Some(subject) = state.suspension_of(account, id) {
+                return refuse(Reason::AgentHeldDown, subject);
+            }
+            released.push((id.clone(), *account));
+        }
+        if people.is_empty() {
+            let all = holders.iter().filter(|(id, _)| is_own(id));
+            let free = all.filter(|(id, account)| state.suspension_of(account, id).is_none());
+            released.extend(free.map(|(id, account)| (id.clone(), *account)));
+        }
+        for (id, account) in released {
+            let Some(record) = self.state.person_record(&account) else {
+                continue;
+            };
+            let mut record = PersonRecord::clone(record);
+            record.names.retain(|it| it.id != id);
+            // Its login keys must not be registered again.
+            match record.names.is_empty() && self.state.logins_of(&account).next().is_none() {
+                true => self.erase(RowKey::Person(account)),
+                false => self.put(Row::Person(Arc::new(record))),
+            }
+            self.void_calls(&Subject::Agent(id));
+        }
+        Ok(Answer::Nothing)
+    }
+
+    /// Binds the names in the logins and runs that an earlier cluster version has stored.
+    pub(crate) fn bind_existing_names(&mut self) {
+        let state = &*self.state;
+        let rows = state.tables.actor_rows.values().flatten();
+        let people = rows.filter_map(|row| state.person_in_row(row));
+        let mut namings: Vec<_> = people.filter_map(|it| state.naming_of(it)).collect();
+        // An account that has been renamed keeps the name that it used last.
+        namings.sort_by_key(|it| std::cmp::Reverse(it.confirmed_at));
+        for naming in namings {
+            let record = self.state.with_name(&naming, MAX_ACCOUNTS);
+            let is_bound = self.state.tables.name_accounts.contains_key(&naming.name);
+            if let Some(mut record) = record.filter(|_| !is_bound) {
+                if record.names.iter().all(|it| it.id != naming.name) {
+                    record.names.push(name_in(&naming));
+                }
+                record.keys =
+                    Vec::from_iter(self.state.logins_of(&record.account).map(|it| it.key));
+                record.logged_in_at = self.now.calendar_ms() / 1_000;
+                self.put(Row::Person(Arc::new(record)));
+            }
+        }
+    }
+}

@@ -1,0 +1,302 @@
+//! A person is an account: renames, reused names, and who may still approve.
+
+use chancery_authority::{
+    CLUSTER_VERSION,
+    CallAnswer::{For, Once},
+    CallSpec, Command, MAX_HELD_CALLS_OF_RUN, OperatorChange, Person, RUNS_FOR_PEOPLE_SINCE,
+    Reason, ReservationRule, Role, Roles, SettingsChange, SliceReport,
+};
+use chancery_credential::{InstanceNumber, Revision, Subject};
+
+use crate::support::{
+    World, agent_id, budget, key,
+    people::{call, claim, naming, person_id, reply, shown, start},
+    principal,
+};
+
+const GATEWAY: &str = "service:g";
+
+/// What a node makes of a new ID token with this name and `sub`.
+fn token(world: &World, name: &str, account: &str) -> Result<Person, Reason> {
+    let platform = world.state.platform(&principal("staff")).unwrap();
+    let person = (world.state).person_in(platform, &shown(name, account), world.now_ms / 1_000);
+    person.map_err(|it| it.reason())
+}
+
+fn note(world: &mut World, name: &str, account: &str) {
+    let naming = naming(&world.state, name, account, world.now_ms / 1_000).unwrap();
+    world.must("node:1", Command::NotePeople(vec![naming]));
+}
+
+fn person(name: &str) -> Subject {
+    Subject::Agent(person_id(name))
+}
+
+fn release(names: &[&str]) -> Command {
+    Command::ReleaseNames {
+        platform: principal("staff"),
+        people: names.iter().map(|it| person_id(it)).collect(),
+    }
+}
+
+fn hold(world: &mut World, run: InstanceNumber, digest: u8) -> Revision {
+    let spec = call(&world.state, &agent_id("a"), Some(run), digest);
+    world.must(GATEWAY, Command::HoldCall(spec.clone().into()));
+    world.state.held_call_for(&spec).unwrap().number
+}
+
+#[test]
+fn a_renamed_person_keeps_their_name_and_is_suspended_under_either() {
+    for (suspended, resumed) in [("ann", "smith"), ("smith", "ann")] {
+        let mut world = World::with_people();
+        note(&mut world, "smith", "ann");
+        assert_eq!(token(&world, "smith", "ann").unwrap().id, person_id("ann"));
+        world.must("rob", Command::Suspend(person(suspended)));
+        assert!(world.state.is_suspended(&person("ann")));
+        note(&mut world, "third", "ann");
+        for (name, account) in [("third", "ann"), ("smith", "other")] {
+            assert_eq!(token(&world, name, account), Err(Reason::ActorSuspended));
+        }
+        world.must("rob", Command::Resume(person(resumed)));
+        token(&world, "smith", "ann").unwrap();
+    }
+}
+
+#[test]
+fn taking_the_name_of_another_person_ties_neither_to_the_others_suspension() {
+    let mut world = World::with_people();
+    note(&mut world, "bea", "ann");
+    world.must("rob", Command::Suspend(person("ann")));
+    assert!(!world.state.is_suspended(&person("bea")));
+    world.must("rob", Command::Resume(person("bea")));
+    assert!(world.state.is_suspended(&person("ann")));
+}
+
+#[test]
+fn a_person_who_was_suspended_before_their_first_login_cannot_escape_by_a_rename() {
+    let mut world = World::with_people();
+    world.must("rob", Command::Suspend(person("cai")));
+    note(&mut world, "cai", "cai");
+    assert_eq!(token(&world, "other", "cai"), Err(Reason::ActorSuspended));
+}
+
+#[test]
+fn another_account_cannot_take_a_new_name_on_which_a_suspension_rests() {
+    let mut world = World::with_people();
+    world.must("rob", Command::Suspend(person("smith")));
+    for (name, account) in [("smith", "ann"), ("third", "ann"), ("smith", "other")] {
+        note(&mut world, name, account);
+    }
+    assert_eq!(token(&world, "third", "ann"), Err(Reason::ActorSuspended));
+}
+
+#[test]
+fn a_name_passes_to_another_account_only_when_an_admin_releases_it() {
+    let mut world = World::with_people();
+    let run = world.run("person:ann", "run", true);
+    assert_eq!(token(&world, "ann", "new"), Err(Reason::PersonNameTaken));
+    world.must("rob", Command::Suspend(person("bea")));
+    for (sender, name, reason) in [
+        ("rita", "ann", Reason::RoleMissing),
+        ("root", "cai", Reason::PersonUnknown),
+        ("root", "bea", Reason::AgentHeldDown),
+    ] {
+        assert_eq!(world.refused(sender, release(&[name])), reason);
+    }
+    world.must("root", release(&[]));
+    assert_eq!(token(&world, "other", "bea"), Err(Reason::ActorSuspended));
+    let new = token(&world, "ann", "new").unwrap();
+    world.log_in(new, "new").unwrap();
+    assert!(world.state.instance(run).is_none() && world.state.login(&key("ann")).is_none());
+    assert_eq!(token(&world, "ann", "ann"), Err(Reason::PersonNameTaken));
+}
+
+#[test]
+fn raising_the_version_binds_names_and_marks_logins_from_existing_rows() {
+    let mut world = World::with_people_at(RUNS_FOR_PEOPLE_SINCE);
+    world.run("person:ann", "run", false);
+    world.log_in(world.person("ann"), "second").unwrap();
+    world.must("rob", Command::Suspend(person("bea")));
+    token(&world, "other", "bea").unwrap();
+    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
+    assert_eq!(token(&world, "other", "bea"), Err(Reason::ActorSuspended));
+    assert_eq!(token(&world, "smith", "ann").unwrap().id, person_id("ann"));
+    assert!(world.state.login(&key("second")).unwrap().is_exposed);
+    world.must("person:ann", Command::SignOut);
+    let again = world.log_in(world.person("ann"), "ann").unwrap_err();
+    assert_eq!(again.reason(), Reason::SignInTokenUsed);
+}
+
+#[test]
+fn a_login_approves_again_only_if_it_began_after_the_last_run_without_isolation() {
+    let mut world = World::with_people();
+    let run = world.run("person:ann", "run", false);
+    world.log_in(world.person("ann"), "during").unwrap();
+    world.must("rob", Command::EndInstance(run));
+    world.log_in(world.person("ann"), "after").unwrap();
+    let is_exposed = |name| world.state.login(&key(name)).unwrap().is_exposed;
+    assert_eq!(
+        ["ann", "during", "after", "bea"].map(is_exposed),
+        [true, true, false, false]
+    );
+    // The program has the key, and a refresh token whose ID tokens may name it.
+    world.must("person:ann", Command::SignOut);
+    let again = world.log_in(world.person("ann"), "ann").unwrap_err();
+    assert_eq!(again.reason(), Reason::SignInTokenUsed);
+}
+
+#[test]
+fn a_login_approves_only_while_its_account_is_confirmed() {
+    let mut world = World::with_people();
+    let run = world.run("person:ann", "run", true);
+    let number = hold(&mut world, run, 1);
+    world.pass_ms(600_000);
+    assert_eq!(
+        world.refused("person:ann", reply(number, Once)),
+        Reason::PersonUnconfirmed
+    );
+    note(&mut world, "ann", "ann");
+    world.must("person:ann", reply(number, Once));
+}
+
+#[test]
+fn an_approval_ends_when_its_approver_is_removed_or_loses_a_role() {
+    let change = |roles| {
+        Command::UpdateOperator(OperatorChange {
+            roles: Some(Roles::of(roles)),
+            name: principal("rob"),
+            keys: Default::default(),
+            expires_at: None,
+            owners: None,
+        })
+    };
+    for (command, stays) in [
+        (Command::RemoveOperator(principal("rob")), false),
+        (change(&[Role::Auditor]), false),
+        (change(&[Role::Auditor, Role::Responder]), true),
+        (Command::RemoveOperator(principal("ada")), true),
+    ] {
+        let mut world = World::with_people();
+        let run = world.run("person:ann", "run", true);
+        let number = hold(&mut world, run, 1);
+        world.must("rob", reply(number, For(3_600_000)));
+        world.must("root", command);
+        assert_eq!(world.state.held_call(number).is_some(), stays);
+    }
+}
+
+#[test]
+fn renewed_id_tokens_do_not_outlast_the_limit_on_a_login() {
+    let mut world = World::with_people();
+    let change = SettingsChange {
+        person_login_s: Some(300),
+        ..SettingsChange::default()
+    };
+    world.must("root", Command::SetSettings(change));
+    let run = world.run("person:ann", "run", true);
+    world.pass_ms(300_000);
+    world.must("node:1", Command::Tick);
+    let confirm = |world: &World| {
+        let instance = world.state.instance(run).unwrap();
+        (world
+            .state
+            .check_confirmation(instance, &world.person("ann")))
+        .map_err(|it| it.reason())
+    };
+    assert_eq!(confirm(&world), Err(Reason::LoginTooOld));
+    let another = start("a", "secret", Some(world.person("ann")), true);
+    assert_eq!(world.refused("person:ann", another), Reason::LoginTooOld);
+    world.log_in(world.person("ann"), "second").unwrap();
+    assert_eq!(confirm(&world), Ok(()));
+}
+
+#[test]
+fn only_a_definite_refusal_lets_the_same_call_become_a_new_request() {
+    for (status, is_new) in [
+        (405, true),
+        (429, true),
+        (408, false),
+        (200, false),
+        (502, false),
+    ] {
+        let mut world = World::with_people();
+        let run = world.run("person:ann", "run", true);
+        let number = hold(&mut world, run, 1);
+        world.must("rob", reply(number, Once));
+        world.must(GATEWAY, claim(number, 1, false));
+        let report = |holder| Command::ReportCall {
+            number,
+            holder,
+            status,
+        };
+        world.refused(GATEWAY, report(2));
+        world.must(GATEWAY, report(1));
+        for release in [false, true] {
+            world.refused(GATEWAY, claim(number, 1, release));
+        }
+        assert_eq!(hold(&mut world, run, 1) != number, is_new, "{status}");
+    }
+}
+
+#[test]
+fn each_person_has_their_own_queue_at_a_shared_service() {
+    let mut world = World::with_people();
+    let service = call(&world.state, &agent_id("a"), None, 0);
+    let ask = |name, digest| {
+        Command::HoldCall(Box::new(CallSpec {
+            subject: person_id(name),
+            actors: vec![agent_id("a")],
+            digest: [digest; 32],
+            ..service.clone()
+        }))
+    };
+    for digest in 0..MAX_HELD_CALLS_OF_RUN as u8 {
+        world.must(GATEWAY, ask("ann", digest));
+    }
+    assert_eq!(
+        world.refused(GATEWAY, ask("ann", 99)),
+        Reason::HeldCallsFull
+    );
+    world.must(GATEWAY, ask("bea", 99));
+}
+
+#[test]
+fn a_persons_own_budget_keeps_the_defaults_rule_and_hands_its_spending_back() {
+    let mut world = World::with_people();
+    let [default, own] = ["each person", "users/ann"].map(|it| chancery_authority::BudgetKey {
+        unit: chancery_authority::BudgetUnit::Tokens,
+        ..budget::calls(it, "pay")
+    });
+    let rule = ReservationRule::WorstCase;
+    let put = |key: &chancery_authority::BudgetKey, reservation| Command::PutBudget {
+        key: key.clone(),
+        limit: 100,
+        reservation,
+    };
+    let spend = |world: &mut World, report, spent| {
+        let report = SliceReport {
+            spent,
+            wanted: spent,
+            needed: 0,
+            ..report
+        };
+        world.must(GATEWAY, Command::LeaseBudgets(vec![report]));
+    };
+    world.must("rita", put(&default, Some(rule)));
+    let report = budget::first_report(world.state.revision(), "ann");
+    spend(&mut world, report.clone(), 7);
+    for expected in [10, 13] {
+        world.must("rita", put(&own, None));
+        assert_eq!(world.state.budget(&own).unwrap().ledger.reservation, rule);
+        let report = SliceReport {
+            budget: world.state.revision(),
+            person: None,
+            ..report.clone()
+        };
+        spend(&mut world, report, 3);
+        world.must("rita", Command::RemoveBudget(own.clone()));
+        let usage =
+            (world.state).person_budget(world.state.budget(&default).unwrap(), &person_id("ann"));
+        assert_eq!(usage.ledger.usage(world.now_ms).spent, expected);
+    }
+}
