@@ -157,9 +157,17 @@ impl Refusal {
                 let metadata = json!({ "messages": [message] });
                 json!({ "ok": false, "error": code, "response_metadata": metadata })
             }
+            // Graph's clients drop the text unless `error` is an object, as in Graph's own errors.
+            _ if spec.is_some_and(is_microsoft_graph) => {
+                json!({ "error": { "code": code, "message": message }, "message": message })
+            }
             _ => json!({ "error": code, "message": message }),
         }
     }
+}
+
+fn is_microsoft_graph(spec: &api::ConnectionSpec) -> bool {
+    (spec.upstreams.iter()).any(|it| it.host.starts_with("graph.microsoft."))
 }
 
 /// The name of the `google.rpc.Code` for an HTTP status.

@@ -36,6 +36,7 @@ mod github;
 mod health;
 mod held_calls;
 mod hygiene;
+mod inflate;
 mod issued;
 mod listener;
 mod mcp;

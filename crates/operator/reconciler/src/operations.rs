@@ -5,7 +5,7 @@ use chancery_admin::{
     actions::allow,
     connection::{
         Registry, bypassed_approvals, grants,
-        operations::{Catalog, api_of, warn},
+        operations::{Catalog, check_routes, warn},
     },
 };
 use chancery_client::{Client, api};
@@ -48,7 +48,7 @@ impl Operations {
                 .spec(name)
                 .map_or_else(|| registry.spec(name), Ok)?
                 .clone();
-            api_of(&spec, routes)?;
+            check_routes(&spec, routes)?;
             catalog.insert(spec, routes);
         }
         for grant in written {

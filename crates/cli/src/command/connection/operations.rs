@@ -7,7 +7,7 @@ use chancery_admin::{
     actions::connection::await_setting,
     connection::{
         Registry, delivery,
-        operations::{api_of, read_routes, warn},
+        operations::{api_of, check_routes, read_routes, warn},
     },
 };
 use chancery_client::{RuleText, api};
@@ -169,7 +169,7 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
     let (spec, current) = (registry.spec(name)?, registry.routes(name));
     if args.file.is_none()
         && !args.remove
-        && let Ok(api) = api_of(spec, current)
+        && let Ok(api) = check_routes(spec, current)
     {
         warn(&registry, name, &api, output.notes()).await;
     }
@@ -191,7 +191,7 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
             return print(text.strip_suffix('\n').unwrap_or(&text));
         }
     };
-    let api = api_of(spec, &routes)?;
+    let api = check_routes(spec, &routes)?;
     warn(&registry, name, &api, output.notes()).await;
     let kept: BTreeSet<_> = routes.lines().map(str::trim).collect();
     let mut dropped =

@@ -138,6 +138,7 @@ async fn test_as(
         description: describe(None, Some(&"connection test".into())),
         is_isolated: false,
         is_saved: args.dir.is_some(),
+        has_program: false,
         starter: None,
         shares_key: true,
         reason: args.write.reason().to_owned(),

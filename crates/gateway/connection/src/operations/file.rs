@@ -28,6 +28,7 @@ pub(super) struct File {
     base_paths: Option<Vec<String>>,
     content_types: Vec<String>,
     query_parameters: Option<Vec<String>>,
+    varying_headers: Vec<String>,
     arguments: BTreeMap<String, ArgumentEntry>,
     pub(super) operations: BTreeMap<String, OperationEntry>,
     pub(super) bundles: BTreeMap<String, Bundle>,
@@ -138,7 +139,30 @@ pub(super) fn parse(text: &str) -> Result<File, InvalidRoutes> {
     Ok(file)
 }
 
+/// The `varying-headers` of an MCP server's file, which may have nothing else.
+pub(super) fn only_varying_headers(text: &str) -> Result<Vec<String>, InvalidRoutes> {
+    let keys: toml::Table = toml::from_str(text).unwrap_or_default();
+    if keys.keys().any(|it| it != "varying-headers") {
+        let why = "an MCP server has tools instead of routes, so its file can only have `varying-headers`";
+        return Err(InvalidRoutes(why.to_owned()));
+    }
+    parse(text)?.varying_headers()
+}
+
 impl File {
+    /// The names in `varying-headers`, in lower case.
+    pub(super) fn varying_headers(&self) -> Result<Vec<String>, InvalidRoutes> {
+        let checked = |entry: &String| match http::HeaderName::try_from(
+            entry.strip_suffix('*').unwrap_or(entry),
+        ) {
+            Ok(name) if !name.as_str().contains('*') => Ok(entry.to_ascii_lowercase()),
+            _ => Err(InvalidRoutes(format!(
+                "{entry:?} in `varying-headers` must be a header's name, or the beginning of one with a final `*`"
+            ))),
+        };
+        self.varying_headers.iter().map(checked).collect()
+    }
+
     /// The operations that have `added-routes`.
     pub(super) fn extended_operations(&self) -> Vec<String> {
         let extended = self

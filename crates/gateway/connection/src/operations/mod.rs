@@ -71,6 +71,7 @@ pub struct Api {
     /// Where a compatible server mounts a model API.
     base_path: Option<String>,
     upstreams: Vec<Authority>,
+    varying_headers: Vec<String>,
 }
 
 /// Everything besides a request's method and URL that rules are matched against.
@@ -97,12 +98,11 @@ impl Api {
     pub fn of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Self>, InvalidRoutes> {
         let kind = api_kind(spec);
         if kind == ApiKind::Mcp {
-            let why = "an MCP server has tools instead of routes";
-            let api = Self {
+            return Ok(Arc::new(Self {
                 kind,
+                varying_headers: file::only_varying_headers(routes)?,
                 ..Self::default()
-            };
-            return (routes.is_empty().then(|| Arc::new(api))).ok_or(InvalidRoutes(why.to_owned()));
+            }));
         }
         let is_signed = provider::Kind::of(spec) == Some(provider::Kind::Aws);
         let (built_in, source, is_mounted) = match kind {
@@ -116,7 +116,9 @@ impl Api {
         };
         let load = |it: &'static BuiltIn| LazyLock::force(it).as_ref().map_err(Clone::clone);
         let upstreams = spec.upstreams.iter();
+        let mut file = file::parse(routes)?;
         let mut api = Self {
+            varying_headers: file.varying_headers()?,
             name: spec.name.clone(),
             kind,
             built_in: built_in.map(load).transpose()?,
@@ -127,7 +129,6 @@ impl Api {
             base_path: is_mounted.then(|| spec.base_url_path.trim_end_matches('/').to_owned()),
             upstreams: upstreams.filter_map(|it| Authority::of(it).ok()).collect(),
         };
-        let mut file = file::parse(routes)?;
         api.added = api.take_additions(&mut file, source)?;
         api.custom = file.into_catalog([])?;
         file::check_reachable(&api.custom, api.added.graphql.as_ref())?;
@@ -182,6 +183,12 @@ impl Api {
                 .is_some_and(|own| std::ptr::eq(own, *it))
         });
         all.filter(|it| self.kind != ApiKind::Http || !it.routes.is_empty())
+    }
+
+    /// The headers to which the route file says that an approval is not bound. A final `*` stands for any text.
+    #[must_use]
+    pub fn varying_headers(&self) -> &[String] {
+        &self.varying_headers
     }
 
     /// Whether any request can be classified.

@@ -16,6 +16,7 @@ const CAPABILITIES: &[&str] = &[
     "provider-grants",
     "required-recording",
     // No connection needs these. `doctor` names the gateways that lack them.
+    "approval-details",
     "call-approvals",
     "reservation-rules",
     "route-additions",

@@ -35,8 +35,14 @@ pub(crate) async fn look_up(
         ),
     };
     let (status, body) = ask(shared, secret, caller, route, question).await?;
-    if status.is_server_error() {
-        return Err(failed(&format!("the server answered {status}")));
+    // GitHub also reports a rate limit with 403, and in GraphQL with 200.
+    let is_limited = body
+        .pointer("/errors/0/type")
+        .is_some_and(|it| it == "RATE_LIMITED");
+    if is_limited || status.is_server_error() || matches!(status.as_u16(), 403 | 408 | 429) {
+        return Err(failed(&format!(
+            "the server answered {status}. Try again later, and check the connection's credential and its rate limit"
+        )));
     }
     let read = |pull: &Value| {
         let text = |pointer| Some(pull.pointer(pointer)?.as_str()?.to_owned());

@@ -7,7 +7,8 @@ use std::sync::{
 
 use chancery_client::{Client, Error, api, reasons};
 use chancery_connection::Refusal;
-use tokio::runtime::Handle;
+use http::StatusCode;
+use tokio::{runtime::Handle, task::JoinHandle};
 use tokio_util::task::TaskTracker;
 
 use super::{HeldCalls, refusal, unavailable};
@@ -51,6 +52,7 @@ impl HeldCalls {
             number,
             holder: holder.max(1),
             release: false,
+            api_status: None,
         };
         let mut claim = Claim {
             client: self.client.clone(),
@@ -108,6 +110,20 @@ impl HeldCalls {
 }
 
 impl Claim {
+    /// Stores the status of the API's response. After a definite refusal, the call can be approved again.
+    pub(crate) fn report(&self, status: StatusCode) -> Option<JoinHandle<()>> {
+        let request = api::ClaimHeldCallRequest {
+            api_status: Some(status.as_u16().into()),
+            ..self.request?
+        };
+        let call = self.client.send(request);
+        Some(self.tasks.spawn(async move {
+            if let Err(error) = call.await {
+                tracing::warn!(%error, number = request.number, "cannot store the answer to an approved call");
+            }
+        }))
+    }
+
     /// Like dropping it, but waits, so that an immediate retry finds the approval unused.
     pub(crate) async fn release(mut self) {
         if let Some(releasing) = self.start_release() {
@@ -115,7 +131,7 @@ impl Claim {
         }
     }
 
-    fn start_release(&mut self) -> Option<tokio::task::JoinHandle<()>> {
+    fn start_release(&mut self) -> Option<JoinHandle<()>> {
         let request = self.request.take().filter(|_| !self.dispatched.is_set())?;
         let call = self.client.send(api::ClaimHeldCallRequest {
             release: true,

@@ -1,6 +1,6 @@
 //! What an approver sees of a call, and the hashes that bind an approval to it.
 
-use std::{collections::BTreeMap, fmt::Write as _};
+use std::collections::BTreeMap;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
@@ -9,14 +9,18 @@ use chancery_connection::{
     HttpCall,
     operations::{Api, Operation},
 };
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::HeaderMap;
 use serde_json::{Value, value::RawValue};
 
+use super::{
+    headers::{self, Header},
+    preview::{cut, preview, printable},
+};
 use crate::scrub::Scrubber;
 
 /// A node's limits.
 const MAX_TEXT_BYTES: usize = 1_024;
-const MAX_PREVIEW_BYTES: usize = 16 << 10;
+const MAX_HEADER_HASHES: usize = 32;
 
 /// What decides the effect of a request, besides its method and URL.
 #[derive(Clone, Copy)]
@@ -33,17 +37,35 @@ pub(crate) enum Content<'a> {
 pub(crate) struct Description<'a> {
     pub(crate) http: HttpCall<'a>,
     pub(crate) content: Content<'a>,
+    /// The further headers that vary between attempts, from the route file.
+    pub(crate) varying_headers: &'a [String],
     /// The operation and its resources. An approval for a time covers every call with this text.
     pub(crate) summary: String,
     /// Whether the request has no operation. Its resources may then be in its query.
     pub(crate) is_unclassified: bool,
+    /// Whether `summary` lacks the value of a resource. An approval for a time then covers no other call.
+    pub(crate) has_unknown_resource: bool,
     /// The commits that the call is bound to, or empty.
     pub(crate) effect: String,
-    /// Further text for the approver, to which nothing is bound.
+    /// Further text for the approver.
     pub(crate) note: String,
 }
 
 impl Description<'_> {
+    /// Whether the value of any operation's resource could not be read.
+    pub(crate) fn has_unknown_resource(api: &Api, operations: &[Operation]) -> bool {
+        operations.iter().any(|operation| {
+            let declared = api
+                .definition(&operation.name)
+                .into_iter()
+                .flat_map(|it| &it.arguments);
+            declared.filter(|it| it.is_resource).any(|it| {
+                !operation.arguments.contains_key(&it.name)
+                    && operation.why_unknown(&it.name).is_some()
+            })
+        })
+    }
+
     /// The operations with their resources, such as `s3.write(bucket=reports, key=a.csv)`. `further` is
     /// added to the resources of the first one.
     pub(crate) fn of_operations(
@@ -59,8 +81,7 @@ impl Description<'_> {
                 .flat_map(|it| &it.arguments);
             let resources = declared.filter(|it| it.is_resource).filter_map(|it| {
                 let value = match operation.arguments.get(&it.name) {
-                    Some(Value::String(text)) if is_plain(text) => text.clone(),
-                    Some(other) => other.to_string(),
+                    Some(value) => shown(value),
                     None => operation.why_unknown(&it.name).map(|_| "?".to_owned())?,
                 };
                 Some(format!("{}={value}", it.name))
@@ -82,27 +103,55 @@ impl Description<'_> {
     /// The request to the cluster. Its texts are printable, and have no secret of the connection.
     pub(crate) fn message(&self, token: &str, scrubber: &Scrubber) -> api::HoldCallRequest {
         let line = |text: &str| {
-            printable(
-                text.replace('\n', "\\n").as_bytes(),
-                0,
-                scrubber,
-                MAX_TEXT_BYTES,
-            )
+            let mut line = printable(Bytes::from(text.replace('\n', "\\n")), scrubber);
+            cut(&mut line, MAX_TEXT_BYTES);
+            line
         };
-        let (preview, omitted) = self.preview();
+        let none = HeaderMap::new();
+        let (all, body) = match self.content {
+            Content::Http(headers, body) | Content::Mcp(headers, body) => (headers, body),
+            Content::Push => (&none, &[][..]),
+        };
+        let (bound, varying) = headers::split(all, self.varying_headers);
+        let (preview, state) = preview(&self.head(&bound, &varying), (all, body), scrubber);
+        let body = match self.content {
+            Content::Http(..) => hash([body]),
+            Content::Mcp(..) => hash_of_message(body).unwrap_or_else(|| hash([body])),
+            Content::Push => Vec::new(),
+        };
+        let content = self.digest(&[], &body);
         let query = self.http.target.query().filter(|_| self.is_unclassified);
+        let upstream = self.http.upstream.to_string();
+        let scope = [
+            upstream.as_bytes(),
+            self.summary.as_bytes(),
+            query.unwrap_or_default().as_bytes(),
+        ];
         api::HoldCallRequest {
             token: token.to_owned(),
-            digest: self.digest(),
-            scope: hash([
-                self.http.upstream.to_string().as_bytes(),
-                self.summary.as_bytes(),
-                query.unwrap_or_default().as_bytes(),
-            ]),
+            digest: self.digest(&bound, &body),
+            scope: hash(
+                scope
+                    .into_iter()
+                    .chain(self.has_unknown_resource.then_some(&*content)),
+            ),
             summary: line(&self.summary),
             effect: line(&self.effect),
-            preview: printable(&preview, omitted, scrubber, MAX_PREVIEW_BYTES),
+            preview,
+            preview_state: Some(state.into()),
             supersedes: !self.effect.is_empty(),
+            content_hash: content.first_chunk().copied().map(u64::from_be_bytes),
+            header_hashes: bound
+                .chunk_by(|one, next| one.0 == next.0)
+                .take(MAX_HEADER_HASHES)
+                .filter_map(|same| {
+                    let values = same.iter().map(|it| it.1.as_bytes());
+                    // The part of `content` that is not stored keeps a short value from being guessed.
+                    let short = *hash(values.chain([&*content])).first_chunk()?;
+                    Some((same.first()?.0.to_string(), u32::from_be_bytes(short)))
+                })
+                .collect(),
+            twin_digests: Vec::new(),
         }
     }
 
@@ -115,84 +164,56 @@ impl Description<'_> {
         )
     }
 
-    fn digest(&self) -> Vec<u8> {
-        let (headers, body) = match self.content {
-            Content::Http(headers, body) => (lasting(headers), hash([body])),
-            Content::Mcp(headers, body) => (
-                lasting(headers),
-                hash_of_message(body).unwrap_or_else(|| hash([body])),
-            ),
-            Content::Push => (Vec::new(), Vec::new()),
-        };
-        let headers = hash(
-            headers
-                .iter()
-                .flat_map(|(name, value)| [name.as_ref(), value.as_bytes()]),
-        );
+    fn digest(&self, headers: &[Header<'_>], body: &[u8]) -> Vec<u8> {
+        let headers = headers
+            .iter()
+            .flat_map(|(name, value)| [name.as_ref(), value.as_bytes()]);
         hash([
             self.request_line().as_bytes(),
             self.summary.as_bytes(),
             self.effect.as_bytes(),
-            &headers,
-            &body,
+            &hash(headers),
+            body,
         ])
     }
 
-    /// The beginning of the request as text, and the number of bytes that are left out.
-    fn preview(&self) -> (Vec<u8>, usize) {
-        let mut text = self.request_line().into_bytes();
-        let body = match self.content {
-            Content::Http(headers, body) | Content::Mcp(headers, body) => {
-                for (name, value) in lasting(headers) {
-                    text.extend(
-                        [b"\n", name.as_str().as_bytes(), b": ", value.as_bytes()].concat(),
-                    );
-                }
-                body
-            }
-            Content::Push => &[],
-        };
-        // More than is shown, so that the scrubber sees the whole of a secret that the cut divides.
-        let shown = body.get(..4 * MAX_PREVIEW_BYTES).unwrap_or(body);
-        for part in [shown, self.note.as_bytes()]
+    /// What the preview has before the body, so that the agent's text cannot displace it.
+    fn head(&self, bound: &[Header<'_>], varying: &[Header<'_>]) -> Vec<u8> {
+        let mut text = Vec::new();
+        let long = Some(&self.summary).filter(|it| it.len() > MAX_TEXT_BYTES / 2);
+        for part in long
             .into_iter()
+            .chain([&self.note])
             .filter(|it| !it.is_empty())
         {
-            text.extend([b"\n\n", part].concat());
+            text.extend([part.as_bytes(), b"\n\n"].concat());
         }
-        (text, body.len() - shown.len())
+        text.extend(self.request_line().as_bytes());
+        for (headers, mark) in [(bound, ""), (varying, "(may vary) ")] {
+            for (name, value) in headers {
+                text.extend(
+                    [
+                        b"\n",
+                        mark.as_bytes(),
+                        name.as_ref(),
+                        b": ",
+                        value.as_bytes(),
+                    ]
+                    .concat(),
+                );
+            }
+        }
+        text
     }
 }
 
-fn is_plain(value: &str) -> bool {
-    !value.is_empty()
-        && value
-            .bytes()
-            .all(|it| it.is_ascii_alphanumeric() || b"/_-.:@+".contains(&it))
-}
-
-/// Whether clients set a header anew for each attempt, without changing what the call does.
-fn is_volatile(name: &str) -> bool {
-    ["amz-sdk-", "x-stainless-", "x-stripe-client-"]
-        .iter()
-        .any(|it| name.starts_with(it))
-        || matches!(
-            name,
-            // Signatures, which the gateway replaces.
-            "date" | "x-amz-date"
-            // Telemetry, which counts attempts.
-            | "user-agent" | "x-amz-user-agent" | "x-goog-api-client"
-            | "baggage" | "sentry-trace" | "traceparent" | "tracestate" | "x-amzn-trace-id"
-            // Identifiers of a request or a session.
-            | "idempotency-key" | "mcp-session-id" | "x-client-request-id" | "x-ms-client-request-id" | "x-request-id"
-        )
-}
-
-/// The headers that an approval is bound to, sorted by name.
-fn lasting(headers: &HeaderMap) -> Vec<(&HeaderName, &HeaderValue)> {
-    let mut kept = Vec::from_iter(headers.iter().filter(|it| !is_volatile(it.0.as_str())));
-    kept.sort_by_key(|it| it.0.as_str());
-    kept
+/// A resource's value in a summary. It is quoted unless it cannot be mistaken for the text around it.
+pub(crate) fn shown(value: &Value) -> String {
+    let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"/_-.:@+".contains(&it);
+    match value.as_str() {
+        Some(text) if !text.is_empty() && text.bytes().all(is_plain) => text.to_owned(),
+        _ => value.to_string(),
+    }
 }
 
 /// Hashes a JSON-RPC message without its `id` and its `_meta`, which has progress tokens and clients' own
@@ -213,32 +234,13 @@ fn hash_of_message(body: &[u8]) -> Option<Vec<u8>> {
     ))
 }
 
-fn hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
+pub(super) fn hash<'a>(parts: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut context = Context::new(&SHA256);
     for part in parts {
         context.update(&(part.len() as u64).to_be_bytes());
         context.update(part);
     }
     context.finish().as_ref().to_vec()
-}
-
-/// Masks the secret, escapes every invisible character except the line feed, and says so if the text is
-/// cut to fit `limit`. `omitted` bytes were cut before.
-fn printable(bytes: &[u8], omitted: usize, scrubber: &Scrubber, limit: usize) -> String {
-    const NOTICE_BYTES: usize = 64;
-    let scrubbed = scrubber.whole(Bytes::copy_from_slice(bytes));
-    let (source, mut text) = (String::from_utf8_lossy(&scrubbed), String::new());
-    for (at, letter) in source.char_indices() {
-        if text.len() >= limit - NOTICE_BYTES {
-            let _ = write!(text, " [CUT: {} more bytes]", source.len() - at + omitted);
-            break;
-        }
-        match letter {
-            '\n' | ' '..='~' => text.push(letter),
-            _ => text.extend(letter.escape_debug()),
-        }
-    }
-    text
 }
 
 #[cfg(test)]
@@ -258,7 +260,9 @@ mod tests {
             http,
             content,
             summary: "refund".to_owned(),
+            varying_headers: &["x-attempt-*".to_owned()],
             is_unclassified: true,
+            has_unknown_resource: target.contains("unknown"),
             effect: String::new(),
             note: String::new(),
         };
@@ -275,7 +279,7 @@ mod tests {
             first,
             digest(
                 "/a?x=1",
-                "b: 2\na: 1\namz-sdk-request: attempt=2\nx-amz-date: 1",
+                "b: 2\na: 1\namz-sdk-request: attempt=2\nx-amz-date: 1\nx-datadog-trace-id: 7\nx-attempt-id: 2",
                 "5"
             )
         );
@@ -300,6 +304,7 @@ mod tests {
         };
         assert_eq!(scope("/a?id=5", "1"), scope("/a?id=5", "2"));
         assert_ne!(scope("/a?id=5", "1"), scope("/a?all=true", "1"));
+        assert_ne!(scope("/unknown", "1"), scope("/unknown", "2"));
     }
 
     #[test]
@@ -323,18 +328,15 @@ mod tests {
     }
 
     #[test]
-    fn a_preview_hides_the_secret_and_nothing_else() {
-        let preview =
-            |body: &str| message("/a", Content::Http(&HeaderMap::new(), body.as_bytes())).preview;
-        let shown = preview("é the-secret \u{1b}[2J\r\u{202e}\n\"");
-        assert!(!shown.contains("the-secret"), "{shown}");
-        assert!(
-            shown.contains("\n\né ") && shown.ends_with("\\u{1b}[2J\\r\\u{202e}\n\""),
-            "{shown}"
-        );
-        for filler in [" ", "\u{202e}"] {
-            let long = preview(&filler.repeat(100_000));
-            assert!(long.len() <= MAX_PREVIEW_BYTES && long.ends_with(" more bytes]"));
-        }
+    fn two_attempts_differ_only_in_the_hash_of_the_header_that_changed() {
+        let [first, second] = ["a: 1\nb: 2", "a: 1\nb: 3\ntraceparent: 4"]
+            .map(|it| message("/a", Content::Http(&headers(it), b"5")));
+        assert_eq!(first.content_hash, second.content_hash);
+        let differing = second
+            .header_hashes
+            .iter()
+            .filter(|it| first.header_hashes.get(it.0) != Some(it.1));
+        assert_eq!(Vec::from_iter(differing.map(|it| it.0)), ["b"]);
+        assert!(second.preview.contains("b: 3\n(may vary) traceparent: 4"));
     }
 }

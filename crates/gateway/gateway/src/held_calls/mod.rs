@@ -6,6 +6,9 @@
 
 mod claim;
 mod description;
+mod headers;
+mod preview;
+mod twins;
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -20,10 +23,15 @@ use tokio::{
     sync::{Notify, Semaphore, watch},
     time::{Instant, sleep, timeout_at},
 };
+use tonic::Code;
 
 pub(crate) use self::{
-    claim::Dispatched,
-    description::{Content, Description},
+    claim::{Claim, Dispatched},
+    description::{Content, Description, shown},
+};
+use self::{
+    preview::{RELEASED_PREVIEW_BYTES, cut},
+    twins::Twins,
 };
 use crate::refusals::{
     ALREADY_SENT, APPROVAL_UNAVAILABLE, APPROVAL_VOIDED, DECLINED, HELD_CALLS_FULL, NEEDS_APPROVAL,
@@ -43,6 +51,7 @@ pub(crate) struct HeldCalls {
     holds: Semaphore,
     awaited: Mutex<BTreeMap<u64, Awaited>>,
     added: Notify,
+    pub(crate) twins: Twins,
 }
 
 /// A pending request that calls wait for.
@@ -59,6 +68,7 @@ impl HeldCalls {
             holds: Semaphore::new(MAX_CONCURRENT_HOLDS),
             awaited: Mutex::default(),
             added: Notify::new(),
+            twins: Twins::default(),
         }
     }
 
@@ -68,7 +78,20 @@ impl HeldCalls {
         request: &api::HoldCallRequest,
     ) -> Result<(api::HeldCall, String), Refusal> {
         let _turn = self.holds.acquire().await;
-        let response = self.client.send(request.clone()).await.map_err(not_held)?;
+        let response = match self.client.send(request.clone()).await {
+            // An older node refuses a long preview.
+            Err(Error::Refused(why))
+                if request.preview.len() > RELEASED_PREVIEW_BYTES
+                    && matches!(why.code, Code::InvalidArgument | Code::OutOfRange) =>
+            {
+                let mut short = request.clone();
+                cut(&mut short.preview, RELEASED_PREVIEW_BYTES);
+                short.set_preview_state(api::PreviewState::Cut);
+                self.client.send(short).await
+            }
+            response => response,
+        };
+        let response = response.map_err(not_held)?;
         Ok((
             response.call.unwrap_or_default(),
             response.consistency_token,
@@ -155,12 +178,18 @@ pub(crate) fn refusal(call: &api::HeldCall) -> Refusal {
         HeldCallState::Pending => NEEDS_APPROVAL.because(format!(
             "this call needs approval, and was not sent. It is request {number}. Ask a person to run \
              `chancery held show {number}` and approve it, and then send the same call again from \
-             this run. The request ends when the run does"
+             this run. The request ends when the run does{}",
+            differences(call).unwrap_or_default()
         )),
         HeldCallState::Declined => DECLINED.because(match call.reason.replace(char::is_control, " ").trim() {
             "" => format!("{approver} declined this call (request {number}), so do not repeat it"),
             reason => format!("{approver} declined this call (request {number}), so do not repeat it. The reason: {reason}"),
         }),
+        HeldCallState::Claimed if call.api_status.is_some() => ALREADY_SENT.because(format!(
+            "request {number} was approved once, and an earlier attempt has used that approval. The API \
+             answered it with status {}: check its result before you ask again",
+            call.api_status()
+        )),
         HeldCallState::Claimed => ALREADY_SENT.because(format!(
             "request {number} was approved once, and an earlier attempt has used that approval. That \
              attempt may have been executed: check its result before you ask again"
@@ -173,6 +202,17 @@ pub(crate) fn refusal(call: &api::HeldCall) -> Refusal {
              send it again to ask again",
         ),
     }
+}
+
+/// Names the headers that keep a retry from matching an earlier request.
+fn differences(call: &api::HeldCall) -> Option<String> {
+    let earlier = (call.earlier.as_ref()).filter(|it| !it.differing_headers.is_empty())?;
+    Some(format!(
+        ". It differs from request {} only in these headers: {}. Repeat their values, or ask an \
+         operator to list them as `varying-headers` in the connection's route file",
+        earlier.number,
+        earlier.differing_headers.join(", ")
+    ))
 }
 
 fn not_held(error: Error) -> Refusal {

@@ -11,11 +11,12 @@ use chancery_connection::Received;
 use http::{HeaderMap, header};
 use http_body::{Body, Frame, SizeHint};
 
-use super::{
+use super::messages::Messages;
+use crate::{
+    body::Cut,
+    hygiene,
     inflate::{Coding, Inflater},
-    messages::Messages,
 };
-use crate::{body::Cut, hygiene};
 
 /// The codings that the agent would decompress itself. Only for those does it get the same data if
 /// the gateway does so.

@@ -6,7 +6,7 @@ use std::io;
 use bytes::Bytes;
 use http::{HeaderMap, header};
 
-use super::inflate::{Coding, Inflater};
+use crate::inflate::{Coding, Inflater};
 
 const PREFIX_BYTES: usize = 5;
 const COMPRESSED: u8 = 1;

@@ -6,7 +6,6 @@
 
 mod decoded;
 mod hang_up;
-mod inflate;
 pub(crate) mod links;
 mod messages;
 mod range;

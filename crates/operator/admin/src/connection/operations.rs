@@ -21,6 +21,10 @@ pub fn read_routes(path: &Path) -> Result<String, Failure> {
     chancery_files::read(path, MAX_ROUTES_BYTES).map_err(Failure::local)
 }
 
+/// The capability of gateways from 0.11.0 on. They read `varying-headers`, and bind a timed approval of a
+/// merge to its base branch.
+pub const APPROVAL_DETAILS: &str = "approval-details";
+
 /// The built-in operations of an HTTP connection, together with those of a route file.
 pub fn api_of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
     let name = &spec.name;
@@ -32,6 +36,12 @@ pub fn api_of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Fail
             "grant a tool by the name that the server lists: 'connection:{name} tool=NAME'"
         )));
     }
+    check_routes(spec, routes)
+}
+
+/// Like [`api_of`], but also for an MCP server, whose file can declare varying headers.
+pub fn check_routes(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
+    let name = &spec.name;
     Api::of(spec, routes).map_err(|why| {
         Failure::usage(format_args!(
             "the route file of connection `{name}` is invalid: {why}"
@@ -46,9 +56,9 @@ pub fn warnings(name: &str, api: &Api, probes: &[Probe<'_>]) -> Vec<String> {
     let entries = api.warnings().into_iter();
     let entries = entries.map(|it| format!("in the route file of connection {name}, {it}"));
     let is_old = |probe: &&Probe<'_>| {
-        let mut statuses = probe.status.iter();
-        api.has_additions()
-            && statuses.any(|it| it.capabilities.iter().all(|it| it != "route-additions"))
+        let lacks =
+            |needed| (probe.status.iter()).any(|it| it.capabilities.iter().all(|it| it != needed));
+        needed_capabilities(api).any(lacks)
     };
     let gateways = probes.iter().filter(is_old).map(|it| {
         format!(
@@ -63,9 +73,15 @@ pub fn warnings(name: &str, api: &Api, probes: &[Probe<'_>]) -> Vec<String> {
         .collect()
 }
 
+fn needed_capabilities(api: &Api) -> impl Iterator<Item = &'static str> {
+    let additions = api.has_additions().then_some("route-additions");
+    let headers = (!api.varying_headers().is_empty()).then_some(APPROVAL_DETAILS);
+    additions.into_iter().chain(headers)
+}
+
 /// Prints the [`warnings`].
 pub async fn warn(registry: &Registry, name: &str, api: &Api, notes: Notes) {
-    let probes = match api.has_additions() {
+    let probes = match needed_capabilities(api).next().is_some() {
         true => delivery::probe(&registry.gateways).await,
         false => Vec::new(),
     };

@@ -1,18 +1,21 @@
 //! The detour of a call that only a rule with `approval=required` allows.
 //!
 //! ```text
-//! Permitted ─► wait for an answer ─► Reserved ─► Credentialed ─► claim ─► Sent
+//! Permitted ─► wait for an answer ─► Reserved ─► Credentialed ─► claim ─► Sent ─► report
 //! ```
 //!
 //! The claim comes last, so that a call that its budget refuses keeps its approval.
+
+use std::{sync::Arc, time::Duration};
 
 use chancery_client::api::{self, HeldCallState};
 use chancery_connection::{
     ApiKind, Refusal,
     operations::{Effect, Operation, Outline},
 };
-use http::{HeaderValue, header};
-use tokio::time::Instant;
+use http::{HeaderValue, Response, Uri, header};
+use http_body_util::{BodyExt, Either, Full, Limited};
+use tokio::time::{Instant, timeout};
 
 use super::{
     classify::{ResolveIds, UpstreamResolver, request},
@@ -24,21 +27,62 @@ use super::{
 use crate::{
     body::RequestBody,
     github::pull,
-    held_calls::{self, Content, Description, Dispatched},
+    held_calls::{self, Claim, Content, Description, Dispatched, shown},
     recording::Summary,
-    refusals::{self, CANCELLED, NOT_APPROVABLE, NOT_READY},
+    refusals::{self, CANCELLED, NOT_APPROVABLE, NOT_READY, UNREACHABLE},
     request::record::Record,
+    response::ResponseBody,
+    shared::Shared,
 };
 
 /// How often one call asks the cluster. It asks again if its request has gone or its effect has changed.
 const MAX_ROUNDS: usize = 4;
 
-/// Sends the call once it is approved. Dropping the future before that sends nothing.
-pub(super) async fn send<'a>(
+/// How long the API's refusal waits for the cluster to store it.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Sends the call once it is approved, and stores the API's answer with its claim.
+pub(super) async fn forward(
+    mut permitted: Permitted<'_>,
+    shared: &Arc<Shared>,
+    via: &UpstreamResolver<'_>,
+    record: &mut Record<'_>,
+    uri: &Uri,
+) -> Result<Response<ResponseBody>, Refusal> {
+    let limit = permitted.state().context.limits.buffered_body_bytes;
+    let (sent, claim) = send(permitted, via, record).await?;
+    // A WebSocket cannot be approved.
+    let (response, _) = sent.respond(shared, via.caller, record, uri)?;
+    let (Some(claim), status) = (claim, response.status()) else {
+        return Ok(response);
+    };
+    if !status.is_client_error() {
+        claim.report(status);
+        return Ok(response);
+    }
+    // Only a complete refusal is definite, and the agent may ask again as soon as it has it.
+    let (head, body) = response.into_parts();
+    let body = Limited::new(body, limit).collect().await.map_err(|_| {
+        UNREACHABLE.because(format!(
+            "the API answered the approved call with {status}, but its response was incomplete or \
+             too long: check the call's result before you ask again"
+        ))
+    })?;
+    if let Some(reporting) = claim.report(status) {
+        let _ = timeout(REPORT_TIMEOUT, reporting).await;
+    }
+    Ok(Response::from_parts(
+        head,
+        Either::Left(Full::new(body.to_bytes())),
+    ))
+}
+
+/// Dropping the future before the call is approved sends nothing.
+async fn send<'a>(
     mut permitted: Permitted<'a>,
     via: &UpstreamResolver<'_>,
     record: &mut Record<'_>,
-) -> Result<Sent<'a>, Refusal> {
+) -> Result<(Sent<'a>, Option<Claim>), Refusal> {
     let (shared, caller) = (via.shared, via.caller);
     let cancellation = permitted.state().cancellation.take();
     // The buffer limits do not count the outline, so it is not kept during the wait.
@@ -82,10 +126,10 @@ pub(super) async fn send<'a>(
         refusal = interruption => Err(refusal),
         sent = sending => sent,
     };
-    if let Some(claim) = claim {
+    if let Some(claim) = claim.take_if(|_| sent.is_err()) {
         claim.release().await;
     }
-    sent
+    Ok((sent?, claim))
 }
 
 /// Returns the number of the request that must be claimed, or `None` if the call may be sent without that.
@@ -103,6 +147,10 @@ async fn await_approval(
     let deadline = Instant::now() + state.context.limits.approval_wait * u32::from(can_wait);
     let held_calls = &via.shared.held_calls;
     let mut bound = bind(state, via, summary, &operations, effect.as_ref()).await?;
+    let (digest, claims) = (&bound.request.digest, via.caller.token.claims());
+    let slot = held_calls.twins.enter(digest, &state.head.headers, claims);
+    let in_slot = |bound: &mut Bound| slot.iter().for_each(|it| it.apply(&mut bound.request));
+    in_slot(&mut bound);
     for _ in 0..MAX_ROUNDS {
         let held = held_calls.hold(&bound.request).await?;
         let was_pending = held.0.state() == HeldCallState::Pending;
@@ -119,6 +167,7 @@ async fn await_approval(
             // The pull request may have changed while the call waited.
             let approved = std::mem::take(&mut bound.request.digest);
             bound = bind(state, via, summary, &operations, effect.as_ref()).await?;
+            in_slot(&mut bound);
             if bound.request.digest != approved {
                 continue;
             }
@@ -205,6 +254,8 @@ async fn bind(
             [] => unclassified(state),
             _ => Description::of_operations(api, operations, None),
         },
+        varying_headers: api.varying_headers(),
+        has_unknown_resource: Description::has_unknown_resource(api, operations),
         is_unclassified: operations.is_empty() && !is_mcp,
         effect: String::new(),
         note: String::new(),
@@ -226,11 +277,18 @@ async fn bind(
             )
             .await?;
             pinned_body = Some(merge.pinned(&pull.head).map_err(not_approvable)?);
-            description.summary = Description::of_operations(
-                api,
-                operations,
-                Some(format!("number={}", pull.number)),
+            // An approval for a time covers any commit, but only what the summary names.
+            let later = if merge.is_deferred {
+                ", auto-merge=true"
+            } else {
+                ""
+            };
+            let resources = format!(
+                "number={}, base={}{later}",
+                pull.number,
+                shown(&pull.base.as_str().into())
             );
+            description.summary = Description::of_operations(api, operations, Some(resources));
             description.effect = format!("merges commit {} into {}", pull.head, pull.base);
             if merge.is_deferred {
                 description

@@ -72,8 +72,8 @@ pub(super) async fn forward(
     permitted.observe(&ids, &mut record.summary).await?;
     if permitted.state().needs_approval {
         // Boxed, so that other requests do not carry this large future.
-        let sent = Box::pin(approved::send(permitted, &ids, record)).await?;
-        return sent.respond(shared, caller, record, &uri);
+        let response = Box::pin(approved::forward(permitted, shared, &ids, record, &uri));
+        return Ok((response.await?, None));
     }
     let reserved = permitted.reserve(&record.summary).await?;
     let credentialed = reserved.attach_credential(caller).await?;

@@ -1,0 +1,53 @@
+//! Which headers an approval is bound to: all but those that are known to vary between attempts. An
+//! unknown header may change what a call does.
+
+use http::{HeaderMap, HeaderName, HeaderValue};
+
+/// Lets a server recognize a repeated call. SDKs choose a new value when a program repeats one itself.
+pub(super) const IDEMPOTENCY_KEYS: [&str; 6] = [
+    "i-twilio-idempotency-token",
+    "idempotency-key",
+    "paypal-request-id",
+    "repeatability-request-id",
+    "x-goog-gcs-idempotency-token",
+    "x-idempotency-key",
+];
+
+/// Headers that clients set anew for each attempt, without changing what the call does. A final `*`
+/// stands for any text.
+const VARYING: [&str; 4] = [
+    // Dates, and signatures that the gateway replaces.
+    "date repeatability-first-sent x-amz-date x-ms-date",
+    // Telemetry, which counts attempts.
+    "amz-sdk-* grpc-previous-rpc-attempts grpc-timeout retry-attempt user-agent x-amz-user-agent \
+     x-goog-api-client x-stainless-* x-stripe-client-*",
+    // Traces.
+    "b3 baggage correlation-context elastic-apm-traceparent grpc-trace-bin newrelic ot-baggage-* \
+     ot-tracer-* sentry-trace sw8 sw8-* traceparent tracestate uber-trace-id uberctx-* x-amzn-trace-id \
+     x-b3-* x-cloud-trace-context x-datadog-* x-dynatrace x-instana-* x-newrelic-* x-ot-span-context",
+    // Identifiers of a request or a session.
+    "client-request-id mcp-session-id request-id x-client-request-id x-correlation-id \
+     x-ms-client-request-id x-ms-correlation-request-id x-ms-request-id x-ms-request-root-id x-request-id",
+];
+
+pub(super) type Header<'a> = (&'a HeaderName, &'a HeaderValue);
+
+/// The headers that an approval is bound to, and the others, each sorted by name. `declared` has the
+/// route file's varying headers.
+pub(super) fn split<'a>(
+    headers: &'a HeaderMap,
+    declared: &[String],
+) -> (Vec<Header<'a>>, Vec<Header<'a>>) {
+    let is_bound = |(name, _): &Header<'_>| {
+        let known = VARYING.iter().flat_map(|it| it.split(' '));
+        let mut patterns =
+            (known.chain(IDEMPOTENCY_KEYS)).chain(declared.iter().map(String::as_str));
+        !patterns.any(|pattern| match pattern.strip_suffix('*') {
+            Some(prefix) => name.as_str().starts_with(prefix),
+            None => name.as_str() == pattern,
+        })
+    };
+    let mut all = Vec::from_iter(headers);
+    all.sort_by_key(|it| it.0.as_str());
+    all.into_iter().partition(is_bound)
+}
