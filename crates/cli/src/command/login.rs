@@ -23,7 +23,7 @@ use crate::{
 #[command(after_help = "\
 The first time you sign in, identify the cluster with --endpoint HOST:PORT --root FILE. Ask an \
 operator for the address and the root certificate. Both are saved in your profile, together with \
-a new key that is valid until your session ends. The port and the client secret are saved too, in \
+a new key that is valid until your session ends. The port, the scopes and the client secret are saved too, in \
 `login.json`, and are used only with the same identity provider and client.
 
 An operator can be signed in on only one machine at a time. Signing in on another machine ends the \
@@ -60,7 +60,7 @@ pub struct LoginArgs {
     #[arg(long = "for", value_name = "DURATION")]
     lasts: Option<DurationArg>,
     /// Additional OAuth scope to request, for example if the ID token lacks your groups; repeat for
-    /// more
+    /// more, or give '' for none [default: as at your last sign-in]
     #[arg(long = "scope", value_name = "SCOPE")]
     scopes: Vec<String>,
     /// Port on 127.0.0.1 for the browser redirect, if the identity provider requires a fixed port;

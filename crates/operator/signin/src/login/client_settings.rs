@@ -1,4 +1,5 @@
-//! The settings of the OAuth client that the cluster does not store: its secret and its redirect port.
+//! The settings of the OAuth client that the cluster does not store: its secret, its redirect port and
+//! further scopes.
 //! They are saved in the profile, so that only the first `chancery login` needs options.
 
 use std::path::Path;
@@ -13,13 +14,18 @@ use super::profile::write_private;
 const FILE: &str = "login.json";
 
 /// The locally saved settings of one OAuth client at one identity provider.
-#[derive(Serialize, Deserialize)]
+#[derive(Default, Serialize, Deserialize)]
 pub struct ClientSettings {
     issuer: String,
     client_id: String,
     /// The redirect listener's port; 0 means any free port.
     pub port: u16,
     pub secret: Option<String>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub scopes: Vec<String>,
+    /// Whether revoking a replaced refresh token was seen to end its successor too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub revokes_all: bool,
     /// The provider's name, if the last login was a person's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person_at: Option<String>,
@@ -36,13 +42,14 @@ impl ClientSettings {
     ) -> Result<Self, Failure> {
         let saved = Self::saved(&directory.join(FILE))?;
         let saved = saved.filter(|it| it.issuer == place.issuer && it.client_id == place.client_id);
-        let (saved_port, saved_secret) = saved.map_or((0, None), |it| (it.port, it.secret));
+        let saved = saved.unwrap_or_default();
         Ok(Self {
             issuer: place.issuer.clone(),
             client_id: place.client_id.clone(),
-            port: port.unwrap_or(saved_port),
-            secret: secret_file.map(secret_in).transpose()?.or(saved_secret),
+            port: port.unwrap_or(saved.port),
+            secret: secret_file.map(secret_in).transpose()?.or(saved.secret),
             person_at: None,
+            ..saved
         })
     }
 

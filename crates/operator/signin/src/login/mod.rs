@@ -4,6 +4,7 @@ mod client_settings;
 pub mod person;
 mod profile;
 mod provider;
+mod renewal;
 mod token_endpoint;
 
 use std::{
@@ -13,16 +14,17 @@ use std::{
 
 use chancery_admin::{
     ClusterAccess, Failure, Kind, Notes,
-    time::{DurationArg, instant},
+    time::{self, DurationArg, instant},
     write::{CommittedView, WriteRequest},
 };
 use chancery_client::{Client, Identity, api};
+use chancery_oauth::providers::RevocationScope;
 use serde::Serialize;
 use serde_json::Value;
 
 use self::{
     client_settings::ClientSettings,
-    person::Session,
+    person::{Login, Session},
     profile::KeyFiles,
     provider::{Provider, SignedIn},
 };
@@ -59,6 +61,8 @@ pub struct LogInView {
     agents: Vec<String>,
     grant_set: String,
     expires_at: Option<String>,
+    /// How many seconds a run keeps its access without a new ID token.
+    grace_s: u64,
     /// When runs end, if the provider does not renew ID tokens.
     runs_end_at: Option<String>,
 }
@@ -96,7 +100,10 @@ impl<'a> Attempt<'a> {
             root,
             thumbprint: identity.key_thumbprint().to_string(),
             files: KeyFiles::of(&identity),
-            client: cluster.client_as(identity, 0)?,
+            client: match cluster.profile_of_endpoints() {
+                Some(saved) => (cluster.client_as(identity, 0)?).following_membership(Some(&saved)),
+                None => cluster.client_as(identity, 0)?,
+            },
             notes,
         })
     }
@@ -107,9 +114,13 @@ impl<'a> Attempt<'a> {
     ) -> Result<(Provider, ClientSettings), Failure> {
         let (options, nonce) = (self.options, self.thumbprint.clone());
         let secret_file = options.client_secret_file.as_deref();
-        let settings = ClientSettings::load(&self.directory, place, options.port, secret_file)?;
+        let mut settings = ClientSettings::load(&self.directory, place, options.port, secret_file)?;
+        if !options.scopes.is_empty() {
+            settings.scopes =
+                Vec::from_iter(options.scopes.iter().filter(|it| !it.is_empty()).cloned());
+        }
         let provider =
-            Provider::find(place, settings.secret.clone(), &options.scopes, nonce).await?;
+            Provider::find(place, settings.secret.clone(), &settings.scopes, nonce).await?;
         Ok((provider, settings))
     }
 
@@ -127,18 +138,22 @@ impl<'a> Attempt<'a> {
         lasts.transpose().map_err(Failure::usage)
     }
 
-    /// Saves the key in the profile, with a person's session or without one.
+    /// Saves the key in the profile, with a person's session or without one. Returns the previous session.
     async fn save(
         &self,
         committed: Option<&api::Committed>,
         settings: &ClientSettings,
         person: Option<&Session>,
-    ) -> Result<(), Failure> {
+    ) -> Result<Option<Session>, Failure> {
         self.files
             .keep(&self.directory, &self.endpoints, &self.root)?;
         profile::pin(&self.directory, committed, self.notes)?;
         settings.save(&self.directory)?;
-        Session::replace(&self.directory, person).await.map(drop)
+        let previous = Session::replace(&self.directory, person).await?;
+        // Saves the cluster's members, so that the profile works while the node that it names is down.
+        let saved = ClusterAccess::for_profile(&self.directory, self.options.cluster.timeout());
+        saved.client()?.current_endpoints().await;
+        Ok(previous)
     }
 
     /// Signs in as an operator.
@@ -156,9 +171,41 @@ impl<'a> Attempt<'a> {
         let operator = signed_in
             .operator
             .ok_or_else(|| Failure::unexpected("operator"))?;
-        self.save(signed_in.committed.as_ref(), &settings, None)
-            .await?;
+        if let Some(previous) = self
+            .save(signed_in.committed.as_ref(), &settings, None)
+            .await?
+        {
+            revoke(previous, self.notes).await;
+        }
         Ok(LoggedIn::Operator(operator))
+    }
+
+    /// Registers the key for the session's person, and tests the session. Also returns how long an ID
+    /// token gives a run access.
+    async fn register(
+        &self,
+        session: &mut Session,
+    ) -> Result<(api::Person, Option<api::Committed>, Duration), Failure> {
+        let request = api::LogInRequest {
+            token: session.id_token.clone(),
+            lasts: self.lasts()?,
+            ..Default::default()
+        };
+        let logged_in = WriteRequest::step("")?
+            .send(self.client.send(request))
+            .await;
+        let logged_in =
+            logged_in.map_err(|failure| with_rule_advice(failure, &session.id_token))?;
+        let person = logged_in
+            .person
+            .ok_or_else(|| Failure::unexpected("person"))?;
+        session.person.clone_from(&person.id);
+        let tested = renewal::test(session, &self.client, &person, self.notes).await;
+        if tested.is_err() {
+            // The key is discarded in any case.
+            let _ = self.client.send(api::SignOutRequest::default()).await;
+        }
+        Ok((person, logged_in.committed, tested?))
     }
 
     /// Logs in as a person.
@@ -168,56 +215,76 @@ impl<'a> Attempt<'a> {
             provider.request_offline_access();
         }
         let tokens = self.authenticate(&provider, settings.port).await?;
-        let (obtained_at, write) = (SystemTime::now(), WriteRequest::step("")?);
-        let request = api::LogInRequest {
-            token: tokens.id_token.clone(),
-            lasts: self.lasts()?,
-            ..Default::default()
-        };
-        let logged_in = write.send(self.client.send(request)).await;
-        let logged_in = logged_in.map_err(|failure| with_rule_advice(failure, &tokens.id_token))?;
-        let person = logged_in
-            .person
-            .ok_or_else(|| Failure::unexpected("person"))?;
         let mut session = Session {
-            person: person.id.clone(),
+            person: String::new(),
             endpoint: provider.into_endpoint(),
             id_token: tokens.id_token,
-            obtained_at,
+            obtained_at: SystemTime::now(),
             refresh_token: tokens.refresh_token,
             refusal: None,
+            refused_at: None,
         };
-        if let Err(failure) = session.refresh().await {
-            self.notes.note_always(&format!(
-                "warning: renewing your login could not be tested: {failure}"
-            ));
-        }
+        let scope = match settings.revokes_all {
+            true => RevocationScope::Grant,
+            false => session.revocation_ends(),
+        };
+        let registered = self.register(&mut session).await;
         // The ID token is valid, even if the provider refuses to renew it.
         let refusal = session.refusal.take();
+        if (registered.is_err() || refusal.is_some()) && scope == RevocationScope::Token {
+            let _ = session.revoke().await;
+        }
+        session.refresh_token.take_if(|_| refusal.is_some());
+        let (person, committed, grace) = registered?;
         settings.person_at = Some(place.platform.clone());
-        self.save(logged_in.committed.as_ref(), &settings, Some(&session))
+        let previous = self
+            .save(committed.as_ref(), &settings, Some(&session))
             .await?;
-        let issued_at = provider::claims(&session.id_token)?
-            .get("iat")
-            .and_then(Value::as_u64);
-        let runs_end_at = (issued_at.filter(|_| session.refresh_token.is_none()))
-            .and_then(|it| instant(it.saturating_add(person.grace_s)));
-        if let Some(end) = &runs_end_at {
-            self.notes.note_always(&format!(
+        let replaced = previous.filter(|it| it.refresh_token.is_some());
+        if let Some(mut replaced) = replaced.filter(|it| !it.is_revoked_with(&session, scope)) {
+            replaced.endpoint.take_newer_secret(&session.endpoint);
+            let may_end_both = replaced.is_revoked_with(&session, RevocationScope::Grant);
+            revoke(replaced, self.notes).await;
+            if may_end_both && self.has_ended(&session).await {
+                settings.revokes_all = true;
+                settings.save(&self.directory)?;
+                self.notes.tell(
+                    "the identity provider revoked your new login together with the previous one, so you \
+                     must sign in once more. Later logins with this profile will avoid that",
+                );
+                return Box::pin(self.log_in(place)).await;
+            }
+        }
+        let runs_end_at = (session.refresh_token.is_none())
+            .then(|| instant(time::now().saturating_add(grace.as_secs())))
+            .flatten();
+        match &runs_end_at {
+            Some(end) => self.notes.note_always(&format!(
                 "warning: the identity provider does not renew your ID token{}, so your runs end at {end} \
                  unless you log in again. Ask its administrator to allow refresh tokens for this client, \
                  or a Chancery admin to raise the setting `person-grace-s`",
                 refusal.map(|why| format!(" ({why})")).unwrap_or_default()
-            ));
+            )),
+            None => self.notes.note(&format!(
+                "your runs keep their access for {} after the last ID token that the identity provider issues",
+                DurationArg(grace)
+            )),
         }
         let view = LogInView {
             person: person.id,
             agents: person.agents,
             grant_set: person.grant_set,
             expires_at: instant(person.valid_until),
+            grace_s: grace.as_secs(),
             runs_end_at,
         };
         Ok(LoggedIn::Person(view))
+    }
+
+    /// Whether the provider refuses to renew the saved session.
+    async fn has_ended(&self, session: &Session) -> bool {
+        let login = Login::new(self.directory.clone(), session.person.clone());
+        (login.id_token(Duration::ZERO).await).is_err_and(|it| it.kind == Kind::Refused)
     }
 }
 
@@ -330,15 +397,22 @@ async fn end_session(directory: &Path, notes: Notes) -> Result<(), Failure> {
     let Some(session) = Session::replace(directory, None).await? else {
         return Ok(());
     };
-    notes.note("your runs that use this profile will end when their last ID token has lapsed");
-    if let Some(token) = &session.refresh_token
-        && let Err(why) = session.endpoint.revoke(token).await
-    {
+    notes.note("any runs that use this profile will end within the grace period");
+    if session.refresh_token.is_some() && session.endpoint.revocation_url.is_none() {
+        notes.note("your refresh token was deleted here; the identity provider has no endpoint that revokes it");
+    } else if session.revocation_ends() == RevocationScope::Grant {
+        notes.note("this identity provider also ends your sessions on other machines");
+    }
+    revoke(session, notes).await;
+    Ok(())
+}
+
+async fn revoke(mut session: Session, notes: Notes) {
+    if let Err(why) = session.revoke().await {
         notes.note_always(&format!(
-            "warning: your refresh token was deleted here, but the identity provider did not revoke it: {why}"
+            "warning: your previous refresh token was deleted here, but the identity provider did not revoke it: {why}"
         ));
     }
-    Ok(())
 }
 
 /// Ends the profile's session. Returns `None` if it had already ended.

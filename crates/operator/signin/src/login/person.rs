@@ -11,8 +11,9 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Kind};
-use chancery_client::reasons;
+use chancery_client::{Client, api, reasons};
 use chancery_files::read_secret;
+use chancery_oauth::providers::{Provider, RevocationScope};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::Mutex,
@@ -32,6 +33,10 @@ const LOCK_FILE: &str = "person.lock";
 const REFRESH_WAIT: Duration = Duration::from_secs(12);
 /// How long `login` and `logout` wait for a refresh. Its run may be suspended.
 const REPLACE_WAIT: Duration = Duration::from_secs(2);
+/// How long a refusal stands before a refresh token that may still be valid is tried again.
+const REFUSAL_STANDS: Duration = Duration::from_secs(10);
+/// The oldest ID token with which an approval is preceded.
+const APPROVAL_TOKEN_AGE: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
 /// An ID token of a person.
@@ -59,8 +64,10 @@ pub struct Session {
     pub obtained_at: SystemTime,
     /// `None` if the provider issues no further ID tokens.
     pub refresh_token: Option<String>,
-    /// The provider's error, once it has ended the session.
+    /// The provider's error, if it has refused the last refresh.
     pub refusal: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub refused_at: Option<SystemTime>,
 }
 
 impl Session {
@@ -106,13 +113,17 @@ impl Session {
             Ok(reply) => {
                 let text = |name| reply.text(name).map(str::to_owned);
                 self.refresh_token = text("refresh_token").or(self.refresh_token.take());
+                self.refusal = None;
                 match text("id_token") {
                     Some(token) => (self.id_token, self.obtained_at) = (token, began),
-                    None => self.refresh_token = None,
+                    None => drop(self.revoke().await),
                 }
             }
-            Err(RefreshError::Refused(why)) => {
+            Err(RefreshError::Invalid(why)) => {
                 (self.refresh_token, self.refusal) = (None, Some(why))
+            }
+            Err(RefreshError::Refused(why)) => {
+                (self.refused_at, self.refusal) = (Some(SystemTime::now()), Some(why))
             }
             Err(RefreshError::Unavailable(why)) => {
                 return Err(unavailable(format_args!(
@@ -121,6 +132,35 @@ impl Session {
             }
         }
         Ok(())
+    }
+
+    /// Discards the refresh token, and revokes it at the provider.
+    pub async fn revoke(&mut self) -> Result<(), String> {
+        match self.refresh_token.take() {
+            Some(token) => self.endpoint.revoke(&token).await,
+            None => Ok(()),
+        }
+    }
+
+    /// What the table of providers says that a revocation ends.
+    pub fn revocation_ends(&self) -> RevocationScope {
+        let claims = claims(&self.id_token).unwrap_or_default();
+        let issuer = claims.get("iss").and_then(|it| it.as_str());
+        Provider::for_login(issuer.unwrap_or_default())
+            .unwrap_or_default()
+            .revocation_ends
+    }
+
+    /// Whether revoking this session's refresh token is expected to end the session `other`.
+    pub fn is_revoked_with(&self, other: &Self, scope: RevocationScope) -> bool {
+        let [own, others] = [self, other].map(|it| claims(&it.id_token).unwrap_or_default());
+        let shares = |names: &[&str]| names.iter().all(|it| own.get(it) == others.get(it));
+        self.refresh_token == other.refresh_token
+            || match scope {
+                RevocationScope::Token => false,
+                RevocationScope::Session => shares(&["iss", "aud", "sub", "sid"]),
+                RevocationScope::Grant => shares(&["iss", "aud", "sub"]),
+            }
     }
 
     /// How long the ID token is presented for: most of its lifetime, which may be shorter than the
@@ -134,9 +174,13 @@ impl Session {
     /// The answer to a request for an ID token, or `None` if that needs a refresh.
     fn answer(&self, max_age: Duration) -> Option<Result<IdToken, Failure>> {
         if let Some(why) = &self.refusal {
-            return Some(Err(login_required(format_args!(
-                "the identity provider has ended your session, or disabled your account ({why})"
-            ))));
+            let age = self.refused_at.and_then(|it| it.elapsed().ok());
+            let stands = self.refresh_token.is_none() || age.is_some_and(|it| it < REFUSAL_STANDS);
+            return stands.then(|| {
+                Err(login_required(format_args!(
+                    "the identity provider has ended your session, or disabled your account ({why})"
+                )))
+            });
         }
         let max_age = max_age.min(self.usable_for().unwrap_or(max_age));
         if self.obtained_at.elapsed().is_ok_and(|age| age < max_age) {
@@ -180,6 +224,14 @@ pub struct Login {
 }
 
 impl Login {
+    pub(super) fn new(directory: PathBuf, person: String) -> Self {
+        Self {
+            directory,
+            person,
+            refreshing: Arc::default(),
+        }
+    }
+
     fn session(&self) -> Result<Session, Failure> {
         let session = Session::read(&self.directory)?.filter(|it| it.person == self.person);
         session.ok_or_else(|| login_required(format_args!("{} has logged out", self.person)))
@@ -247,11 +299,7 @@ pub fn starter(cluster: &ClusterAccess) -> Result<Starter, Failure> {
     };
     Ok(
         Session::read(&directory)?.map_or(Starter::Operator, |session| {
-            Starter::Person(Arc::new(Login {
-                directory,
-                person: session.person,
-                refreshing: Arc::default(),
-            }))
+            Starter::Person(Arc::new(Login::new(directory, session.person)))
         }),
     )
 }
@@ -259,6 +307,41 @@ pub fn starter(cluster: &ClusterAccess) -> Result<Starter, Failure> {
 /// Whether a person is logged in with this profile.
 pub fn is_person(cluster: &ClusterAccess) -> bool {
     matches!(starter(cluster), Ok(Starter::Person(_)))
+}
+
+/// Presents an ID token with a login key. `None` if the cluster's version has no use for that.
+pub(super) async fn present_login(
+    client: &Client,
+    token: &str,
+) -> Result<Option<api::Person>, Failure> {
+    let request = api::ConfirmPersonRequest {
+        id_token: token.to_owned(),
+        ..Default::default()
+    };
+    match client.send(request).await {
+        Err(error)
+            if matches!(
+                error.reason(),
+                Some("METHOD_NOT_PERMITTED" | "VERSION_TOO_LOW")
+            ) =>
+        {
+            Ok(None)
+        }
+        answer => Ok(answer?.person),
+    }
+}
+
+/// Shows the cluster that the profile's person, if it has one, is still active, which an approval needs.
+/// During an outage of the provider, the cluster decides by the last ID token.
+pub async fn confirm_approver(cluster: &ClusterAccess, client: &Client) -> Result<(), Failure> {
+    let Starter::Person(login) = starter(cluster)? else {
+        return Ok(());
+    };
+    match login.id_token(APPROVAL_TOKEN_AGE).await {
+        Ok(token) => present_login(client, &token.text).await.map(drop),
+        Err(failure) if failure.kind == Kind::Refused => Err(failure),
+        Err(_) => Ok(()),
+    }
 }
 
 /// A failure that a new login resolves.
@@ -287,6 +370,7 @@ mod tests {
                 obtained_at: SystemTime::now() - Duration::from_secs(age),
                 refresh_token: Some(String::new()),
                 refusal: None,
+                refused_at: None,
             };
             assert_eq!(
                 session.answer(Duration::from_secs(3_600)).is_some(),

@@ -132,9 +132,8 @@ impl Provider {
 
     /// What a session needs to refresh its ID token.
     pub fn into_endpoint(self) -> TokenEndpoint {
-        let repeats_scopes = self.habits.settings.contains_key("refresh-scope");
         TokenEndpoint {
-            refresh_scope: repeats_scopes.then(|| self.scopes.join(" ")),
+            refresh_scope: Some(self.scopes.join(" ")),
             ..self.endpoint
         }
     }
@@ -322,28 +321,25 @@ mod tests {
 
     #[test]
     fn a_login_follows_the_table_of_providers() {
-        let (offline, both) = ("offline_access", Some("openid offline_access"));
-        for (issuer, scope, extra, refresh_scope) in [
-            ("https://sso.example", offline, "prompt=consent", None),
-            ("https://sso.example", "openid", "", None),
-            ("https://acme.auth0.com/", offline, "prompt=consent", None),
+        let offline = "offline_access";
+        for (issuer, scope, extra) in [
+            ("https://sso.example", offline, "prompt=consent"),
+            ("https://sso.example", "openid", ""),
+            ("https://acme.auth0.com/", offline, "prompt=consent"),
             (
                 "https://accounts.google.com",
                 "openid",
                 "access_type=offline prompt=consent",
-                None,
             ),
             (
                 "https://login.microsoftonline.com/t/v2.0",
                 offline,
                 "prompt=select_account",
-                both,
             ),
             (
                 "https://login.microsoftonline.us/t/v2.0",
                 offline,
                 "prompt=select_account",
-                both,
             ),
         ] {
             let mut provider = provider(issuer, json!({ "scopes_supported": [scope] }), None);
@@ -353,10 +349,8 @@ mod tests {
                 .iter()
                 .map(|(name, it)| format!("{name}={it}"));
             assert_eq!(Vec::from_iter(sent).join(" "), extra, "{issuer}");
-            assert_eq!(
-                provider.into_endpoint().refresh_scope.as_deref(),
-                refresh_scope
-            );
+            let repeated = provider.into_endpoint().refresh_scope.unwrap();
+            assert!(repeated.starts_with("openid") && repeated.ends_with(scope));
         }
     }
 

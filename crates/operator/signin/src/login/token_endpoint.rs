@@ -7,15 +7,9 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 const REDACTED: &str = "[redacted]";
-/// The errors which mean that the session or the account has ended. Auth0 answers a blocked user
-/// with `unauthorized`.
-const REFUSALS: [&str; 5] = [
-    "invalid_grant",
-    "access_denied",
-    "interaction_required",
-    "login_required",
-    "unauthorized",
-];
+/// The errors of a 400, 401 or 403 response that say nothing about the session. Providers have many
+/// codes for one that has ended: Dex sends `invalid_request`, and Auth0 `mfa_required` or `unauthorized`.
+const TEMPORARY: [&str; 4] = ["", "server_error", "slow_down", "temporarily_unavailable"];
 
 /// Where and as which OAuth client a refresh token is used.
 #[derive(Serialize, Deserialize)]
@@ -26,7 +20,7 @@ pub struct TokenEndpoint {
     pub client_id: String,
     pub secret: Option<String>,
     pub has_secret_in_body: bool,
-    /// The scopes, if the provider needs them at each refresh.
+    /// The scopes to repeat at each refresh. Without them, Okta leaves out a person's groups.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refresh_scope: Option<String>,
 }
@@ -35,7 +29,9 @@ pub struct TokenEndpoint {
 pub type Response = Result<(StatusCode, Reply), String>;
 
 pub enum RefreshError {
-    /// Only a new login helps.
+    /// The refresh token is invalid for good.
+    Invalid(String),
+    /// A new login is needed, unless the provider changes its mind.
     Refused(String),
     /// Another attempt may succeed.
     Unavailable(String),
@@ -56,9 +52,14 @@ impl TokenEndpoint {
             ["error", "error_description"].map(|it| reply.text(it).unwrap_or_default());
         let why = self.redact(&format!("HTTP {} {code} {detail}", status.as_u16()));
         let why = format!("{:.300}", why.replace(token, REDACTED).trim_end());
-        Err(match status.is_client_error() && REFUSALS.contains(&code) {
-            true => RefreshError::Refused(why),
-            false => RefreshError::Unavailable(why),
+        Err(match (status.as_u16(), code) {
+            (400 | 401 | 403, "invalid_grant") => RefreshError::Invalid(why),
+            (400 | 401 | 403, _) if !TEMPORARY.contains(&code) => RefreshError::Refused(why),
+            _ if TEMPORARY.contains(&code) => RefreshError::Unavailable(why),
+            // Dex answers a deleted user as it answers when its own upstream is down.
+            _ => {
+                RefreshError::Unavailable(format!("{why} (if this persists, run `chancery login`)"))
+            }
         })
     }
 
@@ -71,6 +72,13 @@ impl TokenEndpoint {
         match self.post(url, &form).await?.0 {
             status if status.is_success() => Ok(()),
             status => Err(status.to_string()),
+        }
+    }
+
+    /// Uses the secret of a later login as the same client, because the secret may have been rotated.
+    pub fn take_newer_secret(&mut self, newer: &Self) {
+        if (&self.url, &self.client_id) == (&newer.url, &newer.client_id) {
+            self.secret.clone_from(&newer.secret);
         }
     }
 

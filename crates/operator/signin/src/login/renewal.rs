@@ -1,0 +1,82 @@
+//! Tests at a login what its runs will need: that the provider renews the ID token, and that the cluster
+//! accepts the renewed one.
+
+use std::time::Duration;
+
+use chancery_admin::{Failure, Kind, Notes, time::DurationArg};
+use chancery_client::{Client, api};
+
+use super::person::{Session, present_login};
+
+/// A token that is this much older on arrival than expected is reported.
+const TOLERANCE: Duration = Duration::from_secs(30);
+const ROUNDING: Duration = Duration::from_secs(3);
+
+/// Renews the session's ID token. Returns how long it gives a run access.
+pub(super) async fn test(
+    session: &mut Session,
+    client: &Client,
+    person: &api::Person,
+    notes: Notes,
+) -> Result<Duration, Failure> {
+    let untested = |failure: &Failure| {
+        notes.note_always(&format!(
+            "warning: renewing your login could not be tested: {failure}"
+        ));
+    };
+    let token = session.refresh_token.clone();
+    let mut renewed = session.refresh().await;
+    // Some providers refuse scopes at a refresh, or those that they did not grant.
+    if session.refusal.is_some() && session.endpoint.refresh_scope.take().is_some() {
+        session.refresh_token = token;
+        renewed = session.refresh().await;
+    }
+    if let Err(failure) = renewed {
+        untested(&failure);
+    }
+    let grace = Duration::from_secs(person.grace_s);
+    let confirmed = match present_login(client, &session.id_token).await {
+        Ok(confirmed) => confirmed,
+        Err(failure) if failure.kind == Kind::Refused => return Err(not_accepted(failure)),
+        Err(failure) => {
+            untested(&failure);
+            None
+        }
+    };
+    let lasts = confirmed.and_then(|it| it.valid_for_s);
+    // Both `iat` and the node's answer are rounded to seconds.
+    let is_shorter = |it: &Duration| *it + ROUNDING < grace;
+    let lasts = lasts
+        .map(Duration::from_secs)
+        .filter(is_shorter)
+        .unwrap_or(grace);
+    let lost = DurationArg(grace.saturating_sub(lasts));
+    let remedy = "ask a Chancery admin to raise the setting `person-grace-s`, and to check the nodes' clocks";
+    if lasts < (grace / 3).min(TOLERANCE) {
+        let why = format_args!(
+            "your runs would have no access, because the identity provider's ID tokens are at least {lost} \
+             old when they arrive, and the grace period is {}",
+            DurationArg(grace)
+        );
+        return Err(Failure::refused(why).next(remedy));
+    }
+    if lost.0 > TOLERANCE {
+        notes.note_always(&format!(
+            "warning: the identity provider's ID tokens are {lost} old when they arrive, which shortens \
+             the grace period. To make up for it, {remedy}"
+        ));
+    }
+    Ok(lasts)
+}
+
+fn not_accepted(failure: Failure) -> Failure {
+    let message = format!(
+        "your runs would fail, because the cluster refuses the ID token that the identity provider \
+         renewed: {}",
+        failure.message
+    );
+    Failure { message, ..failure }.next(
+        "ask the identity provider's administrator to put the same claims into refreshed ID tokens as \
+         into the first, or ask a Chancery admin for a rule that needs only claims that both have",
+    )
+}
