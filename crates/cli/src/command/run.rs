@@ -113,6 +113,7 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
             shares_key: true,
             is_isolated: true,
             is_saved: false,
+            has_program: true,
             starter: Some(starter(&cluster)?),
             reason: String::new(),
             cluster,

@@ -201,6 +201,7 @@ impl WorkloadArgs {
             is_saved: self.dir.is_some(),
             starter: None,
             shares_key: false,
+            has_program: !self.command.is_empty(),
             reason: self.write.reason().to_owned(),
             cluster: ClusterAccess::clone(&self.cluster),
         }

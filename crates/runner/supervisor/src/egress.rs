@@ -23,6 +23,7 @@ use crate::{
     identity::UNKNOWN_KEY,
     local_run::LocalRunWriter,
     network_changes::{Ports, check_unused},
+    person::time_left,
     published_port::Bound,
     run_record::RunDirectory,
     suspension::{MintProbe, is_final},
@@ -150,6 +151,16 @@ async fn follow_status(network: Network, agent: CurrentAgent) {
 /// The agent's status and grants. `None` if the cluster gives no definite answer.
 async fn status(client: &Client, probe: &mut MintProbe) -> Option<(AgentStatus, Vec<api::Grant>)> {
     let checked = match who_am_i(client).await {
+        Ok(who)
+            if who
+                .person
+                .as_ref()
+                .is_some_and(|it| time_left(it).is_zero()) =>
+        {
+            let why =
+                "the identity provider has not confirmed the run's person within the grace period";
+            return Some((AgentStatus::Stopped(why.to_owned()), Vec::new()));
+        }
         Ok(who) => probe.check(client, &who).await.map(|()| who.grants),
         Err(error) => Err(error.into()),
     };

@@ -23,8 +23,9 @@ pub async fn add(
     reason: &str,
     terms: api::AddEnrolmentRequest,
 ) -> Result<(Enrolment, Option<Failure>), Failure> {
-    let (endpoints, root) = cluster.endpoints_and_root()?;
     let agent = agent_id(client, agent).await?;
+    // A profile may name only one node, which may be down.
+    let (endpoints, root) = cluster.reaching(client).await.endpoints_and_root()?;
     let enrolment = Enrolment::draw(agent, endpoints, root)?;
     let write = WriteRequest::step(reason)?;
 

@@ -4,6 +4,7 @@ use std::{
     io::ErrorKind,
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use chancery_admin::{
@@ -13,7 +14,7 @@ use chancery_admin::{
     write::SECOND_PERSON_NEEDED,
 };
 use chancery_client::{CLIENT_FILE, Error, PlatformAccess, api};
-use chancery_signin::login::person::{Login, Starter};
+use chancery_signin::login::person::{IdToken, Login, Starter};
 
 use crate::{
     enrolment::{self, machine_name},
@@ -38,6 +39,8 @@ pub struct EnrolmentOptions {
     pub description: String,
     /// Whether child processes also use the instance's key.
     pub shares_key: bool,
+    /// Whether this process starts a program, as its own user.
+    pub has_program: bool,
     /// Whether the program is kept from the operator's files.
     pub is_isolated: bool,
     /// Whether the instance's key is saved. A later run may then use it without isolation.
@@ -241,11 +244,26 @@ async fn enrol_by_secret(
                 terms.run.get_or_insert_default().is_isolated =
                     options.is_isolated && !options.is_saved;
             }
+            let add = async |token: Option<IdToken>| {
+                let id_token = token.map(|it| it.text.to_string());
+                let terms = api::AddEnrolmentRequest {
+                    id_token,
+                    ..terms.clone()
+                };
+                enrolment::add(&client, &options.cluster, agent, &options.reason, terms).await
+            };
+            let mut token = None;
             if let Some(login) = options.login() {
-                let grace_s = logged_in(&client).await?.grace_s;
-                terms.id_token = Some(first_token(login, grace_s).await?.text.to_string());
+                token = Some(first_token(login, logged_in(&client).await?.grace_s).await?);
             }
-            match enrolment::add(&client, &options.cluster, agent, &options.reason, terms).await? {
+            let added = match (add(token).await, options.login()) {
+                // A provider may backdate its tokens.
+                (Err(failure), Some(login)) if failure.reason == "ID_TOKEN_TOO_OLD" => {
+                    add(Some(login.id_token(Duration::ZERO).await?)).await
+                }
+                (added, _) => added,
+            };
+            match added? {
                 (_, Some(waits)) => {
                     return Err(waits.next(format_args!(
                         "this command cannot wait for two-person approval, so ask another \

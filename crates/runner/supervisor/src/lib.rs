@@ -13,6 +13,7 @@ mod control;
 mod daemons;
 mod egress;
 pub mod enrolment;
+mod exposure;
 mod identity;
 mod instance_dir;
 mod isolation;

@@ -5,15 +5,19 @@
 //! | issues a token that the cluster accepts | continues |
 //! | is unreachable | loses its access after the grace period, and regains it with the next token |
 //! | refuses while the run has access | ends with the grace period, unless the person logs in again |
-//! | refuses after a gap, such as sleep | waits for a login, because the session may only have been idle |
+//! | refuses after a gap, such as sleep | waits one grace period for a login, because the session may only have been idle |
 //! | issues a token that no rule allows | ends at once |
 
 use std::{
     sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime},
 };
 
-use chancery_admin::{Failure, Kind, Notes, caller::who_am_i, time::DurationArg};
+use chancery_admin::{
+    Failure, Kind, Notes,
+    caller::who_am_i,
+    time::{self, DurationArg},
+};
 use chancery_client::{Client, api, reasons};
 use chancery_signin::login::person::{IdToken, Login, login_required};
 use tokio::{
@@ -24,17 +28,25 @@ use tokio::{
 
 /// Timers stand still while a machine sleeps, so the wall clock is checked this often.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The shortest time between two requests for an ID token.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
 /// The longest pause before another attempt to reach the provider or the cluster.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
 /// A run asks for this many ID tokens in each grace period.
 const TOKENS_PER_GRACE: u32 = 3;
 /// The cluster's answers which mean that the person may no longer run the agent.
-const FINAL_REASONS: [&str; 4] = [
+const FINAL_REASONS: [&str; 7] = [
+    "ACTOR_SUSPENDED",
+    "OTHER_PERSON",
+    "PERSON_NAME_TAKEN",
     "PLATFORM_UNKNOWN",
     "PLATFORM_NO_RULE",
     "AGENT_NOT_FOR_PERSON",
     reasons::PERSON_SUSPENDED,
 ];
+
+/// The reasons that only a new login resolves.
+const LOGIN_REASONS: [&str; 2] = [reasons::LOGIN_REQUIRED, "LOGIN_TOO_OLD"];
 
 /// The person of a login key, as the cluster knows them.
 pub async fn logged_in(client: &Client) -> Result<api::Person, Failure> {
@@ -58,8 +70,35 @@ pub(crate) async fn first_token(login: &Login, grace_s: u64) -> Result<IdToken, 
     }
 }
 
-/// The instance, and what the cluster last said about its person.
-type Subject = (Client, api::Person);
+/// How long a run keeps its access without a new ID token. A released node reports only the time by its
+/// own clock.
+pub(crate) fn time_left(person: &api::Person) -> Duration {
+    let by_own_clock = || person.valid_until.saturating_sub(time::now());
+    Duration::from_secs(person.valid_for_s.unwrap_or_else(by_own_clock))
+}
+
+/// What the cluster has said about an instance's person.
+#[derive(Clone)]
+struct Access {
+    person: api::Person,
+    /// When it ends, by this machine's clock.
+    deadline: SystemTime,
+}
+
+impl Access {
+    fn of(person: api::Person) -> Self {
+        let now = SystemTime::now();
+        let deadline = now.checked_add(time_left(&person)).unwrap_or(now);
+        Self { person, deadline }
+    }
+
+    const fn grace(&self) -> Duration {
+        Duration::from_secs(self.person.grace_s)
+    }
+}
+
+/// The instance, and what the cluster last said about it.
+type Subject = (Client, Access);
 
 /// Confirms an instance's person in the background, until it is dropped.
 pub(crate) struct Confirmer {
@@ -69,28 +108,22 @@ pub(crate) struct Confirmer {
 }
 
 impl Confirmer {
-    /// `is_saved`: the instance is from an earlier run, so it needs a confirmation before it can mint.
+    /// Begins with a confirmation, which an instance from an earlier run needs before it can mint.
     pub(crate) async fn start(
         login: Arc<Login>,
-        subject: Subject,
-        is_saved: bool,
+        client: &Client,
+        person: &api::Person,
         notes: Notes,
     ) -> Result<Self, Failure> {
-        let (client, person) = &subject;
-        let confirmed_at = if is_saved {
-            let token = first_token(&login, person.grace_s).await?;
-            present(client, &token).await?;
-            token.obtained_at
-        } else {
-            let issued_at = Duration::from_secs(person.valid_until.saturating_sub(person.grace_s));
-            UNIX_EPOCH.checked_add(issued_at).unwrap_or(UNIX_EPOCH)
-        };
-        let (subject, latest) = watch::channel(subject);
+        let token = first_token(&login, person.grace_s).await?;
+        let access = present(client, &token).await?;
+        let (subject, latest) = watch::channel((client.clone(), access.clone()));
         let (end, ended) = watch::channel(None);
         let confirmations = Confirmations {
             login,
             latest,
-            confirmed_at,
+            access,
+            obtained_at: token.obtained_at,
             problem: None,
             notes,
         };
@@ -107,7 +140,8 @@ impl Confirmer {
     /// Passes on the instance's latest key and state.
     pub(crate) fn follow(&self, client: &Client, who: &api::WhoAmIResponse) {
         if let Some(person) = &who.person {
-            self.subject.send_replace((client.clone(), person.clone()));
+            self.subject
+                .send_replace((client.clone(), Access::of(person.clone())));
         }
     }
 
@@ -123,32 +157,37 @@ impl Drop for Confirmer {
     }
 }
 
-async fn present(client: &Client, token: &IdToken) -> Result<(), Failure> {
+async fn present(client: &Client, token: &IdToken) -> Result<Access, Failure> {
     let request = api::ConfirmPersonRequest {
         id_token: token.text.to_string(),
         ..Default::default()
     };
-    client.send(request).await?;
-    Ok(())
+    let person = client.send(request).await?.person;
+    Ok(Access::of(
+        person.ok_or_else(|| Failure::unexpected("person"))?,
+    ))
 }
 
 /// Why confirmations fail at present.
 #[derive(Clone, Copy, PartialEq)]
 enum Problem {
     Outage,
-    /// The session ended while the run had access.
-    Ending,
-    /// The session was found to have ended when the run's access had already lapsed.
-    Paused,
+    /// Only a login helps. Without one, the run ends at this time.
+    Ending(SystemTime),
 }
 
 struct Confirmations {
     login: Arc<Login>,
     latest: watch::Receiver<Subject>,
+    access: Access,
     /// When the last ID token that the cluster accepted was obtained.
-    confirmed_at: SystemTime,
+    obtained_at: SystemTime,
     problem: Option<Problem>,
     notes: Notes,
+}
+
+fn until(time: SystemTime) -> Duration {
+    time.duration_since(SystemTime::now()).unwrap_or_default()
 }
 
 impl Confirmations {
@@ -156,25 +195,29 @@ impl Confirmations {
         let mut retry_at = Instant::now();
         loop {
             let has_news = timeout(CHECK_INTERVAL, self.latest.changed()).await.is_ok();
-            let (client, person) = self.latest.borrow_and_update().clone();
-            let grace = Duration::from_secs(person.grace_s);
-            let interval = grace / TOKENS_PER_GRACE;
+            let (client, news) = self.latest.borrow_and_update().clone();
             // The provider's rules have changed, and the cluster must match the person again.
-            let is_unmatched = has_news && person.valid_until == 0;
-            let is_due = self
-                .confirmed_at
-                .elapsed()
-                .map_or(true, |it| it >= interval);
-            if !(is_due || is_unmatched || self.problem.is_some()) || Instant::now() < retry_at {
+            let is_unmatched = has_news && news.person.valid_until == 0;
+            if has_news && !is_unmatched && news.grace() != self.access.grace() {
+                self.access = news;
+            }
+            // A backdated token gives less than the grace period.
+            let lasts = self.access.deadline.duration_since(self.obtained_at);
+            let interval = lasts.unwrap_or_default().min(self.access.grace()) / TOKENS_PER_GRACE;
+            let interval = interval.max(MIN_INTERVAL);
+            let is_due = self.obtained_at.elapsed().map_or(true, |it| it >= interval);
+            let is_over = matches!(self.problem, Some(Problem::Ending(at)) if until(at).is_zero());
+            let is_wanted = is_due || is_unmatched || self.problem.is_some();
+            if !is_over && (!is_wanted || Instant::now() < retry_at) {
                 continue;
             }
             let Err(failure) = self.confirm(&client, interval).await else {
                 continue;
             };
             if failure.reason != reasons::LOGIN_REQUIRED {
-                retry_at = Instant::now() + (grace / 10).min(MAX_PAUSE);
+                retry_at = Instant::now() + (self.access.grace() / 10).min(MAX_PAUSE);
             }
-            if let Some(cause) = self.judge(failure, grace) {
+            if let Some(cause) = self.report(failure, is_over) {
                 return cause;
             }
         }
@@ -182,8 +225,12 @@ impl Confirmations {
 
     async fn confirm(&mut self, client: &Client, max_age: Duration) -> Result<(), Failure> {
         let token = self.login.id_token(max_age).await?;
-        present(client, &token).await?;
-        self.confirmed_at = token.obtained_at;
+        (self.access, self.obtained_at) = (present(client, &token).await?, token.obtained_at);
+        if until(self.access.deadline).is_zero() {
+            return Err(Failure::refused(
+                "the identity provider's new ID token is already older than the setting `person-grace-s`",
+            ));
+        }
         if self.problem.take().is_some() {
             self.note("your login is confirmed again, and the run continues");
         }
@@ -191,7 +238,7 @@ impl Confirmations {
     }
 
     /// Reports a new problem. Returns the failure if it ends the run.
-    fn judge(&mut self, failure: Failure, grace: Duration) -> Option<Failure> {
+    fn report(&mut self, failure: Failure, is_over: bool) -> Option<Failure> {
         if FINAL_REASONS.contains(&&*failure.reason) {
             let (person, why) = (self.login.person(), &failure.message);
             return Some(Failure {
@@ -199,29 +246,30 @@ impl Confirmations {
                 ..failure.next("ask an admin whether you should still have access")
             });
         }
-        let left = grace.saturating_sub(self.confirmed_at.elapsed().unwrap_or_default());
+        let left = until(self.access.deadline);
         let problem = match self.problem {
-            _ if failure.reason != reasons::LOGIN_REQUIRED => Problem::Outage,
-            Some(Problem::Ending) if left.is_zero() => return Some(failure),
-            Some(known @ (Problem::Ending | Problem::Paused)) => known,
-            _ if left.is_zero() => Problem::Paused,
-            _ => Problem::Ending,
+            _ if !LOGIN_REASONS.contains(&&*failure.reason) => Problem::Outage,
+            _ if is_over => return Some(failure),
+            Some(known @ Problem::Ending(_)) => known,
+            _ if left.is_zero() => Problem::Ending(SystemTime::now() + self.access.grace()),
+            _ => Problem::Ending(self.access.deadline),
         };
         // The session reports a lost instance.
         if failure.reason != crate::identity::UNKNOWN_KEY
             && self.problem.replace(problem) != Some(problem)
         {
             let seconds = DurationArg(Duration::from_secs(left.as_secs()));
-            let consequence = match problem {
-                Problem::Outage if left.is_zero() => {
-                    "Retrying. Until then the run has no access".to_owned()
+            let consequence = match (problem, left.is_zero()) {
+                (Problem::Outage, true) => "Retrying. Until then the run has no access".to_owned(),
+                (Problem::Outage, false) => {
+                    format!("Retrying. The run keeps its access for {seconds}")
                 }
-                Problem::Outage => format!("Retrying. The run keeps its access for {seconds}"),
-                Problem::Ending => {
+                (Problem::Ending(_), true) => format!(
+                    "The run has no access until you run `chancery login`, and ends in {} otherwise",
+                    DurationArg(self.access.grace())
+                ),
+                (Problem::Ending(_), false) => {
                     format!("The run ends in {seconds}, unless you run `chancery login`")
-                }
-                Problem::Paused => {
-                    "The run has no access until you run `chancery login`".to_owned()
                 }
             };
             self.note(&format!("{failure}. {consequence}"));

@@ -11,6 +11,7 @@ use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
+    exposure::ReadableKeys,
     identity::{EnrolmentOptions, UNKNOWN_KEY, identity},
     instance_dir::Instance,
     last_run::LastRun,
@@ -43,6 +44,7 @@ pub struct InstanceSession {
     /// The cluster in which an operator's run has enrolled.
     cluster: Option<ClusterId>,
     confirmer: Option<Confirmer>,
+    readable_keys: ReadableKeys,
     _following_root: Option<AbortOnDropHandle<()>>,
 }
 
@@ -59,16 +61,20 @@ impl InstanceSession {
         let root = RootCopy::begin(options, instance);
         let who = identity(options, instance, &mut run, notes).await?;
         let client = instance.client()?;
-        let confirmer = match options.login().cloned().zip(who.person.clone()) {
-            Some((login, person)) => {
-                Some(Confirmer::start(login, (client.clone(), person), is_saved, notes).await?)
-            }
+        let is_started = !is_saved && options.starter().is_some();
+        let mut readable_keys = ReadableKeys::of(options, is_started.then_some(who.instance));
+        readable_keys
+            .report(&instance.home, &client, who.instance)
+            .await?;
+        let confirmer = match options.login().cloned().zip(who.person.as_ref()) {
+            Some((login, person)) => Some(Confirmer::start(login, &client, person, notes).await?),
             None => None,
         };
         let session = Self {
             recognized_at: SystemClock::boot(),
             cluster: cluster_of(options, &client).await,
             confirmer,
+            readable_keys,
             _following_root: root.map(|it| AbortOnDropHandle::new(tokio::spawn(it.follow()))),
             options: options.clone(),
             instance: instance.clone(),
@@ -108,6 +114,10 @@ impl InstanceSession {
         if let Some(confirmer) = &self.confirmer {
             confirmer.follow(&self.client, &who);
         }
+        // The next poll tries again.
+        let _ = (self.readable_keys)
+            .report(&self.instance.home, &self.client, who.instance)
+            .await;
         Ok(who)
     }
 

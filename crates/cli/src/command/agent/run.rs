@@ -160,6 +160,7 @@ impl RunArgs {
             platform: self.platform.clone(),
             description: describe(self.description.as_ref(), self.command.first()),
             shares_key: true,
+            has_program: true,
             is_isolated: self.isolate,
             reason: self.write.reason().to_owned(),
             cluster: ClusterAccess::clone(&self.cluster),

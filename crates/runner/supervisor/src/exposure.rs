@@ -1,0 +1,93 @@
+//! Tells the cluster whose keys a program without isolation can read, so that those keys cannot approve
+//! its calls. The cluster knows only who has started a run, and not even that for an enrolment secret.
+
+use std::{collections::BTreeSet, path::Path};
+
+use chancery_admin::{
+    ClusterAccess, Failure,
+    profile::{IDENTITY_FILE, ROOT_FILE, read_identity},
+};
+use chancery_client::{Client, Identity, api, reasons};
+use chancery_credential::KeyThumbprint;
+
+use crate::identity::{EnrolmentOptions, UNKNOWN_KEY};
+
+/// The refusals of a key that approves nothing, such as an agent's or an expired one.
+const NO_APPROVER: [&str; 3] = ["METHOD_NOT_PERMITTED", "REGISTRATION_EXPIRED", UNKNOWN_KEY];
+
+/// The profiles that a run's program can read.
+pub(crate) struct ReadableKeys {
+    profiles: Vec<ClusterAccess>,
+    /// Each instance, with the keys that need no further report.
+    reported: BTreeSet<(u64, KeyThumbprint)>,
+}
+
+impl ReadableKeys {
+    /// `started` is the instance, if the selected profile has just started it.
+    pub(crate) fn of(options: &EnrolmentOptions, started: Option<u64>) -> Self {
+        let is_exposed = options.has_program && (!options.is_isolated || options.is_saved);
+        let timeout = Some(options.cluster.timeout());
+        let default = ClusterAccess::new(None, Vec::new(), None, None, timeout);
+        let profiles = [options.cluster.clone(), default];
+        let own = |number| Some((number, identity_of(&options.cluster)?.key_thumbprint()));
+        Self {
+            profiles: profiles.into_iter().filter(|_| is_exposed).collect(),
+            reported: started.and_then(own).into_iter().collect(),
+        }
+    }
+
+    /// Reports each key that is new, such as that of a later login. `home`, `client` and `number` are the
+    /// instance's.
+    pub(crate) async fn report(
+        &mut self,
+        home: &Path,
+        client: &Client,
+        number: u64,
+    ) -> Result<(), Failure> {
+        for profile in &self.profiles {
+            let is_new = |it: &Identity| !self.reported.contains(&(number, it.key_thumbprint()));
+            let Some(identity) = identity_of(profile).filter(is_new) else {
+                continue;
+            };
+            let key = identity.key_thumbprint();
+            // The profile's own addresses may be out of date.
+            let (endpoints, root) = (client.current_endpoints().await, home.join(ROOT_FILE));
+            let cluster =
+                ClusterAccess::new(None, endpoints, Some(root), None, Some(profile.timeout()));
+            if !roots(profile).is_disjoint(&roots(&cluster)) {
+                let instance = read_identity(&home.join(IDENTITY_FILE))?;
+                let key_thumbprint = instance.key_thumbprint().to_string();
+                let request = api::ExposeKeyRequest { key_thumbprint };
+                match cluster.client_as(identity, 0)?.send(request).await {
+                    Ok(_) => {}
+                    Err(error) if error.reason().is_some_and(|it| NO_APPROVER.contains(&it)) => {}
+                    // The cluster may be upgraded, or the person resumed, while the program runs.
+                    Err(error)
+                        if error.is_unknown_method()
+                            || matches!(
+                                error.reason(),
+                                Some("VERSION_TOO_LOW" | reasons::PERSON_SUSPENDED)
+                            ) =>
+                    {
+                        continue;
+                    }
+                    Err(error) => return Err(error.into()),
+                }
+            }
+            self.reported.insert((number, key));
+        }
+        Ok(())
+    }
+}
+
+fn identity_of(profile: &ClusterAccess) -> Option<Identity> {
+    read_identity(&profile.try_profile().ok()??.identity?).ok()
+}
+
+/// The root certificates, by which a profile of another cluster is recognized.
+fn roots(profile: &ClusterAccess) -> BTreeSet<String> {
+    let (_, text) = profile.endpoints_and_root().unwrap_or_default();
+    let blocks = text.split("-----BEGIN").skip(1);
+    let blocks = blocks.filter_map(|it| Some(it.split_once("-----END")?.0));
+    blocks.map(|it| it.split_whitespace().collect()).collect()
+}
