@@ -6,9 +6,9 @@ use std::{
     thread,
 };
 
-use chancery_admin::{Failure, local_runs::cluster_key, time::DurationArg};
-use chancery_console::{Console, own_address};
-use chancery_signin::browser::OpeningPage;
+use chancery_admin::{ClusterAccess, Failure, local_runs::cluster_key, time::DurationArg};
+use chancery_console::{ConfirmApprover, Console, own_address};
+use chancery_signin::{browser::OpeningPage, login::person::confirm_approver};
 use clap::Args;
 use serde::Serialize;
 use tokio::net::TcpListener;
@@ -75,7 +75,12 @@ pub async fn run(args: &ConsoleArgs, output: Output) -> Result<(), Failure> {
     })?;
     let at = listener.local_addr().map_err(Failure::local)?;
     let (_, root) = args.cluster.endpoints_and_root()?;
-    let console = Console::new(client, nodes, cluster_key(&root), at);
+    let approver = (ClusterAccess::clone(&args.cluster), client.clone());
+    let confirm: ConfirmApprover = Box::new(move || {
+        let (cluster, client) = approver.clone();
+        Box::pin(async move { confirm_approver(&cluster, &client).await })
+    });
+    let console = Console::new(client, nodes, cluster_key(&root), at, confirm);
     let link = print_link(&console, output)?;
     output.note("\nPress Enter for a link for another browser, or Ctrl-C to stop the console.");
     let _page = match args.open {

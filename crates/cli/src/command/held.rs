@@ -1,6 +1,10 @@
 //! `chancery held`: lists, approves and declines the calls that gateways hold for approval.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io::{self, IsTerminal as _},
+    time::Duration,
+};
 
 use chancery_admin::{
     Failure, Kind,
@@ -9,6 +13,8 @@ use chancery_admin::{
     time::{DurationArg, Moment},
 };
 use chancery_client::{Client, api};
+use chancery_machine::stderr;
+use chancery_signin::login::person::confirm_approver;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -74,6 +80,9 @@ enum HeldCommand {
         /// [default: allow exactly this call once, within 30 minutes]
         #[arg(long = "for", value_name = "DURATION")]
         lasts: Option<DurationArg>,
+        /// Do not ask if the request cannot be shown in full
+        #[arg(long)]
+        yes: bool,
         #[command(flatten)]
         call: CallArgs,
         #[command(flatten)]
@@ -107,6 +116,11 @@ struct Listed {
     cannot_approve: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     preview: Option<String>,
+    /// Why the preview does not show the whole request.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    preview_gap: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    earlier_attempt: Option<String>,
 }
 
 const COLUMNS: [Column; 8] = [
@@ -120,13 +134,16 @@ const COLUMNS: [Column; 8] = [
     ("effect", "/effect"),
 ];
 
-const MORE_COLUMNS: [Column; 7] = [
+const MORE_COLUMNS: [Column; 10] = [
     ("delegated by", "/delegators"),
     ("instance", "/instance"),
     ("run started by", "/started_by"),
     ("expires", "/expires"),
     ("answered by", "/answered_by"),
     ("reason", "/reason"),
+    ("API status", "/api_status"),
+    ("earlier attempt", "/earlier_attempt"),
+    ("not shown", "/preview_gap"),
     ("you cannot approve it", "/cannot_approve"),
 ];
 
@@ -139,6 +156,8 @@ impl Listed {
             expires: Moment::format(now_ms.saturating_add(left_ms)),
             cannot_approve: Some(call.cannot_approve.clone()).filter(|it| !it.is_empty()),
             preview: None,
+            preview_gap: None,
+            earlier_attempt: held_call::earlier_attempt(call),
         }
     }
 }
@@ -148,7 +167,15 @@ pub async fn run(args: &HeldArgs, output: Output) -> Result<(), Failure> {
         None => return list(&args.list, output).await,
         Some(HeldCommand::List(args)) => return list(args, output).await,
         Some(HeldCommand::Show(call)) => return show(call, output).await,
-        Some(HeldCommand::Approve { lasts, call, write }) => (call, write, true, *lasts),
+        Some(HeldCommand::Approve {
+            lasts,
+            yes,
+            call,
+            write,
+        }) => {
+            prepare_approval(call, *yes, output).await?;
+            (call, write, true, *lasts)
+        }
         Some(HeldCommand::Decline { call, write }) => (call, write, false, None),
     };
     let (client, write) = (call.cluster.client()?, write.request()?);
@@ -170,10 +197,48 @@ pub async fn run(args: &HeldArgs, output: Output) -> Result<(), Failure> {
     output.committed(&format!("call {}", call.number), committed)
 }
 
+/// Asks again, or warns a script, if the approver cannot have read the whole request.
+async fn prepare_approval(
+    args: &CallArgs,
+    is_accepted: bool,
+    output: Output,
+) -> Result<(), Failure> {
+    let client = args.cluster.client()?;
+    // If the call cannot be read or approved, the answer says why.
+    let found = held_call::get(&client, args.number).await.ok();
+    let found = found.filter(|(call, _)| is_pending(call) && call.cannot_approve.is_empty());
+    if let Some(gap) = found.and_then(|(_, preview)| preview.gap()) {
+        output.note_always(&format!(
+            "warning: you cannot read all of call {}: {gap}",
+            args.number
+        ));
+        if !is_accepted
+            && !output.is_json()
+            && io::stdin().is_terminal()
+            && io::stderr().is_terminal()
+        {
+            stderr::flush();
+            eprint!("Approve it anyway? [y/N] ");
+            let mut answer = String::new();
+            io::stdin().read_line(&mut answer).map_err(Failure::local)?;
+            if !matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes") {
+                return Err(
+                    Failure::refused("the call was not approved").next(format_args!(
+                        "to decline it, run `chancery held decline {} --reason TEXT`",
+                        args.number
+                    )),
+                );
+            }
+        }
+    }
+    confirm_approver(&args.cluster, &client).await
+}
+
 async fn show(args: &CallArgs, output: Output) -> Result<(), Failure> {
     let (call, preview) = held_call::get(&args.cluster.client()?, args.number).await?;
     let listed = Listed {
-        preview,
+        preview_gap: preview.gap().filter(|_| preview.text.is_some()),
+        preview: preview.text,
         ..Listed::of(&call)
     };
     output.record(&listed, &[&COLUMNS[..], &MORE_COLUMNS].concat())?;

@@ -78,9 +78,9 @@ async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
         ..Default::default()
     };
     let client = args.cluster.client()?;
-    if request.version >= people::RUNS_FOR_PEOPLE_SINCE
-        && (statuses.iter()).all(|it| it.cluster_version < people::RUNS_FOR_PEOPLE_SINCE)
-        && let Some(warning) = people::upgrade_warning(&client).await
+    let current = statuses.iter().map(|it| it.cluster_version).max();
+    if let Some(warning) =
+        people::upgrade_warning(&client, current.unwrap_or(0), request.version).await
     {
         output.note_always(&warning);
     }

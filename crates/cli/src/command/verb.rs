@@ -134,8 +134,8 @@ const RESUMED: Tokens = ("stay revoked", "stays dead");
 const UNCHANGED: Tokens = ("unchanged", "stays dead");
 const REVOKED: Tokens = ("revoked", "dead");
 
-const PERSON: &str = "check the spelling and case of the name: Chancery keeps no list of people, \
-    so it accepts any name. `chancery agent instances --person NAME` lists their runs, and \
+const PERSON: &str = "check the spelling and case of the name: people are not registered, \
+    so any name is accepted. `chancery agent instances --person NAME` lists their runs, and \
     `chancery calls --person NAME` their calls";
 
 pub async fn suspend(args: &VerbArgs, output: Output) -> Result<(), Failure> {

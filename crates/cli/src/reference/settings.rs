@@ -31,6 +31,7 @@ fn default(option: &str) -> String {
         "sensitive" if it.sensitive.is_empty() => "none".to_owned(),
         "hold-idle-days" => it.hold_idle_days.to_string(),
         "person-grace-s" => it.person_grace_s.to_string(),
+        "person-login-s" => it.person_login_s.to_string(),
         "unisolated-self-approval" => it.unisolated_self_approval.to_string(),
         other => panic!("add the default of --{other} here"),
     };

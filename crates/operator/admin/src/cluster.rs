@@ -112,6 +112,14 @@ impl ClusterAccess {
         Ok(refreshed)
     }
 
+    /// A copy that also has the members which this cluster's `client` has reached.
+    pub async fn reaching(&self, client: &Client) -> Self {
+        Self {
+            reached: client.current_endpoints().await,
+            ..self.clone()
+        }
+    }
+
     /// The endpoint whose name takes longest to resolve on this machine, and how long it takes.
     pub async fn slowest_lookup(&self) -> Option<(Duration, String)> {
         let time = |endpoint: String| async move {

@@ -9,6 +9,55 @@ use crate::time::Moment;
 pub const NO_PREVIEW: &str = "There is no preview of the request. Only those who may answer the call \
     get one, and a node keeps it only in memory. It returns when the agent retries.";
 
+const CUT: &str = "the preview leaves out the end of the request";
+
+/// A pending call's request, as its approver reads it.
+#[derive(Debug, Default)]
+pub struct Preview {
+    /// `None` if no node has it, or if the reader may not answer the call.
+    pub text: Option<String>,
+    state: Option<api::PreviewState>,
+}
+
+impl Preview {
+    /// Why an approver cannot read the whole request, if that is so.
+    #[must_use]
+    pub fn gap(&self) -> Option<&'static str> {
+        match (&self.text, self.state) {
+            (None, _) => Some("there is no preview of the request until the agent retries"),
+            (_, Some(api::PreviewState::Cut)) => Some(CUT),
+            (_, Some(api::PreviewState::Unreadable)) => {
+                Some("the request's body cannot be shown as text")
+            }
+            // A released node keeps 16 KiB, and sends no state.
+            (Some(text), None) if text.len() >= (16 << 10) - 64 => Some(CUT),
+            _ => None,
+        }
+    }
+}
+
+/// What an approver should know about an earlier request for the same call.
+#[must_use]
+pub fn earlier_attempt(call: &api::HeldCall) -> Option<String> {
+    let earlier = call.earlier.as_ref()?;
+    let headers = Some(earlier.differing_headers.join(", ")).filter(|it| !it.is_empty());
+    let headers = headers.map(|it| format!(
+        " except for these headers: {it}. If they change at every attempt, list them as `varying-headers` \
+         in the connection's route file"
+    ));
+    let number = earlier.number;
+    let outcome = match (earlier.api_status, earlier.state()) {
+        (Some(status), _) => format!(". The API answered call {number} with status {status}"),
+        (_, api::HeldCallState::Claimed) => format!(". Call {number} may have been executed"),
+        (_, api::HeldCallState::Declined) => format!(". Call {number} was declined"),
+        _ => String::new(),
+    };
+    Some(format!(
+        "the same as call {number}{}{outcome}",
+        headers.unwrap_or_default()
+    ))
+}
+
 /// A held call, as the command line and webhooks show it.
 #[derive(Debug, Serialize)]
 pub struct HeldCallView {
@@ -28,6 +77,7 @@ pub struct HeldCallView {
     effect: Option<String>,
     answered_by: Option<String>,
     reason: Option<String>,
+    api_status: Option<u32>,
 }
 
 impl HeldCallView {
@@ -57,6 +107,7 @@ impl HeldCallView {
             effect: some(&call.effect),
             answered_by: some(&call.answered_by),
             reason: some(&call.reason),
+            api_status: call.api_status,
         }
     }
 }
@@ -110,12 +161,19 @@ pub async fn list_since(
 ///
 /// # Errors
 /// The API call failed, or there is no such call.
-pub async fn get(client: &Client, number: u64) -> Result<(api::HeldCall, Option<String>), Error> {
+pub async fn get(client: &Client, number: u64) -> Result<(api::HeldCall, Preview), Error> {
     let request = api::ListHeldCallsRequest {
         number,
         ..Default::default()
     };
     let found = client.send(request).await?;
+    let state = found.preview_state.map(|_| found.preview_state());
     let call = found.calls.into_iter().next().unwrap_or_default();
-    Ok((call, found.preview))
+    Ok((
+        call,
+        Preview {
+            text: found.preview,
+            state,
+        },
+    ))
 }

@@ -1,8 +1,10 @@
 //! Whether a cluster knows runs for people.
 
+use std::collections::BTreeSet;
+
 use chancery_client::{Client, api};
 
-use crate::Failure;
+use crate::{Failure, pages};
 
 /// Refuses an option that a node of an earlier release would ignore or misread.
 pub async fn require_support(client: &Client, what: &str) -> Result<(), Failure> {
@@ -20,11 +22,61 @@ pub async fn require_support(client: &Client, what: &str) -> Result<(), Failure>
 }
 
 /// The first cluster version with runs for people.
-pub const RUNS_FOR_PEOPLE_SINCE: u32 = 20;
+const RUNS_FOR_PEOPLE_SINCE: u32 = 20;
+/// The first cluster version in which a run without isolation keeps all of its person's logins from approving.
+const EXPOSED_LOGINS_SINCE: u32 = 22;
+
+/// Who gains or loses a right when the cluster version is raised from `from` to `to`.
+pub async fn upgrade_warning(client: &Client, from: u32, to: u32) -> Option<String> {
+    match from {
+        ..RUNS_FOR_PEOPLE_SINCE if to >= RUNS_FOR_PEOPLE_SINCE => new_runners(client).await,
+        ..EXPOSED_LOGINS_SINCE if to >= EXPOSED_LOGINS_SINCE => exposed_people(client).await,
+        _ => None,
+    }
+}
+
+/// Names the people who have a run without isolation.
+async fn exposed_people(client: &Client) -> Option<String> {
+    let listed = client
+        .send(api::ListPlatformsRequest::default())
+        .await
+        .ok()?;
+    let rules = listed
+        .platforms
+        .into_iter()
+        .filter_map(|it| it.platform)
+        .flat_map(|it| it.rules);
+    let agents: BTreeSet<_> = rules
+        .filter_map(|it| it.people)
+        .flat_map(|it| it.agents)
+        .collect();
+    let mut people = BTreeSet::new();
+    for agent in agents {
+        let request = api::ListInstancesRequest {
+            agent,
+            ..Default::default()
+        };
+        let add = |run: api::Instance| {
+            people.extend(
+                run.person
+                    .filter(|_| run.is_isolated == Some(false))
+                    .map(|it| it.id),
+            );
+        };
+        pages::for_each(client, request, add).await.ok()?;
+    }
+    (!people.is_empty()).then(|| {
+        format!(
+            "from cluster version {EXPOSED_LOGINS_SINCE}, a person cannot approve calls while they have a run \
+             without isolation, nor afterwards until they log in again. These people have one: {}",
+            Vec::from_iter(people).join(", ")
+        )
+    })
+}
 
 /// Names the identity providers whose people gain the right to start agents at
 /// [`RUNS_FOR_PEOPLE_SINCE`]. `None` if there are none, or the cluster cannot list them.
-pub async fn upgrade_warning(client: &Client) -> Option<String> {
+async fn new_runners(client: &Client) -> Option<String> {
     let listed = client
         .send(api::ListPlatformsRequest::default())
         .await

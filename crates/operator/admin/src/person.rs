@@ -115,7 +115,13 @@ pub async fn find_person(client: &Client, name: &str) -> Result<String, Failure>
 }
 
 /// Resolves a person's SPIFFE ID from a full ID, its path, or their name at the identity provider.
+/// A person whom the provider has renamed is found by either name.
 pub fn person_id(platforms: &api::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
+    let id = id_by_rules(platforms, name)?;
+    Ok(platforms.renamed_people.get(&id).cloned().unwrap_or(id))
+}
+
+fn id_by_rules(platforms: &api::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
     if name.starts_with("spiffe://") {
         return Ok(name.to_owned());
     }
@@ -142,8 +148,8 @@ pub fn person_id(platforms: &api::ListPlatformsResponse, name: &str) -> Result<S
             candidates.join(", ")
         ))
         .next(
-            "give the full SPIFFE ID instead of the name, and replace each claim in braces with \
-         its value",
+            "give the full SPIFFE ID or its path instead of the name. Replace any claim in braces \
+             with its value",
         )),
     }
 }

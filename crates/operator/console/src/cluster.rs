@@ -232,7 +232,7 @@ impl Cluster {
     pub(crate) async fn held_call(
         &self,
         number: u64,
-    ) -> Result<(api::HeldCall, Option<String>), Problem> {
+    ) -> Result<(api::HeldCall, held_call::Preview), Problem> {
         Ok(held_call::get(&self.reads, number).await?)
     }
 

@@ -39,12 +39,17 @@ use std::{
     sync::Arc,
 };
 
+use chancery_admin::Failure;
 use chancery_client::Client;
+use futures::future::BoxFuture;
 use tokio::net::TcpListener;
 
 use self::{
     access::Access, actions::Actions, cluster::Cluster, pages::Context, pulse::Pulse, scan::Scans,
 };
+
+/// Shows the cluster that a person is still active, before they approve a call.
+pub type ConfirmApprover = Box<dyn Fn() -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>;
 
 /// The console of one operator. Clones are the same console.
 #[derive(Clone)]
@@ -54,7 +59,13 @@ impl Console {
     /// Creates a console for the listener's address `at`. `client` calls the cluster; `nodes` has
     /// each node's address and a client for it. `key` selects this machine's runs.
     #[must_use]
-    pub fn new(client: Client, nodes: Vec<(String, Client)>, key: String, at: SocketAddr) -> Self {
+    pub fn new(
+        client: Client,
+        nodes: Vec<(String, Client)>,
+        key: String,
+        at: SocketAddr,
+        confirm_approver: ConfirmApprover,
+    ) -> Self {
         let cluster = Cluster::new(client);
         Self(Arc::new(Context {
             access: Access::at(at),
@@ -70,6 +81,7 @@ impl Console {
             actions: Actions::default(),
             cluster,
             cluster_key: key,
+            confirm_approver,
         }))
     }
 

@@ -7,7 +7,7 @@ use chancery_admin::{
         definition::uses_assertions,
         delivery::{self, Probe},
         key_id_of, name_of,
-        operations::{api_of, warnings},
+        operations::{check_routes, warnings},
     },
 };
 use chancery_client::Client;
@@ -48,7 +48,7 @@ fn route_files(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for spec in registry.specs() {
         let (name, routes) = (&spec.name, registry.routes(&spec.name));
-        let problems = match (!routes.is_empty()).then(|| api_of(spec, routes)) {
+        let problems = match (!routes.is_empty()).then(|| check_routes(spec, routes)) {
             Some(Ok(api)) => warnings(name, &api, probes),
             Some(Err(failure)) => vec![failure.message],
             None => continue,

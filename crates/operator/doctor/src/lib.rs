@@ -94,12 +94,12 @@ pub async fn diagnose(
         findings.extend(gateways::check(client, published, notes).await);
         findings.extend(discovery::check_key_count(client).await);
         findings.extend(clients::check(client, &nodes, notes).await);
-        let mut versions = nodes
+        let versions = nodes
             .iter()
             .flat_map(|it| &it.status)
             .map(|it| it.cluster_version);
-        if versions.all(|it| it < people::RUNS_FOR_PEOPLE_SINCE)
-            && let Some(warning) = people::upgrade_warning(client).await
+        if let Some(warning) =
+            people::upgrade_warning(client, versions.max().unwrap_or(0), u32::MAX).await
         {
             notes.note_always(&warning);
         }

@@ -13,6 +13,7 @@ use chancery_admin::{
         Registry,
         delivery::Probe,
         grants::{CALL_APPROVALS, connection_of},
+        operations::APPROVAL_DETAILS,
     },
     grant::needs_approval,
     pages::{self, ListRequest as _},
@@ -36,6 +37,8 @@ struct OldGateways {
     lack_operations: bool,
     /// The names and addresses of those that cannot hold a call.
     without_approvals: Vec<String>,
+    /// The same for those whose timed approval of a merge covers any base branch.
+    without_details: Vec<String>,
 }
 
 /// Returns nothing unless one of the gateways that answered is old.
@@ -60,8 +63,9 @@ pub(crate) async fn check(
     let old = OldGateways {
         lack_operations: !lacking("operations").is_empty(),
         without_approvals: lacking(CALL_APPROVALS),
+        without_details: lacking(APPROVAL_DETAILS),
     };
-    if old.without_approvals.is_empty() {
+    if old.without_details.is_empty() {
         return Vec::new();
     }
     let mut findings = Vec::new();
@@ -160,7 +164,23 @@ fn of_grants(
     grants: &[api::Grant],
 ) -> Vec<Finding> {
     let mut findings = Vec::new();
-    if grants.iter().any(needs_approval) {
+    let is_at_github = |grant: &api::Grant| {
+        let spec = connection_of(grant).and_then(|it| registry.spec(it).ok());
+        spec.is_some_and(|it| api_kind(it) == ApiKind::GitHub)
+    };
+    if old.without_approvals.is_empty() {
+        if grants
+            .iter()
+            .any(|it| needs_approval(it) && is_at_github(it))
+        {
+            let what = format!(
+                "{holder} has a grant with `approval=required`, and an approval of a merge with `--for` \
+                 covers any base branch at gateway {}",
+                old.without_details.join(" and gateway ")
+            );
+            findings.push(Finding::warning(None, what, "upgrade the gateways"));
+        }
+    } else if grants.iter().any(needs_approval) {
         let what = format!(
             "{holder} has a grant with `approval=required`, whose calls are refused by gateway {}",
             old.without_approvals.join(" and gateway ")

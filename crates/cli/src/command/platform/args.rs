@@ -188,3 +188,24 @@ pub struct RemoveArgs {
     #[command(flatten)]
     pub(super) cluster: ClusterArgs,
 }
+
+/// Arguments of `platform rebind`.
+#[derive(Debug, Args)]
+pub struct RebindArgs {
+    /// Name of the identity provider
+    pub(super) name: String,
+    /// Name of a person; repeat for more, up to 64
+    #[arg(
+        long = "person",
+        value_name = "NAME",
+        required_unless_present = "everyone"
+    )]
+    pub(super) people: Vec<String>,
+    /// Release the names of all people who are not suspended, as after a change of provider
+    #[arg(long, conflicts_with = "people")]
+    pub(super) everyone: bool,
+    #[command(flatten)]
+    pub(super) write: WriteArgs,
+    #[command(flatten)]
+    pub(super) cluster: ClusterArgs,
+}

@@ -9,7 +9,7 @@ pub(crate) mod rule;
 
 use std::path::PathBuf;
 
-use chancery_admin::{Failure, caller::who_am_i, write::CommittedView};
+use chancery_admin::{Failure, caller::who_am_i, person::person_id, write::CommittedView};
 use chancery_client::{
     Client, PlatformAccess,
     api::{self, platform::Keys},
@@ -19,8 +19,8 @@ use serde::Serialize;
 
 use self::{
     args::{
-        AccessArgs, GithubArgs, KubernetesArgs, OperatorsArgs, PeopleArgs, PutArgs, RemoveArgs,
-        TrustArgs,
+        AccessArgs, GithubArgs, KubernetesArgs, OperatorsArgs, PeopleArgs, PutArgs, RebindArgs,
+        RemoveArgs, TrustArgs,
     },
     change::{Mode, combine, removed_rules},
     rule::Rule,
@@ -91,6 +91,16 @@ pub enum PlatformCommand {
     Access(AccessArgs),
     /// List identity providers, and show whether the responding node has their public keys
     List(ListArgs),
+    /// Let other accounts take over people's names
+    ///
+    /// An account keeps the first name that a rule gave it, and no other account gets that name. After
+    /// this command, the next account to log in with the name gets it, with its budgets and its call
+    /// records, and ends the previous account's runs. Use it when a person has a new account, or after
+    /// you have changed the provider's issuer or audience.
+    ///
+    /// A person whom the provider has renamed gets their new name, without the budgets and records of
+    /// the old one. This command requires the admin role.
+    Rebind(RebindArgs),
     /// Remove an identity provider
     ///
     /// Instances that enrolled through the provider stay valid. If the provider has rules for
@@ -171,6 +181,7 @@ impl PlatformCommand {
             }
             Self::Access(args) => access(args),
             Self::List(args) => list(args, output).await,
+            Self::Rebind(args) => rebind(args, output).await,
             Self::Remove(args) => remove(args, output).await,
         }
     }
@@ -344,6 +355,28 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     };
     let views: Vec<_> = listed.platforms.into_iter().map(view).collect();
     args.selection.print(output, &views, &COLUMNS)
+}
+
+async fn rebind(args: &RebindArgs, output: Output) -> Result<(), Failure> {
+    let (client, write) = (args.cluster.client()?, args.write.request()?);
+    let platforms = client.send(api::ListPlatformsRequest::default()).await?;
+    let people = args.people.iter().map(|it| person_id(&platforms, it));
+    let request = api::ReleaseNamesRequest {
+        platform: args.name.clone(),
+        people: people.collect::<Result<_, _>>()?,
+        everyone: args.everyone,
+        ..Default::default()
+    };
+    let released = write.send(client.send(request)).await;
+    let released = released.map_err(|failure| match failure.reason == "AGENT_HELD_DOWN" {
+        true => failure.next("a suspended person keeps their name; resume them first"),
+        false => failure,
+    })?;
+    let committed = write.committed(released.committed).await?;
+    output.committed(&args.name, committed)?;
+    output
+        .note("\nnext: the people run `chancery login`, which binds each name to its new account");
+    Ok(())
 }
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {

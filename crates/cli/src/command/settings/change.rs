@@ -96,6 +96,10 @@ pub(super) struct ChangeArgs {
     /// Initially 600
     #[arg(long, value_name = "SECONDS")]
     person_grace_s: Option<u64>,
+    /// How many seconds after a person's last `chancery login` their runs need another, for a provider
+    /// that renews ID tokens without checking the account. At least 10; 0 disables this. Initially 0
+    #[arg(long, value_name = "SECONDS")]
+    person_login_s: Option<u64>,
     /// Whether people and operators may approve the calls of their own runs that are not isolated,
     /// although such an agent can read their key. Initially false
     #[arg(long, value_name = "true|false")]
@@ -126,6 +130,7 @@ impl ChangeArgs {
             second_person: self.second_person,
             hold_idle_days: self.hold_idle_days,
             person_grace_s: self.person_grace_s,
+            person_login_s: self.person_login_s,
             unisolated_self_approval: self.unisolated_self_approval,
             sensitive: (!self.sensitive.is_empty()).then(|| api::AudiencePatterns {
                 patterns: match &*self.sensitive {

@@ -94,6 +94,7 @@ struct SettingsView {
     sensitive: Vec<String>,
     hold_idle_days: u64,
     person_grace_s: Option<u64>,
+    person_login_s: Option<u64>,
     unisolated_self_approval: Option<bool>,
     w: String,
     rotation_lead: String,
@@ -103,7 +104,7 @@ struct SettingsView {
 }
 
 /// The output columns. A changeable setting's heading is the name of its option.
-const COLUMNS: [Column; 26] = [
+const COLUMNS: [Column; 27] = [
     ("trust domain", "/trust_domain"),
     ("issuer-url", "/issuer_url"),
     ("ttl", "/ttl_default"),
@@ -124,6 +125,7 @@ const COLUMNS: [Column; 26] = [
     ("sensitive", "/sensitive"),
     ("hold-idle-days", "/hold_idle_days"),
     ("person-grace-s", "/person_grace_s"),
+    ("person-login-s", "/person_login_s"),
     ("unisolated-self-approval", "/unisolated_self_approval"),
     ("freshness expiry", "/w"),
     ("a new signing key is used after", "/rotation_lead"),
@@ -182,6 +184,7 @@ impl SettingsView {
             sensitive: settings.sensitive,
             hold_idle_days: settings.hold_idle_days,
             person_grace_s: settings.person_grace_s,
+            person_login_s: settings.person_login_s,
             unisolated_self_approval: settings.unisolated_self_approval,
             w: format_milliseconds(spans.w_ms),
             rotation_lead: format_milliseconds(spans.rotation_lead_ms),
@@ -260,7 +263,7 @@ impl From<api::Rule> for RuleView {
 }
 
 /// Each setting's name in the server's messages, and the command-line option that changes it.
-const OPTIONS: [(&str, &str); 20] = [
+const OPTIONS: [(&str, &str); 21] = [
     ("issuer_url", "--issuer-url"),
     ("ttl_default_s", "--ttl"),
     ("ttl_cap_s", "--ttl-cap"),
@@ -280,6 +283,7 @@ const OPTIONS: [(&str, &str); 20] = [
     ("sensitive", "--sensitive"),
     ("hold_idle_days", "--hold-idle-days"),
     ("person_grace_s", "--person-grace-s"),
+    ("person_login_s", "--person-login-s"),
     ("unisolated_self_approval", "--unisolated-self-approval"),
 ];
 

@@ -2,7 +2,7 @@
 
 use askama::{Template, filters::HtmlSafe};
 use chancery_admin::{
-    held_call::{HeldCallView, NO_PREVIEW, seconds_left},
+    held_call::{HeldCallView, NO_PREVIEW, Preview, earlier_attempt, seconds_left},
     plain::{plain, plain_lines},
 };
 use chancery_client::api;
@@ -18,9 +18,8 @@ pub(super) struct HeldCall {
     agent: AgentLink,
     held: When,
     state: &'static str,
-    /// `None` in a list; `Some(None)` if the preview is not available.
-    #[expect(clippy::option_option, reason = "the template shows three cases")]
-    preview: Option<Option<String>>,
+    /// `None` in a list.
+    preview: Option<Preview>,
 }
 
 // Its template escapes what it shows.
@@ -37,9 +36,14 @@ impl HeldCall {
         }
     }
 
-    pub(super) fn with_preview(self, preview: Option<String>) -> Self {
+    pub(super) fn with_preview(self, preview: Preview) -> Self {
         let preview = self.is_pending().then_some(preview);
         Self { preview, ..self }
+    }
+
+    /// Why the reader cannot see the whole request.
+    pub(super) fn gap(&self) -> Option<&'static str> {
+        self.preview.as_ref()?.gap()
     }
 
     pub(super) fn is_pending(&self) -> bool {

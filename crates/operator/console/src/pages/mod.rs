@@ -65,6 +65,7 @@ pub(crate) struct Context {
     pub(crate) grantee_scans: Scans<Grantees>,
     pub(crate) gateway_scans: Scans<connections::Statuses>,
     pub(crate) actions: Actions,
+    pub(crate) confirm_approver: crate::ConfirmApprover,
 }
 
 pub(crate) fn routes(context: Arc<Context>) -> Router {

@@ -10,7 +10,7 @@ use axum::{
 };
 use chancery_admin::budget::syntax::{self, Measure};
 use chancery_budget::ALL_CONNECTIONS;
-use chancery_client::api::Role;
+use chancery_client::api::{self, Role};
 use http::StatusCode;
 use tokio::time::timeout;
 
@@ -90,11 +90,33 @@ pub(super) async fn send(State(context): State<Arc<Context>>, body: Bytes) -> Re
         let problem = Problem::new("Nothing was done.", sentence([why]));
         return form(&context, order, Some(problem)).await;
     }
+    if let OperatorAction::ApproveCall { call, .. } = order
+        && let Err(problem) = prepare_approval(&context, call, &fields).await
+    {
+        return form(&context, order, Some(problem)).await;
+    }
     let number = context
         .actions
         .send(&context.cluster.commands, order, reason.to_owned());
     // Redirect, so that reloading the page does not resubmit the action.
     Redirect::to(&format!("/ordered?number={number}")).into_response()
+}
+
+/// Checks that the approver has read the whole request or knows that they have not, and is still active.
+async fn prepare_approval(context: &Context, number: u64, fields: &Fields) -> Result<(), Problem> {
+    let (call, preview) = context.cluster.held_call(number).await?;
+    let is_open = call.state() == api::HeldCallState::Pending && call.cannot_approve.is_empty();
+    if let Some(gap) = preview
+        .gap()
+        .filter(|_| is_open && fields.get("unread").is_empty())
+    {
+        return Err(Problem::new(
+            format!("Nothing was done: {gap}."),
+            "Tick the box to approve the call anyway.",
+        ));
+    }
+    let confirmed = (context.confirm_approver)().await;
+    confirmed.map_err(|it| Problem::new(sentence([it.message]), sentence([it.next])))
 }
 
 pub(super) async fn progress(State(context): State<Arc<Context>>, fields: Fields) -> Response {

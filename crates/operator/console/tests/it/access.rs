@@ -31,7 +31,13 @@ async fn started() -> (Console, SocketAddr) {
         .await
         .unwrap();
     let at = listener.local_addr().unwrap();
-    let console = Console::new(client.clone(), vec![(node, client)], String::new(), at);
+    let console = Console::new(
+        client.clone(),
+        vec![(node, client)],
+        String::new(),
+        at,
+        Box::new(|| Box::pin(async { Ok(()) })),
+    );
     tokio::spawn(console.clone().serve(listener, pending()));
     (console, at)
 }
