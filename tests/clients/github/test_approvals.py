@@ -152,7 +152,7 @@ class Approvals(unittest.TestCase):
             github.head = lambda branch=branch: refs()[f"refs/heads/{branch}"]  # type: ignore[misc]
             github.requests.clear()
             call = shell.hold("gh pr merge 1 --merge")
-            self.assertEqual(call["operation"], "pulls.merge(repo=acme/app, number=1)")
+            self.assertEqual(call["operation"], "pulls.merge(repo=acme/app, number=1, base=main)")
             self.assertEqual(call["effect"], f"merges commit {github.head()} into main")
             shell.give_up()
             approve(call)

@@ -23,9 +23,18 @@ pub const CLIENT_ID: &str = "chancery";
 
 /// What the provider knows, and how it behaves.
 #[derive(Default)]
+#[expect(clippy::struct_excessive_bools, reason = "independent habits")]
 pub struct Accounts {
     /// The groups of each user who is not only in `staff`.
     pub groups: BTreeMap<String, Vec<&'static str>>,
+    /// The user names that differ from the user's `sub`.
+    pub names: BTreeMap<String, String>,
+    /// How many seconds before its creation an ID token is dated.
+    pub backdates_s: u64,
+    /// Whether a refreshed ID token lacks the groups.
+    pub omits_groups: bool,
+    /// Whether a revocation ends all sessions.
+    pub revokes_all: bool,
     /// The users whose refresh tokens are refused.
     pub disabled: BTreeSet<String>,
     /// Whether the token endpoint answers with status 503.
@@ -38,6 +47,27 @@ pub struct Accounts {
     pub waiting: usize,
     /// Every session, in the order of the logins.
     pub sessions: Vec<Session>,
+}
+
+impl Accounts {
+    fn id_token(
+        &self,
+        user: &str,
+        mut claims: Value,
+        is_refresh: bool,
+        key: &EncodingKey,
+    ) -> String {
+        claims["sub"] = json!(user);
+        claims["preferred_username"] = json!(self.names.get(user).map_or(user, |it| it));
+        if !(is_refresh && self.omits_groups) {
+            claims["groups"] = json!(self.groups.get(user).unwrap_or(&vec!["staff"]));
+        }
+        let header = Header {
+            kid: Some(KEY_ID.to_owned()),
+            ..Header::new(Algorithm::RS256)
+        };
+        jsonwebtoken::encode(&header, &claims, key).unwrap()
+    }
 }
 
 /// One login at the provider.
@@ -55,6 +85,7 @@ pub struct Session {
 pub struct LoginProvider {
     /// Its URL and its root certificate.
     pub server: IdentityProvider,
+    key: EncodingKey,
     accounts: Arc<Mutex<Accounts>>,
 }
 
@@ -90,7 +121,7 @@ impl Endpoint {
         if accounts.is_down {
             return (StatusCode::SERVICE_UNAVAILABLE, Json(Value::Null));
         }
-        let mut claims = json!({ "iss": self.issuer, "aud": field(form, "client_id"), "iat": now_s(), "exp": now_s() + 300 });
+        let mut claims = json!({ "iss": self.issuer, "aud": field(form, "client_id"), "iat": now_s() - accounts.backdates_s, "exp": now_s() + 300 });
         let number = if let Some((number, generation)) = presented {
             let session = &mut accounts.sessions[number];
             session.has_ended |= generation != session.refreshes;
@@ -115,13 +146,7 @@ impl Endpoint {
         let Session {
             user, refreshes, ..
         } = &accounts.sessions[number];
-        claims["sub"] = json!(user);
-        claims["groups"] = json!(accounts.groups.get(user).unwrap_or(&vec!["staff"]));
-        let header = Header {
-            kid: Some(KEY_ID.to_owned()),
-            ..Header::new(Algorithm::RS256)
-        };
-        let id_token = jsonwebtoken::encode(&header, &claims, &self.key).unwrap();
+        let id_token = accounts.id_token(user, claims, presented.is_some(), &self.key);
         let tokens = json!({
             "access_token": "unused",
             "token_type": "Bearer",
@@ -136,7 +161,9 @@ impl LoginProvider {
     /// Starts the server.
     pub async fn start() -> Self {
         let accounts = Arc::new(Mutex::new(Accounts::default()));
+        let signing_key = Mutex::new(None);
         let routes = |issuer: &str, key: &EncodingKey| {
+            *signing_key.lock() = Some(key.clone());
             let endpoint = Arc::new(Endpoint {
                 issuer: issuer.to_owned(),
                 key: key.clone(),
@@ -145,7 +172,10 @@ impl LoginProvider {
             let accounts = accounts.clone();
             let revoke = async move |form: String| {
                 let (number, _) = numbers(&field(&form, "token").unwrap());
-                accounts.lock().sessions[number].has_ended = true;
+                let accounts = &mut *accounts.lock();
+                for (index, session) in accounts.sessions.iter_mut().enumerate() {
+                    session.has_ended |= index == number || accounts.revokes_all;
+                }
             };
             Router::new()
                 .route(
@@ -155,7 +185,18 @@ impl LoginProvider {
                 .route("/revoke", post(revoke))
         };
         let server = IdentityProvider::start_with(routes).await;
-        Self { server, accounts }
+        let key = signing_key.into_inner().unwrap();
+        Self {
+            server,
+            key,
+            accounts,
+        }
+    }
+
+    /// An ID token that the user could hand to a service.
+    pub fn id_token(&self, user: &str) -> String {
+        let claims = json!({ "iss": self.server.url, "aud": CLIENT_ID, "iat": now_s(), "exp": now_s() + 300 });
+        self.accounts().id_token(user, claims, false, &self.key)
     }
 
     /// Reads or changes the provider's state.

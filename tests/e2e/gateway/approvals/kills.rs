@@ -1,4 +1,5 @@
-//! Gateways and leaders are killed while clients race to use approvals. `make drill-approvals` runs this
+//! Gateways and leaders are killed while clients race to use approvals, and the API refuses some calls
+//! and drops others. `make drill-approvals` runs this
 //! with 1,000 approved calls.
 
 use std::{
@@ -10,13 +11,13 @@ use std::{
     time::Duration,
 };
 
-use axum::{Router, extract::Path, routing};
+use axum::{Router, body::Body, extract::Path, http::StatusCode, routing};
 use chancery_tests::{
     cluster::Cluster,
     gateway::{Approver, Program, Upstream},
     until::until,
 };
-use futures::future::join_all;
+use futures::{StreamExt as _, future::join_all};
 use http_body_util::BodyExt;
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -34,6 +35,16 @@ const fn is_declined(call: usize) -> bool {
     call % 11 == 10
 }
 
+/// The API refuses these calls the first time.
+const fn is_refused(call: usize) -> bool {
+    call % 5 == 1
+}
+
+/// The API executes these calls, and drops the connection in the middle of a response that looks like a refusal.
+const fn is_dropped(call: usize) -> bool {
+    call % 5 == 3
+}
+
 /// Repeats a call after every failure, until the answer is final. Returns that answer.
 async fn insist(program: &Program, call: usize) -> String {
     loop {
@@ -46,9 +57,10 @@ async fn insist(program: &Program, call: usize) -> String {
                 .headers()
                 .get("chancery-reason")
                 .map(|it| it.to_str().unwrap().to_owned());
+            let is_executed = response.status().is_success();
             let is_complete = response.into_body().collect().await.is_ok();
             match reason.as_deref() {
-                None if is_complete => return "executed".to_owned(),
+                None if is_complete && is_executed => return "executed".to_owned(),
                 Some(reason @ ("CALL_ALREADY_SENT" | "CALL_DECLINED")) => return reason.to_owned(),
                 _ => {}
             }
@@ -57,16 +69,21 @@ async fn insist(program: &Program, call: usize) -> String {
     }
 }
 
-async fn answer_everything(approver: Approver) {
-    let mut answered = BTreeMap::new();
+/// The numbers of each call's requests.
+type Requests = Arc<Mutex<BTreeMap<usize, BTreeSet<u64>>>>;
+
+async fn answer_everything(approver: Approver, requests: Requests) {
     loop {
         let mut answers = Vec::new();
         for held in approver.pending().await {
             let call: usize = held.summary.rsplit('/').next().unwrap().parse().unwrap();
-            match answered.insert(call, held.number) {
-                Some(first) => assert_eq!(first, held.number, "call {call} was raised again"),
-                None => answers.push((call, held.number)),
+            let mut requests = requests.lock();
+            let numbers = requests.entry(call).or_default();
+            if numbers.insert(held.number) {
+                answers.push((call, held.number));
             }
+            let most = 1 + usize::from(is_refused(call));
+            assert!(numbers.len() <= most, "call {call} was raised again");
         }
         let answer = async |(call, number)| match is_declined(call) {
             true => approver.decline(number, "no").await,
@@ -85,14 +102,26 @@ async fn approved_calls_arrive_at_most_once_while_gateways_and_leaders_are_kille
     let received = Arc::new(Mutex::new(Vec::new()));
     let log = received.clone();
     let refund = async move |Path(call): Path<usize>| {
+        let is_first = !log.lock().contains(&call);
         log.lock().push(call);
         sleep(UPSTREAM_LATENCY).await;
+        let dropped = futures::stream::iter([Ok("con"), Err(std::io::Error::other("dropped"))]);
+        let dropped = dropped.then(async |part| {
+            sleep(RETRY_PAUSE).await;
+            part
+        });
+        match call {
+            _ if is_refused(call) && is_first => (StatusCode::CONFLICT, Body::from("conflict")),
+            _ if is_dropped(call) => (StatusCode::CONFLICT, Body::from_stream(dropped)),
+            _ => (StatusCode::OK, Body::empty()),
+        }
     };
     let upstream = Upstream::serving(Router::new().route("/refunds/{call}", routing::post(refund)));
     let mut d = Deployment::with_upstream(Cluster::of(3).await, upstream, 2, &[]).await;
     d.agent("clerk", &[REFUNDS]).await;
     let program = Arc::new(Program::of_agent(&d, "clerk"));
-    let approving = tokio::spawn(answer_everything(Approver::of(&d)));
+    let requests = Requests::default();
+    let approving = tokio::spawn(answer_everything(Approver::of(&d), requests.clone()));
 
     let (next, outcomes) = (
         Arc::new(AtomicUsize::new(0)),
@@ -143,7 +172,14 @@ async fn approved_calls_arrive_at_most_once_while_gateways_and_leaders_are_kille
 
     let received = received.lock().clone();
     let distinct = BTreeSet::from_iter(received.iter().copied());
-    assert_eq!(received.len(), distinct.len(), "a call arrived twice");
+    for (call, numbers) in requests.lock().iter() {
+        let arrivals = received.iter().filter(|it| *it == call).count();
+        assert!(
+            arrivals <= numbers.len(),
+            "call {call} arrived twice on one approval"
+        );
+    }
+    let repeated = received.len() - distinct.len();
     let mut unanswered = 0;
     for (call, both) in outcomes.lock().iter() {
         let has = |outcome: &str| both.iter().any(|it| it == outcome);
@@ -159,11 +195,11 @@ async fn approved_calls_arrive_at_most_once_while_gateways_and_leaders_are_kille
         unanswered += usize::from(distinct.contains(call) && !has("executed"));
     }
     println!(
-        "{kills} rounds of kills; of {approved} approved calls, {} arrived once ({unanswered} without a response) \
-         and {} never; {} were declined",
+        "{kills} rounds of kills; of {approved} approved calls, {} arrived ({unanswered} without a successful response) \
+         and {} never; {repeated} arrived again after a refusal and a new approval; {} were declined",
         distinct.len(),
         approved - distinct.len(),
         total - approved
     );
-    assert!(kills > 0 && distinct.len() > approved / 2);
+    assert!(kills > 0 && repeated > 0 && distinct.len() > approved / 2);
 }

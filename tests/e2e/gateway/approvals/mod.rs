@@ -5,6 +5,7 @@ mod grants;
 mod kills;
 mod lifecycle;
 mod protocols;
+mod retries;
 
 use chancery_tests::gateway::{Answer, Caller, Deployment, text_body};
 use tokio::task::JoinHandle;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use axum::{
     Json, Router,
+    http::StatusCode,
     routing::{get, put},
 };
 use chancery_tests::{
@@ -142,7 +143,10 @@ async fn a_merge_is_pinned_to_the_approved_commit_and_a_push_voids_the_approval(
     let approver = Approver::of(&d);
     for commit in ["a", "b"].map(|it| it.repeat(40)) {
         let call = approver.next().await;
-        assert_eq!(call.summary, "pulls.merge(repo=acme/app, number=7)");
+        assert_eq!(
+            call.summary,
+            "pulls.merge(repo=acme/app, number=7, base=main)"
+        );
         assert_eq!(call.effect, format!("merges commit {commit} into main"));
         assert!(merges.lock().is_empty());
         *head.lock() = "b".repeat(40);
@@ -150,4 +154,52 @@ async fn a_merge_is_pinned_to_the_approved_commit_and_a_push_voids_the_approval(
     }
     held.await.unwrap().assert_ok();
     assert_eq!(*merges.lock(), [json!({ "sha": "b".repeat(40) })]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_merge_that_is_approved_for_a_time_goes_into_no_other_branch() {
+    const PULL: &str = "/repos/acme/app/pulls/7";
+    let current = Arc::new(Mutex::new((StatusCode::OK, "a", "staging")));
+    let read = current.clone();
+    let pull = async move || {
+        let (status, head, base) = *read.lock();
+        (
+            status,
+            Json(
+                json!({ "number": 7, "head": { "sha": head.repeat(40) }, "base": { "ref": base } }),
+            ),
+        )
+    };
+    let router = Router::new()
+        .route(PULL, get(pull))
+        .route(&format!("{PULL}/merge"), put(async || ()));
+    let d = Deployment::with_upstream(Cluster::of(1).await, Upstream::serving(router), 1, NO_WAIT)
+        .await;
+    d.add_connection("github", SECRET, &["--preset=github"])
+        .await;
+    let grant = "connection:github tool=pulls.merge(repo=acme/app) approval=required";
+    let (coder, approver) = (d.agent("coder", &[grant]).await, Approver::of(&d));
+    let caller = d
+        .caller(0, &coder, "github")
+        .await
+        .with_prefix("/github/api.github.com");
+    let merge = async |status, head, base| {
+        *current.lock() = (status, head, base);
+        let request = caller.request("PUT", &format!("{PULL}/merge"));
+        caller.fetch(request.body(text_body("")).unwrap()).await
+    };
+    merge(StatusCode::OK, "a", "staging").await;
+    approver
+        .approve_for_a_time(approver.next().await.number)
+        .await;
+    merge(StatusCode::OK, "b", "staging").await.assert_ok();
+    merge(StatusCode::OK, "b", "main")
+        .await
+        .assert_refused(403, "CALL_NEEDS_APPROVAL");
+
+    let limited = merge(StatusCode::TOO_MANY_REQUESTS, "b", "staging").await;
+    assert!(
+        limited.status.is_server_error() && limited.body.contains("rate limit"),
+        "{limited:?}"
+    );
 }

@@ -1,6 +1,7 @@
 //! Runs that act for a person.
 
 mod access;
+mod accounts;
 mod refreshing;
 
 use std::{
@@ -61,7 +62,11 @@ impl Company {
     }
 
     fn set_rule(&self, agents: &str) {
-        let rule = format!("people/{{sub}} groups=staff grant-set=staff {agents}");
+        self.set_pattern("{sub}", agents);
+    }
+
+    fn set_pattern(&self, name: &str, agents: &str) {
+        let rule = format!("people/{name} groups=staff grant-set=staff {agents}");
         let issuer = &self.provider.server.url;
         let line = format!(
             "platform people company --issuer {issuer} --audience {CLIENT_ID} --roots provider.pem --people"
