@@ -80,19 +80,23 @@ def reset() -> None:
     control(lifetime=3600, rotates=True, ends_access=False, issued=[], presented=[], hold="", held="")
 
 
-def browse(page: str, user: str = "sean") -> str:
-    """Submits any forms, and returns the loopback address to which the browser is redirected."""
-    form = ""
-    Path("cookies").unlink(missing_ok=True)
+def browse(page: str, user: str = "sean", cookies: str = "") -> str:
+    """Submits any forms, and returns the loopback address to which the browser is redirected.
+
+    The browser keeps its session only if `cookies` names a file for it.
+    """
+    if not cookies:
+        cookies = "cookies"
+        Path(cookies).unlink(missing_ok=True)
+    form, saved = "", Path(f"{cookies}.html")
+    curl = f"curl -sS --cacert ca.pem -b {cookies} -c {cookies} -o {saved} -w %{{redirect_url}}"
     for _ in range(8):
-        target = run(
-            f"curl -sS --cacert ca.pem -b cookies -c cookies -o page -w %{{redirect_url}} {form} '{page}'"
-        )
+        target = run(f"{curl} {form} '{page}'")
         if re.match(r"https?://(127\.0\.0\.1|localhost):", target):
             return target
         form = "" if target else f"-d username={user} -d password=x"
-        page = target or html.unescape(re.findall(r'action="([^"]+)"', Path("page").read_text())[0])
-    raise AssertionError(Path("page").read_text())
+        page = target or html.unescape(re.findall(r'action="([^"]+)"', saved.read_text())[0])
+    raise AssertionError(saved.read_text())
 
 
 def sign_in(arguments: str, check: bool = True) -> str:
