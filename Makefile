@@ -93,8 +93,9 @@ full-rust:
 		test-extended test-load bench-guard bench-counts
 
 full-clients:
-	@$(RUN_STEPS) beside:install-test-tools,interop-tools,install-oauth,install-differential,install-github,install-agents,install-isolation \
-		binary wait oauth-clients examples differential-quick github-quick providers-quick beside:agents-quick daily-quick isolation
+	@$(RUN_STEPS) beside:install-test-tools,interop-tools,install-oauth,install-differential,install-github,install-agents,install-isolation,install-approvals \
+		binary released-latest wait oauth-clients examples differential-quick github-quick providers-quick approvals \
+		beside:agents-quick daily-quick isolation
 
 full-rest:
 	@$(RUN_STEPS) beside:install-test-tools,install-conformance binary released wait sim-smoke export-quick go-extended \
@@ -104,7 +105,7 @@ full-rest:
 release-check: rocksdb ## Run the drills, and the suites that are too slow for `make test-all` (needs root)
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" $(RUN_STEPS) \
 		beside:install-test-tools,install-deploy binary released wait check-sdk-rust \
-		upstream differential github operations accounts providers story agents agents-isolated daily llama \
+		upstream differential github operations accounts providers logins story agents agents-isolated daily llama \
 		package-quick package-test deploy-check attacks nemesis powercut \
 		drill-expiry drill-replace drill-surroundings drill-go drill-records drill-refresh-kills drill-keycloak \
 		drill-people drill-approvals drill-isolation-kills kubernetes
@@ -174,6 +175,9 @@ install-test-tools:
 
 install-oauth:
 	@tests/clients/oauth/install.sh "$(TARGET)/clients/oauth"
+
+install-approvals:
+	@tests/clients/approvals/install.sh "$(TARGET)/approvals"
 
 install-conformance:
 	@tests/clients/conformance/install.sh "$(TARGET)/conformance"
@@ -391,6 +395,10 @@ operations: binary $(if $(ARGS),,github) ## Test operation rules with real SDKs 
 accounts: binary interop-tools ## Test OAuth accounts with the official MCP SDKs: ARGS='-k storm'
 	@$(IN_NAMESPACES) accounts scenarios $(ARGS)
 
+approvals: binary released-latest install-approvals ## Test late approvals with real SDKs and tracers, and people across an upgrade: ARGS='test_retries -k stripe'
+	@export RELEASED_BIN="$$CHANCERY_RELEASED/$(lastword $(RELEASES))/chancery"; \
+	$(IN_NAMESPACES) approvals $(or $(ARGS),test_retries && $(IN_NAMESPACES) approvals test_upgrade)
+
 providers: providers-quick ## Test sign-ins and `connection test` at mocks of hosted providers, and an account at Keycloak
 	@$(IN_NAMESPACES) accounts test_keycloak
 
@@ -406,6 +414,9 @@ drill-keycloak: binary interop-tools ## Share an account at Keycloak among 100 c
 
 drill-people: binary interop-tools ## Offboard three of five people at Keycloak while their agents run; DRILL_SECONDS=600 is the grace period
 	@$(IN_NAMESPACES) accounts people
+
+logins: binary interop-tools ## Test people's logins and runs at Keycloak, and at mocks of Dex, Entra ID, Okta, Auth0 and Google: ARGS='-k okta'
+	@$(IN_NAMESPACES) accounts test_logins $(ARGS)
 
 github: binary install-github ## Test rules on GitHub operations with gh, git and Gitea, including a 1 GiB push: ARGS='-k lfs'
 	@PUSH_MIB=1024 $(IN_NAMESPACES) github $(ARGS)

@@ -61,6 +61,7 @@ check_python() {
     "$install" pip "$oauth" -r $clients/oauth/python/requirements.txt
     python_types "$oauth" $clients/oauth/python $clients/examples $clients/conformance/ocsf*.py \
         tests/repository/handbook tests/releases examples/python-authlib examples/python-verifier
+    partial_types "$oauth" $clients/approvals
     partial_types "$oauth" $clients/operations
     partial_types "$oauth" $clients/surroundings
     partial_types "$oauth" $clients/upstream
@@ -70,7 +71,8 @@ check_python() {
 
 check_javascript() {
     eslint --config "$into/js/eslint.config.mjs" 'tests/**/*.{cjs,mjs}'
-    for each in oauth/javascript:clients/oauth/javascript gateway:interop/gateway/javascript interop:interop/issuer; do
+    for each in approvals:approvals/js oauth/javascript:clients/oauth/javascript \
+        gateway:interop/gateway/javascript interop:interop/issuer; do
         "$install" npm "$target/${each#*:}" "$clients/${each%:*}/package.json"
         javascript_types "$target/${each#*:}" "$clients/${each%:*}"/*.mjs
     done

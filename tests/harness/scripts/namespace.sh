@@ -61,6 +61,16 @@ agents)
     *) set -- python3 "$here/check.py" "$@" ;;
     esac
     ;;
+approvals)
+    programs "$tools/conda/bin" node
+    case ${1-} in
+    test_upgrade*)
+        [ -x "${RELEASED_BIN:?RELEASED_BIN must name the binary of the latest release}" ] || skip "$RELEASED_BIN is not built"
+        ln -s "$(realpath "$RELEASED_BIN")" "$work/bin/chancery-released"
+        ;;
+    esac
+    set -- NODE_PATH="$tools/js/node_modules" "$python" -W ignore::ResourceWarning -m unittest -v "$@"
+    ;;
 daily)
     tools=$target-agents user=54321
     programs "$target/github/conda/bin" gh git git-lfs gitea

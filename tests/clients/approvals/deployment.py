@@ -1,0 +1,79 @@
+"""A mock API, a gateway with a short hold, and programs that run as agents."""
+
+import json
+import shlex
+import subprocess
+from pathlib import Path
+
+from harness import SECRET
+from harness.cluster import LOCAL_UPSTREAMS, chancery
+from harness.models import Json
+from harness.processes import TIMEOUT, run, serve, until
+from harness.web import Handler, Server
+
+
+class ApiHandler(Handler):
+    server: "Api"
+
+    def respond(self) -> None:
+        self.read_body()
+        if self.headers["Authorization"] != f"Bearer {SECRET}":
+            self.send_json({"error": {"message": "wrong key"}}, 401)
+            return
+        self.server.paths.append(self.path)
+        if self.path.endswith("/sendMail"):
+            self.send(202, {})
+        else:
+            self.send_json({"id": "1"})
+
+
+class Api(Server):
+    """Stands in for every outside API, and lists the paths of the calls that had the secret."""
+
+    def __init__(self) -> None:
+        self.paths: list[str] = []
+        super().__init__(ApiHandler)
+
+
+def await_ready(name: str, port: int) -> None:
+    probe = f"curl -s -o /dev/null -w %{{http_code}} http://127.0.0.1:{port}/readyz"
+    until(f"{name} was ready", lambda: run(probe, check=False) == "200")
+
+
+def add_gateway(binary: str, api_ports: list[int]) -> None:
+    endpoints = " ".join(f"--endpoint 127.0.0.1:{port}" for port in api_ports)
+    run(f"{binary} gateway init gateway --root cluster/profile/root.pem {endpoints}")
+    run(f"{binary} gateway add gateway --public-key gateway/identity.pub --address 127.0.0.1:7500")
+    Path("cluster/profile/sealing-key.pub").write_text(Path("gateway/sealing-key.pub").read_text())
+
+
+def start_gateway(binary: str, api: Api, hosts: list[str]) -> None:
+    routes = " ".join(f"--connect-to {host}:443=127.0.0.1:{api.server_port}" for host in hosts)
+    options = f"--listen 127.0.0.1:7500 --health-listen 127.0.0.1:7600 {LOCAL_UPSTREAMS} {routes}"
+    serve("gateway", f"{binary} gateway run gateway --approval-wait 1s {options}", 7500)
+    await_ready("the gateway", 7600)
+
+
+def pending() -> list[Json]:
+    return list(json.loads(chancery("held --output json")))
+
+
+class Run:
+    """A command that starts a run, whose program answers each line of its input with one line."""
+
+    def __init__(self, command: str, directory: str = ".") -> None:
+        pipe = subprocess.PIPE
+        self._process = subprocess.Popen(
+            shlex.split(command), cwd=directory, stdin=pipe, stdout=pipe, text=True
+        )
+
+    def ask(self, line: str = "") -> str:
+        assert self._process.stdin and self._process.stdout
+        assert self._process.poll() is None, "the run has ended"
+        print(line, file=self._process.stdin, flush=True)
+        answer: str = self._process.stdout.readline()
+        assert answer, "the run has ended"
+        return answer.strip()
+
+    def close(self) -> None:
+        self._process.communicate(timeout=TIMEOUT)
