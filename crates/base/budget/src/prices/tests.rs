@@ -280,6 +280,22 @@ fn an_unknown_rate_is_never_free_and_marks_the_call() {
 }
 
 #[test]
+fn a_fallback_beside_imported_prices_marks_its_calls() {
+    for (mut models, is_marked) in [(imported(), true), (Vec::new(), false)] {
+        set(
+            &mut models,
+            "*",
+            &[(PriceItem::Input, 1), (PriceItem::Output, 1)],
+        );
+        let call = usage("newer", "", [1, 0, 0, 1]);
+        assert_eq!(
+            quote(&models, &call, 0).unwrap().cost(&call).is_partial,
+            is_marked
+        );
+    }
+}
+
+#[test]
 fn a_router_admits_any_name_and_charges_what_it_states() {
     let prices = Arc::new(Prices::new(&imported()).unwrap());
     let mut call = usage("", "", [1, 0, 0, 0]);
