@@ -24,7 +24,8 @@ const MAX_LISTED: usize = 3;
 
 /// The paths that a pattern matches, as in a shell, except that `*` matches a leading dot too. A name
 /// always matches itself. `**` follows no symbolic link.
-pub(crate) fn matches(pattern: &Path) -> BTreeSet<PathBuf> {
+#[must_use]
+pub fn matches(pattern: &Path) -> BTreeSet<PathBuf> {
     let names: Vec<&OsStr> = pattern.iter().collect();
     let (mut pending, mut seen, mut found) =
         (vec![(PathBuf::new(), 0)], BTreeSet::new(), BTreeSet::new());
@@ -66,7 +67,7 @@ pub(crate) fn expand(plan: &SandboxSpec, layout: &mut Layout) -> Vec<PathBuf> {
         let mut matching = matches(pattern);
         match written.starts_with('!') {
             true => excluded.append(&mut matching),
-            false if matching.is_empty() => layout.warn(&format!(
+            false if matching.is_empty() && !written.is_empty() => layout.warn(&format!(
                 "nothing is hidden for `{written}`, which matches no file"
             )),
             false => hidden.append(&mut matching),
@@ -108,6 +109,33 @@ impl Covers {
     }
 }
 
+/// The files that look like secrets and stay visible, the topmost first.
+pub(crate) fn visible<'a>(
+    layout: &Layout,
+    found: &'a Found,
+    named: &[PathBuf],
+    plan: &SandboxSpec,
+    tracked: &BTreeSet<PathBuf>,
+) -> Vec<&'a PathBuf> {
+    let mut visible = Vec::from_iter(&found.possible_secrets);
+    visible.retain(|it| layout.is_visible(it) && !named.contains(it));
+    // Projects track the keys of their tests, and libraries ship theirs.
+    let is_for_tests = |path: &Path| {
+        path.iter()
+            .rev()
+            .skip(1)
+            .take(3)
+            .any(|it| ["test", "tests", "testdata"].iter().any(|name| it == *name))
+    };
+    visible.retain(|it| {
+        it.ends_with(".env")
+            || !tracked.contains(*it) && (it.starts_with(&plan.directory) || !is_for_tests(it))
+    });
+    visible.sort_by_key(|it| (it.components().count(), *it));
+    visible.dedup();
+    visible
+}
+
 /// Warns about secrets that stay visible, and about hidden files whose absence could do harm.
 pub(crate) fn report(
     layout: &mut Layout,
@@ -127,12 +155,6 @@ pub(crate) fn report(
             MAX_LISTED,
         )
     };
-    let mut visible = Vec::from_iter(
-        found
-            .possible_secrets
-            .iter()
-            .filter(|it| layout.is_visible(it) && !named.contains(it)),
-    );
     let hidden = Vec::from_iter(
         layout
             .secrets
@@ -140,23 +162,11 @@ pub(crate) fn report(
             .filter(|it| it.starts_with(&plan.directory))
             .cloned(),
     );
-    let tracked = match visible.is_empty() && hidden.is_empty() {
+    let tracked = match found.possible_secrets.is_empty() && hidden.is_empty() {
         true => BTreeSet::new(),
         false => git.tracked_files(&plan.directory),
     };
-    // Projects track the keys of their tests, and libraries ship theirs.
-    let is_for_tests = |path: &Path| {
-        path.iter()
-            .rev()
-            .skip(1)
-            .take(3)
-            .any(|it| ["test", "tests", "testdata"].iter().any(|name| it == *name))
-    };
-    visible.retain(|it| {
-        it.ends_with(".env")
-            || !tracked.contains(*it) && (it.starts_with(&plan.directory) || !is_for_tests(it))
-    });
-    visible.sort_by_key(|it| (it.components().count(), *it));
+    let visible = visible(layout, found, named, plan, &tracked);
     if let Some(first) = visible.first() {
         layout.warn(&format!(
             "the program can read {}, which may hold secrets. Pass --hide {1}, or --allow-read {1} to confirm that it needs the file",

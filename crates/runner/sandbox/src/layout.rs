@@ -56,7 +56,7 @@ impl Mount {
 }
 
 /// Its paths lead through no symbolic link.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Layout {
     /// A directory sorts directly before its contents.
     pub(crate) mounts: BTreeMap<PathBuf, Mount>,
@@ -81,7 +81,7 @@ impl Layout {
         let mut layout = Self::default();
         layout.add_system(plan, user);
         let named = layout.add_named(plan)?;
-        let mut programs = toolchains::share(&mut layout, plan, program);
+        let mut programs = toolchains::share(&mut layout, plan, program).programs;
         let git = Git::find(&layout, plan);
         let settings = Settings::derive(&git, &mut layout, plan);
         programs.extend(settings.shared.iter().cloned());
@@ -108,8 +108,13 @@ impl Layout {
         for (root, levels) in CONFIGURED {
             found.search(Path::new(root), Scope::System(levels), &layout, plan);
         }
-        // A cluster's other directories are usually near its profile.
         let hidden: Vec<_> = hidden.iter().map(|it| resolve(it).path).collect();
+        for (path, (original, text)) in &plan.copies {
+            if !hidden.iter().any(|it| original.starts_with(it)) {
+                layout.add_copy(path, text);
+            }
+        }
+        // A cluster's other directories are usually near its profile.
         let near = hidden.iter().flat_map(|it| it.ancestors().skip(1).take(2));
         let near = near.filter(|it| layout.is_visible(it) && !layout.is_writable(it));
         for root in programs
@@ -199,7 +204,22 @@ impl Layout {
         Ok(resolved.path)
     }
 
-    fn add_system(&mut self, plan: &SandboxSpec, user: &User) {
+    /// Puts a file at a path. The links on the way are followed only if the program sees them.
+    fn add_copy(&mut self, path: &Path, text: &str) {
+        let is_link = |it: &Path| matches!(self.mounts.get(it), Some(Mount::Link(_)));
+        let resolved = match self.is_visible(path) || path.ancestors().any(is_link) {
+            true => resolve(path),
+            false => Resolved {
+                path: path.to_owned(),
+                links: Vec::new(),
+            },
+        };
+        if !self.is_changeable(&resolved) {
+            self.add(&resolved, Mount::Text(text.into()));
+        }
+    }
+
+    pub(crate) fn add_system(&mut self, plan: &SandboxSpec, user: &User) {
         for path in system::DIRECTORIES
             .iter()
             .map(Path::new)
@@ -233,7 +253,7 @@ impl Layout {
     }
 
     /// Shares the paths that the user has chosen, and returns them.
-    fn add_named(&mut self, plan: &SandboxSpec) -> Result<Vec<PathBuf>, Error> {
+    pub(crate) fn add_named(&mut self, plan: &SandboxSpec) -> Result<Vec<PathBuf>, Error> {
         let repository = git::outside_directory(&plan.directory);
         let writable = [&plan.directory]
             .into_iter()
@@ -387,7 +407,7 @@ impl Layout {
     }
 
     /// Hides a path, which must not contain any of `named`.
-    fn hide<'a>(
+    pub(crate) fn hide<'a>(
         &mut self,
         path: &Path,
         named: impl IntoIterator<Item = &'a PathBuf>,

@@ -26,6 +26,7 @@ mod process;
 mod scan;
 mod seccomp;
 mod secrets;
+mod survey;
 #[expect(unsafe_code, reason = "system calls that the standard library lacks")]
 mod sys;
 mod system;
@@ -35,7 +36,7 @@ mod toolchains;
 #[doc(hidden)]
 pub mod fuzz_targets;
 
-use std::{net::IpAddr, path::PathBuf};
+use std::{collections::BTreeMap, net::IpAddr, path::PathBuf};
 
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +46,7 @@ pub use self::{
     journal::recover,
     network::Sockets,
     process::enter,
+    survey::{Survey, visible_secrets},
 };
 
 /// What the program can see, in addition to the system's directories and the toolchains in `PATH`.
@@ -57,6 +59,12 @@ pub struct SandboxSpec {
     pub home: Option<(PathBuf, PathBuf)>,
     pub writable: Vec<PathBuf>,
     pub readable: Vec<PathBuf>,
+    /// Parts of toolchains that `PATH` does not lead to. They are read-only, and need not exist.
+    pub toolchains: Vec<PathBuf>,
+    /// Read-only files by their paths inside, each with its original and its text.
+    pub copies: BTreeMap<PathBuf, (PathBuf, String)>,
+    /// The directories in which agents can write. No toolchain is shared through a link out of one.
+    pub projects: Vec<PathBuf>,
     /// Directories with the program's own credentials. They are read-only, and never hidden.
     pub credentials: Vec<PathBuf>,
     /// Directories that are replaced with empty, writable ones, as `/tmp` is.
@@ -64,7 +72,7 @@ pub struct SandboxSpec {
     /// Paths that are hidden even inside a shared directory.
     pub hidden: Vec<PathBuf>,
     /// Further such paths, which may be patterns. Each comes with the text that the user wrote, in
-    /// which a leading `!` makes it an exception.
+    /// which a leading `!` makes it an exception. One without a text need not match.
     pub hidden_patterns: Vec<(String, PathBuf)>,
     /// A directory that has all the entries of one of these lists is hidden.
     pub secret_directories: Vec<Vec<String>>,

@@ -9,7 +9,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-pub use crate::git::http_url;
+pub use crate::{git::http_url, hiding::matches, paths::read_regular};
 use crate::{
     paths::{read_up_to, resolve},
     sys::{
@@ -25,11 +25,7 @@ const MAX_SETTINGS_BYTES: u64 = 64 << 20;
 #[must_use]
 pub fn follow(path: &Path, projects: &[PathBuf]) -> Option<PathBuf> {
     let resolved = resolve(path);
-    let is_left = |project: &PathBuf| {
-        !resolved.path.starts_with(project)
-            && resolved.links.iter().any(|it| it.0.starts_with(project))
-    };
-    (!projects.iter().any(is_left)).then_some(resolved.path)
+    (!resolved.leaves(projects)).then_some(resolved.path)
 }
 
 /// The first line that a program in `PATH` prints, if it succeeds. Programs in `projects` are

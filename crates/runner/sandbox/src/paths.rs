@@ -27,6 +27,12 @@ pub(crate) fn resolve(path: &Path) -> Resolved {
 }
 
 impl Resolved {
+    /// Whether a link in one of `projects` leads out of that project.
+    pub(crate) fn leaves(&self, projects: &[PathBuf]) -> bool {
+        let has_link = |project| self.links.iter().any(|it| it.0.starts_with(project));
+        (projects.iter()).any(|it| !self.path.starts_with(it) && has_link(it))
+    }
+
     fn walk(&mut self, path: &Path) {
         for component in path.components() {
             match component {
@@ -54,7 +60,7 @@ pub(crate) fn identity(path: &Path) -> Identity {
 }
 
 /// Reads a small regular file. It follows no link at the end, and never blocks on a FIFO.
-pub(crate) fn read_regular(path: &Path) -> io::Result<Vec<u8>> {
+pub fn read_regular(path: &Path) -> io::Result<Vec<u8>> {
     read_up_to(path, MAX_FILE_BYTES)
 }
 

@@ -102,10 +102,21 @@ pub(crate) fn files(user: &User) -> Vec<(PathBuf, String)> {
         ("/etc/hosts", hosts),
         ("/etc/nsswitch.conf", services.to_owned()),
         ("/etc/passwd", user.passwd()),
+        ("/etc/profile", profile()),
         ("/etc/resolv.conf", "nameserver 127.0.0.1\n".to_owned()),
     ];
     let generated = generated.map(|(path, text)| (path.into(), text));
     generated.into_iter().chain(ssh_configuration()).collect()
+}
+
+/// Debian's `/etc/profile` resets `PATH`, and the agent's home has no profile that restores it. Some
+/// agents run each command in a login shell, which would then miss the user's toolchains.
+fn profile() -> String {
+    let own = fs::read("/etc/profile").unwrap_or_default();
+    format!(
+        "chancery_path=$PATH\n{}\nPATH=${{chancery_path:+$chancery_path:}}$PATH\nunset chancery_path\n",
+        String::from_utf8_lossy(&own)
+    )
 }
 
 /// Copies of the files that ssh includes. It refuses the originals, whose owner appears as nobody.

@@ -12,7 +12,7 @@ use std::{
 use crate::{
     SandboxSpec,
     layout::{Layout, Mount},
-    paths::{children, resolve},
+    paths::resolve,
 };
 
 /// The names of directories whose parent is an installation prefix.
@@ -32,45 +32,36 @@ const PREFIX_PARTS: &[&str] = &[
     "version",
     "versions",
 ];
-/// A prefix with one of these is shared whole: Homebrew, Conda, a JDK, Go.
-const INSTALLATIONS: [&str; 4] = ["Cellar", "conda-meta", "lib/jvm.cfg", "pkg/tool"];
-/// Where version managers keep toolchains that `PATH` does not lead to, and the terminal's settings.
-const IN_HOME: &[&str] = &[
-    ".inputrc",
-    ".local/share/pnpm/global",
-    ".pyenv/versions",
-    ".rustup/settings.toml",
-    ".rustup/toolchains",
-    ".terminfo",
-    ".tool-versions",
-    ".volta/tools",
-];
-/// Each entry is shared by itself, so that the program can install more beside them.
-const UV_PYTHONS: &str = ".local/share/uv/python";
+/// A prefix with one of these is shared whole: Homebrew, Conda, a JDK, Go, Maven.
+const INSTALLATIONS: [&str; 5] = ["Cellar", CONDA, "lib/jvm.cfg", "pkg/tool", "bin/m2.conf"];
+const CONDA: &str = "conda-meta";
+/// What is hidden of a Conda prefix: other environments, channels' URLs with their tokens, and the
+/// variables that the user has saved.
+const CONDA_PRIVATE: &str = "conda-bld conda-meta/history conda-meta/state envs etc/conda/activate.d \
+    etc/conda/deactivate.d etc/conda/env_vars.d pkgs";
 /// Links in these stay within the system, and there are too many to follow at every start.
 const DISTRIBUTION: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];
 
-/// Returns the directories of programs.
-pub(crate) fn share(
-    layout: &mut Layout,
-    plan: &SandboxSpec,
-    program: Option<&OsString>,
-) -> BTreeSet<PathBuf> {
+/// What [`share`] has come across.
+#[derive(Default)]
+pub(crate) struct Shared {
+    /// The directories of programs.
+    pub(crate) programs: BTreeSet<PathBuf>,
+    /// The hidden parts of Conda's prefixes.
+    pub(crate) hidden: Vec<PathBuf>,
+    /// What is not shared, because a link in another project leads to it.
+    pub(crate) unfollowed: BTreeSet<PathBuf>,
+}
+
+pub(crate) fn share(layout: &mut Layout, plan: &SandboxSpec, program: Option<&OsString>) -> Shared {
+    let given = layout.clone();
     let mut toolchains = Toolchains {
         layout,
-        seen: BTreeSet::new(),
+        projects: &plan.projects,
+        shared: Shared::default(),
     };
-    if let Some((home, _)) = &plan.home {
-        let pythons = children(&home.join(UV_PYTHONS)).filter(|it| it.join("bin").exists());
-        for path in IN_HOME.iter().map(|it| home.join(it)).chain(pythons) {
-            toolchains.share(&path);
-        }
-    }
-    if let Some(rustup) = env::var_os("RUSTUP_HOME") {
-        // Outside the home directory, rustup could not create a missing part.
-        for part in ["settings.toml", "toolchains", "update-hashes"] {
-            toolchains.share(&Path::new(&rustup).join(part));
-        }
+    for path in &plan.toolchains {
+        toolchains.share(path);
     }
     for list in ["TERMINFO", "TERMINFO_DIRS", "LOCPATH"]
         .into_iter()
@@ -102,12 +93,28 @@ pub(crate) fn share(
     if let Ok(binary) = env::current_exe() {
         toolchains.share(&binary);
     }
-    toolchains.seen
+    let mut shared = toolchains.shared;
+    let prefixes = shared.programs.iter().filter_map(|it| prefix_of(it));
+    for prefix in prefixes.filter(|it| !given.is_visible(it) && it.join(CONDA).exists()) {
+        for path in CONDA_PRIVATE.split(' ').map(|it| prefix.join(it)) {
+            let path = resolve(&path).path;
+            if path.exists() && layout.is_visible(&path) && !given.is_visible(&path) {
+                let cover = match path.ends_with("state") {
+                    true => Mount::Text(b"{}".to_vec()),
+                    false => Mount::Hidden,
+                };
+                layout.mounts.insert(path.clone(), cover);
+                shared.hidden.push(path);
+            }
+        }
+    }
+    shared
 }
 
 struct Toolchains<'a> {
     layout: &'a mut Layout,
-    seen: BTreeSet<PathBuf>,
+    projects: &'a [PathBuf],
+    shared: Shared,
 }
 
 impl Toolchains<'_> {
@@ -117,6 +124,10 @@ impl Toolchains<'_> {
         let resolved = (path.is_absolute() && path.exists()).then(|| resolve(path))?;
         let layout = &mut *self.layout;
         if layout.is_changeable(&resolved) || layout.is_reserved(&resolved.path) {
+            return None;
+        }
+        if resolved.leaves(self.projects) {
+            self.shared.unfollowed.insert(resolved.path);
             return None;
         }
         if layout
@@ -135,7 +146,7 @@ impl Toolchains<'_> {
             return;
         };
         if DISTRIBUTION.map(Path::new).contains(&&*directory)
-            || !self.seen.insert(directory.clone())
+            || !self.shared.programs.insert(directory.clone())
         {
             return;
         }
@@ -173,7 +184,7 @@ impl Toolchains<'_> {
                 self.share(packages);
             } else if let Some(directory) = path.parent()
                 && prefix_of(directory).is_some()
-                && !self.seen.contains(directory)
+                && !self.shared.programs.contains(directory)
             {
                 self.share_directory(directory);
             }

@@ -80,6 +80,14 @@ pub struct IsolationOptions {
     pub published: Vec<PublishedPort>,
     /// Brings the user's settings along, and ends the program at an exhausted budget.
     pub recipe: Option<Recipe>,
+    /// Like `hidden_patterns`, but without a warning if nothing matches.
+    pub optional_patterns: Vec<(String, PathBuf)>,
+    /// Whether the program gets filtered copies of the package managers' settings.
+    pub has_package_settings: bool,
+    /// Whether a plan has reported how the tools differ inside. Otherwise the run does.
+    pub is_planned: bool,
+    /// The directories in which agents can write.
+    pub projects: Vec<PathBuf>,
 }
 
 impl IsolationOptions {
@@ -111,13 +119,15 @@ impl IsolationOptions {
         others.chain(self.writable.clone()).collect()
     }
 
-    /// Plans the file system. Creates the agent's home directory at its first run.
-    pub(crate) fn plan(
-        &self,
-        principal: &str,
-        enrolment: &EnrolmentOptions,
-        notes: Notes,
-    ) -> Result<SandboxSpec, Failure> {
+    /// The files that look like secrets, and that the program could read.
+    #[must_use]
+    pub fn visible_secrets(&self) -> Vec<PathBuf> {
+        let plan = self.spec();
+        plan.map_or_else(|_| Vec::new(), |it| chancery_sandbox::visible_secrets(&it))
+    }
+
+    /// The file system of any agent. The directory of all agents' homes stands for the agent's own.
+    pub(crate) fn spec(&self) -> Result<SandboxSpec, Failure> {
         let directory = env::current_dir()
             .map_err(|error| Failure::local(format_args!("the working directory: {error}")))?;
         let absolute = |paths: &[PathBuf]| -> Vec<PathBuf> {
@@ -131,6 +141,54 @@ impl IsolationOptions {
                 .next("set HOME to a directory that you own")
         })?;
         let homes = state.join(HOMES);
+        let optional = self.optional_patterns.iter().map(|(text, it)| {
+            let sign = if text.starts_with('!') { "!" } else { "" };
+            (sign.to_owned(), it.clone())
+        });
+        let patterns = self.hidden_patterns.iter().cloned().chain(optional);
+        let projects = [self.projects.clone(), self.writable_paths()].concat();
+        let temporary = ["TMPDIR", "XDG_RUNTIME_DIR"]
+            .into_iter()
+            .filter_map(directory_in);
+        let secret_directories = SECRET_DIRECTORIES
+            .iter()
+            .map(|names| names.iter().map(|&it| it.to_owned()).collect());
+        Ok(SandboxSpec {
+            directory: directory.clone(),
+            home: Some((home, homes.clone())),
+            projects: Vec::from_iter(projects.iter().filter_map(|it| it.canonicalize().ok())),
+            writable: absolute(&self.writable),
+            readable: absolute(&self.readable),
+            // Other runs keep their keys there.
+            temporary: temporary.filter(|it| it.is_dir()).collect(),
+            hidden: absolute(
+                &[
+                    self.hidden.clone(),
+                    vec![homes],
+                    Vec::from_iter(directories::runs()),
+                    Vec::from_iter(local_runs::directory()),
+                    Vec::from_iter(directories::personal_cluster()),
+                ]
+                .concat(),
+            ),
+            hidden_patterns: Vec::from_iter(patterns.map(|(text, it)| (text, directory.join(it)))),
+            secret_directories: secret_directories.collect(),
+            secret_prefixes: SECRET_PREFIXES.map(str::to_owned).to_vec(),
+            secret_names: SECRET_NAMES.map(str::to_owned).to_vec(),
+            git_variables: git_variables(),
+            ..SandboxSpec::default()
+        })
+    }
+
+    /// Plans the file system. Creates the agent's home directory at its first run.
+    pub(crate) fn plan(
+        &self,
+        principal: &str,
+        enrolment: &EnrolmentOptions,
+        notes: Notes,
+    ) -> Result<SandboxSpec, Failure> {
+        let mut plan = self.spec()?;
+        let (home, homes) = plan.home.take().unwrap_or_default();
         // A SPIFFE ID has no `+`.
         let private = homes.join(
             principal
@@ -144,41 +202,9 @@ impl IsolationOptions {
                     .next("set XDG_STATE_HOME to a directory that you can write to")
             })?;
         }
-        let temporary = ["TMPDIR", "XDG_RUNTIME_DIR"]
-            .into_iter()
-            .filter_map(directory_in);
-        let secret_directories = SECRET_DIRECTORIES
-            .iter()
-            .map(|names| names.iter().map(|&it| it.to_owned()).collect());
-        let plan = SandboxSpec {
-            directory: directory.clone(),
-            home: Some((home.clone(), private)),
-            writable: absolute(&self.writable),
-            readable: absolute(&self.readable),
-            // Other runs keep their keys there.
-            temporary: temporary.filter(|it| it.is_dir()).collect(),
-            hidden: absolute(
-                &[
-                    self.hidden.clone(),
-                    enrolment_files(enrolment),
-                    vec![homes],
-                    Vec::from_iter(directories::runs()),
-                    Vec::from_iter(local_runs::directory()),
-                    Vec::from_iter(directories::personal_cluster()),
-                ]
-                .concat(),
-            ),
-            hidden_patterns: Vec::from_iter(
-                self.hidden_patterns
-                    .iter()
-                    .map(|(text, it)| (text.clone(), directory.join(it))),
-            ),
-            secret_directories: secret_directories.collect(),
-            secret_prefixes: SECRET_PREFIXES.map(str::to_owned).to_vec(),
-            secret_names: SECRET_NAMES.map(str::to_owned).to_vec(),
-            git_variables: git_variables(),
-            ..SandboxSpec::default()
-        };
+        plan.home = Some((home.clone(), private));
+        let files = enrolment_files(enrolment).into_iter();
+        plan.hidden.extend(files.map(|it| plan.directory.join(it)));
         if let Some(top) = unshared_repository(&plan).filter(|it| !home.starts_with(it)) {
             notes.note(&format!(
                 "the program sees only this part of the git repository. To let it use git, pass --allow-write {}",

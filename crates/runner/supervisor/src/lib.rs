@@ -39,6 +39,7 @@ pub mod svid;
 mod terminal;
 mod token_files;
 mod token_use;
+mod tools;
 
 pub use chancery_proxy::{HostPattern, REGISTRIES, is_key};
 pub use chancery_sandbox::outside;
@@ -53,4 +54,5 @@ pub use self::{
     recovery::{finish_journal, recover_killed_runs},
     run::{RunError, RunOptions, as_instance, run},
     session::InstanceSession,
+    tools::Tools,
 };

@@ -291,6 +291,7 @@ async fn start(
     };
     let (mut command, sandbox) = launcher.isolated(&options.command)?;
     isolation.filter_environment(&mut command);
+    isolation.install_tools(&mut plan, &mut command, options.command.first(), notes);
     if let Some(recipe) = &isolation.recipe {
         let has_key = renewer.has_model && !options.is_subscription;
         recipe.install(&mut plan, &mut command, has_key, notes)?;

@@ -10,12 +10,21 @@ use thiserror::Error;
 pub(super) const LOOPBACK: [&str; 2] = ["localhost", "127.0.0.1"];
 /// The ports of a host that is named without one.
 pub(super) const WEB_PORTS: [u16; 2] = [80, 443];
+/// Maven Central, and Gradle's plugins and distributions.
+const MAVEN: [&str; 6] = [
+    "repo.maven.apache.org",
+    "repo1.maven.org",
+    "plugins.gradle.org",
+    "plugins-artifacts.gradle.org",
+    "services.gradle.org",
+    "downloads.gradle.org",
+];
 /// The short name of each package registry, and the hosts from which its clients download.
 pub const REGISTRIES: [(&str, &[&str]); 7] = [
     ("conda", &["conda.anaconda.org", "repo.anaconda.com"]),
     ("crates", &["index.crates.io", "static.crates.io"]),
     ("go", &["proxy.golang.org", "sum.golang.org"]),
-    ("maven", &["repo.maven.apache.org", "repo1.maven.org"]),
+    ("maven", &MAVEN),
     ("npm", &["registry.npmjs.org", "registry.yarnpkg.com"]),
     ("pypi", &["pypi.org", "files.pythonhosted.org"]),
     ("rubygems", &["rubygems.org", "index.rubygems.org"]),

@@ -107,6 +107,28 @@ impl Settings {
         settings
     }
 
+    /// The user's files and directories that [`Self::derive`] brings in. It does not start git.
+    pub(crate) fn sources(git: &Git<'_>) -> BTreeSet<PathBuf> {
+        let defaults = ["ignore", "attributes"].map(|it| git.user_directory().join(it));
+        let (mut pending, mut sources) = (git.global_files(), BTreeSet::from(defaults));
+        let mut seen = BTreeSet::new();
+        while let Some(path) = pending.pop() {
+            let real = resolve(&path).path;
+            let file = read_regular(&real).ok().filter(|_| seen.insert(real));
+            let file = file.unwrap_or_default();
+            let named = |keys: &str, base: &Path| {
+                let keys = keys.split(' ').filter_map(|it| it.split_once('.'));
+                let values = keys.flat_map(|(section, key)| config::values(&file, &[section], key));
+                Vec::from_iter(values.map(|it| located(it, base)))
+            };
+            pending.extend(named(INCLUDES, path.parent().unwrap_or(&path)));
+            sources.extend(named(&format!("{FILES} {DIRECTORIES}"), Path::new("")));
+            sources.insert(path);
+        }
+        sources.retain(|it| it.is_absolute() && it.exists());
+        sources
+    }
+
     fn read(&mut self, git: &Git<'_>, layout: &mut Layout, plan: &SandboxSpec) {
         let in_scope = |scope: &str| {
             Vec::from_iter(

@@ -1,0 +1,262 @@
+//! Copies a tool's settings without their credentials, and notes the registries that they name.
+
+use std::{collections::BTreeSet, sync::LazyLock};
+
+use chancery_proxy::{HostPattern, REGISTRIES, is_key};
+use regex_lite::{Captures, Regex};
+use yaml_serde::{Mapping, Value};
+
+use super::table::{Format, Tool, is_match};
+
+const CREDENTIALS: &str = "credentials";
+const SECRET_KEYS: &str = "*auth *authident *key *keyfile *passphrase *password *secret *token *username \
+    //* *credential *credentialcommand";
+/// The run sets its own proxy.
+const PROXY_KEYS: &str = "proxy http-proxy https-proxy no-proxy";
+const MIN_TOKEN_BYTES: usize = 16;
+const MAX_NAME_BYTES: usize = 48;
+
+/// The scheme, the user, the host and port, the path and the query.
+static URL: LazyLock<Option<Regex>> = LazyLock::new(|| {
+    let end = r#"\s"',|<"#;
+    Regex::new(&format!(
+        r"(\w+)://([^/\s]*@)?([^/?{end}]*)([^?{end}]*)(\?[^{end}]*)?"
+    ))
+    .ok()
+});
+
+/// Filters one file, or a tool's variables.
+pub(super) struct Filter<'a> {
+    tool: &'a Tool,
+    pub(super) hosts: BTreeSet<String>,
+    /// Whether the tool could ask its public registry for a private name.
+    pub(super) is_replaced: bool,
+    pub(super) has_settings: bool,
+    pub(super) left_out: BTreeSet<String>,
+}
+
+impl<'a> Filter<'a> {
+    pub(super) const fn new(tool: &'a Tool) -> Self {
+        Self {
+            tool,
+            hosts: BTreeSet::new(),
+            is_replaced: false,
+            has_settings: false,
+            left_out: BTreeSet::new(),
+        }
+    }
+
+    /// `None` if the file cannot be filtered.
+    pub(super) fn file(&mut self, text: &str) -> Option<String> {
+        let text = text.trim_start_matches('\u{feff}');
+        match self.tool.format {
+            Format::Lines | Format::Ini => Some(self.lines(text)),
+            Format::Toml => toml::to_string(&self.document(toml::from_str(text).ok()?)).ok(),
+            Format::Yaml => {
+                yaml_serde::to_string(&self.document(yaml_serde::from_str(text).ok()?)).ok()
+            }
+            Format::Maven => self.maven(text),
+            Format::Opaque => None,
+        }
+    }
+
+    fn lines(&mut self, text: &str) -> String {
+        let (mut entries, mut depth) = (Vec::<String>::new(), usize::MAX);
+        for line in text.lines() {
+            let indentation = line.len() - line.trim_start().len();
+            let line = [" #", " ;"].iter().fold(line.trim(), |line, comment| {
+                line.split(comment).next().unwrap_or(line)
+            });
+            match entries.last_mut() {
+                _ if line.is_empty() || line.starts_with(['#', ';']) => {}
+                Some(entry) if self.tool.format == Format::Ini && indentation > depth => {
+                    *entry += &format!("\n    {line}");
+                }
+                _ => {
+                    depth = if line.starts_with('[') {
+                        usize::MAX
+                    } else {
+                        indentation
+                    };
+                    entries.push(line.to_owned());
+                }
+            }
+        }
+        let kept = entries.iter().filter_map(|entry| {
+            let key = entry.split(['=', ' ', '\t', '\n']).next()?;
+            match entry.starts_with('[') && entry.ends_with(']') {
+                true => self.without_credentials(entry, false),
+                false => self.setting(key.trim_end_matches("[]").trim_matches(['"', ':']), entry),
+            }
+        });
+        kept.map(|it| it + "\n").collect()
+    }
+
+    fn document(&mut self, value: Value) -> Value {
+        let kept = self.tree("", value).filter(Value::is_mapping);
+        kept.unwrap_or_else(|| Mapping::new().into())
+    }
+
+    fn tree(&mut self, key: &str, value: Value) -> Option<Value> {
+        match value {
+            Value::Mapping(entries) => {
+                let kept = Mapping::from_iter(entries.into_iter().filter_map(|(name, child)| {
+                    let name = self.without_credentials(name.as_str()?, false)?;
+                    let child =
+                        self.tree(format!("{key}.{name}").trim_start_matches('.'), child)?;
+                    Some((name.into(), child))
+                }));
+                (!kept.is_empty()).then(|| kept.into())
+            }
+            // An empty list may be a safeguard, which allows nothing.
+            Value::Sequence(items) if !items.is_empty() => {
+                let kept = Vec::from_iter(items.into_iter().filter_map(|it| self.tree(key, it)));
+                (!kept.is_empty()).then(|| kept.into())
+            }
+            Value::String(text) => self.setting(key, &text).map(Value::String),
+            Value::Tagged(tagged) => self.tree(key, tagged.value),
+            other => self.setting(key, "").map(|_| other),
+        }
+    }
+
+    /// Maven's schema is closed, and has secrets only in these elements and in URLs.
+    fn maven(&mut self, text: &str) -> Option<String> {
+        let mut text = Regex::new("(?s)<!--.*?-->")
+            .ok()?
+            .replace_all(text, "")
+            .into_owned();
+        for name in ["servers", "proxies", "properties", "localRepository"] {
+            let element = Regex::new(&format!(r"(?s)<{name}\s*>(.*?)</{name}\s*>")).ok()?;
+            if element
+                .captures_iter(&text)
+                .any(|it| !group(&it, 1).trim().is_empty())
+            {
+                self.left_out.insert(format!("<{name}>"));
+            }
+            text = element.replace_all(&text, "").into_owned();
+        }
+        let url = Regex::new(r"(?s)<url\s*>(.*?)</url\s*>").ok()?;
+        let text = url.replace_all(&text, |it: &Captures<'_>| {
+            let kept = self.setting("url", group(it, 1));
+            format!("<url>{}</url>", kept.unwrap_or_default())
+        });
+        let is_clean = text.contains("</settings") && !text.contains("<pass");
+        is_clean.then(|| text.into_owned())
+    }
+
+    /// What remains of the text of a setting.
+    pub(super) fn setting(&mut self, name: &str, text: &str) -> Option<String> {
+        let key = normalized(name);
+        let is_in = |patterns: &str| normalized(patterns).split(' ').any(|it| is_match(it, &key));
+        let (replaces, adds) = (is_in(&self.tool.replaces), is_in(&self.tool.adds));
+        if key.is_empty() || is_in(&self.tool.omit) || is_in(PROXY_KEYS) {
+            return None;
+        }
+        // Version managers have tools such as `1password` and `valkey`.
+        let value = text.rsplit(' ').next().unwrap_or(text);
+        let is_version = value == "latest" || value.split('.').all(|it| it.parse::<u16>().is_ok());
+        if is_in(SECRET_KEYS) && !(is_version && self.tool.registry.is_none()) {
+            self.left_out.insert(CREDENTIALS.to_owned());
+            return None;
+        }
+        let is_kept = replaces || adds || is_in(&self.tool.keep);
+        let kept = is_kept.then(|| self.without_credentials(text, replaces || adds));
+        let Some(kept) = kept.flatten() else {
+            self.is_replaced |= replaces || adds;
+            // A line may be nothing but a secret.
+            let name = Vec::from_iter(name.split('.').take(2)).join(".");
+            let is_plain = |it: char| it.is_ascii_alphanumeric() || "@:._-".contains(it);
+            let is_shown =
+                name.len() <= MAX_NAME_BYTES && name.chars().all(is_plain) && !is_token(&name);
+            self.left_out.insert(if is_shown {
+                name
+            } else {
+                "other settings".to_owned()
+            });
+            return None;
+        };
+        self.is_replaced |= replaces && names_private_source(&kept);
+        self.has_settings = true;
+        Some(kept)
+    }
+
+    /// `None` if a secret would remain, or a variable that the program lacks. Tools disregard a whole
+    /// file for that.
+    fn without_credentials(&mut self, text: &str, is_registry: bool) -> Option<String> {
+        let (mut is_valid, mut hosts) = (true, Vec::new());
+        let clean = URL.as_ref()?.replace_all(text, |url: &Captures<'_>| {
+            let (scheme, authority) = (group(url, 1), group(url, 3));
+            let (host, port) = authority.split_once(':').unwrap_or((authority, ""));
+            is_valid &= port.bytes().all(|it| it.is_ascii_digit());
+            let usual = [("http", "80"), ("https", "443")]
+                .into_iter()
+                .find(|it| it.0 == scheme);
+            hosts.extend(usual.filter(|_| !is_public(host)).map(|(_, usual)| {
+                match (port.is_empty() || port == usual, host.contains('.')) {
+                    (true, true) => host.to_owned(),
+                    (true, false) => format!("{host}:{usual}"),
+                    (false, _) => authority.to_owned(),
+                }
+            }));
+            // Conda's tokens follow `/t/`. Other registries put them anywhere in the path.
+            let mut path = Vec::from_iter(group(url, 4).split('/'));
+            if let Some(at) = path.iter().rev().skip(1).rev().position(|it| *it == "t") {
+                path.drain(at..at + 2);
+            }
+            let path = path
+                .iter()
+                .map(|it| if is_token(it) { "removed" } else { *it });
+            format!("{scheme}://{authority}{}", Vec::from_iter(path).join("/"))
+        });
+        let lower = clean.to_ascii_lowercase();
+        let mut words = clean.split(|it: char| !it.is_ascii_alphanumeric() && !"-_".contains(it));
+        let has_secret = words.any(|it| is_key("", it))
+            || ["token=", "password=", "secret="]
+                .iter()
+                .any(|it| lower.contains(it));
+        if clean != text || has_secret {
+            self.left_out.insert(CREDENTIALS.to_owned());
+        }
+        if !is_valid || has_secret || clean.contains('$') {
+            return None;
+        }
+        let hosts = hosts.iter().filter(|it| is_registry && !it.contains('*'));
+        let hosts = hosts.filter_map(|it| it.parse::<HostPattern>().ok());
+        self.hosts.extend(hosts.map(|it| it.to_string()));
+        Some(clean.into_owned())
+    }
+}
+
+/// Whether a text has a path, or a URL other than a public registry's.
+pub(super) fn names_private_source(text: &str) -> bool {
+    let rest = URL.as_ref().map(|it| {
+        it.replace_all(
+            text,
+            |url: &Captures<'_>| if is_public(group(url, 3)) { "" } else { "/" },
+        )
+    });
+    rest.is_none_or(|it| it.contains('/'))
+}
+
+fn is_public(host: &str) -> bool {
+    // Maven's own settings block HTTP with a mirror at that address.
+    host == "0.0.0.0" || REGISTRIES.iter().any(|it| it.1.contains(&host))
+}
+
+/// Whether a word looks random.
+fn is_token(word: &str) -> bool {
+    let is_common = |is: fn(&u8) -> bool| word.bytes().filter(is).count() * 4 >= word.len();
+    let is_long = |it: &str| it.len() >= MIN_TOKEN_BYTES;
+    let mut runs = word.split(|it: char| !it.is_ascii_alphanumeric());
+    runs.any(|it| is_long(it) && it.contains(|it: char| it.is_ascii_digit()))
+        || is_long(word) && is_common(u8::is_ascii_uppercase) && is_common(u8::is_ascii_lowercase)
+        || is_key("", word)
+}
+
+fn normalized(key: &str) -> String {
+    key.replace(['-', '_', '.'], "").to_ascii_lowercase()
+}
+
+fn group<'a>(captures: &Captures<'a>, number: usize) -> &'a str {
+    captures.get(number).map_or("", |it| it.as_str())
+}

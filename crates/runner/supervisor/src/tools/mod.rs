@@ -1,0 +1,405 @@
+//! Gives an isolated program the user's toolchains and package settings, and names what differs.
+//!
+//! Everything is derived again at each start, from files that no agent can write.
+
+mod filter;
+mod table;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env,
+    ffi::{OsStr, OsString},
+    path::{Path, PathBuf},
+    process::Command,
+};
+
+use chancery_admin::{Notes, plain::plain, shell::shell_word};
+use chancery_sandbox::{
+    SandboxSpec, Survey,
+    outside::{HomeFile, follow, matches, read_regular},
+};
+
+use self::{
+    filter::{Filter, names_private_source},
+    table::{Format, TABLE, Tool, is_match},
+};
+use crate::IsolationOptions;
+
+const MAVEN_SETTINGS: &str = ".m2/settings.xml";
+const MAX_LISTED: usize = 6;
+
+/// What an isolated program gets of the user's tools.
+#[derive(Default)]
+pub struct Tools {
+    /// What is shared or copied from the home directory, written as `~/…` and without versions.
+    pub shared: BTreeSet<String>,
+    /// The hosts of the user's private registries, in the syntax of `--allow-host`.
+    pub hosts: BTreeSet<String>,
+    /// The public registries to which a tool could fall back for a private name.
+    pub replaced: BTreeSet<String>,
+    /// A sentence for each thing that will differ inside, with its remedy.
+    pub differences: BTreeSet<String>,
+}
+
+impl IsolationOptions {
+    /// What the program gets with the package settings. It changes nothing. `projects` are the
+    /// directories in which agents can write, and `program` is the command's first word.
+    #[must_use]
+    pub fn tools(&self, projects: &[PathBuf], program: &OsStr) -> Tools {
+        let mut options = self.clone();
+        options.projects.extend_from_slice(projects);
+        options.has_package_settings = true;
+        let Ok(mut plan) = options.spec() else {
+            return Tools::default();
+        };
+        Setup::new(&options, &mut plan, Some(&program.to_owned())).tools
+    }
+
+    /// Adds the toolchains and the copies to the plan, and the variables to the command.
+    pub(crate) fn install_tools(
+        &self,
+        plan: &mut SandboxSpec,
+        command: &mut Command,
+        program: Option<&OsString>,
+        notes: Notes,
+    ) {
+        let setup = Setup::new(self, plan, program);
+        command.envs(&setup.variables);
+        for difference in setup.tools.differences.iter().filter(|_| !self.is_planned) {
+            notes.note_always(&format!("warning: {difference}"));
+        }
+        if !setup.unapplied.is_empty() {
+            let remedy = match self.is_planned {
+                true => "To bring them along without credentials, pass --review",
+                false => {
+                    "To share one with any credentials in it, pass it to --allow-read or --allow-env"
+                }
+            };
+            notes.note_always(&format!(
+                "warning: your package settings in {} do not apply inside, so private names may go to public registries. {remedy}",
+                plain(&listed(&setup.unapplied))
+            ));
+        }
+        // A mount point remains as a file in the agent's home, and Maven refuses an empty one.
+        if let Some((_, private)) = &plan.home
+            && plan.copies.contains_key(&setup.home.join(MAVEN_SETTINGS))
+            && let Ok(file) = HomeFile::at(private, Path::new(MAVEN_SETTINGS))
+            && file.read().is_err()
+        {
+            let _ = file.write(b"<settings/>\n");
+        }
+    }
+}
+
+struct Setup<'a> {
+    options: &'a IsolationOptions,
+    home: PathBuf,
+    survey: Survey,
+    tools: Tools,
+    variables: BTreeMap<String, OsString>,
+    /// The files and variables that would apply with [`IsolationOptions::has_package_settings`].
+    unapplied: BTreeSet<String>,
+}
+
+impl<'a> Setup<'a> {
+    fn new(
+        options: &'a IsolationOptions,
+        plan: &mut SandboxSpec,
+        program: Option<&OsString>,
+    ) -> Self {
+        let home = plan.home.clone().unwrap_or_default().0;
+        let home = home.canonicalize().unwrap_or(home);
+        let (mut roots, mut variables) = (Vec::new(), BTreeMap::new());
+        for tool in &TABLE.tool {
+            let name = tool.home.as_deref().unwrap_or("~/");
+            let root = TABLE.locate(name, &home);
+            for part in tool.share.split_whitespace() {
+                plan.toolchains
+                    .extend(matches(&root.join(part.trim_start_matches("~/"))));
+            }
+            if let (Some(_), Ok(real)) = (&tool.home, root.canonicalize()) {
+                let variable = TABLE.moved_by.get(name).cloned();
+                variables.extend(variable.map(|it| (it, root.into_os_string())));
+                roots.push(real);
+            }
+        }
+        let mut setup = Self {
+            options,
+            survey: Survey::new(plan, program),
+            home,
+            tools: Tools::default(),
+            variables,
+            unapplied: BTreeSet::new(),
+        };
+        setup.add_variables();
+        let mut seen = BTreeSet::new();
+        for tool in &TABLE.tool {
+            setup.add_trust(tool, &plan.directory);
+            for (path, inside) in setup.files(tool, plan) {
+                if path.exists() && seen.insert(inside.clone()) {
+                    setup.add_file(tool, &path, inside, plan);
+                }
+            }
+        }
+        setup.describe(&roots);
+        setup
+    }
+
+    /// The paths at which the tool may have settings, each with its path inside.
+    fn files(&self, tool: &Tool, plan: &SandboxSpec) -> Vec<(PathBuf, PathBuf)> {
+        let mut files = Vec::new();
+        for pattern in tool.files.split_whitespace() {
+            let (directories, rest): (Vec<&Path>, _) = match pattern.split_once('/') {
+                Some(("..", rest)) => (plan.directory.ancestors().skip(1).collect(), rest),
+                Some(("PREFIX", rest)) => (
+                    self.survey
+                        .programs
+                        .iter()
+                        .filter_map(|it| it.parent())
+                        .collect(),
+                    rest,
+                ),
+                _ => {
+                    files.extend(TABLE.find(pattern, &self.home));
+                    continue;
+                }
+            };
+            for directory in directories {
+                // A run without a plan may have made a link in any directory but the home.
+                let is_direct = |it: &PathBuf| {
+                    directory == self.home
+                        || pattern.starts_with("PREFIX")
+                        || it.canonicalize().is_ok_and(|real| real == *it)
+                };
+                let found = matches(&directory.join(rest)).into_iter().filter(is_direct);
+                files.extend(found.map(|it| (it.clone(), it)));
+            }
+        }
+        files
+    }
+
+    fn add_file(&mut self, tool: &Tool, path: &Path, inside: PathBuf, plan: &mut SandboxSpec) {
+        let is_in = |path: &Path, all: &[PathBuf]| all.iter().any(|it| path.starts_with(it));
+        let (name, word) = (self.shown(path), shell_word(path));
+        let Some(real) = follow(path, &plan.projects) else {
+            self.tools.replaced.extend(tool.registry.clone());
+            return self.differ(format!(
+                "{name} stays outside, because an agent could have made a link on the way to it. If you made the link, replace it with a copy"
+            ));
+        };
+        let bytes = read_regular(&real).ok();
+        let Some(text) = bytes.as_deref().map(String::from_utf8_lossy) else {
+            return;
+        };
+        let mut filter = Filter::new(tool);
+        let filtered = filter.file(&text);
+        if filtered.is_none() {
+            let has_url = |word: &str| word.contains("://") && names_private_source(word);
+            filter.is_replaced |= tool.format != Format::Opaque
+                || text.contains(&tool.replaces)
+                || text.split_whitespace().any(has_url);
+        }
+        if is_in(&real, &plan.projects) && !filter.hosts.is_empty() {
+            filter.hosts.clear();
+            self.differ(format!(
+                "an agent can write {name}, so the registries in it are not allowed. Check them, and pass them to --allow-host"
+            ));
+        }
+        self.add_registries(tool, &filter);
+        if self.survey.is_given(&inside) {
+            return;
+        }
+        let named = Vec::from_iter(plan.readable.iter().filter_map(|it| it.canonicalize().ok()));
+        let is_toolchain = self.survey.is_toolchain(&real);
+        let copy = match filtered {
+            _ if is_in(&real, &named) => text.into_owned(),
+            None => {
+                self.differ(format!(
+                    "{name} stays outside, because Chancery cannot filter it. To share it with any credentials in it, pass --allow-read {word}"
+                ));
+                match is_toolchain {
+                    true => String::new(),
+                    false => return,
+                }
+            }
+            Some(_) if !is_toolchain && !self.applies(tool) => {
+                return self.unapplied.extend(filter.has_settings.then_some(name));
+            }
+            Some(filtered) => {
+                if !filter.left_out.is_empty() {
+                    self.differ(format!(
+                        "{name} is copied without {}. To share the whole file, pass --allow-read {word}",
+                        listed(&filter.left_out)
+                    ));
+                }
+                filtered
+            }
+        };
+        // A moved file is also at its own path, in case the program inherits the variable.
+        let is_moved = path != inside;
+        if (is_toolchain || is_moved) && !self.survey.is_given(&real) {
+            plan.copies
+                .insert(real.clone(), (real.clone(), copy.clone()));
+        }
+        if !(is_toolchain && is_moved) {
+            plan.copies.insert(inside, (real, copy));
+        }
+        self.survey
+            .taken
+            .extend((!is_toolchain).then(|| path.to_owned()));
+    }
+
+    fn add_variables(&mut self) {
+        let moving = TABLE.moved_by.values().flat_map(|it| it.split([' ', '/']));
+        let moving = BTreeSet::from_iter(moving);
+        let patterns = TABLE
+            .tool
+            .iter()
+            .flat_map(|tool| (tool.variables.split_whitespace()).map(move |it| (tool, it)));
+        let (patterns, mut left_out) = (Vec::from_iter(patterns), BTreeSet::new());
+        for (name, value) in env::vars_os() {
+            let name = name.to_string_lossy().into_owned();
+            let found = patterns.iter().find(|it| is_match(it.1, &name));
+            let Some((tool, pattern)) = found.filter(|_| !moving.contains(&*name)) else {
+                continue;
+            };
+            let key = pattern
+                .strip_suffix('*')
+                .and_then(|it| name.strip_prefix(it));
+            let mut filter = Filter::new(tool);
+            let kept = filter.setting(key.unwrap_or(&name), &value.to_string_lossy());
+            self.add_registries(tool, &filter);
+            if self.options.passes(name.as_ref()) {
+                continue;
+            }
+            if self.applies(tool) {
+                left_out.extend((!filter.left_out.is_empty()).then(|| name.clone()));
+                self.variables.extend(kept.map(|it| (name, it.into())));
+            } else if kept.is_some() || filter.is_replaced {
+                self.unapplied.insert(name);
+            }
+        }
+        if !left_out.is_empty() {
+            self.differ(format!(
+                "these variables are left out, or lose their credentials: {}. To share one as it is, pass it to --allow-env",
+                listed(&left_out)
+            ));
+        }
+    }
+
+    /// Lets a tool trust the directories around the project that the user has trusted.
+    fn add_trust(&mut self, tool: &Tool, directory: &Path) {
+        let Some((variable, links)) = &tool.trust else {
+            return;
+        };
+        let links = matches(&TABLE.locate(links, &self.home));
+        let mut trusted = Vec::from_iter(links.iter().filter_map(|it| it.read_link().ok()));
+        trusted.retain(|it| it.starts_with(directory) || directory.starts_with(it));
+        trusted.extend(env::var_os(variable).iter().flat_map(env::split_paths));
+        let list = env::join_paths(trusted).ok().filter(|it| !it.is_empty());
+        self.variables.extend(list.map(|it| (variable.clone(), it)));
+    }
+
+    fn add_registries(&mut self, tool: &Tool, filter: &Filter<'_>) {
+        self.tools.hosts.extend(filter.hosts.iter().cloned());
+        let replaced = tool.registry.clone().filter(|_| filter.is_replaced);
+        self.tools.replaced.extend(replaced);
+    }
+
+    /// Lists what is shared, and the differences that concern no settings. `roots` are the homes of
+    /// the tools in the table.
+    fn describe(&mut self, roots: &[PathBuf]) {
+        for path in &self.survey.taken {
+            let root = roots
+                .iter()
+                .find(|it| path.starts_with(it) && **it != self.home);
+            let name = without_version(&self.shown(root.unwrap_or(path)));
+            self.tools
+                .shared
+                .extend(name.starts_with("~/").then_some(name));
+        }
+        let mut differences = Vec::new();
+        let shims = self
+            .survey
+            .programs
+            .iter()
+            .filter(|it| it.ends_with("shims"));
+        for manager in shims.filter_map(|it| it.parent()) {
+            let is_named = |tool: &Tool| {
+                (tool.home.as_ref())
+                    .is_some_and(|it| Path::new(it).file_name() == manager.file_name())
+            };
+            let is_known = roots.iter().any(|it| it == manager) || TABLE.tool.iter().any(is_named);
+            if !is_known && !self.survey.is_given(manager) {
+                differences.push(format!(
+                    "Chancery does not know the version manager in {}, so it may choose other versions. Pass its files to --allow-read, and its variables to --allow-env",
+                    self.shown(manager)
+                ));
+            }
+        }
+        let is_noticed = |it: &PathBuf| {
+            it.starts_with(&self.home)
+                && ["envs", "state", "activate.d"]
+                    .iter()
+                    .any(|name| it.ends_with(name))
+        };
+        if self.survey.hidden.iter().any(is_noticed) {
+            differences.push("Conda's other environments, saved variables and activation scripts stay outside. To share an environment whole, pass it to --allow-read".to_owned());
+        }
+        if !self.survey.unfollowed.is_empty() {
+            let names = self
+                .survey
+                .unfollowed
+                .iter()
+                .map(|it| self.shown(it))
+                .collect();
+            differences.push(format!(
+                "your tools lead to {} through links that an agent could have made. If you made them, pass those paths to --allow-read",
+                listed(&names)
+            ));
+        }
+        differences.into_iter().for_each(|it| self.differ(it));
+    }
+
+    /// Whether the tool's settings come in. A version manager's always do.
+    fn applies(&self, tool: &Tool) -> bool {
+        tool.registry.is_none() || self.options.has_package_settings
+    }
+
+    fn differ(&mut self, sentence: String) {
+        self.tools.differences.insert(plain(&sentence).into_owned());
+    }
+
+    fn shown(&self, path: &Path) -> String {
+        let logical = |_| path.strip_prefix(env::home_dir().unwrap_or_default());
+        let below = path.strip_prefix(&self.home).or_else(logical);
+        let below = below.map(|it| Path::new("~").join(it));
+        plain(&below.as_deref().unwrap_or(path).to_string_lossy()).into_owned()
+    }
+}
+
+/// Cuts a path at the first word that is a version or a hash, as in `~/opt/jdk-*`.
+fn without_version(path: &str) -> String {
+    let is_version = |word: &&str| {
+        let digits = word.matches(|it: char| it.is_ascii_digit()).count();
+        digits >= 8 || word.split('.').skip(1).any(|it| it.parse::<u32>().is_ok())
+    };
+    let words = path.split_inclusive(['/', '-']);
+    let kept: String = words
+        .take_while(|it| !is_version(&it.trim_end_matches(['/', '-'])))
+        .collect();
+    match kept.strip_suffix('/') {
+        _ if kept == path => kept,
+        Some("~") => path.to_owned(),
+        Some(parent) => parent.to_owned(),
+        None => kept + "*",
+    }
+}
+
+fn listed(names: &BTreeSet<String>) -> String {
+    let first = Vec::from_iter(names.iter().take(MAX_LISTED).map(String::as_str)).join(", ");
+    match names.len().saturating_sub(MAX_LISTED) {
+        0 => first,
+        more => format!("{first} and {more} more"),
+    }
+}
