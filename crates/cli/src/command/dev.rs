@@ -47,6 +47,9 @@ pub struct DevArgs {
     /// Run as the background process of `--detach`
     #[arg(long, hide = true, conflicts_with = "detach")]
     background: bool,
+    /// Exit when the cluster is idle, because a command has started it
+    #[arg(long, hide = true)]
+    on_demand: bool,
     /// Serve this node of DIR, as a child of another `chancery dev`
     #[arg(long, hide = true, requires_all = ["dir", "parent"])]
     serve_node: Option<u16>,
@@ -111,6 +114,7 @@ async fn run_cluster(args: &DevArgs, startup: &Startup) -> Result<(), Failure> {
         admin_port: args.admin_port,
         detach: args.detach,
         background: args.background,
+        on_demand: args.on_demand,
         gateway: GatewayOptions {
             gateway_port: args.gateway.gateway_port,
             no_gateway: args.gateway.no_gateway,

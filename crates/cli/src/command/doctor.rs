@@ -35,7 +35,7 @@ pub struct DoctorArgs {
     published: Option<Destination>,
     /// Check only whether `agent run --isolate` works on this machine. Needs no cluster
     #[arg(long, conflicts_with = "published")]
-    isolation: bool,
+    pub(super) isolation: bool,
     #[command(flatten)]
     cluster: ClusterArgs,
 }

@@ -288,9 +288,12 @@ impl Command {
         matches!(self, Self::Bench(_))
     }
 
-    /// Whether the command starts a stopped personal cluster. The others look at it, or at another cluster.
+    /// Whether the command starts a stopped personal cluster. The others need none.
     pub const fn wakes_cluster(&self) -> bool {
-        !matches!(self, Self::Doctor(_) | Self::Login(_) | Self::Logout(_))
+        match self {
+            Self::Doctor(args) => !args.isolation,
+            _ => !matches!(self, Self::Login(_) | Self::Logout(_)),
+        }
     }
 
     pub async fn run(&self, output: Output) -> Result<(), Failure> {

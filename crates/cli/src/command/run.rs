@@ -96,6 +96,7 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         recipe,
         cluster,
     } = prepare(&options, output.notes()).await?;
+    chancery_devcluster::personal::follow_network(&cluster, output.notes()).await?;
     let mut isolation = args.isolation.options(Some(&plan.agent), output.notes())?;
     (isolation.hosts).extend(plan.all_hosts().flat_map(|it| it.parse::<HostPattern>()));
     if env::current_dir().is_ok_and(|it| it != plan.directory) {

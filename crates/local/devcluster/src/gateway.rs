@@ -31,6 +31,7 @@ use tokio_util::sync::CancellationToken;
 use crate::{
     DevDirectory, DevOptions, Startup,
     child::{chancery_with_log, terminate},
+    network::NetworkSettings,
     ports::{Ports, loopback},
     remembered::{ROOTS_FILE, Remembered},
 };
@@ -57,7 +58,12 @@ pub struct GatewayOptions {
 
 impl GatewayOptions {
     /// The options for upstream servers: the given ones, which are remembered, or else the last ones.
-    fn upstream_options(&self, dev: &Path, startup: &Startup) -> Result<Vec<OsString>, Failure> {
+    fn upstream_options(
+        &self,
+        dev: &Path,
+        on_demand: bool,
+        startup: &Startup,
+    ) -> Result<Vec<OsString>, Failure> {
         let (mut saved, roots) = (Remembered::load(dev), dev.join(ROOTS_FILE));
         let (options, files) = (self.address_options.clone(), &self.roots);
         let is_given = self.forget_options || !options.is_empty() || !files.is_empty();
@@ -69,6 +75,7 @@ impl GatewayOptions {
             let text = texts.collect::<Result<Vec<_>, _>>()?.join("\n");
             managed::replace_public(&roots, text.as_bytes())?;
         }
+        saved.is_started_by_user = !on_demand;
         saved.save(dev)?;
         let mut options = Vec::from_iter(saved.options.iter().map(OsString::from));
         if saved.has_roots {
@@ -113,9 +120,13 @@ pub(crate) struct DevGateway {
     port: Option<u16>,
     default_port: u16,
     arguments: Vec<OsString>,
+    network: Arc<Mutex<NetworkSettings>>,
     stopping: CancellationToken,
-    supervisor: Arc<Mutex<Option<JoinHandle<()>>>>,
+    supervisor: Arc<Mutex<Option<Supervisor>>>,
 }
+
+/// The task that watches one gateway process, and the token that ends both.
+type Supervisor = (JoinHandle<()>, CancellationToken);
 
 impl DevGateway {
     /// Creates the gateway's files if they are missing, and gives the profile its sealing key.
@@ -140,7 +151,10 @@ impl DevGateway {
             let key = sealing_key::from_file(&path.join(sealing_key::FILE))?;
             sealing_key::write(&dev.profile(), &key)?;
         }
-        let mut arguments = options.gateway.upstream_options(&dev.path, startup)?;
+        let mut arguments =
+            options
+                .gateway
+                .upstream_options(&dev.path, options.on_demand, startup)?;
         arguments.extend(options.log_arguments.clone().map(OsString::from));
         Ok(Self {
             directory: is_wanted.then_some(path),
@@ -148,6 +162,7 @@ impl DevGateway {
             port: options.gateway.gateway_port,
             default_port: if has_default_ports { DEFAULT_PORT } else { 0 },
             arguments,
+            network: Arc::new(Mutex::new(NetworkSettings::of_this_process())),
             stopping: CancellationToken::new(),
             supervisor: Arc::default(),
         })
@@ -171,9 +186,9 @@ impl DevGateway {
             }
             let log = directory.with_extension("log");
             let process = self.spawn(directory, address, &log)?;
-            let exited = CancellationToken::new();
-            let supervised = supervise(process, log, self.stopping.clone(), exited.clone(), notes);
-            *self.supervisor.lock() = Some(tokio::spawn(supervised));
+            let (ending, exited) = (self.stopping.child_token(), CancellationToken::new());
+            let supervised = supervise(process, log, ending.clone(), exited.clone(), notes);
+            *self.supervisor.lock() = Some((tokio::spawn(supervised), ending));
             let ready = exited.run_until_cancelled(until_ready(&gateway, address));
             if !startup.is_background() {
                 let _ = timeout(TIMEOUT, ready).await;
@@ -209,10 +224,31 @@ impl DevGateway {
     /// the gateway can sign off.
     pub(crate) async fn stop(&self) {
         self.stopping.cancel();
-        let supervisor = self.supervisor.lock().take();
-        if let Some(supervisor) = supervisor {
-            let _ = supervisor.await;
+        self.end_process().await;
+    }
+
+    /// Returns whether a process had been started.
+    async fn end_process(&self) -> bool {
+        let Some((task, ending)) = self.supervisor.lock().take() else {
+            return false;
+        };
+        ending.cancel();
+        let _ = task.await;
+        true
+    }
+
+    /// Restarts the gateway if its settings differ from these, and returns the variables that did.
+    pub(crate) async fn follow(
+        &self,
+        settings: NetworkSettings,
+        startup: &Startup,
+    ) -> Result<Vec<String>, Failure> {
+        let previous = std::mem::replace(&mut *self.network.lock(), settings.clone());
+        let changed = previous.differences(&settings);
+        if !changed.is_empty() && self.end_process().await {
+            self.start(&self.cluster.client()?, startup).await?;
         }
+        Ok(changed)
     }
 
     /// Chooses the address, and registers the gateway unless it is registered there already.
@@ -255,8 +291,9 @@ impl DevGateway {
         // With `--endpoint`, the gateway would not follow the membership.
         set_endpoints(directory, &self.cluster.endpoints()?)?;
         let root = self.cluster.root_file()?;
-        chancery_with_log(log)
-            .map_err(Failure::local)?
+        let mut command = chancery_with_log(log).map_err(Failure::local)?;
+        self.network.lock().apply(&mut command);
+        command
             .args(["gateway", "run", "--drain-timeout", "1s"])
             .args(["--listen", &address.to_string()])
             .args(["--parent", &std::process::id().to_string()])

@@ -4,11 +4,14 @@
 #![forbid(unsafe_code)]
 
 mod child;
+mod control;
 mod creation;
 mod detach;
 mod directory;
 mod gateway;
 mod guide;
+mod idle;
+mod network;
 mod nodes;
 pub mod personal;
 mod pid_file;
@@ -47,6 +50,8 @@ pub struct DevOptions {
     pub detach: bool,
     /// Whether this is that process.
     pub background: bool,
+    /// Whether a command starts the cluster, and not the user. It then exits when it is idle.
+    pub on_demand: bool,
     pub gateway: GatewayOptions,
     /// The options that give child processes the same log settings.
     pub log_arguments: [String; 4],
@@ -70,6 +75,7 @@ pub async fn run(
     stopped: impl Future<Output = ()> + Send,
 ) -> Result<(), Failure> {
     let directory = options.directory()?;
+    let idle_timeout = options.on_demand.then(idle::timeout).transpose()?.flatten();
     let existing = directory.node_count();
     let count = options.nodes.unwrap_or(existing.max(1));
     if count < existing {
@@ -115,6 +121,24 @@ pub async fn run(
     let _pid_file = PidFile::lock(&directory.path)?;
     renewal::start(&directory, count, startup.notes);
     let gateway = DevGateway::prepare(options, &directory, ports.api == DEFAULT_API_PORT, startup)?;
+    if personal::is_personal(&directory.profile())
+        && let Err(error) = control::serve(&directory.path, gateway.clone(), startup.clone())
+    {
+        startup.note(&format!(
+            "warning: cannot create the control socket: {error}"
+        ));
+    }
+    let stopped = async {
+        let Some(timeout) = idle_timeout else {
+            return stopped.await;
+        };
+        tokio::select! {
+            () = stopped => {}
+            () = idle::until_idle(&directory.path, ports.api, timeout) => {
+                startup.notes.note_always("exiting, because the cluster is not in use");
+            }
+        }
+    };
     if count == 1 {
         let guide = tokio::spawn(guide(
             directory.path.clone(),

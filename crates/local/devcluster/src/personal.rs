@@ -7,16 +7,22 @@ use std::{
     time::Duration,
 };
 
-use chancery_admin::{Failure, Notes, Silent, directories};
+use chancery_admin::{ClusterAccess, Failure, Notes, Silent, directories};
+use chancery_connection::account::now_ms;
 use chancery_files::managed::{create_private_directory, lock};
 use chancery_supervisor::{is_key, isolated_runs};
 use rustix::process::getuid;
 
 use crate::{
     child::chancery,
+    control::ask,
+    directory::DevDirectory,
+    idle,
+    network::NetworkSettings,
     pid_file::{directory_of, is_running, restart_advice, stop},
     ports::{Ports, loopback},
     remembered::Remembered,
+    renewal,
 };
 
 /// The ports are below those that the kernel gives to clients, and ten apart for each user.
@@ -24,6 +30,9 @@ const FIRST_PORT: u16 = 17_000;
 const USERS: u16 = 1_000;
 /// A script may have started the cluster just before.
 const STARTING_TIME: Duration = Duration::from_secs(1);
+const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
+const MAX_CLOCK_DIFFERENCE_MS: u64 = 5_000;
+const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
 
 pub fn directory() -> Result<PathBuf, Failure> {
     directories::personal_cluster().ok_or_else(|| {
@@ -51,22 +60,33 @@ pub(crate) fn free_ports() -> Option<Ports> {
 }
 
 /// Starts the cluster, and creates it if necessary. A running one is first stopped if `is_broken`, or
-/// if an older release runs it and no isolated run would be interrupted.
+/// if an older release runs it and no isolated run would be interrupted. The cluster does not exit for
+/// being idle while this process lives.
 pub async fn start(is_broken: impl FnOnce() -> bool) -> Result<(), Failure> {
+    let is_outdated = |it: &Remembered| it.is_older() && isolated_runs().is_empty();
+    start_unless_usable(|it| !is_outdated(it) && !is_broken()).await
+}
+
+async fn start_unless_usable(is_usable: impl FnOnce(&Remembered) -> bool) -> Result<(), Failure> {
     let directory = directory()?;
     create_private_directory(directory.parent().unwrap_or(&directory))?;
+    idle::prevent(&directory);
     // Whoever comes second waits until the cluster is ready.
     let _lock = lock(&directory.with_extension("lock"))?;
+    let mut on_demand = true;
     if is_running(&directory) {
-        let is_outdated = Remembered::load(&directory).is_older() && isolated_runs().is_empty();
-        if !is_outdated && !is_broken() {
+        let remembered = Remembered::load(&directory);
+        if is_usable(&remembered) && agrees_with_clock(&directory).await? {
             return Ok(());
         }
+        on_demand = !remembered.is_started_by_user;
         stop(&directory, &Silent).await?;
     }
     // `--detach` exits once the cluster is ready, which then is no child of this process.
     let mut dev = chancery().map_err(Failure::local)?;
     dev.args(["--output=json", "dev", "--detach"]);
+    dev.args(on_demand.then_some("--on-demand"));
+    NetworkSettings::of_this_process().apply(&mut dev);
     // It outlives this command, so it must hold neither the project's directory nor the user's keys.
     dev.current_dir("/");
     for (name, value) in env::vars_os() {
@@ -84,20 +104,56 @@ pub async fn start(is_broken: impl FnOnce() -> bool) -> Result<(), Failure> {
         .unwrap_or_else(|| Failure::local(format_args!("{}: {last}", done.status))))
 }
 
+/// A running node follows a step of the clock only after a minute, and its certificate can expire while
+/// the machine sleeps. A restart fixes both at once.
+async fn agrees_with_clock(directory: &Path) -> Result<bool, Failure> {
+    let earliest = now_ms().saturating_sub(MAX_CLOCK_DIFFERENCE_MS);
+    let answer = ask(directory, None, CLOCK_TIMEOUT).await.ok();
+    let expected = earliest..now_ms().saturating_add(MAX_CLOCK_DIFFERENCE_MS);
+    let node = DevDirectory::of(Some(directory))?.node(1);
+    Ok(answer.is_none_or(|it| expected.contains(&it.wall_ms)) && renewal::is_valid(&node))
+}
+
+/// Gives the gateway this process's proxy and trust settings, if `cluster` is the personal cluster.
+pub async fn follow_network(cluster: &ClusterAccess, notes: Notes) -> Result<(), Failure> {
+    if !cluster.profile().is_some_and(|it| is_personal(&it)) {
+        return Ok(());
+    }
+    let directory = directory()?;
+    let _lock = lock(&directory.with_extension("lock"))?;
+    let settings = Some(NetworkSettings::of_this_process());
+    match ask(&directory, settings, RESTART_TIMEOUT).await {
+        Ok(answer) => {
+            let changed = answer.changed?.join(", ");
+            if !changed.is_empty() {
+                notes.note_always(&format!(
+                    "the personal cluster's gateway now uses this shell's proxy and trust settings, \
+                     for all runs. Changed: {changed}"
+                ));
+            }
+        }
+        Err(_) => notes.note_always(
+            "the personal cluster keeps the proxy and trust settings with which it started. If \
+             yours have changed, run `chancery dev --stop`, and start again",
+        ),
+    }
+    Ok(())
+}
+
 /// Before a command that uses `profile`: starts a stopped personal cluster, or names another stopped
 /// development cluster while the command waits for it.
 pub async fn wake(profile: &Path, notes: Notes) {
-    if restart_advice(profile).is_none() {
-        return;
-    }
     if is_personal(profile) {
         // Some commands need no node.
-        if let Err(failure) = start(|| false).await {
+        if let Err(failure) = start_unless_usable(|_| true).await {
             notes.note_always(&format!(
                 "the personal cluster did not start. {}",
                 failure.to_text()
             ));
         }
+        return;
+    }
+    if restart_advice(profile).is_none() {
         return;
     }
     let profile = profile.to_owned();

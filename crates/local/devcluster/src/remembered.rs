@@ -18,6 +18,7 @@ pub(crate) struct Remembered {
     /// The gateway's options, except `--upstream-ca`.
     pub(crate) options: Vec<String>,
     pub(crate) has_roots: bool,
+    pub(crate) is_started_by_user: bool,
 }
 
 impl Remembered {

@@ -38,6 +38,14 @@ pub(crate) fn start(directory: &DevDirectory, count: u16, notes: Notes) {
     });
 }
 
+/// Whether clients accept the node's certificate now. One that cannot be read counts as valid.
+pub(crate) fn is_valid(node: &Path) -> bool {
+    Admission::load(node).ok().is_none_or(|bundle| {
+        let chain = bundle.server_certificate_chain.clone();
+        bundle.with_chain(chain, SystemTime::now()).is_ok()
+    })
+}
+
 fn renew_servers(ca: &Path, nodes: &[PathBuf]) -> Result<(), Failure> {
     let (root, now) = (load_root(ca)?, SystemTime::now());
     for node in nodes {
@@ -46,8 +54,13 @@ fn renew_servers(ca: &Path, nodes: &[PathBuf]) -> Result<(), Failure> {
             continue;
         };
         let chain = &bundle.server_certificate_chain;
+        // A certificate from a time when the clock was ahead lasts long enough, but is not valid yet.
+        let enough = match is_valid(node) {
+            true => RENEW_WITHIN,
+            false => Duration::MAX,
+        };
         if let Some(chain) =
-            root.renew_chain(chain, &bundle.name, &bundle.api_address, RENEW_WITHIN, now)?
+            root.renew_chain(chain, &bundle.name, &bundle.api_address, enough, now)?
         {
             let renewed = bundle.with_chain(chain, now)?;
             renewed.install(node, &NodeKeys::load(node)?, now)?;
