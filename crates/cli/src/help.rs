@@ -28,7 +28,9 @@ const COMMON: [(&str, &[&str]); 3] = [
     ),
     (
         "Watch and stop agents",
-        &["calls", "spending", "console", "stop", "resume", "revoke"],
+        &[
+            "refusals", "calls", "spending", "console", "stop", "resume", "revoke",
+        ],
     ),
     (
         "Run a cluster",
@@ -47,7 +49,8 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
     (
         "Getting started",
         &[
-            "run", "dev", "start", "allow", "disallow", "stop", "show", "status", "doctor",
+            "run", "refusals", "dev", "start", "allow", "disallow", "stop", "show", "status",
+            "doctor",
         ],
     ),
     (

@@ -33,7 +33,7 @@ mod verb;
 mod webhook;
 mod write_args;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{env::args_os, ffi::OsString, path::PathBuf, process::ExitCode};
 
 use chancery_admin::{Failure, Kind, plain, redaction};
 use chancery_machine::{CountingAllocator, stderr};
@@ -87,10 +87,11 @@ fn main() -> ExitCode {
     chancery_server::set_build_commit(COMMIT);
     // A valid command line shows no help, so the examples are added only after an error.
     let with_help = |command| help::with_common_commands(examples::with_examples(command));
-    let chancery = match parse(|command| command).or_else(|_| parse(with_help)) {
-        Ok(chancery) => chancery,
-        Err(error) => return report_usage(&error),
-    };
+    let chancery =
+        match parse(args_os(), |command| command).or_else(|_| parse(args_os(), with_help)) {
+            Ok(chancery) => chancery,
+            Err(error) => return report_usage(&error),
+        };
     let output = Output::new(chancery.output);
     let code = match run(&chancery, output) {
         Ok(()) => ExitCode::SUCCESS,
@@ -108,12 +109,15 @@ fn main() -> ExitCode {
     code
 }
 
-/// Parses the arguments of the process. A request for help is returned as an error.
-fn parse(add_help: fn(clap::Command) -> clap::Command) -> Result<Chancery, clap::Error> {
+/// Parses a command line. A request for help is returned as an error.
+fn parse(
+    words: impl Iterator<Item = impl Into<OsString> + Clone>,
+    add_help: fn(clap::Command) -> clap::Command,
+) -> Result<Chancery, clap::Error> {
     let command = help::with_read_aliases(without_empty_variables(Chancery::command()));
     let mut command = add_help(command);
     command
-        .try_get_matches_from_mut(std::env::args_os())
+        .try_get_matches_from_mut(words)
         .and_then(|matches| {
             Ok(Chancery {
                 profile: cluster_args::profile_of_command(&command, &matches),

@@ -154,6 +154,19 @@ pub fn print(text: &str) -> Result<(), Failure> {
     }
 }
 
+/// Asks on the terminal, and returns the answer in lower case.
+pub fn ask(question: &str) -> Result<String, Failure> {
+    stderr::flush();
+    eprint!("{question} ");
+    let mut answer = String::new();
+    io::stdin().read_line(&mut answer).map_err(Failure::local)?;
+    Ok(answer.trim().to_ascii_lowercase())
+}
+
+pub fn confirms(question: &str) -> Result<bool, Failure> {
+    Ok(matches!(&*ask(question)?, "y" | "yes"))
+}
+
 /// Writes a server's line to standard output, without waiting for the reader or depending on one.
 pub fn announce(text: String) -> Result<(), Failure> {
     let write = move || writeln!(io::stdout(), "{text}");

@@ -13,7 +13,6 @@ use chancery_admin::{
     time::{DurationArg, Moment},
 };
 use chancery_client::{Client, api};
-use chancery_machine::stderr;
 use chancery_signin::login::person::confirm_approver;
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -21,7 +20,7 @@ use serde_json::{Value, json};
 
 use crate::{
     cluster_args::ClusterArgs,
-    output::{Column, Output, print},
+    output::{Column, Output, confirms, print},
     webhook::WebhookArgs,
     write_args::WriteArgs,
 };
@@ -216,19 +215,14 @@ async fn prepare_approval(
             && !output.is_json()
             && io::stdin().is_terminal()
             && io::stderr().is_terminal()
+            && !confirms("Approve it anyway? [y/N]")?
         {
-            stderr::flush();
-            eprint!("Approve it anyway? [y/N] ");
-            let mut answer = String::new();
-            io::stdin().read_line(&mut answer).map_err(Failure::local)?;
-            if !matches!(&*answer.trim().to_ascii_lowercase(), "y" | "yes") {
-                return Err(
-                    Failure::refused("the call was not approved").next(format_args!(
-                        "to decline it, run `chancery held decline {} --reason TEXT`",
-                        args.number
-                    )),
-                );
-            }
+            return Err(
+                Failure::refused("the call was not approved").next(format_args!(
+                    "to decline it, run `chancery held decline {} --reason TEXT`",
+                    args.number
+                )),
+            );
         }
     }
     confirm_approver(&args.cluster, &client).await

@@ -43,6 +43,7 @@ mod profile;
 mod prove;
 mod records;
 mod recover;
+mod refusals;
 mod restore;
 mod review;
 mod root;
@@ -84,6 +85,14 @@ pub enum Command {
     /// There are recipes for claude, codex, gemini, opencode and aider. Another program needs
     /// --model-api, or your own recipe in `~/.config/chancery/recipes/PROGRAM.toml`.
     Run(run::RunArgs),
+    /// List what a run was refused, and allow it in one step
+    ///
+    /// The list has blocked hosts, exhausted budgets, held calls and refused calls, each with the
+    /// narrowest fix. On a terminal, the command asks which to apply. Within one run, a number always
+    /// stands for the same fix.
+    ///
+    /// The agent chose these hosts and calls, so allow only those that you expect.
+    Refusals(refusals::RefusalsArgs),
     /// Run a local cluster to try Chancery, and print the next steps
     Dev(dev::DevArgs),
 
@@ -299,6 +308,7 @@ impl Command {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
             Self::Run(args) => run::run(args, output).await,
+            Self::Refusals(args) => refusals::run(args, output).await,
             Self::Dev(args) => dev::run(args, output).await,
             Self::Start(args) => start::run(args),
             Self::Allow(args) => allow::run(args, output).await,

@@ -12,7 +12,7 @@ use chancery_connection::{
 
 /// The remedy for a call that no grant allowed.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Remedy {
+pub enum Remedy {
     /// The narrowest grant, as it is typed.
     Grant(String),
     /// The agent has since been granted the call.
@@ -20,12 +20,12 @@ pub(crate) enum Remedy {
 }
 
 /// Whether a grant can cure a refusal with this reason.
-pub(crate) fn lacks_grant(reason: &str) -> bool {
+pub fn lacks_grant(reason: &str) -> bool {
     matches!(reason, "CALL_NOT_GRANTED" | "TOOL_CALL_NOT_ALLOWED")
 }
 
 /// The remedy for a refused call of `agent`, which holds the grants `held`.
-pub(crate) fn remedy(
+pub fn remedy(
     record: &api::DetailedRecord,
     registry: &Registry,
     (agent, held): (&str, &[api::Grant]),

@@ -65,8 +65,8 @@ pub use crate::{
         serve::Network,
     },
     environment::{Environment, Variables, keys::is_key, runtime::check_runtime},
-    refusals::BUDGET_EXHAUSTED,
-    traffic::{SharedTraffic, Traffic},
+    refusals::{BUDGET_EXHAUSTED, rejected_key},
+    traffic::{Alert, SharedTraffic, Traffic},
 };
 
 type BoxError = Box<dyn std::error::Error + Send + Sync>;

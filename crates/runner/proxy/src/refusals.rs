@@ -10,7 +10,8 @@ use std::{
 use bytes::Bytes;
 use chancery_client::api;
 use chancery_connection::{
-    MESSAGE_PREFIX, REASON_HEADER, Refusal, account::has_account, challenge::missing_scopes,
+    ApiKind, MESSAGE_PREFIX, REASON_HEADER, Refusal, account::has_account, api_kind,
+    challenge::missing_scopes,
 };
 use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use http_body_util::BodyExt;
@@ -19,7 +20,7 @@ use parking_lot::Mutex;
 use serde_json::Value;
 
 use crate::{
-    BoxError, Notify, SharedTraffic,
+    Alert, BoxError, Notify, SharedTraffic,
     body::{Body, full, refuse},
 };
 
@@ -29,6 +30,31 @@ pub const BUDGET_EXHAUSTED: &str = "BUDGET_EXHAUSTED";
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
 const MAX_PER_REASON: usize = 5;
 const MAX_RECENT: usize = 100;
+/// Stands in for a reason code, because the refusal is the API's own.
+const REJECTED_KEY: &str = "rejected key";
+
+/// Marks an API's response with status 401, and has the connection whose key was sent.
+#[derive(Clone)]
+pub(crate) struct Unauthorized(pub(crate) api::ConnectionSpec);
+
+/// The remedy for status 401 from a connection's API. `None` if it has no stored key.
+/// `may_be_users`: whether `chancery run` may have taken the key from the user's environment.
+#[must_use]
+pub fn rejected_key(spec: &api::ConnectionSpec, may_be_users: bool) -> Option<String> {
+    let has_key = spec.upstreams.iter().any(|it| it.credential.is_some());
+    (has_key && spec.provider.is_none()).then_some(())?;
+    let rotate = format!("chancery connection rotate {} --secret-file -", spec.name);
+    let renew = match api_kind(spec) {
+        ApiKind::GitHub => "run `gh auth login` or set a new GH_TOKEN",
+        _ => "set the new key in its variable",
+    };
+    Some(match may_be_users {
+        true => format!(
+            "If `chancery run` took the key from you, {renew}, and start again. Otherwise run: {rotate}"
+        ),
+        false => format!("To replace the key, run: {rotate}"),
+    })
+}
 
 /// The clients that hide an ordinary refusal, or keep retrying it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,6 +141,15 @@ impl Refusals {
         let reason = response.headers().get(REASON_HEADER);
         let Some(reason) = reason.and_then(|it| it.to_str().ok()).map(str::to_owned) else {
             self.report_missing_scopes(&response, spec);
+            if let Some(Unauthorized(spec)) = response.extensions().get()
+                && let Some(remedy) = rejected_key(spec, self.fails_at_budget)
+            {
+                let name = &spec.name;
+                let message = format!(
+                    "the API rejected the key of the connection {name} (status 401). {remedy}"
+                );
+                self.report(REJECTED_KEY, &message, Instant::now());
+            }
             return explain_cut(response, client, spec);
         };
         if !is_mcp_probe(&reason) {
@@ -165,6 +200,8 @@ impl Refusals {
             }
             _ if must_not_wait && reason == BUDGET_EXHAUSTED && json.get("jsonrpc").is_none() => {
                 // The body is rewritten too, because these clients look for a rate limit in it.
+                let message =
+                    format!("{message}. To raise it, run `chancery refusals` in another terminal");
                 let refusal = Refusal::new(StatusCode::PAYMENT_REQUIRED, &reason, message);
                 let mut response = refuse(&refusal, spec);
                 // opencode retries five times if it finds `500` in the message, as in a limit of 5000.
@@ -244,6 +281,12 @@ impl Refusals {
             message: message.to_owned(),
         });
         drop(recent);
+        self.traffic.lock().alerts.insert(match reason {
+            BUDGET_EXHAUSTED => Alert::Budget,
+            "CALL_NEEDS_APPROVAL" => Alert::HeldCall,
+            REJECTED_KEY => Alert::RejectedKey,
+            _ => Alert::Call,
+        });
         (self.notify)(&format!("a call was refused: {message}"));
     }
 }

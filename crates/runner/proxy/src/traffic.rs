@@ -1,6 +1,6 @@
 //! Counts what the program sent, so that a run's summary knows which records to wait for.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_connection::REASON_HEADER;
 use http::{Response, StatusCode};
@@ -21,6 +21,23 @@ pub struct Traffic {
     /// The refusals that the program received, by reason code. A refusal after which the proxy
     /// succeeded with another token is not among them.
     pub refusals: BTreeMap<String, u64>,
+    /// What the user has not been told yet. The run empties it.
+    pub alerts: BTreeSet<Alert>,
+}
+
+/// Something that the user has to act on. The most urgent sorts first.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Alert {
+    /// A call that needs approval has had no answer for some time.
+    HeldCall,
+    /// A budget is exhausted.
+    Budget,
+    /// An API has rejected a connection's key.
+    RejectedKey,
+    /// This host was blocked.
+    Host(String),
+    /// A call was refused for another reason.
+    Call,
 }
 
 /// A run's [`Traffic`], which outlives its proxy.

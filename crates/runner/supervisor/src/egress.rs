@@ -12,7 +12,7 @@ use std::{
 
 use chancery_admin::{Failure, Notes, caller::who_am_i};
 use chancery_client::{Client, api};
-use chancery_proxy::{AgentStatus, BlockedHosts, Network, NetworkPlan, SharedTraffic};
+use chancery_proxy::{AgentStatus, Alert, BlockedHosts, Network, NetworkPlan, SharedTraffic};
 use chancery_sandbox::Started;
 use chancery_workload::Agent;
 use tokio::{sync::watch, task::JoinSet, time::timeout};
@@ -90,15 +90,17 @@ impl Egress {
         let failed =
             |error| Failure::local(format_args!("cannot serve the program's network: {error}"));
         let (run, reported) = (record.id(), AtomicUsize::new(0));
+        let traffic = self.traffic.clone();
         self.network.on_blocked(Box::new(move |host, option| {
             if let Some(local_run) = local_run.as_ref().filter(|_| !is_link_local(host)) {
                 local_run.add_blocked(host, option);
+                traffic.lock().alerts.insert(Alert::Host(host.to_owned()));
             }
             if !is_link_local(host) && reported.fetch_add(1, Ordering::Relaxed) < MAX_REPORTED_AT_ONCE {
                 // A name lookup does not show the port.
                 let port = if option.ends_with(host) && !host.contains(':') { ", with :PORT for a port other than 80 and 443" } else { "" };
                 notes.note_always(&format!(
-                    "blocked {host}. To allow it, run `chancery agent update-run {run} {option}` in another terminal{port}"
+                    "blocked {host}. To allow it, run `chancery refusals`. During the run, `chancery agent update-run {run} {option}` works too{port}"
                 ));
             }
         }));

@@ -7,6 +7,7 @@
 
 #![forbid(unsafe_code)]
 
+mod alerts;
 mod certificate_files;
 mod command_line;
 mod control;
@@ -41,7 +42,7 @@ mod token_files;
 mod token_use;
 mod tools;
 
-pub use chancery_proxy::{HostPattern, REGISTRIES, is_key};
+pub use chancery_proxy::{BUDGET_EXHAUSTED, HostPattern, REGISTRIES, is_key, rejected_key};
 pub use chancery_sandbox::outside;
 
 pub use self::{

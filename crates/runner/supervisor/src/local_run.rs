@@ -1,6 +1,14 @@
 //! Keeps a run's entry in this machine's list of runs, which the console shows.
 
-use std::{env, path::Path, sync::Arc};
+use std::{
+    env, mem,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
 use chancery_admin::local_runs::{self, LocalRun, cluster_key};
 use chancery_client::Profile;
@@ -8,6 +16,8 @@ use chancery_connection::account::now_ms;
 use parking_lot::Mutex;
 
 use crate::{Instance, RunOptions};
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Clones are the same entry. A run works even if it cannot be saved.
 #[derive(Clone)]
@@ -43,6 +53,17 @@ impl LocalRunWriter {
         let mut run = self.0.lock();
         run.blocked.insert(host.to_owned(), option.to_owned());
         let _ = run.save();
+    }
+
+    /// Keeps the entry's instance current. A run enrols again after a long sleep.
+    pub(crate) async fn follow(self, instance: Arc<AtomicU64>) {
+        loop {
+            tokio::time::sleep(CHECK_INTERVAL).await;
+            let (mut run, number) = (self.0.lock(), instance.load(Ordering::Relaxed));
+            if mem::replace(&mut run.instance, number) != number {
+                let _ = run.save();
+            }
+        }
     }
 
     pub(crate) fn end(&self, outcome: String) {

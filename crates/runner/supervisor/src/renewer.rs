@@ -173,11 +173,13 @@ impl CredentialRenewer {
                     let _ = terminate.send(cause);
                 }
             } else if let Err(failure) = done {
-                self.report(&failure);
                 let is_final = self.session.is_over
                     || (self.probe.is_some() && is_final(&failure, self.session.is_removed));
-                if let Some(terminate) = terminate.take_if(|_| is_final) {
-                    let _ = terminate.send(failure);
+                match terminate.take_if(|_| is_final) {
+                    // The run reports this when it ends.
+                    Some(terminate) => drop(terminate.send(failure)),
+                    None if is_final => {}
+                    None => self.report(&failure),
                 }
             }
             sleep_until(refresh_at.min(Instant::now() + CHECK_INTERVAL)).await;

@@ -10,8 +10,7 @@ use crate::terminal::is_raw;
 /// The refusals of parallel calls fall into one round.
 const ROUND: Duration = Duration::from_secs(1);
 const MAX_ROUNDS: u32 = 5;
-pub(crate) const ADVICE: &str =
-    "raise it in `chancery console`, or with `chancery budget set AGENT AMOUNT usd/day`";
+pub(crate) const ADVICE: &str = "to raise it, run `chancery refusals`";
 
 /// Resolves at the fifth round of refusals since a call last passed. A full-screen program shows the
 /// cause itself, and its user may raise the budget and go on.

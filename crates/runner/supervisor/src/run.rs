@@ -16,10 +16,10 @@ use chancery_admin::{Failure, Kind, Notes, Silent, local_runs::LocalRun};
 use chancery_client::{Client, RUN_VARIABLE};
 use chancery_proxy::BUDGET_EXHAUSTED;
 use chancery_sandbox::{Running, SandboxSpec};
-use tokio::sync::oneshot;
+use tokio::{sync::oneshot, task::JoinSet};
 
 use crate::{
-    EnrolmentOptions, Instance, InstanceDir, IsolationOptions, daemons,
+    EnrolmentOptions, Instance, InstanceDir, IsolationOptions, alerts, daemons,
     egress::Egress,
     identity,
     isolation::cannot_isolate,
@@ -190,6 +190,7 @@ async fn run_in(
         LocalRunWriter::begin(options, instance, run)
     });
     let end_local_run = |outcome: String| local_run.iter().for_each(|it| it.end(outcome.clone()));
+    let id = record.map(RunDirectory::id).unwrap_or_default();
     let record = record.map(|it| (it, local_run.clone()));
     let (mut program, isolated) = start(
         options, record, home, instance, &prepared, signals, terminal,
@@ -197,6 +198,14 @@ async fn run_in(
     .await
     .inspect_err(|failure| end_local_run(failure.message.clone()))?;
     let traffic = prepared.proxy.as_ref().map(|it| it.traffic());
+    let mut watching = JoinSet::new();
+    if let Some((traffic, local_run)) = traffic.clone().zip(local_run.clone()) {
+        let projects = options.recipe().into_iter().flat_map(|it| &it.projects);
+        let writable = projects.chain(&instance.writable).cloned();
+        let writable = writable.chain(std::env::current_dir()).collect();
+        watching.spawn(alerts::announce(traffic, id, writable, terminal));
+        watching.spawn(local_run.follow(number.clone()));
+    }
     let traffic = traffic.filter(|_| options.recipe().is_some());
     let futile = retries::until_futile(traffic.clone());
     let (notify, terminate) = oneshot::channel();
@@ -219,6 +228,7 @@ async fn run_in(
         Ok(status) => status.to_string(),
         Err(RunError::Terminated(cause) | RunError::Failed(cause)) => cause.message.clone(),
     });
+    drop(watching);
     renewing.abort();
     // Waiting for the aborted task drops the renewer, which removes the socket's directory.
     let _ = renewing.await;

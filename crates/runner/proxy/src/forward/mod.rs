@@ -4,6 +4,7 @@ mod isolated;
 mod model_call;
 
 use std::{
+    pin::pin,
     sync::Arc,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -21,7 +22,7 @@ use hyper_util::rt::TokioIo;
 use tokio_util::io::InspectReader;
 
 use crate::{
-    Shared, SharedTraffic, aws,
+    Alert, Shared, SharedTraffic, aws,
     body::{Body, Upload, full, refuse},
     catalog::Table,
     choice::{Choice, ProgramCall, ToolRequest},
@@ -31,13 +32,15 @@ use crate::{
     inspections::Inspections,
     model_socket::ModelSocket,
     record::{record, record_stopped},
-    refusals::ClientKind,
+    refusals::{ClientKind, Unauthorized},
     tool_list,
 };
 
 /// How many tokens are tried for one request.
 const MAX_TOKENS: usize = 3;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// A call that needs approval counts as held if it has had no answer for this long.
+const HELD_AFTER: Duration = Duration::from_secs(1);
 /// The refusals of a mint which show that the agent's grants have changed.
 const GRANT_CHANGED: [&str; 3] = [
     "NOT_GRANTED",
@@ -346,7 +349,13 @@ impl Prepared {
             Err(refusal) => return Some(refuse(&refusal, Some(&choice.connection.spec))),
         };
         let refusal = match self.send_with_choice(table, call, &choice).await {
-            Ok(response) => return Some(examined.apply(response, &self.traffic)),
+            Ok(mut response) => {
+                if response.status() == StatusCode::UNAUTHORIZED {
+                    let spec = choice.connection.spec.clone();
+                    response.extensions_mut().insert(Unauthorized(spec));
+                }
+                return Some(examined.apply(response, &self.traffic));
+            }
             Err(refusal) => refusal,
         };
         let is_outdated =
@@ -497,7 +506,16 @@ impl Prepared {
             is_upgrade: self.websocket.is_some(),
         };
         self.traffic.lock().sent += 1;
-        let sending = table.gateways.send(&outgoing);
+        let sending = async {
+            let mut sending = pin!(table.gateways.send(&outgoing));
+            if call.may_be_held(choice) {
+                if let Ok(sent) = tokio::time::timeout(HELD_AFTER, &mut sending).await {
+                    return sent;
+                }
+                self.traffic.lock().alerts.insert(Alert::HeldCall);
+            }
+            sending.await
+        };
         let sent = match self
             .cancellation
             .as_ref()
@@ -573,9 +591,14 @@ fn mint_refusal(error: Error) -> Refusal {
         (reasons::RATE_LIMITED, _) | (_, Some(_)) => StatusCode::TOO_MANY_REQUESTS,
         _ => StatusCode::FORBIDDEN,
     };
+    // The cluster advises asking a responder, but the user has often stopped the agent.
+    let message = match &*refusal.reason {
+        reason @ reasons::AGENT_SUSPENDED => format!("{} [{reason}]", refusal.message),
+        _ => refusal.to_string(),
+    };
     Refusal {
         retry_after: refusal.retry_after,
-        ..Refusal::new(status, &refusal.reason, refusal.to_string())
+        ..Refusal::new(status, &refusal.reason, message)
     }
 }
 

@@ -1,0 +1,332 @@
+//! Finds a run's refusals that still apply, and the fix for each.
+//!
+//! A fix is built from Chancery's own records, and never from a message, which an agent or an API
+//! can influence.
+
+use std::{path::Path, time::Duration};
+
+use chancery_admin::{
+    ClusterAccess, Failure, Notes,
+    agent::get_agent,
+    budget::{list_budgets, syntax::Measure},
+    connection::Registry,
+    held_call,
+    local_runs::LocalRun,
+    shell::shell_word,
+    time::now,
+};
+use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
+use chancery_client::{
+    Client,
+    api::{self, budget_key::Subject},
+};
+use chancery_connection::{AUDIENCE_PREFIX, account::now_ms, digest};
+use chancery_console::{Remedy, lacks_grant, remedy};
+use chancery_supervisor::{BUDGET_EXHAUSTED, RunChange, isolated_runs, rejected_key};
+use serde::Serialize;
+use tokio::time::{sleep, timeout};
+
+/// Gateways report once a second.
+const REPORT_DELAY_MS: u64 = 1_500;
+/// A run that was suspended with Ctrl-Z does not answer.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Only this many pages of the newest calls are read.
+const MAX_PAGES: usize = 5;
+
+#[derive(Serialize)]
+pub(super) struct Refusal {
+    pub(super) number: usize,
+    #[serde(flatten)]
+    pub(super) cause: Cause,
+    pub(super) what: String,
+    /// The command as a user would type it, or advice.
+    pub(super) fix: String,
+    /// The arguments that `--allow` runs `chancery` with. Empty if there are none.
+    pub(super) command: Vec<String>,
+}
+
+#[derive(Serialize)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+pub(super) enum Cause {
+    Host { option: String },
+    HeldCall { call: u64 },
+    Budget,
+    Call,
+    Price,
+    Key,
+}
+
+impl Refusal {
+    fn advice(cause: Cause, what: String, fix: String) -> Self {
+        Self {
+            number: 0,
+            cause,
+            what,
+            fix,
+            command: Vec::new(),
+        }
+    }
+
+    fn command(cause: Cause, what: String, words: &[&str]) -> Self {
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || "-.:=".contains(it);
+        let typed = Vec::from_iter(words.iter().map(|it| match it.chars().all(is_plain) {
+            true => (*it).to_owned(),
+            false => shell_word(Path::new(it)),
+        }));
+        Self {
+            command: words.iter().map(ToString::to_string).collect(),
+            ..Self::advice(cause, what, format!("chancery {}", typed.join(" ")))
+        }
+    }
+
+    pub(super) const fn can_be_allowed(&self) -> bool {
+        !self.command.is_empty() || matches!(self.cause, Cause::Host { .. })
+    }
+
+    /// Identifies what `--allow` does.
+    pub(super) fn key(&self) -> String {
+        match &self.cause {
+            Cause::Host { option } => option.clone(),
+            _ if self.command.is_empty() => self.what.clone(),
+            _ => self.fix.clone(),
+        }
+    }
+}
+
+/// An agent's name without its trust domain.
+pub(super) fn short_name(id: &str) -> &str {
+    id.splitn(4, '/').last().unwrap_or(id)
+}
+
+pub(super) async fn find(
+    run: &LocalRun,
+    cluster: &ClusterAccess,
+    notes: Notes,
+) -> Result<Vec<Refusal>, Failure> {
+    let (client, mut found) = (cluster.client()?, hosts(run).await);
+    let reported_ms = run.ended_ms.unwrap_or(0).saturating_add(REPORT_DELAY_MS);
+    let wait_ms = reported_ms.saturating_sub(now_ms()).min(REPORT_DELAY_MS);
+    sleep(Duration::from_millis(wait_ms)).await;
+    let (held, calls) = tokio::join!(held_calls(run, &client), calls(run, &client, notes));
+    for (what, outcome) in [("held calls", held), ("refused calls and budgets", calls)] {
+        match outcome {
+            Ok(more) => found.extend(more),
+            Err(failure) => notes.note_always(&format!(
+                "warning: {what} are not listed: {}",
+                failure.to_line()
+            )),
+        }
+    }
+    Ok(found)
+}
+
+async fn hosts(run: &LocalRun) -> Vec<Refusal> {
+    let mut blocked = run.blocked.clone();
+    let live = isolated_runs().into_iter().find(|it| it.id == run.id);
+    if let Some(live) = &live
+        && let Ok(Ok(status)) = timeout(STATUS_TIMEOUT, live.change(&RunChange::default())).await
+    {
+        blocked.retain(|host, _| status.blocked.contains(host));
+    }
+    let refusal = |(host, option): (String, String)| {
+        // With `=`, a host that begins with a hyphen is still a value.
+        let option = option.replacen(' ', "=", 1);
+        let what = format!("Blocked host {host}");
+        let cause = Cause::Host {
+            option: option.clone(),
+        };
+        match live {
+            Some(_) => Refusal::command(cause, what, &["agent", "update-run", &run.id, &option]),
+            None => Refusal::advice(cause, what, format!("Save {option} for later runs")),
+        }
+    };
+    blocked.into_iter().map(refusal).collect()
+}
+
+async fn held_calls(run: &LocalRun, client: &Client) -> Result<Vec<Refusal>, Failure> {
+    let mut calls = held_call::list(client, false).await?;
+    calls.retain(|it| it.instance == run.instance && it.agent == run.agent);
+    let refusal = |call: api::HeldCall| {
+        let cause = Cause::HeldCall { call: call.number };
+        let what = format!("Held call to {}: {}", call.connection, call.summary);
+        match call.cannot_approve.is_empty() {
+            true => Refusal::command(cause, what, &["held", "approve", &call.number.to_string()]),
+            false => {
+                let why = format!("You cannot approve it: {}", call.cannot_approve);
+                Refusal::advice(cause, what, why)
+            }
+        }
+    };
+    Ok(calls.into_iter().map(refusal).collect())
+}
+
+/// The run's calls that a gateway refused or that an API answered with status 401, oldest first.
+async fn failed_calls(
+    run: &LocalRun,
+    client: &Client,
+    notes: Notes,
+) -> Result<Vec<api::DetailedRecord>, Failure> {
+    let mut query = api::ListCallsRequest {
+        principal: run.agent.clone(),
+        since_ms: run.started_ms,
+        page_size: 2_000,
+        ..api::ListCallsRequest::default()
+    };
+    let mut found = Vec::new();
+    for _ in 0..MAX_PAGES {
+        let page = digest::search(client, query.clone(), api::CallFilter::default()).await?;
+        found.extend(page.records.into_iter().filter(|it| {
+            (it.token.as_ref()).is_some_and(|it| it.instance == run.instance)
+                && (!reason_of(it).is_empty() || has_rejected_key(it))
+        }));
+        query.page_token = page.next_page_token;
+        if query.page_token.is_empty() {
+            break;
+        }
+    }
+    if !query.page_token.is_empty() {
+        notes.note_always("only the newest calls were read: `chancery calls` lists the others");
+    }
+    found.reverse();
+    Ok(found)
+}
+
+/// Why a call was refused, or cut while it was being answered.
+fn reason_of(record: &api::DetailedRecord) -> &str {
+    let refused = record.calls.as_ref().map(|it| &it.reason);
+    let cut = record.details.as_ref().map(|it| &it.error);
+    (refused.filter(|it| !it.is_empty()))
+        .or(cut.filter(|it| *it == BUDGET_EXHAUSTED))
+        .map_or("", String::as_str)
+}
+
+fn has_rejected_key(record: &api::DetailedRecord) -> bool {
+    (record.details.as_ref()).is_some_and(|it| it.status == 401 && !it.is_anonymous)
+}
+
+async fn calls(run: &LocalRun, client: &Client, notes: Notes) -> Result<Vec<Refusal>, Failure> {
+    let records = failed_calls(run, client, notes).await?;
+    if records.is_empty() {
+        return Ok(Vec::new());
+    }
+    let registry = Registry::read(client, String::new()).await?;
+    let agent = get_agent(client, &run.agent, String::new()).await?;
+    let (agent, name) = (agent.spec.unwrap_or_default(), short_name(&run.agent));
+    let (mut found, mut exhausted, mut payer) = (Vec::new(), Vec::new(), "");
+    for record in &records {
+        let (Some(token), Some(call)) = (&record.token, &record.calls) else {
+            continue;
+        };
+        let connection = token.audience.trim_start_matches(AUDIENCE_PREFIX);
+        let action = digest::action(call, record.details.as_ref());
+        let what = format!("Refused call to {connection}: {action:.200}");
+        found.extend(match reason_of(record) {
+            BUDGET_EXHAUSTED => {
+                exhausted.extend([connection, ALL_CONNECTIONS]);
+                payer = &token.subject;
+                None
+            }
+            // It is listed for as long as it is held.
+            "CALL_NEEDS_APPROVAL" => None,
+            "MODEL_NOT_PRICED" => Some(unpriced(connection, record)),
+            "" => (registry.spec(connection).ok())
+                .and_then(|it| rejected_key(it, run.is_isolated))
+                .map(|fix| {
+                    Refusal::advice(
+                        Cause::Key,
+                        format!("Rejected key of {connection} (status 401)"),
+                        fix,
+                    )
+                }),
+            reason => match remedy(record, &registry, (&run.agent, &agent.grants), now()) {
+                Some(Remedy::Granted) => None,
+                Some(Remedy::Grant(it)) => {
+                    Some(Refusal::command(Cause::Call, what, &["allow", name, &it]))
+                }
+                None => {
+                    let fix = match lacks_grant(reason) {
+                        true => {
+                            "The call log shows no exact grant. The refusal's message may name one"
+                        }
+                        false => "No grant would allow it. The refusal's message says why",
+                    };
+                    Some(Refusal::advice(
+                        Cause::Call,
+                        format!("{what} ({reason})"),
+                        fix.to_owned(),
+                    ))
+                }
+            },
+        });
+    }
+    if !exhausted.is_empty() {
+        let own = [run.agent.as_str(), payer].map(|it| (it.to_owned(), String::new()));
+        let shared = agent.owners.into_iter().map(|it| (String::new(), it));
+        for (agent, owner) in own.into_iter().chain(shared) {
+            let request = api::ListBudgetsRequest {
+                agent,
+                owner,
+                ..Default::default()
+            };
+            let statuses = list_budgets(client, request).await?;
+            found.extend(
+                statuses
+                    .iter()
+                    .filter_map(|it| raise(it, &run.agent, &exhausted)),
+            );
+        }
+    }
+    Ok(found)
+}
+
+fn unpriced(connection: &str, record: &api::DetailedRecord) -> Refusal {
+    let operations = record.details.iter().flat_map(|it| &it.operations);
+    // An asterisk would give other models the price too.
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./:@".contains(it);
+    let model = (operations.flat_map(|it| &it.resources))
+        .find(|it| it.name == "model" && !it.is_inexact)
+        .map(|it| it.value.as_str())
+        .filter(|it| it.starts_with(char::is_alphanumeric) && it.chars().all(is_plain))
+        .unwrap_or("MODEL");
+    Refusal::advice(
+        Cause::Price,
+        format!("No price for {model} at {connection}"),
+        format!(
+            "With its prices in dollars per million tokens, run: chancery price set {connection} \
+             {model} INPUT OUTPUT"
+        ),
+    )
+}
+
+/// Raises a budget at one of `connections`, if it blocks calls now.
+fn raise(status: &api::BudgetStatus, agent: &str, connections: &[&str]) -> Option<Refusal> {
+    let budget = status.budget.as_ref()?;
+    let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
+    let blocks = status.refused > 0 || usage.left == 0;
+    (blocks && connections.contains(&&*key.connection)).then_some(())?;
+    let (measure, unit) = (Measure::of(key), Unit::of(key));
+    let (whole, large_call) = match unit {
+        Unit::Nanodollars => (DOLLAR, 5 * DOLLAR),
+        _ => (1, 100_000),
+    };
+    // The agent chooses how much its call reserves, so that counts only up to a bound.
+    let needed = status.refused.min(budget.limit.max(large_call));
+    let step = needed.max(budget.limit / 2).max(1);
+    let limit = budget.limit.max(usage.spent).saturating_add(step);
+    let amount = unit.amount(limit.div_ceil(whole).saturating_mul(whole));
+    let (kind, name) = match key.subject.as_ref()? {
+        Subject::Agent(id) if id == agent => ("agent", short_name(id)),
+        Subject::Agent(id) => ("person", id.as_str()),
+        Subject::Owner(name) => ("owner", name.as_str()),
+        Subject::EachPerson(_) => return None,
+    };
+    let (option, per) = (format!("--{kind}"), measure.to_string());
+    let mut words = vec!["budget", "set"];
+    words.extend((kind != "agent").then_some(&*option));
+    words.push(name);
+    words.extend((key.connection != ALL_CONNECTIONS).then_some(&*key.connection));
+    words.extend([&*amount, &*per]);
+    let (limit, period) = (unit.quantity(budget.limit), measure.period());
+    let what = format!("Exhausted budget of {kind} {name}: {limit} per {period}");
+    Some(Refusal::command(Cause::Budget, what, &words))
+}

@@ -1,0 +1,114 @@
+//! Tells the user of a full-screen program about a refusal, without writing into its screen.
+
+use std::{
+    env,
+    io::{self, IsTerminal as _},
+    mem,
+    path::PathBuf,
+    thread,
+    time::Duration,
+};
+
+use chancery_admin::Notes;
+use chancery_proxy::{Alert, SharedTraffic};
+use chancery_sandbox::outside::first_line;
+use tokio::time::{Instant, sleep};
+
+use crate::{isolated_runs, terminal::is_raw};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The least time between two notifications.
+const QUIET_PERIOD: Duration = Duration::from_secs(10);
+const TITLE: &str = "Chancery";
+const TMUX_MILLISECONDS: &str = "5000";
+const MAX_HOST_CHARACTERS: usize = 60;
+
+/// Announces the alerts of the run with the ID `run`. No program in `writable` is started.
+pub(crate) async fn announce(
+    traffic: SharedTraffic,
+    run: String,
+    writable: Vec<PathBuf>,
+    notes: Notes,
+) {
+    let mut quiet_until = Instant::now();
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let is_full_screen = is_raw();
+        if is_full_screen && Instant::now() < quiet_until {
+            continue;
+        }
+        let alerts = mem::take(&mut traffic.lock().alerts);
+        let Some(first) = alerts.first() else {
+            continue;
+        };
+        let command = match isolated_runs().iter().any(|it| it.id != run) {
+            true => format!("chancery refusals {run}"),
+            false => "chancery refusals".to_owned(),
+        };
+        let what = describe(first);
+        if is_full_screen {
+            let more = if alerts.len() > 1 { ", and more" } else { "" };
+            let (text, writable) = (format!("{what}{more}. Run: {command}"), writable.clone());
+            // A terminal or a notification service may block.
+            let _ = thread::Builder::new().spawn(move || notify(&text, &writable));
+            quiet_until = Instant::now() + QUIET_PERIOD;
+        } else if *first == Alert::HeldCall && io::stderr().is_terminal() {
+            // The other alerts have their own notes.
+            notes.note(&format!("({what}. Run `{command}` in another terminal)"));
+        }
+    }
+}
+
+/// The agent chooses only the host. None of its characters has a meaning to a terminal, to tmux or
+/// in a notification's markup.
+fn describe(alert: &Alert) -> String {
+    match alert {
+        Alert::HeldCall => "a call is waiting for approval".to_owned(),
+        Alert::Budget => "a budget is exhausted".to_owned(),
+        Alert::RejectedKey => "an API has rejected its key".to_owned(),
+        Alert::Host(host) => {
+            let is_plain = |it: char| it.is_ascii_alphanumeric() || "-.:".contains(it);
+            match host.len() <= MAX_HOST_CHARACTERS && host.chars().all(is_plain) {
+                true => format!("blocked {host}"),
+                false => "blocked a host".to_owned(),
+            }
+        }
+        Alert::Call => "a call was refused".to_owned(),
+    }
+}
+
+/// Rings the bell, and shows the text wherever that is possible.
+fn notify(text: &str, writable: &[PathBuf]) {
+    let variable = |name| env::var(name).unwrap_or_default();
+    let has = |name| !variable(name).is_empty();
+    let terminal = ["TERM", "TERM_PROGRAM", "LC_TERMINAL"]
+        .map(variable)
+        .join(" ");
+    let is = |names: &[&str]| names.iter().any(|it| terminal.contains(it));
+    // Multiplexers drop these sequences, and the Linux console may print them.
+    let takes_sequences = !has("TMUX") && !is(&["screen", "tmux", "linux", "dumb"]);
+    let sequence = match takes_sequences {
+        false => String::new(),
+        true if is(&["kitty"]) => format!("\x1b]99;;{TITLE}: {text}\x1b\\"),
+        true if is(&["iTerm"]) => format!("\x1b]9;{TITLE}: {text}\x1b\\"),
+        true => format!("\x1b]777;notify;{TITLE};{text}\x1b\\"),
+    };
+    // The kernel never mixes one write with another. The program may split its own sequences, though.
+    let _ = rustix::io::write(io::stderr(), format!("{sequence}\x07").as_bytes());
+    if has("TMUX") {
+        let (pane, text) = (variable("TMUX_PANE"), format!("{TITLE}: {text}"));
+        let arguments = [
+            "display-message",
+            "-d",
+            TMUX_MILLISECONDS,
+            "-t",
+            &pane,
+            &text,
+        ];
+        let _ = first_line("tmux", &arguments, writable);
+    }
+    let is_shown = takes_sequences && is(&["kitty", "foot", "ghostty", "WezTerm"]);
+    if !is_shown && (has("DISPLAY") || has("WAYLAND_DISPLAY")) && !has("SSH_CONNECTION") {
+        let _ = first_line("notify-send", &[TITLE, text], writable);
+    }
+}
