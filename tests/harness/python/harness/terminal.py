@@ -56,9 +56,13 @@ class Terminal:
         with contextlib.suppress(OSError):
             fcntl.ioctl(self._terminal, termios.TIOCSWINSZ, struct.pack("4H", 50, self._width, 0, 0))
 
+    def received(self) -> str:
+        """Everything that was written so far."""
+        return self._output.decode(errors="replace")
+
     def text(self) -> str:
-        """Everything that was written so far, without escape sequences."""
-        return ESCAPE.sub("", self._output.decode(errors="replace"))
+        """The same, without escape sequences."""
+        return ESCAPE.sub("", self.received())
 
     def shows(self, words: str) -> bool:
         """Ignores white space, for which full-screen programs move the cursor."""
