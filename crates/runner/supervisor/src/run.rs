@@ -304,7 +304,7 @@ async fn start(
     isolation.install_tools(&mut plan, &mut command, options.command.first(), notes);
     if let Some(recipe) = &isolation.recipe {
         let has_key = renewer.has_model && !options.is_subscription;
-        recipe.install(&mut plan, &mut command, has_key, notes)?;
+        recipe.install(isolation, &mut plan, &mut command, has_key, notes)?;
     } else if let Some(recipe) = Recipe::of_command(&options.command) {
         recipe.install_minimum(&plan, notes);
     }

@@ -2,30 +2,29 @@
 
 use std::{
     collections::BTreeSet,
-    env, fs, io,
+    fs, io,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use chancery_admin::{Failure, Notes};
-use chancery_files::managed::{lock, read, replace_public};
-use chancery_sandbox::{
-    SandboxSpec,
-    outside::{HomeFile, follow},
-};
+use chancery_admin::{Failure, Notes, plain::plain};
+use chancery_files::managed::{lock, replace_public};
+use chancery_sandbox::{SandboxSpec, outside::HomeFile};
 use yaml_serde::{Mapping, Value};
 
 use super::{
-    Recipe, below_home,
-    settings::{Format, is_secret, matches},
+    Recipe, Survey, below_home,
+    settings::Format,
     tree::{self, KeyPath},
 };
+use crate::IsolationOptions;
 
 impl Recipe {
     /// Prepares the agent's home, and adds the shared files to the plan and the variables to the
     /// command. `has_key` says whether model calls go through a gateway.
     pub(crate) fn install(
         &self,
+        isolation: &IsolationOptions,
         plan: &mut SandboxSpec,
         command: &mut Command,
         has_key: bool,
@@ -34,36 +33,24 @@ impl Recipe {
         let Some((home, private)) = plan.home.clone() else {
             return Ok(());
         };
+        let mut unplanned;
+        let survey = match &self.confirmed {
+            Some(survey) => survey,
+            None => {
+                unplanned = self.survey(isolation)?;
+                unplanned.restrict(|_| false);
+                &unplanned
+            }
+        };
         let _lock = lock_home(&private)?;
         // What the user was told stays outside. It is kept beside the home, out of the agent's sight.
         let record = PathBuf::from(format!("{}@{}.json", private.display(), self.name));
         let told = fs::read(&record).ok();
         let told: Option<BTreeSet<String>> = told.and_then(|it| serde_json::from_slice(&it).ok());
-        let mut left_out = BTreeSet::new();
-        let writable = plan.writable.iter().chain([&plan.directory]);
-        let writable = Vec::from_iter(writable.filter_map(|it| it.canonicalize().ok()));
-        let projects = [&self.projects[..], &writable].concat();
-        let trusted = |source: PathBuf| {
-            follow(&source, &projects).or_else(|| {
-                let source = source.display();
-                notes.note_always(&format!("warning: `{source}` stays outside, because an agent could have made a link on the way to it"));
-                None
-            })
-        };
-        for (path, settings) in &self.settings {
-            let format = Format::of(path).map_err(Failure::usage)?;
-            let source = self.source(path).filter(|_| !settings.keep.is_empty());
-            let outside = match source.and_then(trusted) {
-                Some(source) => format.read(&read(&source)?).map_err(|why| {
-                    Failure::usage(format_args!("`{}`: {why}", source.display())).next(
-                        format_args!(
-                            "correct the file, so that its settings apply to {}",
-                            self.name
-                        ),
-                    )
-                })?,
-                None => Mapping::new().into(),
-            };
+        let needs = survey.needs.iter();
+        let unavailable = needs.filter(|it| it.1.iter().any(|it| survey.missing.contains(it)));
+        let unavailable = BTreeSet::from_iter(unavailable.map(|it| it.0.as_str()));
+        for (path, settings, outside) in &survey.settings {
             let mode = Mode::Whole {
                 is_first: told.is_none(),
                 // aider judges its cache by the file's age.
@@ -71,76 +58,30 @@ impl Recipe {
                 notes,
             };
             edit(&private, path, mode, |inside| {
-                left_out.extend(settings.apply(inside, &outside, &plan.directory, has_key));
+                settings.apply(inside, outside, (&plan.directory, &unavailable), has_key);
                 settings.add_defaults(inside, &plan.directory);
             })?;
         }
-        let home = home.canonicalize().unwrap_or(home);
-        for path in &self.share {
-            let Some(source) = self.source(path).and_then(trusted) else {
-                continue;
-            };
-            let place = HomeFile::at(&private, below_home(path)).and_then(|it| {
-                match source == home.join(below_home(path)) {
-                    true if source.is_dir() => Ok(()),
-                    true => it.remove_directory(),
-                    false => it.link(&source),
-                }
-            });
-            place.map_err(|error| cannot_write(&private, path, &error))?;
-            // Skills are often links into a common directory.
-            let entries = source.read_dir().into_iter().flatten().flatten();
-            let links = entries
-                .map(|it| it.path())
-                .filter(|it| it.is_symlink() && it.exists());
-            let links = Vec::from_iter(links.filter(|it| trusted(it.clone()).is_some()));
-            let is_shared = |it: &PathBuf| {
-                let real = it.canonicalize().unwrap_or_default();
-                writable.iter().any(|it| real.starts_with(it))
-            };
-            (plan.readable).extend(
-                links
-                    .into_iter()
-                    .chain([source])
-                    .filter(|it| !is_shared(it)),
-            );
-        }
-        self.pass_variables(command, &mut left_out);
+        share(survey, plan, &home, &private)?;
+        let passed = Vec::from_iter(command.get_envs().map(|it| it.0.to_owned()));
+        let defaults = self.set_env.iter();
+        command.envs(defaults.filter(|(name, _)| !passed.iter().any(|it| it == name.as_str())));
+        command.envs(survey.variables.iter().cloned());
         let is_new = |name: &&String| told.as_ref().is_none_or(|it| !it.contains(*name));
-        let new = Vec::from_iter(left_out.iter().filter(is_new).map(String::as_str));
-        if !new.is_empty() {
+        let new = Vec::from_iter(survey.left_out.iter().filter(is_new).map(|it| plain(it)));
+        if !new.is_empty() && self.confirmed.is_none() {
             notes.note_always(&format!(
-                "{} runs without these settings of yours, or the secrets in them: {}",
+                "{} runs without these parts of your set-up: {}. To share a file or a variable, pass \
+                 --allow-read or --allow-env",
                 self.name,
                 new.join(", ")
             ));
         }
-        if told.as_ref() != Some(&left_out) {
-            replace_public(
-                &record,
-                &serde_json::to_vec(&left_out).map_err(Failure::local)?,
-            )?;
+        if told.as_ref() != Some(&survey.left_out) {
+            let text = serde_json::to_vec(&survey.left_out).map_err(Failure::local)?;
+            replace_public(&record, &text)?;
         }
         Ok(())
-    }
-
-    fn pass_variables(&self, command: &mut Command, left_out: &mut BTreeSet<String>) {
-        let passed = Vec::from_iter(command.get_envs().map(|it| it.0.to_owned()));
-        let defaults = self.set_env.iter();
-        command.envs(defaults.filter(|(name, _)| !passed.iter().any(|it| it == name.as_str())));
-        for (name, value) in env::vars_os().filter(|it| !passed.contains(&it.0)) {
-            if self
-                .env
-                .iter()
-                .any(|it| matches(it, &name.to_string_lossy()))
-            {
-                let names = [name.to_string_lossy().into_owned()];
-                match is_secret(&names, &value.to_string_lossy()) {
-                    true => left_out.extend(names),
-                    false => drop(command.env(name, value)),
-                }
-            }
-        }
     }
 
     /// For a run that does not use the recipe: sets only what the program cannot start without, and
@@ -171,6 +112,60 @@ impl Recipe {
     }
 }
 
+/// Makes the user's files readable, and links them to the places where the program looks for them.
+fn share(
+    survey: &Survey,
+    plan: &mut SandboxSpec,
+    home: &Path,
+    private: &Path,
+) -> Result<(), Failure> {
+    let real_home = home.canonicalize().unwrap_or_else(|_| home.to_owned());
+    let shared = survey
+        .shared
+        .iter()
+        .map(|(path, real)| (home.join(below_home(path)), real));
+    let followed = survey
+        .followed
+        .iter()
+        .map(|(path, real)| (path.clone(), real));
+    let moved = survey.moved.iter();
+    let moved = moved.filter_map(|(place, path)| Some((place.clone(), survey.followed.get(path)?)));
+    let mut readable = survey.links.clone();
+    for (place, real) in shared.chain(followed).chain(moved) {
+        let Ok(below) = place
+            .strip_prefix(home)
+            .or_else(|_| place.strip_prefix(&real_home))
+        else {
+            readable.push(place);
+            continue;
+        };
+        // A shared directory above it already has the link.
+        let is_covered = |it: &(String, PathBuf)| {
+            below
+                .parent()
+                .is_some_and(|above| above.starts_with(below_home(&it.0)))
+        };
+        if !survey.shared.iter().any(is_covered) {
+            let linked =
+                HomeFile::at(private, below).and_then(|it| match *real == real_home.join(below) {
+                    true if real.is_dir() => Ok(()),
+                    true => it.remove_directory(),
+                    false => it.link(real),
+                });
+            linked.map_err(|error| cannot_write(&private.join(below), &error))?;
+        }
+        readable.push(real.clone());
+    }
+    let writable = plan.writable.iter().chain([&plan.directory]);
+    let writable = Vec::from_iter(writable.flat_map(|it| it.canonicalize()));
+    readable.retain(|it| {
+        let real = it.canonicalize().unwrap_or_default();
+        !writable.iter().any(|it| real.starts_with(it))
+    });
+    plan.readable.extend(readable);
+    Ok(())
+}
+
 /// Lets one run at a time prepare a home. Otherwise a second run could set aside the file that the
 /// first has just written, and overwrite the agent's own. The agent cannot reach the lock file.
 fn lock_home(private: &Path) -> Result<fs::File, Failure> {
@@ -199,7 +194,7 @@ fn edit(
     mode: Mode,
     change: impl FnOnce(&mut Value),
 ) -> Result<(), Failure> {
-    let failed = |error: io::Error| cannot_write(private, path, &error);
+    let failed = |error: io::Error| cannot_write(&private.join(below_home(path)), &error);
     let format = Format::of(path).map_err(Failure::usage)?;
     let file = HomeFile::at(private, below_home(path)).map_err(failed)?;
     let content = chancery_files::durable::if_present(file.read()).map(Option::unwrap_or_default);
@@ -232,8 +227,7 @@ fn edit(
     }
 }
 
-fn cannot_write(private: &Path, path: &str, error: &io::Error) -> Failure {
-    let file = private.join(below_home(path));
+fn cannot_write(file: &Path, error: &io::Error) -> Failure {
     Failure::local(format_args!("cannot write `{}`: {error}", file.display()))
         .next("the agent has changed its home directory: remove what is in the way")
 }

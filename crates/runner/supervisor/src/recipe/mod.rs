@@ -1,7 +1,10 @@
 //! Recipes: what a coding agent needs, as data. docs/reference/recipes.md describes the format.
 
 mod install;
+mod references;
+mod secrets;
 mod settings;
+mod survey;
 mod tree;
 
 use std::{
@@ -18,6 +21,7 @@ use serde::Deserialize;
 use sha2::{Digest, Sha256};
 
 use self::settings::{Format, Settings};
+pub use self::survey::{Survey, short};
 use crate::command_line::programs;
 
 pub const BUILT_IN: [(&str, &str); 5] = [
@@ -40,6 +44,9 @@ pub struct Recipe {
     /// The directories that agents have worked in, and where they may have left links.
     #[serde(skip)]
     pub projects: Vec<PathBuf>,
+    /// What a plan has shown and allowed. Without it, a run follows no file, and warns.
+    #[serde(skip)]
+    pub confirmed: Option<Survey>,
     packages: Vec<String>,
     arguments: Vec<String>,
     /// The rules of the grant, by preset.
@@ -52,6 +59,11 @@ pub struct Recipe {
     share: Vec<String>,
     moved_by: BTreeMap<String, String>,
     settings: BTreeMap<String, Settings>,
+    watch: Vec<String>,
+    watch_env: Vec<String>,
+    ignore: Vec<String>,
+    /// The arguments that continue an earlier session.
+    pub resume: String,
     pub subscription: Option<Subscription>,
 }
 
@@ -141,7 +153,9 @@ impl Recipe {
         let signed_in = subscription.clone().flat_map(|it| &it.signed_in);
         let sign_in_files = signed_in.filter(|it| it.variable.is_empty());
         let paths = self.settings.keys().chain(&self.share);
-        for path in (paths.chain(self.moved_by.keys())).chain(sign_in_files.map(|it| &it.path)) {
+        let moved = self.moved_by.keys().filter(|it| *it != "~");
+        let watched = self.watch.iter().filter(|it| !it.starts_with('/'));
+        for path in (paths.chain(moved).chain(watched)).chain(sign_in_files.map(|it| &it.path)) {
             let mut names = below_home(path).components();
             let is_name = |it: Component<'_>| matches!(it, Component::Normal(_));
             if !names.next().is_some_and(is_name) || !names.all(is_name) {
@@ -150,6 +164,11 @@ impl Recipe {
         }
         for (path, settings) in &self.settings {
             Format::of(path)?;
+            if !settings.like.is_empty() && !self.settings.contains_key(&settings.like) {
+                return Err(format!(
+                    "{path}: `like` must name another file in `settings`"
+                ));
+            }
             settings.check().map_err(|why| format!("{path}: {why}"))?;
         }
         for host in self
@@ -194,8 +213,12 @@ impl Recipe {
     }
 
     /// The user's files that come along, as the recipe names them.
-    pub fn user_files(&self) -> Vec<&str> {
-        let settings = self.settings.iter().filter(|it| !it.1.keep.is_empty());
+    fn user_files(&self) -> Vec<&str> {
+        let settings = self
+            .settings
+            .iter()
+            .filter(|it| !it.1.keep.is_empty() || !it.1.like.is_empty());
+        let settings = settings.filter(|it| !self.share.contains(it.0));
         let paths = settings.map(|it| it.0).chain(&self.share);
         (paths.filter(|it| self.source(it).is_some()))
             .map(String::as_str)
@@ -204,18 +227,27 @@ impl Recipe {
 
     /// The user's regular file or directory that a path of the recipe stands for, if it exists.
     fn source(&self, path: &str) -> Option<PathBuf> {
-        let moved = self.moved_by.iter().find_map(|(directory, variable)| {
-            let rest = Path::new(path).strip_prefix(directory).ok()?;
-            let mut place = PathBuf::from(env::var_os(variable)?);
-            // A variable names a directory, also if it moves a single file.
-            if self.settings.contains_key(directory) {
-                place.push(Path::new(path).file_name()?);
-            }
-            place
-                .is_absolute()
-                .then(|| place.iter().chain(rest).collect())
-        });
-        let source: PathBuf = moved.or_else(|| Some(env::home_dir()?.join(below_home(path))))?;
+        // The longest path comes last, and decides.
+        let moved = self
+            .moved_by
+            .iter()
+            .rev()
+            .find_map(|(directory, variable)| {
+                let rest = Path::new(path).strip_prefix(directory).ok()?;
+                let mut place = PathBuf::from(env::var_os(variable)?);
+                // The variable for a single file may name its directory.
+                if self.settings.contains_key(directory) && place.is_dir() {
+                    place.push(Path::new(path).file_name()?);
+                }
+                place
+                    .is_absolute()
+                    .then(|| place.iter().chain(rest).collect())
+            });
+        let in_place = || match path.starts_with('/') {
+            true => Some(path.into()),
+            false => Some(env::home_dir()?.join(below_home(path))),
+        };
+        let source: PathBuf = moved.or_else(in_place)?;
         (source.is_file() || source.is_dir()).then_some(source)
     }
 }

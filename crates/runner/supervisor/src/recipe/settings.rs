@@ -1,41 +1,18 @@
 //! Derives a settings file of the agent's home from the user's file, without its secrets.
 
-use std::{collections::BTreeSet, path::Path, sync::LazyLock};
+use std::{collections::BTreeSet, path::Path};
 
-use chancery_proxy::is_key;
 use glob::Pattern;
-use regex_lite::Regex;
 use serde::Deserialize;
 use yaml_serde::{Mapping, Value};
 
-use super::tree::{self, KeyPath};
+use super::{
+    secrets::redacted,
+    tree::{self, KeyPath},
+};
 
-/// The endings of the names under which programs store secrets.
-const SECRET_NAMES: [&str; 7] = [
-    "authorization",
-    "credentials",
-    "headers",
-    "key",
-    "password",
-    "secret",
-    "token",
-];
 /// Stands for the project's directory in a key.
 const DIRECTORY: &str = "{directory}";
-/// Shorter values, such as `deny`, are not taken for secrets.
-const MIN_SECRET_BYTES: usize = 8;
-
-/// A secret in a command or a URL. Permission rules often quote a command that the user once approved.
-static SECRET: LazyLock<Option<Regex>> = LazyLock::new(|| {
-    let forms = [
-        r#"(key|token|secret|passw(or)?d)\w*=['"]?[^\s$*'")]{6}"#,
-        r#"(bearer|basic|token|key|password)['"]?[ :]+['"]?([\w.+/-]{7,}\d|[\w.+/-]*\d[\w.+/-]{7})"#,
-        r#"(-u|--user)[ =]['"]?[^\s:]+:[^\s$*'")]{6}"#,
-        r"://[^/ @]*:[^/ @]+@",
-        r"hooks\.slack\.com/services/\w|/api/webhooks/\d",
-    ];
-    Regex::new(&format!("(?i){}", forms.join("|"))).ok()
-});
 /// The JSON5 parser is recursive, and has no limit of its own.
 const MAX_DEPTH: i32 = 128;
 
@@ -118,8 +95,13 @@ fn without_values(message: &str) -> String {
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Settings {
+    /// Another settings file, whose lists apply too.
+    pub(super) like: String,
     pub(super) keep: Vec<String>,
     omit: Vec<String>,
+    commands: Vec<String>,
+    files: Vec<String>,
+    servers: Vec<String>,
     saved: Vec<String>,
     defaults: Mapping,
     pub(super) set: Mapping,
@@ -128,46 +110,91 @@ pub(super) struct Settings {
 }
 
 /// What one start takes from the user's file.
-#[derive(Default)]
-struct Selection {
+pub(super) struct Selection<'a> {
     directory: String,
+    /// The texts that name files which the program cannot see. It might not start with them.
+    unavailable: &'a BTreeSet<&'a str>,
     /// The values that `keep` names.
     carried: Vec<KeyPath>,
-    /// The dotted names of the settings that stay outside.
-    left_out: BTreeSet<String>,
+    /// What stays outside. Settings have dotted names.
+    pub(super) left_out: BTreeSet<String>,
+    /// The kept texts that are command lines, and those that name files.
+    pub(super) commands: Vec<String>,
+    pub(super) files: Vec<String>,
 }
 
 impl Settings {
     pub(super) fn check(&self) -> Result<(), String> {
         let is_valid = |text: &&String| text.split('.').all(|it| Pattern::new(it).is_ok());
-        match self
-            .keep
-            .iter()
-            .chain(&self.omit)
-            .chain(&self.saved)
-            .find(|it| !is_valid(it))
-        {
+        let lists = [
+            &self.keep,
+            &self.omit,
+            &self.saved,
+            &self.commands,
+            &self.files,
+            &self.servers,
+        ];
+        match lists.into_iter().flatten().find(|it| !is_valid(it)) {
             Some(text) => Err(format!("`{text}` is not a valid pattern")),
             None => Ok(()),
         }
     }
 
-    /// Replaces the agent's settings, except the `saved` ones, with the user's and the recipe's. Returns
-    /// the names of the user's settings that stay outside.
+    /// These settings, with the lists of `other` added.
+    pub(super) fn with(&self, other: Option<&Self>) -> Self {
+        let mut both = self.clone();
+        if let Some(other) = other.cloned() {
+            both.keep.extend(other.keep);
+            both.omit.extend(other.omit);
+            both.saved.extend(other.saved);
+            both.commands.extend(other.commands);
+            both.files.extend(other.files);
+            both.servers.extend(other.servers);
+        }
+        both
+    }
+
+    /// What is kept of the user's settings.
+    pub(super) fn select<'a>(
+        &self,
+        outside: &Value,
+        directory: &Path,
+        unavailable: &'a BTreeSet<&'a str>,
+    ) -> (Option<Value>, Selection<'a>) {
+        let mut selection = Selection {
+            directory: directory.to_string_lossy().into_owned(),
+            unavailable,
+            carried: Vec::new(),
+            left_out: BTreeSet::new(),
+            commands: Vec::new(),
+            files: Vec::new(),
+        };
+        for table in &self.servers {
+            let path = table
+                .split('.')
+                .map(|it| it.replace(DIRECTORY, &selection.directory));
+            let servers = tree::get(outside, path).and_then(Value::as_mapping);
+            let names = servers.into_iter().flatten().filter_map(|it| it.0.as_str());
+            let names = names.map(|it| redacted(&[], it).unwrap_or_else(|| it.to_owned()));
+            selection
+                .left_out
+                .extend(names.map(|it| format!("the MCP server {it}")));
+        }
+        let kept = self.filter(outside, &mut Vec::new(), false, &mut selection);
+        (kept, selection)
+    }
+
+    /// Replaces the agent's settings, except the `saved` ones, with the user's and the recipe's.
     pub(super) fn apply(
         &self,
         inside: &mut Value,
         outside: &Value,
-        directory: &Path,
+        (directory, unavailable): (&Path, &BTreeSet<&str>),
         has_key: bool,
-    ) -> BTreeSet<String> {
+    ) {
         let saved = Vec::from_iter(self.saved.iter().map(|it| Vec::from_iter(it.split('.'))));
         retain(inside, &saved);
-        let mut selection = Selection {
-            directory: directory.to_string_lossy().into_owned(),
-            ..Selection::default()
-        };
-        let kept = self.filter(outside, &mut Vec::new(), false, &mut selection);
+        let (kept, selection) = self.select(outside, directory, unavailable);
         for path in &selection.carried {
             if let Some(value) = kept.as_ref().and_then(|it| tree::get(it, path)) {
                 tree::put(inside, path, value.clone());
@@ -183,7 +210,6 @@ impl Settings {
                 tree::remove(inside, &path);
             }
         }
-        selection.left_out
     }
 
     pub(super) fn add_defaults(&self, inside: &mut Value, directory: &Path) {
@@ -200,7 +226,7 @@ impl Settings {
         value: &Value,
         path: &mut KeyPath,
         is_kept: bool,
-        selection: &mut Selection,
+        selection: &mut Selection<'_>,
     ) -> Option<Value> {
         let matching = |patterns: &[String]| -> Vec<usize> {
             let is_match = |text: &&String| {
@@ -213,7 +239,11 @@ impl Settings {
             let lengths = patterns.iter().filter(is_match);
             lengths.map(|it| it.split('.').count()).collect()
         };
-        let (keep, omit) = (matching(&self.keep), matching(&self.omit));
+        let (keep, mut omit) = (matching(&self.keep), matching(&self.omit));
+        // `select` names each server.
+        omit.extend(matching(&self.servers));
+        let is_in = |patterns: &[String]| matching(patterns).contains(&path.len());
+        let (is_command, is_file) = (is_in(&self.commands), is_in(&self.files));
         // The longer pattern decides, and `keep` at the same length.
         let (is_named, is_above) = (
             keep.contains(&path.len()),
@@ -230,14 +260,21 @@ impl Settings {
         let remaining = match value {
             Value::Mapping(entries) if is_kept || is_above || path.is_empty() => {
                 let entries = entries.iter().filter_map(|(key, child)| {
-                    let name = key.as_str().filter(|it| !has_secret(it));
-                    path.push(name.unwrap_or("?").to_owned());
-                    let child = match name {
-                        Some(_) => self.filter(child, path, is_kept, selection),
-                        None => selection.leave_out(path),
+                    let name = key.as_str().unwrap_or("?");
+                    let without_secret = redacted(&[], name);
+                    path.push(without_secret.clone().unwrap_or_else(|| name.to_owned()));
+                    let child = match key.is_string() {
+                        true => self.filter(child, path, is_kept, selection),
+                        false => selection.leave_out(path),
                     };
                     path.pop();
-                    Some((key.clone(), child?))
+                    if without_secret.is_some() && child.is_some() {
+                        selection.note_secret(path);
+                    }
+                    Some((
+                        without_secret.map_or_else(|| key.clone(), Value::from),
+                        child?,
+                    ))
                 });
                 entries.collect::<Mapping>().into()
             }
@@ -245,7 +282,16 @@ impl Settings {
             Value::Sequence(items) => (items.iter())
                 .filter_map(|it| self.filter(it, path, true, selection))
                 .collect(),
-            Value::String(text) if is_secret(path, text) => return selection.leave_out(path),
+            Value::String(text) if is_file && selection.unavailable.contains(text.as_str()) => {
+                return None;
+            }
+            Value::String(text) => {
+                selection.commands.extend(is_command.then(|| text.clone()));
+                selection.files.extend(is_file.then(|| text.clone()));
+                // A program may reject the whole file if a record lacks a value.
+                let without_secret = redacted(path, text).inspect(|_| selection.note_secret(path));
+                without_secret.unwrap_or_else(|| text.clone()).into()
+            }
             Value::Tagged(_) => return selection.leave_out(path),
             other => other.clone(),
         };
@@ -253,7 +299,12 @@ impl Settings {
     }
 }
 
-impl Selection {
+impl Selection<'_> {
+    fn note_secret(&mut self, path: &[String]) {
+        self.left_out
+            .insert(format!("a secret in {}", path.join(".")));
+    }
+
     fn leave_out(&mut self, path: &[String]) -> Option<Value> {
         self.left_out.insert(path.join("."));
         None
@@ -294,23 +345,6 @@ fn leaves(table: &Mapping, directory: &Path) -> Vec<(KeyPath, Value)> {
     leaves
 }
 
-/// Whether a text looks like a secret, or stands under the name of one.
-pub(super) fn is_secret(names: &[String], text: &str) -> bool {
-    let is_secret_name = |name: &String| {
-        let name = name.to_ascii_lowercase();
-        SECRET_NAMES.iter().any(|it| name.ends_with(it))
-    };
-    has_secret(text) || text.len() >= MIN_SECRET_BYTES && names.iter().any(is_secret_name)
-}
-
-fn has_secret(text: &str) -> bool {
-    let mut words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"-_.+".contains(it));
-    // Compiling the pattern takes time, and names and short values need none.
-    let is_command = text.contains([' ', '=', '/']);
-    words.any(|it| is_key("", it))
-        || is_command && SECRET.as_ref().is_none_or(|it| it.is_match(text))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -321,7 +355,12 @@ mod tests {
             .read(r#"{"own": {"a": 1, "b": 2}, "noHooks": true}"#)
             .unwrap();
         let outside = Format::Json.read(outside).unwrap();
-        let left_out = settings.apply(&mut inside, &outside, Path::new("/a.b"), true);
+        let (directory, unavailable) = (Path::new("/a.b"), BTreeSet::new());
+        settings.apply(&mut inside, &outside, (directory, &unavailable), true);
+        let left_out = settings
+            .select(&outside, directory, &unavailable)
+            .1
+            .left_out;
         (
             serde_json::to_string(&inside).unwrap(),
             Vec::from_iter(left_out),
@@ -355,41 +394,27 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_is_left_out_wherever_it_is() {
+    fn a_record_keeps_its_shape_without_its_secret() {
         for setting in [
-            r#""Bash(curl -H 'Authorization: Bearer hunter2hunter2' x)""#,
-            r#""Bash(GH_TOKEN=ghp_hunter2hunter2hunter2 gh pr list)""#,
-            r#""tool --api-key hunter2hunter2hunter2""#,
-            r#""Bash(PGPASSWORD=hunter2x psql)""#,
-            r#""AWS_SECRET_ACCESS_KEY=wJal/hunter2 aws s3 ls""#,
-            r#""curl -u admin:hunter2x https://example.com""#,
-            r#""curl https://hooks.slack.com/services/T0/B0/hunter2""#,
-            r#""psql postgres://app:hunter2@db/app""#,
-            r#"{"apiKey": "hunter2hunter2"}"#,
-            r#"{"headers": {"X-Team": "hunter2hunter2"}}"#,
-            r#"{"curl -u sk-hunter2hunter2hunter2": "allow"}"#,
+            r#"{"command":"PGPASSWORD=@ psql"}"#,
+            r#"{"apiKey":"@"}"#,
+            r#"{"headers":{"X-Team":"@"}}"#,
+            r#"{"curl --token @ x":"allow"}"#,
         ] {
-            let outside = format!(r#"{{"a": ["Read(./secrets/**)", {setting}]}}"#);
-            let (text, left_out) = derived("keep = ['a']", &outside);
-            assert!(text.contains("Read(./secrets/**)"), "{text}");
-            assert!(!format!("{text}{left_out:?}").contains("hunter2"), "{text}");
+            let outside = format!(r#"{{"a":["Read(./secrets/**)",{setting}]}}"#);
+            let (text, left_out) = derived("keep = ['a']", &outside.replace('@', "hunter2hunter2"));
+            assert_eq!(text.replace("removed-by-chancery", "@"), outside);
             assert_eq!(left_out.len(), 1, "{setting}");
+            assert!(!left_out[0].contains("hunter2"));
         }
     }
 
     #[test]
-    fn an_ordinary_deny_rule_is_no_secret() {
-        for rule in [
-            "Read(~/.ssh/**)",
-            "Read(./config/secret/production-credentials.yml)",
-            "Bash(gh auth token:*)",
-            "Read(./token/prod-2024.json)",
-            "Bash(API_KEY=* deploy:*)",
-            "Bash(docker run -u 1000:1000 *)",
-            "Bash(kubectl get secret production-database-credentials)",
-            "WebFetch(https://example.com:8443/@user)",
-        ] {
-            assert!(!has_secret(rule), "{rule}");
-        }
+    fn each_mcp_server_is_named_although_its_file_is_omitted() {
+        let (_, left_out) = derived(
+            "keep = ['theme']\nomit = ['*']\nservers = ['mcp', 'projects.{directory}.mcp']",
+            r#"{mcp: {a: {}}, projects: {"/a.b": {mcp: {b: {}}}, "/c": {mcp: {c: {}}}}, other: 1}"#,
+        );
+        assert_eq!(left_out, ["the MCP server a", "the MCP server b"]);
     }
 }

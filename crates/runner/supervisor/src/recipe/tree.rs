@@ -1,6 +1,8 @@
 //! Edits a document of settings. YAML's model holds JSON and TOML too, and keeps the order of keys,
 //! on which opencode's permission rules depend.
 
+use std::path::Path;
+
 use yaml_serde::{Mapping, Value};
 
 /// The keys that lead to a value.
@@ -53,4 +55,22 @@ pub(super) fn leaves(tree: &Value) -> Vec<(KeyPath, Value)> {
         }
     }
     found
+}
+
+/// Makes each key that is a path below `from` one below `to`.
+pub(super) fn move_keys(tree: &mut Value, from: &Path, to: &Path) {
+    let Some(entries) = tree
+        .as_mapping_mut()
+        .filter(|_| from != to && from.is_absolute())
+    else {
+        return;
+    };
+    for (key, mut child) in std::mem::take(entries) {
+        move_keys(&mut child, from, to);
+        let below = key
+            .as_str()
+            .and_then(|it| Path::new(it).strip_prefix(from).ok());
+        let moved = below.map(|it| Value::from(to.join(it).to_string_lossy().into_owned()));
+        entries.insert(moved.unwrap_or(key), child);
+    }
 }

@@ -1,0 +1,233 @@
+//! Finds the files that the user's hooks and prompts need.
+//!
+//! A guard often lists the files that it protects. So a command or a script leads only to other scripts.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env,
+    ffi::OsStr,
+    fs::File,
+    io::Read,
+    os::unix::fs::PermissionsExt,
+    path::{Path, PathBuf},
+};
+
+use chancery_sandbox::outside::follow;
+use glob::{MatchOptions, Pattern};
+
+use super::secrets;
+use crate::IsolationOptions;
+
+const MAX_FILES: usize = 200;
+/// A longer script or prompt is not shared, because it cannot be searched for secrets quickly.
+const MAX_TEXT_BYTES: u64 = 512 << 10;
+const SCRIPT_ENDINGS: &str = "awk bash cjs fish jq js lua mjs pl py rb sh ts zsh";
+/// The sandbox has these, or its own version of them.
+const SYSTEM: &str = "/bin /dev /etc /lib /lib64 /nix /opt /proc /sbin /snap /sys /usr";
+/// Every shell sets these itself.
+const SHELL_VARIABLES: [&str; 4] = ["_", "OLDPWD", "SHLVL", "TMPDIR"];
+
+pub(super) struct References<'a> {
+    pub(super) isolation: &'a IsolationOptions,
+    /// The directories in which an agent can write.
+    pub(super) projects: &'a [PathBuf],
+    /// The real paths that the program sees in any case.
+    pub(super) visible: Vec<PathBuf>,
+    /// The real path of each file to share, by the path under which it is used.
+    pub(super) followed: BTreeMap<PathBuf, PathBuf>,
+    /// The files that stay outside, and the variables that the hooks use.
+    pub(super) missing: BTreeSet<PathBuf>,
+    pub(super) variables: BTreeSet<String>,
+    pub(super) seen: BTreeSet<PathBuf>,
+}
+
+impl References<'_> {
+    /// Follows a hook's command line, or a script in the directories `beside`.
+    pub(super) fn add_command(&mut self, text: &str, beside: &[&Path], is_trusted: bool) {
+        let names = text.split('$').skip(1).map(|it| variable(it).0);
+        let names = names.filter(|it| !SHELL_VARIABLES.contains(it) && !it.is_empty());
+        let set = names.filter(|it| env::var_os(it).is_some());
+        self.variables.extend(set.map(str::to_owned));
+        let mut paths = BTreeSet::new();
+        for line in text.lines().filter(|it| !it.trim_start().starts_with('#')) {
+            let is_import = line.contains("import ") || line.contains("require");
+            let unquoted = line.replace('"', "");
+            let words =
+                unquoted.split(|it: char| it.is_whitespace() || "'`;|&()<>=,[]".contains(it));
+            // A quoted path may have spaces.
+            for word in words.chain(line.split(['"', '\''])) {
+                paths.extend(word.contains('/').then(|| expanded(word)).flatten());
+                let relative = word.strip_prefix('$').map_or(word, |it| variable(it).1);
+                let relative = relative.trim_start_matches('/');
+                let mut names =
+                    Vec::from_iter(word.contains(['.', '/']).then(|| relative.to_owned()));
+                if is_import && !relative.is_empty() {
+                    let module = relative.trim_start_matches('.').replace('.', "/");
+                    names.extend([".py", "/__init__.py"].map(|it| format!("{module}{it}")));
+                    names.extend([".js", ".ts"].map(|it| format!("{relative}{it}")));
+                }
+                paths.extend(
+                    beside
+                        .iter()
+                        .flat_map(|it| names.iter().map(|name| it.join(name))),
+                );
+            }
+        }
+        for path in paths {
+            self.add(&path, true, is_trusted);
+        }
+    }
+
+    /// Follows a setting that names a file or a directory, or includes files with `{file:PATH}`. Returns
+    /// the paths of its files. A relative path is below `base`.
+    pub(super) fn add_file(&mut self, text: &str, base: &Path, is_trusted: bool) -> Vec<PathBuf> {
+        let included = text
+            .split("{file:")
+            .skip(1)
+            .filter_map(|it| it.split('}').next());
+        let mut files = Vec::new();
+        for name in included.chain([text.trim_start_matches("file://")]) {
+            let path = expanded(name).unwrap_or_else(|| base.join(name));
+            let is_known = self.visible.iter().any(|it| path.starts_with(it));
+            match path.to_str().filter(|_| !is_known && !name.is_empty()) {
+                Some(path) if name.starts_with(['~', '/']) && name.contains('*') => {
+                    files.extend(
+                        glob::glob(path)
+                            .into_iter()
+                            .flatten()
+                            .flatten()
+                            .take(MAX_FILES),
+                    );
+                }
+                Some(_) if path.is_dir() && name.starts_with(['~', '/']) => {
+                    let entries = path.read_dir().into_iter().flatten().flatten();
+                    files.extend(entries.map(|it| it.path()).take(MAX_FILES));
+                }
+                _ => files.extend(path.is_file().then_some(path)),
+            }
+        }
+        for file in &files {
+            self.missing.extend(file.is_dir().then(|| file.clone()));
+            self.add(file, false, is_trusted);
+        }
+        files
+    }
+
+    /// `is_trusted` says that no agent can write to the file that names `path`.
+    fn add(&mut self, path: &Path, must_be_script: bool, is_trusted: bool) {
+        let is_system = |path: &Path| SYSTEM.split(' ').any(|it| path.starts_with(it));
+        let home = env::home_dir().unwrap_or_default();
+        if is_system(path) && !path.starts_with(home) || !path.is_file() {
+            return;
+        }
+        let path = &normalized(path);
+        if !self.seen.insert(path.clone()) {
+            return;
+        }
+        let real = follow(path, self.projects).filter(|it| !self.is_hidden(it));
+        let Some((real, text)) = real.and_then(|it| Some((it.clone(), beginning(&it)?))) else {
+            self.missing.insert(path.clone());
+            return;
+        };
+        let is_program = text.starts_with("\x7fELF");
+        let ending = path.extension().and_then(OsStr::to_str).unwrap_or("?");
+        let is_executable = real
+            .metadata()
+            .is_ok_and(|it| it.permissions().mode() & 0o111 != 0);
+        let is_script = SCRIPT_ENDINGS.split(' ').any(|it| it == ending)
+            || is_executable && (is_program || text.starts_with("#!"));
+        let is_visible = self.visible.iter().any(|it| real.starts_with(it));
+        let is_allowed = is_trusted
+            && self.followed.len() < MAX_FILES
+            && (is_script || !must_be_script)
+            && !path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"."))
+            // The interpreter of a virtual environment does not work alone.
+            && !path.with_file_name("../pyvenv.cfg").exists()
+            && (is_program || (text.len() as u64) < MAX_TEXT_BYTES && !secrets::is_in_file(&text));
+        let has_place = self.visible.iter().any(|it| path.starts_with(it));
+        if !is_visible && !is_allowed {
+            self.missing.insert(path.clone());
+            return;
+        }
+        if !(is_visible && has_place) {
+            self.followed.insert(path.clone(), real.clone());
+        }
+        if is_script && !is_program {
+            let beside = Vec::from_iter(path.parent().into_iter().chain(real.parent()));
+            let is_trusted = is_trusted && !self.projects.iter().any(|it| real.starts_with(it));
+            self.add_command(&text, &beside, is_trusted);
+        }
+    }
+
+    fn is_hidden(&self, real: &Path) -> bool {
+        let here = env::current_dir().unwrap_or_default();
+        let options = MatchOptions {
+            require_literal_separator: true,
+            ..MatchOptions::new()
+        };
+        let patterns = self.isolation.hidden_patterns.iter();
+        let patterns = patterns.chain(&self.isolation.optional_patterns);
+        let patterns = patterns.filter(|it| !it.0.starts_with('!'));
+        let own = chancery_admin::directories::state();
+        let mut hidden = (patterns.map(|it| &it.1).chain(&self.isolation.hidden)).chain(&own);
+        hidden.any(|path| {
+            let path = here.join(path);
+            let pattern = Pattern::new(&path.to_string_lossy()).ok();
+            let is_match = |it: &Path| {
+                pattern
+                    .as_ref()
+                    .is_some_and(|own| own.matches_path_with(it, options))
+            };
+            real.starts_with(path.canonicalize().unwrap_or(path)) || real.ancestors().any(is_match)
+        })
+    }
+}
+
+/// Splits the text after a `$` into the variable's name and what follows.
+fn variable(text: &str) -> (&str, &str) {
+    let end = |text: &str| text.find(|it: char| !it.is_ascii_alphanumeric() && it != '_');
+    match text.strip_prefix('{').and_then(|it| it.split_once('}')) {
+        Some((inner, rest)) => (inner.split_at(end(inner).unwrap_or(inner.len())).0, rest),
+        None => text.split_at(end(text).unwrap_or(text.len())),
+    }
+}
+
+/// The absolute path that a shell would make of a word.
+fn expanded(word: &str) -> Option<PathBuf> {
+    let (start, rest) = match (word.strip_prefix('~'), word.strip_prefix('$')) {
+        (Some(rest), _) => (env::home_dir()?, rest),
+        (_, Some(text)) => {
+            let (name, rest) = variable(text);
+            let default = || expanded(text.split_once(":-")?.1.split('}').next()?);
+            let value = (!name.is_empty()).then(|| env::var_os(name)).flatten();
+            (value.map(PathBuf::from).or_else(default)?, rest)
+        }
+        _ => (PathBuf::from("/"), word),
+    };
+    let path = match rest {
+        "" => start,
+        _ => start.join(rest.strip_prefix('/')?.trim_start_matches('/')),
+    };
+    (path.is_absolute() && !word.is_empty()).then_some(path)
+}
+
+/// The path without `.` and `..`.
+fn normalized(path: &Path) -> PathBuf {
+    let mut result = PathBuf::new();
+    for name in path {
+        match name == ".." {
+            true => result = result.join(name).canonicalize().unwrap_or(result),
+            false => result.push(name),
+        }
+    }
+    result
+}
+
+fn beginning(file: &Path) -> Option<String> {
+    let (mut file, mut bytes) = (File::open(file).ok()?, Vec::new());
+    (&mut file).take(4).read_to_end(&mut bytes).ok()?;
+    if bytes != b"\x7fELF" {
+        file.take(MAX_TEXT_BYTES).read_to_end(&mut bytes).ok()?;
+    }
+    Some(String::from_utf8_lossy(&bytes).into_owned())
+}

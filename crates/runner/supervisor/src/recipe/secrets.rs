@@ -1,0 +1,180 @@
+//! Recognizes the secrets in a user's settings and scripts.
+
+use std::sync::LazyLock;
+
+use chancery_proxy::is_key;
+use regex_lite::Regex;
+
+/// Takes a secret's place. It is valid in a command, a URL and a header.
+const PLACEHOLDER: &str = "removed-by-chancery";
+/// The endings of the names under which programs store a secret.
+const SECRET_NAMES: [&str; 7] = [
+    "authorization",
+    "credentials",
+    "headers",
+    "key",
+    "password",
+    "secret",
+    "token",
+];
+/// The endings of the names of tables whose own values are secrets.
+const SECRET_TABLES: [&str; 2] = ["credentials", "headers"];
+/// Shorter values, such as `deny`, are not taken for secrets.
+const MIN_SECRET_BYTES: usize = 8;
+
+const IN_URLS: [&str; 2] = [
+    r"(://[^/ @]*:)[^/ @]+(@)",
+    r"(hooks\.slack\.com/services/|/api/webhooks/)\w[\w/-]*",
+];
+
+/// A secret in a command or a URL, between the first group and the second. Permission rules often
+/// quote a command that the user once approved.
+static IN_COMMANDS: LazyLock<Vec<Regex>> = LazyLock::new(|| {
+    let assignment = r"(?:key|token|secret|passw(?:or)?d)\w*=";
+    let value = r#"[^\s$*'")]{6}(?:[^\s'"]*[^\s'")])?"#;
+    let forms = [
+        format!(r#"({assignment}")[^"$*]{{6}}[^"]*"#),
+        format!(r"({assignment}')[^'$*]{{6}}[^']*"),
+        format!("({assignment}){value}"),
+        r#"((?:bearer|basic|token|key|password)['"]?[ :]+['"]?)(?:[\w.+/-]{7,}\d|[\w.+/-]*\d[\w.+/-]{7})[\w.+/=-]*"#.to_owned(),
+        format!(r#"((?:-u|--user)[ =]['"]?[^\s:]+:){value}"#),
+    ];
+    let forms = forms.iter().map(String::as_str).chain(IN_URLS);
+    forms
+        .flat_map(|it| Regex::new(&format!("(?i){it}")))
+        .collect()
+});
+
+/// A secret in a script. The forms above would match ordinary code, such as `key=lambda`.
+static IN_SCRIPTS: LazyLock<Option<Regex>> = LazyLock::new(|| {
+    let forms = [
+        r#"(?:KEY|TOKEN|SECRET|PASSW(?:OR)?D)\w* ?= ?['"]?[\w+-]{12,}['"]?\s*$"#,
+        r"[Bb]earer [\w.+/-]{16}",
+        r"^-----BEGIN .*PRIVATE KEY-",
+    ];
+    Regex::new(&format!(
+        "(?m){}",
+        [&forms[..], &IN_URLS].concat().join("|")
+    ))
+    .ok()
+});
+
+fn keys_in(text: &str) -> impl Iterator<Item = &str> {
+    let words = text.split(|it: char| !it.is_ascii_alphanumeric() && !"-_.+".contains(it));
+    words.filter(|it| is_key("", it))
+}
+
+/// The text with a placeholder for each secret. `None` if it has none. `names` lead to the text.
+pub(super) fn redacted(names: &[String], text: &str) -> Option<String> {
+    let ends_in = |name: &String, endings: &[&str]| {
+        let name = name.to_ascii_lowercase();
+        endings.iter().any(|it| name.ends_with(it))
+    };
+    let mut names = names.iter().rev();
+    let is_named = names.next().is_some_and(|it| ends_in(it, &SECRET_NAMES))
+        || names.next().is_some_and(|it| ends_in(it, &SECRET_TABLES));
+    let is_reference = text.starts_with("~/") || text.starts_with('$') && !text.contains(' ');
+    if is_named && text.len() >= MIN_SECRET_BYTES && !is_reference {
+        return Some(PLACEHOLDER.to_owned());
+    }
+    let mut result = keys_in(text).fold(text.to_owned(), |text, it| text.replace(it, PLACEHOLDER));
+    // Compiling the patterns takes time, and names and short values need none.
+    if text.contains([' ', '=', '/']) {
+        let replacement = format!("${{1}}{PLACEHOLDER}${{2}}");
+        for form in &*IN_COMMANDS {
+            result = form.replace_all(&result, replacement.as_str()).into_owned();
+        }
+    }
+    (result != text).then_some(result)
+}
+
+/// Whether a script or a prompt seems to hold a secret.
+pub(super) fn is_in_file(text: &str) -> bool {
+    keys_in(text).next().is_some() || IN_SCRIPTS.as_ref().is_none_or(|it| it.is_match(text))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_secret_is_replaced() {
+        for (text, expected) in [
+            (
+                "Bash(curl -H 'Authorization: Bearer hunter2hunter2' x)",
+                "Bash(curl -H 'Authorization: Bearer #' x)",
+            ),
+            (
+                "Bash(GH_TOKEN=ghp_hunter2hunter2hunter2 gh pr list)",
+                "Bash(GH_TOKEN=# gh pr list)",
+            ),
+            ("tool --api-key hunter2hunter2hunter2", "tool --api-key #"),
+            ("Bash(env PGPASSWORD=hunter2&x)", "Bash(env PGPASSWORD=#)"),
+            ("PASSWORD='hunter2 and more' psql", "PASSWORD='#' psql"),
+            (
+                "AWS_SECRET_ACCESS_KEY=wJal/hunter2 aws s3 ls",
+                "AWS_SECRET_ACCESS_KEY=# aws s3 ls",
+            ),
+            (
+                "curl -u admin:hunter2x https://a.example",
+                "curl -u admin:# https://a.example",
+            ),
+            (
+                "https://hooks.slack.com/services/T0/B0/hunter2",
+                "https://hooks.slack.com/services/#",
+            ),
+            (
+                "psql postgres://app:hunter2@db/app",
+                "psql postgres://app:#@db/app",
+            ),
+            ("curl -u sk-hunter2hunter2hunter2", "curl -u #"),
+        ] {
+            assert_eq!(
+                redacted(&[], text).unwrap().replace(PLACEHOLDER, "#"),
+                expected
+            );
+        }
+    }
+
+    #[test]
+    fn a_name_marks_only_its_own_value_as_a_secret() {
+        for (names, is_secret) in [
+            ("a.apiKey", true),
+            ("headers.X-Team", true),
+            ("sandbox.credentials.files.mode", false),
+        ] {
+            let names = Vec::from_iter(names.split('.').map(str::to_owned));
+            assert_eq!(
+                redacted(&names, "hunter-two").is_some(),
+                is_secret,
+                "{names:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_ordinary_deny_rule_is_no_secret() {
+        for rule in [
+            "Read(~/.ssh/**)",
+            "Read(./config/secret/production-credentials.yml)",
+            "Bash(gh auth token:*)",
+            "Read(./token/prod-2024.json)",
+            "Bash(API_KEY=* deploy:*)",
+            "Bash(docker run -u 1000:1000 *)",
+            "Bash(kubectl get secret production-database-credentials)",
+            "WebFetch(https://example.com:8443/@user)",
+        ] {
+            assert_eq!(redacted(&[], rule), None);
+        }
+    }
+
+    #[test]
+    fn a_script_that_looks_for_secrets_holds_none() {
+        assert!(!is_in_file(
+            "sorted(key=lambda it: it)\ngrep -q 'BEGIN RSA PRIVATE KEY-' \"$1\"\nTOKEN=$1"
+        ));
+        assert!(is_in_file(
+            "#!/bin/sh\nexport PUSH_TOKEN='hunter2hunter2'\n"
+        ));
+    }
+}

@@ -1,0 +1,277 @@
+//! Compares the user's set-up with a recipe: what comes into the sandbox, and what stays outside.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    env,
+    path::{Path, PathBuf},
+};
+
+use chancery_admin::Failure;
+use chancery_files::managed::read;
+use chancery_proxy::is_key;
+use chancery_sandbox::outside::follow;
+use yaml_serde::{Mapping, Value};
+
+use super::{
+    Recipe, below_home,
+    references::References,
+    secrets::redacted,
+    settings::{Format, Settings, matches},
+    tree,
+};
+use crate::IsolationOptions;
+
+/// The user's settings at one start.
+#[derive(Clone, Default)]
+pub struct Survey {
+    /// The user's files that the recipe names, as it writes them.
+    pub reads: BTreeSet<String>,
+    /// The scripts and prompts that the user's settings name, each with its real path. They need consent.
+    pub followed: BTreeMap<PathBuf, PathBuf>,
+    /// The settings, MCP servers, files and variables that stay outside.
+    pub left_out: BTreeSet<String>,
+    pub(super) settings: Vec<(String, Settings, Value)>,
+    /// Each shared path of the recipe, and its real path.
+    pub(super) shared: Vec<(String, PathBuf)>,
+    /// The files that each setting's text needs.
+    pub(super) needs: Vec<(String, Vec<PathBuf>)>,
+    /// The files that stay outside although a setting names them.
+    pub(super) missing: BTreeSet<PathBuf>,
+    /// The links in shared directories.
+    pub(super) links: Vec<PathBuf>,
+    /// For files in a directory that a variable has moved: the place inside, and the path outside.
+    pub(super) moved: Vec<(PathBuf, PathBuf)>,
+    pub(super) variables: Vec<(String, String)>,
+}
+
+impl Survey {
+    /// Leaves out the followed files to which the user has not consented.
+    pub fn restrict(&mut self, is_allowed: impl Fn(&Path) -> bool) {
+        let refused = self.followed.extract_if(.., |_, real| !is_allowed(real));
+        for (path, _) in refused {
+            self.left_out.insert(used_by_hooks(short(&path)));
+            self.missing.insert(path);
+        }
+    }
+}
+
+/// A path as its user would write it.
+pub fn short(path: &Path) -> String {
+    let home = env::home_dir().unwrap_or_else(|| "~".into());
+    let homes = [home.canonicalize().ok(), Some(home)].into_iter().flatten();
+    let mut below = homes.filter_map(|it| Some(Path::new("~").join(path.strip_prefix(it).ok()?)));
+    below
+        .next()
+        .as_deref()
+        .unwrap_or(path)
+        .display()
+        .to_string()
+}
+
+fn used_by_hooks(name: String) -> String {
+    name + " (named in a hook or a setting)"
+}
+
+impl Recipe {
+    /// Changes nothing. Fails if one of the user's settings files is invalid.
+    pub fn survey(&self, isolation: &IsolationOptions) -> Result<Survey, Failure> {
+        let directory = env::current_dir().map_err(Failure::local)?;
+        let real =
+            |paths: &[PathBuf]| Vec::from_iter(paths.iter().flat_map(|it| it.canonicalize()));
+        let writable = [real(&isolation.writable), vec![directory.clone()]].concat();
+        let projects = [&self.projects[..], &writable].concat();
+        let mut survey = Survey::default();
+        let trusted = |source: &Path, survey: &mut Survey| {
+            let real = follow(source, &projects);
+            let why = |_| {
+                format!(
+                    "{} (an agent could have made a link on its way)",
+                    short(source)
+                )
+            };
+            survey
+                .left_out
+                .extend(real.is_none().then_some(()).map(why));
+            real
+        };
+        for path in &self.share {
+            if let Some(source) = self.source(path).and_then(|it| trusted(&it, &mut survey)) {
+                // Skills are often links into a common directory.
+                let entries = source.read_dir().into_iter().flatten().flatten();
+                for link in entries
+                    .map(|it| it.path())
+                    .filter(|it| it.is_symlink() && it.exists())
+                {
+                    let link = trusted(&link, &mut survey).map(|_| link);
+                    survey.links.extend(link);
+                }
+                survey.reads.insert(path.clone());
+                survey.shared.push((path.clone(), source));
+            }
+        }
+        let shared = survey.shared.iter().map(|it| it.1.clone());
+        let places = survey
+            .shared
+            .iter()
+            .filter_map(|it| Some(env::home_dir()?.join(below_home(&it.0))));
+        let search = env::var_os("PATH").unwrap_or_default();
+        let programs = env::split_paths(&search).filter(|it| it.is_absolute());
+        let mut references = References {
+            isolation,
+            projects: &projects,
+            visible: (shared.chain(places).chain(programs))
+                .chain([writable, real(&isolation.readable), real(&survey.links)].concat())
+                .collect(),
+            followed: BTreeMap::new(),
+            missing: BTreeSet::new(),
+            variables: BTreeSet::new(),
+            seen: BTreeSet::new(),
+        };
+        let mut covered = BTreeSet::new();
+        for (path, settings) in self.settings_files() {
+            let source = self.source(&path).filter(|_| !settings.keep.is_empty());
+            let found = source.and_then(|it| Some((trusted(&it, &mut survey)?, it)));
+            let Some((real, source)) = found else {
+                survey
+                    .settings
+                    .push((path, settings, Mapping::new().into()));
+                continue;
+            };
+            let mut outside = self.read_settings(&path, &real)?;
+            let (base, inside) = (
+                source.parent().unwrap_or(&source),
+                Path::new(&path).parent(),
+            );
+            let inside = env::home_dir().unwrap_or_default().join(
+                inside
+                    .and_then(|it| it.strip_prefix("~").ok())
+                    .unwrap_or(Path::new("")),
+            );
+            // Codex trusts a hook by the path of the file that declares it.
+            tree::move_keys(
+                &mut outside,
+                &base.canonicalize().unwrap_or_default(),
+                &inside,
+            );
+            let selection = settings.select(&outside, &directory, &BTreeSet::new()).1;
+            let is_trusted = !projects.iter().any(|it| real.starts_with(it));
+            for command in &selection.commands {
+                references.add_command(command, &[], is_trusted);
+            }
+            for text in selection.files {
+                let files = references.add_file(&text, base, is_trusted);
+                for file in files.iter().filter(|_| base != inside) {
+                    let place = file.strip_prefix(base).map(|it| inside.join(it));
+                    survey.moved.extend(place.map(|it| (it, file.clone())));
+                }
+                survey.needs.push((text, files));
+            }
+            survey.reads.insert(path.clone());
+            covered.insert(source);
+            // A shared file is read only to find its scripts.
+            if !self.share.contains(&path) {
+                survey.left_out.extend(selection.left_out);
+                survey.settings.push((path, settings, outside));
+            }
+        }
+        (survey.followed, survey.missing) = (references.followed, &references.missing - &covered);
+        let missing = survey.missing.iter().map(|it| used_by_hooks(short(it)));
+        survey.left_out.extend(missing);
+        covered.extend(self.share.iter().filter_map(|it| self.source(it)));
+        covered.extend(
+            real(&isolation.readable)
+                .into_iter()
+                .chain(survey.missing.clone()),
+        );
+        self.add_other_files(&mut survey, &covered);
+        self.add_variables(&mut survey, isolation, &references.variables);
+        Ok(survey)
+    }
+
+    /// Each settings file, with a pattern replaced by the user's files that it matches.
+    fn settings_files(&self) -> Vec<(String, Settings)> {
+        let mut files = Vec::new();
+        for (path, settings) in &self.settings {
+            let settings = settings.with(self.settings.get(&settings.like));
+            let paths = match path.contains('*') {
+                true => self.matching(path),
+                false => vec![path.clone()],
+            };
+            files.extend(paths.into_iter().map(|it| (it, settings.clone())));
+        }
+        files
+    }
+
+    /// The paths that exist for a pattern, whose last name may have a `*`.
+    fn matching(&self, pattern: &str) -> Vec<String> {
+        let (directory, name) = pattern.rsplit_once('/').unwrap_or_default();
+        if !name.contains('*') {
+            return Vec::from_iter(self.source(pattern).map(|_| pattern.to_owned()));
+        }
+        let entries = self.source(directory).and_then(|it| it.read_dir().ok());
+        let names = entries
+            .into_iter()
+            .flatten()
+            .flatten()
+            .map(|it| it.file_name());
+        let names = names
+            .flat_map(|it| it.into_string())
+            .filter(|it| matches(name, it));
+        names.map(|it| format!("{directory}/{it}")).collect()
+    }
+
+    fn read_settings(&self, path: &str, file: &Path) -> Result<Value, Failure> {
+        let format = Format::of(path).map_err(Failure::usage)?;
+        format.read(&read(file)?).map_err(|why| {
+            Failure::usage(format_args!("`{}`: {why}", file.display())).next(format_args!(
+                "correct the file, so that its settings apply to {}",
+                self.name
+            ))
+        })
+    }
+
+    fn is_ignored(&self, name: &str) -> bool {
+        self.ignore.iter().any(|it| matches(it, name))
+    }
+
+    /// Names the program's files that the recipe neither brings along nor knows as state.
+    fn add_other_files(&self, survey: &mut Survey, covered: &BTreeSet<PathBuf>) {
+        for path in self.watch.iter().flat_map(|it| self.matching(it)) {
+            let is_known = |source: &PathBuf| {
+                let is_empty = source.read_dir().is_ok_and(|mut it| it.next().is_none());
+                // Of a directory with scripts, only those in use matter.
+                let mut used = survey.followed.keys().chain(covered);
+                is_empty || used.any(|it| it.starts_with(source) || source.starts_with(it))
+            };
+            let is_state = self.is_ignored(path.rsplit('/').next().unwrap_or_default());
+            if let Some(source) = self.source(&path).filter(|it| !is_state && !is_known(it)) {
+                survey.left_out.insert(short(&source));
+            }
+        }
+    }
+
+    /// Chooses the variables to pass, and names the program's others, and those that its hooks use.
+    fn add_variables(
+        &self,
+        survey: &mut Survey,
+        isolation: &IsolationOptions,
+        used: &BTreeSet<String>,
+    ) {
+        for (name, value) in env::vars_os().filter(|it| !isolation.passes(&it.0)) {
+            let (name, value) = (name.to_string_lossy().into_owned(), value.to_string_lossy());
+            let is_in = |patterns: &[String]| patterns.iter().any(|it| matches(it, &name));
+            if is_in(&self.env) && redacted(std::slice::from_ref(&name), &value).is_none() {
+                survey.variables.push((name, value.into_owned()));
+            } else if used.contains(&name) {
+                survey.left_out.insert(used_by_hooks(name));
+            } else if is_in(&self.env)
+                || is_in(&self.watch_env)
+                    && !(self.is_ignored(&name) || is_key(&name, &value) || value.is_empty())
+                    && !self.set_env.contains_key(&name)
+                    && !self.moved_by.values().any(|it| *it == name)
+            {
+                survey.left_out.insert(name);
+            }
+        }
+    }
+}
