@@ -13,6 +13,7 @@ pub(crate) struct Project {
     pub(crate) git_directory: Option<PathBuf>,
     /// The URL of `origin`, which may hold a password.
     origin: Option<String>,
+    upstream: Option<String>,
 }
 
 impl Project {
@@ -49,12 +50,18 @@ impl Project {
         Ok(Self {
             git_directory: common.and_then(|it| here.join(it).canonicalize().ok()),
             origin: git(&["remote", "get-url", "origin"]),
+            upstream: git(&["remote", "get-url", "upstream"]),
             directory,
         })
     }
 
-    pub(crate) const fn has_origin(&self) -> bool {
-        self.origin.is_some()
+    pub(crate) fn origin_digest(&self) -> Option<String> {
+        self.origin.as_deref().map(crate::plan::digest)
+    }
+
+    /// The same as [`Self::remote`] for the remote `upstream`.
+    pub(crate) fn upstream(&self, hosts: &[String]) -> Option<String> {
+        remote_name(self.upstream.as_ref()?, hosts)
     }
 
     /// `origin` as `HOST/OWNER/NAME`, if it is at one of `hosts`.

@@ -8,11 +8,17 @@
 
 #![forbid(unsafe_code)]
 
+mod changes;
+mod connections;
 mod consent;
+mod description;
 mod directory;
+mod keys;
 mod person;
 mod plan;
+mod prices;
 mod proposal;
+mod removal;
 mod setup;
 mod state;
 
@@ -25,18 +31,23 @@ use std::{
 use chancery_admin::{ClusterAccess, Failure, Kind, Notes, agent::get_agent};
 use chancery_client::api::subject::Subject;
 use chancery_supervisor::{
-    check_isolation, outside,
+    IsolationOptions, check_isolation, outside,
     recipe::{BUILT_IN, Recipe},
 };
 
 use self::{
+    changes::SetUp,
     directory::Project,
+    keys::GhToken,
     plan::{Choices, ModelChoice, RepositoryChoice},
     proposal::Proposal,
     state::ClusterState,
 };
 
-pub use self::{directory::repository_name, plan::Plan};
+pub use self::{directory::repository_name, plan::Plan, removal::offer_removal};
+
+/// The isolation options that the user has given or saved for an agent.
+pub type IsolationOf = Box<dyn Fn(&str) -> Result<IsolationOptions, Failure> + Send + Sync>;
 
 /// What the user asks for. `chancery run --help` describes each option.
 pub struct PlanOptions {
@@ -51,6 +62,12 @@ pub struct PlanOptions {
     pub no_repo: bool,
     pub no_registries: bool,
     pub record_command: bool,
+    pub own_agent: bool,
+    /// From the personal defaults. Empty for the default branches.
+    pub branches: Vec<String>,
+    /// From the personal defaults, in nanodollars for each day.
+    pub total_budget: Option<u64>,
+    pub isolation: IsolationOf,
     pub recipe: Option<String>,
     pub profile: Option<PathBuf>,
     pub command: Vec<OsString>,
@@ -61,7 +78,8 @@ pub struct PlanOptions {
 /// What is needed to start the program.
 pub struct Prepared {
     pub plan: Plan,
-    pub recipe: Recipe,
+    /// With the recipe.
+    pub isolation: IsolationOptions,
     pub cluster: ClusterAccess,
 }
 
@@ -73,21 +91,39 @@ struct Request<'a> {
     /// Every plan that the user has confirmed.
     plans: Vec<Plan>,
     cluster: ClusterState,
+    /// The agent's name.
+    agent: String,
+    /// The index of the plan that a new worktree can use.
+    repository_plan: Option<usize>,
+    set_up: SetUp,
+    gh_token: GhToken,
+    /// Whether the user would answer a question that the run can do without.
+    can_ask: bool,
+    /// Whether the user will be asked about changes to their set-up.
+    has_changes: bool,
 }
 
-/// Returns the confirmed plan for the working directory.
-/// A new plan is first proposed, confirmed and carried out.
-pub async fn prepare(options: &PlanOptions, notes: Notes) -> Result<Prepared, Failure> {
+/// Returns the confirmed plan for the working directory. A new plan is first proposed, confirmed and
+/// carried out. `isolation` is then called for the agent, and may save its options.
+pub async fn prepare(
+    options: &PlanOptions,
+    isolation: impl FnOnce(&str) -> Result<IsolationOptions, Failure>,
+    notes: Notes,
+) -> Result<Prepared, Failure> {
     let mut request = Request::read(options).await?;
-    let plan = match request.cluster.person.clone() {
+    let mut plan = match request.cluster.person.clone() {
         Some(person) => person::plan(&mut request, &person, notes)?,
         None => own_plan(&mut request, notes).await?,
     };
-    request.report_base_urls(&plan, notes);
+    setup::follow_total_budget(&request, &mut plan, notes).await?;
+    if !request.is_renewed() {
+        request.report_changes(&mut plan, notes)?;
+    }
+    request.report_drift(&plan, notes);
     Ok(Prepared {
-        plan,
+        isolation: request.isolation(&plan, isolation(&plan.agent)?),
         cluster: request.cluster.access(),
-        recipe: request.recipe,
+        plan,
     })
 }
 
@@ -120,22 +156,40 @@ pub fn named_recipe(name: &str) -> Result<Recipe, Failure> {
             BUILT_IN.map(|it| it.0).join(", ")
         ))
     })?;
-    let projects = Plan::load_all()?.into_iter().map(|it| it.directory);
-    guard(&mut recipe, projects.chain(env::current_dir()).collect())?;
+    guard(&mut recipe, known_projects()?)?;
     Ok(recipe)
+}
+
+fn known_projects() -> Result<Vec<PathBuf>, Failure> {
+    let plans = Plan::load_all()?;
+    let projects = plans.iter().flat_map(Plan::directories).cloned();
+    Ok(projects.chain(env::current_dir()).collect())
+}
+
+/// Refuses a file of the user's choices if it is a link to a place where an agent can write.
+pub fn check_own_file(file: &Path) -> Result<(), Failure> {
+    match file.is_symlink() {
+        true => check_link(file, &known_projects()?),
+        false => Ok(()),
+    }
+}
+
+fn check_link(file: &Path, projects: &[PathBuf]) -> Result<(), Failure> {
+    let real = outside::follow(file, projects);
+    match real.is_none_or(|real| projects.iter().any(|it| real.starts_with(it))) {
+        true => Err(Failure::usage(format_args!(
+            "`{}` is a link into a project, where an agent can change it",
+            file.display()
+        ))
+        .next("check the file, and replace the link with a copy")),
+        false => Ok(()),
+    }
 }
 
 /// Tells the recipe where agents can write, and refuses it if its own file is linked to such a place.
 fn guard(recipe: &mut Recipe, projects: Vec<PathBuf>) -> Result<(), Failure> {
     if let Some(file) = Recipe::file_of(&recipe.name).filter(|it| it.is_symlink()) {
-        let real = outside::follow(&file, &projects);
-        if real.is_none_or(|real| projects.iter().any(|it| real.starts_with(it))) {
-            return Err(Failure::usage(format_args!(
-                "`{}` is a link into a project, where an agent can change it",
-                file.display()
-            ))
-            .next("check the recipe, and replace the link with a copy"));
-        }
+        check_link(&file, &projects)?;
     }
     recipe.projects = projects;
     Ok(())
@@ -146,9 +200,13 @@ pub fn agents_here(cluster: &ClusterAccess) -> Result<Vec<String>, Failure> {
     let profile = cluster.profile().and_then(|it| it.canonicalize().ok());
     let here = env::current_dir().unwrap_or_default();
     let mut plans = Plan::load_all()?;
-    plans.retain(|it| Some(&it.profile) == profile.as_ref() && here.starts_with(&it.directory));
-    let nearest = plans.iter().map(|it| it.directory.clone()).max();
-    plans.retain(|it| Some(&it.directory) == nearest.as_ref());
+    plans.retain(|it| Some(&it.profile) == profile.as_ref());
+    let around = plans
+        .iter()
+        .flat_map(Plan::directories)
+        .filter(|it| here.starts_with(it));
+    let nearest = around.max().cloned();
+    plans.retain(|it| nearest.as_ref().is_some_and(|nearest| it.covers(nearest)));
     match plans.is_empty() {
         true => Err(Failure::usage(
             "no agent was named, and `chancery run` has none for this directory",
@@ -161,7 +219,7 @@ pub fn agents_here(cluster: &ClusterAccess) -> Result<Vec<String>, Failure> {
 impl<'a> Request<'a> {
     async fn read(options: &'a PlanOptions) -> Result<Self, Failure> {
         let plans = Plan::load_all()?;
-        let mut projects = Vec::from_iter(plans.iter().map(|it| it.directory.clone()));
+        let mut projects = Vec::from_iter(plans.iter().flat_map(Plan::directories).cloned());
         let project = Project::find(&mut projects)?;
         let program = Path::new(
             options
@@ -190,27 +248,99 @@ impl<'a> Request<'a> {
             ))
             .next("install it, or give its path"));
         }
-        let cluster = ClusterState::read(options.profile.clone()).await?;
-        Ok(Self {
+        let uses_gh = |plan: &Plan| {
+            let is_from_gh = |it: &plan::Grant| !plan.keys_from_variables.contains(&it.connection);
+            plan.covers(&project.directory) && plan.repository.as_ref().is_some_and(is_from_gh)
+        };
+        let gh_token = GhToken::new(&recipe.projects, plans.iter().any(uses_gh));
+        let mut request = Self {
             options,
             recipe,
             project,
             plans,
-            cluster,
-        })
+            cluster: ClusterState::read(options.profile.clone()).await?,
+            agent: String::new(),
+            repository_plan: None,
+            set_up: SetUp::default(),
+            gh_token,
+            can_ask: options.may_ask && !options.yes && consent::has_foreground(),
+            has_changes: false,
+        };
+        request.find_repository_plan().await?;
+        request.agent = match (&request.cluster.person, request.previous()) {
+            (Some(person), _) => person::choose_agent(&request, person)?,
+            (_, Some(plan)) => plan.agent.clone(),
+            _ => proposal::unused_name(&request).await?,
+        };
+        let isolation = request.with_project((options.isolation)(&request.agent)?);
+        request.set_up = SetUp {
+            survey: request.recipe.survey(&isolation)?,
+            tools: isolation.tools(&[], program.as_os_str()),
+            isolation,
+        };
+        let has_changes = |plan| request.can_ask && !request.changes(plan).is_empty();
+        request.has_changes = request.confirmed().is_some_and(has_changes);
+        Ok(request)
+    }
+
+    /// Whether a plan is for this program, cluster and user.
+    fn is_alike(&self, plan: &Plan) -> bool {
+        (&plan.program, &plan.profile) == (&self.recipe.name, &self.cluster.profile)
+            && plan.person.as_ref() == self.cluster.person.as_ref().map(|it| &it.id)
+    }
+
+    /// Whether a plan is for another worktree of this repository, and may serve this one.
+    fn is_of_repository(&self, plan: &Plan) -> bool {
+        self.is_alike(plan)
+            && plan.git_directory.is_some()
+            && plan.git_directory == self.project.git_directory
+            && !self.options.own_agent
+    }
+
+    /// Lets a worktree without a plan use its repository's, unless the options call for another.
+    async fn find_repository_plan(&mut self) -> Result<(), Failure> {
+        if self.previous().is_none() && self.cluster.person.is_none() {
+            let plans = self
+                .plans
+                .iter()
+                .enumerate()
+                .filter(|it| self.is_of_repository(it.1));
+            // The main worktree has the repository's directory.
+            let is_linked = |plan: &Plan| {
+                plan.git_directory.as_deref().and_then(Path::parent) != Some(&plan.directory)
+            };
+            self.repository_plan = plans.min_by_key(|it| is_linked(it.1)).map(|it| it.0);
+            if self.unchanged().await?.is_none() {
+                self.repository_plan = None;
+            }
+        }
+        Ok(())
+    }
+
+    const fn is_joining(&self) -> bool {
+        self.repository_plan.is_some()
+    }
+
+    /// Whether the plan is made from the user's present set-up, and shown whole. Otherwise it keeps the
+    /// keys, files and remotes that were confirmed.
+    fn is_renewed(&self) -> bool {
+        self.confirmed().is_none() || self.options.review || self.has_changes
+    }
+
+    /// The user's total budget, if it would cover no agents but theirs.
+    fn total_budget(&self) -> Option<u64> {
+        let is_own = self.cluster.is_private() && self.cluster.person.is_none();
+        self.options.total_budget.filter(|_| is_own)
     }
 
     /// The plan for this project, program and cluster.
     fn previous(&self) -> Option<&Plan> {
-        self.plans.iter().find(|it| {
-            (&it.directory, &it.program, &it.profile)
-                == (
-                    &self.project.directory,
-                    &self.recipe.name,
-                    &self.cluster.profile,
-                )
-                && it.person.as_ref() == self.cluster.person.as_ref().map(|it| &it.id)
-        })
+        let (mut plans, here) = (self.plans.iter(), &self.project.directory);
+        (plans
+            .clone()
+            .find(|it| self.is_alike(it) && it.directory == *here))
+        .or_else(|| plans.find(|it| self.is_of_repository(it) && it.covers(here)))
+        .or_else(|| self.plans.get(self.repository_plan?))
     }
 
     /// The previous plan, if it was carried out. Otherwise the next one is a first plan again.
@@ -248,16 +378,22 @@ async fn own_plan(request: &mut Request<'_>, notes: Notes) -> Result<Plan, Failu
             "to run a registered agent, use `chancery agent run AGENT --isolate --recipe NAME -- PROGRAM`",
         ));
     }
-    if let Some(plan) = request.unchanged().await? {
-        request.report_drift(&plan, notes);
+    let is_settled = |request: &Request<'_>| !request.has_changes && !request.is_joining();
+    if let Some(plan) = request.unchanged().await?.filter(|_| is_settled(request)) {
         return Ok(plan);
     }
     check_isolation()?;
     let _lock = Plan::lock(notes)?;
     // Another terminal may have confirmed the plan meanwhile.
     *request = Request::read(request.options).await?;
-    if let Some(plan) = request.unchanged().await? {
-        return Ok(plan);
+    match request.unchanged().await? {
+        Some(plan) if is_settled(request) => return Ok(plan),
+        Some(plan) if !request.has_changes => {
+            let proposal = Proposal::for_worktree(request, &plan).await?;
+            consent::confirm(request, &proposal, notes)?;
+            return proposal.plan.save().map(|()| proposal.plan);
+        }
+        _ => {}
     }
     let proposal = Proposal::make(request).await?;
     consent::confirm(request, &proposal, notes)?;

@@ -24,14 +24,7 @@ pub(crate) fn plan(
     let _lock = Plan::lock(notes)?;
     // Another terminal may have confirmed a plan meanwhile.
     request.plans = Plan::load_all()?;
-    let proposal = Proposal {
-        plan: draft(request, person)?,
-        imports: [].into(),
-        is_registered: true,
-        budget: None,
-        previous_budget: None,
-        repository: Err(String::new()),
-    };
+    let proposal = Proposal::of(draft(request, person)?);
     consent::confirm(request, &proposal, notes)?;
     proposal.plan.save()?;
     Ok(proposal.plan)
@@ -55,7 +48,11 @@ fn draft(request: &Request<'_>, person: &api::Person) -> Result<Plan, Failure> {
         program: recipe.name.clone(),
         profile: request.cluster.profile.clone(),
         person: Some(person.id.clone()),
-        agent: choose_agent(request, person)?,
+        agent: request.agent.clone(),
+        shown: match request.is_renewed() {
+            true => Some(request.shown()),
+            false => previous.and_then(|it| it.shown.clone()),
+        },
         git_directory: request.project.git_directory.clone(),
         recipe_digest: recipe.digest.clone(),
         choices: options.choices(previous),
@@ -78,7 +75,7 @@ fn draft(request: &Request<'_>, person: &api::Person) -> Result<Plan, Failure> {
 }
 
 /// The agent that is named, was used here before, is the only one, or is named like the program.
-fn choose_agent(request: &Request<'_>, person: &api::Person) -> Result<String, Failure> {
+pub(crate) fn choose_agent(request: &Request<'_>, person: &api::Person) -> Result<String, Failure> {
     let path = |id: &str| id.splitn(4, '/').last().unwrap_or_default().to_owned();
     let names = Vec::from_iter(person.agents.iter().map(|it| path(it)));
     let listed = |name: &String| names.contains(name).then(|| name.clone());

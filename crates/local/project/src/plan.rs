@@ -1,10 +1,10 @@
 //! The plans that the user has confirmed. No isolated program can read or change their files.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     fs::{self, File},
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::SystemTime,
 };
 
@@ -14,11 +14,15 @@ use chancery_supervisor::REGISTRIES;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
+use crate::changes::Shown;
+
 /// What one program may do in one project, at one cluster.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Plan {
     pub directory: PathBuf,
+    /// The repository's other worktrees that use this plan.
+    pub(crate) worktrees: BTreeSet<PathBuf>,
     /// The recipe's name.
     pub(crate) program: String,
     pub(crate) profile: PathBuf,
@@ -33,6 +37,12 @@ pub struct Plan {
     pub(crate) identity: Option<(u64, SystemTime)>,
     /// The project's remote at the time, as `HOST/OWNER/NAME`.
     pub(crate) remote: Option<String>,
+    /// The digest of that remote's URL, also if no connection could serve it.
+    pub(crate) origin_digest: Option<String>,
+    /// The repository that the project is a fork of, as `HOST/OWNER/NAME`.
+    pub(crate) upstream: Option<String>,
+    /// The patterns of the branches that the agent may push to. Empty for the default.
+    pub(crate) branches: Vec<String>,
     pub(crate) recipe_digest: String,
     pub choices: Choices,
     /// Empty for a subscription.
@@ -42,6 +52,13 @@ pub struct Plan {
     pub(crate) hosts: Vec<String>,
     /// For each connection with a key from the environment: its revision then, and the key's digest.
     pub(crate) keys: BTreeMap<String, (u64, String)>,
+    /// The connections whose key came from a variable, and not from `gh`.
+    pub(crate) keys_from_variables: BTreeSet<String>,
+    pub(crate) has_fallback_price: bool,
+    /// The user's total budget when it was last set, in nanodollars.
+    pub(crate) total_budget: Option<u64>,
+    /// `None` in a plan of an earlier release.
+    pub(crate) shown: Option<Shown>,
     /// Whether the set-up has finished.
     pub(crate) is_complete: bool,
 }
@@ -100,6 +117,15 @@ impl Plan {
         self.models.iter().chain(&self.repository)
     }
 
+    /// The directories in which its agent can write.
+    pub(crate) fn directories(&self) -> impl Iterator<Item = &PathBuf> {
+        [&self.directory].into_iter().chain(&self.worktrees)
+    }
+
+    pub(crate) fn covers(&self, directory: &Path) -> bool {
+        self.directories().any(|it| it == directory)
+    }
+
     pub fn is_subscription(&self) -> bool {
         match self.person {
             Some(_) => self.choices.model == ModelChoice::Subscription,
@@ -112,7 +138,7 @@ impl Plan {
         all.filter(|_| !self.choices.has_no_registries)
     }
 
-    pub fn all_hosts(&self) -> impl Iterator<Item = &str> {
+    pub(crate) fn all_hosts(&self) -> impl Iterator<Item = &str> {
         self.hosts
             .iter()
             .map(String::as_str)
@@ -136,14 +162,18 @@ impl Plan {
             .collect()
     }
 
-    pub(crate) fn save(&self) -> Result<(), Failure> {
+    pub(crate) fn file(&self) -> Result<PathBuf, Failure> {
         let key = serde_json::to_string(&(&self.directory, &self.program, &self.profile));
         let key = digest(&key.map_err(Failure::local)?);
         let name = (self.person.as_ref()).map_or_else(
             || self.agent.clone(),
             |it| format!("person-{:.12}", digest(it)),
         );
-        let file = directory()?.join(format!("{name}-{key:.12}.json"));
+        Ok(directory()?.join(format!("{name}-{key:.12}.json")))
+    }
+
+    pub(crate) fn save(&self) -> Result<(), Failure> {
+        let file = self.file()?;
         let text = serde_json::to_string_pretty(self).map_err(Failure::local)?;
         Ok(replace_public(&file, text.as_bytes())?)
     }

@@ -1,34 +1,27 @@
 //! Derives a plan from the recipe, the project, the environment and the cluster. It changes nothing.
 
-use std::{collections::BTreeMap, env, os::unix::fs::MetadataExt};
+use std::os::unix::fs::MetadataExt;
 
-use chancery_admin::{
-    Failure, Notes,
-    caller::who_am_i,
-    connection::definition::{Definition, hosts_of, presets},
-    grant::Grant as GrantText,
-};
+use chancery_admin::{Failure, caller::who_am_i, grant::Grant as GrantText};
 use chancery_client::{Client, api};
-use chancery_supervisor::outside::first_line;
-use zeroize::Zeroizing;
 
 use crate::{
     Request,
+    consent::related,
     directory::GITHUB,
-    plan::{Grant, ModelChoice, Plan, RepositoryChoice, digest},
+    keys::Payer,
+    plan::{Grant, ModelChoice, Plan, RepositoryChoice},
 };
 
 /// Ten dollars.
 const DEFAULT_BUDGET: u64 = 10_000_000_000;
 /// The rules for a model API that the recipe does not name.
 const ANY_MODEL: &str = "tool=@models(model~*)";
-/// A subscription's token, which Anthropic's terms forbid others to store.
-const SUBSCRIPTION_TOKEN: &str = "sk-ant-oat";
 
 pub(crate) struct Proposal {
     pub(crate) plan: Plan,
-    /// The connections to add, by their presets' name.
-    pub(crate) imports: BTreeMap<String, Import>,
+    /// The connection of each grant.
+    pub(crate) payers: Vec<Payer>,
     /// Whether the cluster already has the agent.
     pub(crate) is_registered: bool,
     /// The daily budget in nanodollars, if the agent needs one.
@@ -38,32 +31,78 @@ pub(crate) struct Proposal {
     pub(crate) repository: Result<String, String>,
 }
 
-/// A key of the user's.
-pub(crate) struct Import {
-    pub(crate) spec: api::ConnectionSpec,
-    pub(crate) host: String,
-    /// Where it was found, for the user.
-    pub(crate) source: String,
-    pub(crate) key: Zeroizing<String>,
-}
-
 impl Proposal {
+    /// A proposal that needs no change in the cluster.
+    pub(crate) const fn of(plan: Plan) -> Self {
+        Self {
+            plan,
+            payers: Vec::new(),
+            is_registered: true,
+            budget: None,
+            previous_budget: None,
+            repository: Err(String::new()),
+        }
+    }
+
+    /// The repository's plan as it is, for one more worktree.
+    pub(crate) async fn for_worktree(request: &Request<'_>, plan: &Plan) -> Result<Self, Failure> {
+        let specs = plan
+            .grants()
+            .flat_map(|it| request.cluster.registry.spec(&it.connection));
+        let mut proposal = Self {
+            payers: specs.map(|it| request.stored_payer(it, None)).collect(),
+            budget: request.cluster.budget_of(&plan.agent).await?,
+            repository: match &plan.choices.repository {
+                _ if plan.repository.is_none() => Err(String::new()),
+                RepositoryChoice::Named(name) => Ok(name.clone()),
+                _ => plan.remote.clone().ok_or_else(String::new),
+            },
+            ..Self::of(plan.clone())
+        };
+        proposal
+            .plan
+            .worktrees
+            .insert(request.project.directory.clone());
+        Ok(proposal)
+    }
+
+    pub(crate) fn payer(&self, grant: &Grant) -> Option<&Payer> {
+        self.payers
+            .iter()
+            .find(|it| it.connection == grant.connection)
+    }
+
+    pub(crate) fn imports(&self) -> impl Iterator<Item = &Payer> {
+        self.payers.iter().filter(|it| it.import.is_some())
+    }
+
+    /// A grant of the previous plan, at the connection that succeeds its own.
+    pub(crate) fn moved(&self, grant: &Grant) -> Grant {
+        let successor = self
+            .payers
+            .iter()
+            .find(|it| it.previous.as_ref() == Some(&grant.connection));
+        Grant {
+            connection: successor
+                .map_or(&grant.connection, |it| &it.connection)
+                .clone(),
+            rules: grant.rules.clone(),
+        }
+    }
+
     pub(crate) async fn make(request: &Request<'_>) -> Result<Self, Failure> {
         let (previous, cluster, recipe) = (request.previous(), &request.cluster, &request.recipe);
         if let Some(client) = &cluster.client {
             check_role(client).await?;
         }
-        let agent = match previous {
-            Some(plan) => plan.agent.clone(),
-            None => unused_name(request).await?,
-        };
-        let choices = request.options.choices(previous);
-        let metadata = request.project.directory.metadata().ok();
+        let (agent, choices) = (request.agent.clone(), request.options.choices(previous));
+        let directory = previous.map_or(&request.project.directory, |it| &it.directory);
+        let metadata = directory.metadata().ok();
         let mut proposal = Self {
             is_registered: cluster.has_agent(&agent).await?,
             previous_budget: cluster.budget_of(&agent).await?,
             plan: Plan {
-                directory: request.project.directory.clone(),
+                directory: directory.clone(),
                 program: recipe.name.clone(),
                 profile: cluster.profile.clone(),
                 agent,
@@ -74,18 +113,44 @@ impl Proposal {
                     Some(it) if choices.repository != RepositoryChoice::Remote => it.remote.clone(),
                     _ => request.project.remote(&cluster.git_hosts()),
                 },
+                origin_digest: match previous {
+                    Some(it) if choices.repository != RepositoryChoice::Remote => {
+                        it.origin_digest.clone()
+                    }
+                    _ => request.project.origin_digest(),
+                },
                 recipe_digest: recipe.digest.clone(),
                 choices,
                 hosts: recipe.hosts.clone(),
-                keys: previous.map(|it| it.keys.clone()).unwrap_or_default(),
-                ..Plan::default()
+                models: Vec::new(),
+                repository: None,
+                is_complete: false,
+                ..previous.cloned().unwrap_or_default()
             },
-            imports: BTreeMap::new(),
-            budget: None,
-            repository: Err(String::new()),
+            ..Self::of(Plan::default())
         };
-        proposal.add_models(request)?;
-        proposal.repository = proposal.add_repository(request);
+        let (is_renewed, plan) = (request.is_renewed(), &mut proposal.plan);
+        plan.worktrees
+            .extend(Some(request.project.directory.clone()).filter(|it| it != directory));
+        if is_renewed {
+            (plan.shown, plan.branches) = (Some(request.shown()), request.options.branches.clone());
+            plan.has_fallback_price = cluster.is_personal();
+        }
+        // `--yes` takes no remote that an agent could have added.
+        let related = related(request, plan);
+        let is_confirmed = |name: &String| {
+            is_renewed && (request.can_ask || related.is_empty())
+                || related.iter().any(|it| it.upstream.as_ref() == Some(name))
+                    && (is_renewed || plan.upstream.as_ref() == Some(name))
+        };
+        plan.upstream = request.upstream(plan).filter(is_confirmed);
+        proposal.add_models(request).await?;
+        proposal.plan.has_fallback_price &= !proposal.plan.models.is_empty();
+        proposal.repository = proposal.add_repository(request).await;
+        proposal
+            .plan
+            .upstream
+            .take_if(|_| proposal.repository.is_err());
         if let (Err(why), RepositoryChoice::Named(name)) =
             (&proposal.repository, &proposal.plan.choices.repository)
         {
@@ -104,7 +169,7 @@ impl Proposal {
         Ok(proposal)
     }
 
-    fn add_models(&mut self, request: &Request<'_>) -> Result<(), Failure> {
+    async fn add_models(&mut self, request: &Request<'_>) -> Result<(), Failure> {
         let (recipe, program) = (&request.recipe, &request.recipe.name);
         // A key in the environment is often there for something else.
         let was_paid = request.previous().is_some_and(|it| !it.models.is_empty());
@@ -138,8 +203,10 @@ impl Proposal {
         }
         let mut problems = Vec::new();
         for name in &names {
-            match self.connection(request, name) {
-                Ok(connection) => {
+            match request.payer(name, request.is_renewed()).await {
+                Ok(payer) => {
+                    let connection = payer.connection.clone();
+                    self.payers.push(payer);
                     let rules = recipe.models.get(name).map_or(ANY_MODEL, String::as_str);
                     let rules = rules.to_owned();
                     self.plan.models.push(Grant { connection, rules });
@@ -159,77 +226,45 @@ impl Proposal {
         Ok(())
     }
 
-    /// Finds the connection for a name or a preset, or plans to add it. An error says what to do.
-    fn connection(&mut self, request: &Request<'_>, name: &str) -> Result<String, String> {
-        let cluster = &request.cluster;
-        if cluster.registry.find(name).is_some() {
-            return Ok(name.to_owned());
-        }
-        let preset = preset(name)
-            .ok_or_else(|| format!("name a preset such as anthropic, gemini, openai or openrouter, or add the connection `{name}` with `chancery connection add`"))?;
-        let host = preset.upstreams.first().map_or("", |it| &it.host);
-        if let Some(spec) = cluster.connection_for(host, name) {
-            return Ok(spec.name.clone());
-        }
-        if !cluster.is_private() {
-            return Err(format!("ask an admin to add a connection for {host}"));
-        }
-        if let Some(variable) = other_base_url(name, host) {
-            return Err(format!(
-                "unset {variable}, or add a connection for that server and name it with --model-api"
-            ));
-        }
-        let from_gh = || {
-            let arguments = ["auth", "token", "--hostname", GITHUB];
-            let token = first_line("gh", &arguments, &request.recipe.projects)?;
-            Some((
-                "the token of `gh auth token`".to_owned(),
-                Zeroizing::new(token),
-            ))
-        };
-        let found = key_in_environment(&preset.key_variables);
-        let found = found.map(|(variable, key)| (format!("{variable} from your environment"), key));
-        let (source, key) =
-            (found.or_else(|| (name == "github").then(from_gh)?)).ok_or_else(|| {
-                format!(
-                    "set {}",
-                    preset.key_variables.first().map_or("its key", |it| it)
-                )
-            })?;
-        let host = host.to_owned();
-        let spec = preset.completed().spec(name)?;
-        let import = Import {
-            spec,
-            host,
-            source,
-            key,
-        };
-        self.imports.insert(name.to_owned(), import);
-        Ok(name.to_owned())
-    }
-
-    fn add_repository(&mut self, request: &Request<'_>) -> Result<String, String> {
+    async fn add_repository(&mut self, request: &Request<'_>) -> Result<String, String> {
         let name = match (self.plan.choices.repository.clone(), &self.plan.remote) {
             (RepositoryChoice::Named(name), _) => name,
             (RepositoryChoice::Nothing, _) => return Err(String::new()),
             (_, Some(remote)) => remote.clone(),
-            _ if request.project.has_origin() => {
-                return Err(
-                    "`origin` is not at GitHub, or at a server with a connection".to_owned(),
-                );
+            _ if self.plan.origin_digest.is_some() => {
+                return Err("`origin` is not at GitHub, or at a GitHub Enterprise Server or Gitea with a \
+                     connection. To let the agent fetch from a public repository elsewhere, pass --allow-host"
+                    .to_owned());
             }
             _ => return Err("The project has no remote `origin`".to_owned()),
         };
         let (host, repository) = name.split_once('/').unwrap_or_default();
-        let connection = match request.cluster.connection_for(host, "github") {
-            Some(spec) => spec.name.clone(),
-            // The user's token goes to no host that the project has chosen.
-            None if host == GITHUB && request.cluster.registry.find("github").is_none() => (self
-                .connection(request, "github"))
-            .map_err(|it| format!("To grant {repository}, {it}, and pass --review"))?,
+        let registered = request.cluster.connection_for(host, "github");
+        // The user's token goes to no host that the project has chosen.
+        let is_preset = host == GITHUB
+            && (request.cluster.registry.find("github").is_none()
+                || registered.is_some_and(|it| it.name == "github"));
+        let payer = match registered {
+            _ if is_preset => (request.payer("github", request.is_renewed()).await)
+                .map_err(|it| format!("To grant {repository}, {it}, and pass --review"))?,
+            Some(spec) => request.stored_payer(spec, None),
             None => return Err(format!("There is no connection for {host}")),
         };
-        let mut rules = format!("tool=@contribute(repo={repository})");
+        let connection = payer.connection.clone();
+        self.payers.push(payer);
+        let mut rules = match self.plan.branches.join("|").as_str() {
+            "" => format!("tool=@contribute(repo={repository})"),
+            branches => format!("tool=@contribute(repo={repository},branch~{branches})"),
+        };
+        if let Some((_, upstream)) = self
+            .plan
+            .upstream
+            .as_ref()
+            .and_then(|it| it.split_once('/'))
+        {
+            rules =
+                format!("{rules} tool=@read(repo={upstream}) tool=forks.propose(repo={upstream})");
+        }
         for public in request
             .recipe
             .public_repositories
@@ -241,83 +276,6 @@ impl Proposal {
         self.plan.repository = Some(Grant { connection, rules });
         Ok(name)
     }
-}
-
-impl Request<'_> {
-    /// Warns if the user's environment sends model calls to another server than the plan does.
-    pub(crate) fn report_base_urls(&self, plan: &Plan, notes: Notes) {
-        for name in plan.models.iter().map(|it| &it.connection) {
-            let hosts = self
-                .cluster
-                .registry
-                .spec(name)
-                .map(hosts_of)
-                .unwrap_or_default();
-            if let Some(host) = hosts.first()
-                && let Some(variable) = other_base_url(name, host)
-            {
-                notes.note_always(&format!(
-                    "warning: {variable} does not apply, so model calls go to {host}. For another server, \
-                     add a connection, and name it with --model-api"
-                ));
-            }
-        }
-    }
-
-    /// Says where an unchanged plan lags behind the user's environment or this release's recipe.
-    pub(crate) fn report_drift(&self, plan: &Plan, notes: Notes) {
-        for (name, (revision, stored)) in &plan.keys {
-            let connection = self.cluster.registry.find(name);
-            let spec = (connection.filter(|it| it.changed_revision == *revision))
-                .and_then(|it| it.spec.as_ref());
-            if let Some((variable, key)) = spec.and_then(|it| key_in_environment(&it.key_variables))
-                && digest(&key) != *stored
-            {
-                notes.note_always(&format!(
-                    "{variable} differs from the stored key, which this run uses. To replace that, run: \
-                     printenv {variable} | chancery connection rotate {name} --secret-file -"
-                ));
-            }
-        }
-        let is_old = |it: &Grant| {
-            (self.recipe.models.get(&it.connection)).is_some_and(|new| *new != it.rules)
-        };
-        if plan.models.iter().any(is_old)
-            || self.recipe.hosts.iter().any(|it| !plan.hosts.contains(it))
-        {
-            notes.note_always(&format!(
-                "this release has a newer recipe. To see its plan, run: chancery run --review {}",
-                plan.program
-            ));
-        }
-    }
-}
-
-/// A preset that needs only a key.
-fn preset(name: &str) -> Option<Definition> {
-    let preset = presets().ok()?.remove(name)?.connection;
-    let is_fixed =
-        (preset.upstreams.iter()).all(|it| !it.host.is_empty() && !it.host.contains("REGION"));
-    (is_fixed && preset.provider.is_empty()).then_some(preset)
-}
-
-fn key_in_environment(variables: &[String]) -> Option<(&str, Zeroizing<String>)> {
-    variables.iter().find_map(|name| {
-        let key = Zeroizing::new(env::var(name).ok()?.trim().to_owned());
-        (!key.is_empty() && !key.starts_with(SUBSCRIPTION_TOKEN)).then_some((name.as_str(), key))
-    })
-}
-
-/// A variable such as `OPENAI_BASE_URL` that names another server, to which the key then belongs.
-fn other_base_url(preset: &str, host: &str) -> Option<String> {
-    let variables =
-        env::vars_os().filter_map(|(name, it)| name.into_string().ok().zip(it.into_string().ok()));
-    let mut urls = variables.filter(|(name, url)| {
-        let is_url = name.ends_with("_BASE_URL") || name.ends_with("_API_BASE");
-        is_url && name.contains(&preset.to_ascii_uppercase()) && !url.is_empty()
-    });
-    urls.find(|(_, url)| url.split('/').nth(2) != Some(host))
-        .map(|it| it.0)
 }
 
 /// Fails unless the caller may register an agent and give it grants, which a team's registrar may not.
@@ -341,7 +299,7 @@ async fn check_role(client: &Client) -> Result<(), Failure> {
 }
 
 /// Such as `claude-app`. An agent that exists is never adopted, because its grants were not in the plan.
-async fn unused_name(request: &Request<'_>) -> Result<String, Failure> {
+pub(crate) async fn unused_name(request: &Request<'_>) -> Result<String, Failure> {
     let project = request.project.directory.file_name().unwrap_or_default();
     let text = format!("{} {}", request.recipe.name, project.display()).to_ascii_lowercase();
     let words = text

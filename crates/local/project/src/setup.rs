@@ -1,28 +1,31 @@
 //! Carries out a confirmed proposal with the ordinary operator actions. Repeating it is harmless.
 
 use chancery_admin::{
-    ClusterAccess, Failure, Kind, Notes, Reporter, Warning,
+    Failure, Kind, Notes, Reporter, Warning,
     actions::{
         allow::{Allow, IfNew, register},
         budget::SetBudget,
-        connection::Change,
         disallow::Disallow,
     },
+    agent::own_name,
+    budget::find,
     caller::agent_id,
-    connection::{Registry, delivery, sealing_key, secret::SecretInput},
+    connection::delivery,
     write::{Stage, WriteOptions, WriteRequest},
 };
+use chancery_client::api::budget_key::Subject;
 use chancery_devcluster::personal;
 use chancery_supervisor::recipe::Recipe;
 
 use crate::{
-    Request,
+    Request, connections,
     plan::{Plan, digest},
-    proposal::{Import, Proposal},
-    state::budget_key,
+    prices::set_fallback,
+    proposal::Proposal,
+    state::{budget_key, daily_budget_key},
 };
 
-const REASON: &str = "chancery run";
+pub(crate) const REASON: &str = "chancery run";
 
 /// Passes on only those warnings that concern the user of `chancery run`.
 struct Warnings(Notes);
@@ -35,8 +38,8 @@ impl Reporter for Warnings {
     }
 
     fn warn(&self, cause: Warning, text: &str) {
-        // Nobody expects a budget for models to cover the repository.
-        if cause != Warning::NotCovered {
+        // Nobody expects a budget for models to cover the repository, and a recipe's rules overlap on purpose.
+        if !matches!(cause, Warning::NotCovered | Warning::BypassedLimits) {
             self.0.warn(cause, text);
         }
     }
@@ -44,7 +47,7 @@ impl Reporter for Warnings {
 
 /// The actions still wait for the gateways that answer. A node that has just started would also wait
 /// five seconds for any that it does not know yet.
-fn until_committed() -> WriteOptions {
+pub(crate) fn until_committed() -> WriteOptions {
     let mut write = WriteOptions::step(REASON);
     write.waits.until = Some(Stage::Committed);
     write
@@ -55,7 +58,7 @@ pub(crate) async fn apply(
     proposal: Proposal,
     notes: Notes,
 ) -> Result<Plan, Failure> {
-    let mut plan = proposal.plan;
+    let mut plan = proposal.plan.clone();
     if request.cluster.client.is_none() {
         personal::start(|| false).await?;
     }
@@ -68,7 +71,7 @@ pub(crate) async fn apply(
     let held = Vec::from_iter(previous.into_iter().flat_map(Plan::grants));
     for old in held
         .iter()
-        .filter(|old| !plan.grants().any(|it| it == **old))
+        .filter(|old| !plan.grants().any(|it| *it == proposal.moved(old)))
     {
         let (old, write) = ([old.to_string()], WriteRequest::step(REASON)?);
         let disallow = Disallow::new(&agent, &old, false)?;
@@ -85,14 +88,39 @@ pub(crate) async fn apply(
     if previous.is_none_or(|it| !it.is_complete) {
         plan.save()?;
     }
-    for (name, import) in &proposal.imports {
-        let revision = add_connection(&access, import, warnings).await?;
-        plan.keys
-            .insert(name.clone(), (revision, digest(&import.key)));
+    for payer in &proposal.payers {
+        let name = &payer.connection;
+        if let Some(import) = &payer.import {
+            let revision = connections::store_key(&access, import, warnings).await?;
+            plan.keys
+                .insert(name.clone(), (revision, digest(&import.1.value)));
+            plan.keys_from_variables.remove(name);
+            plan.keys_from_variables
+                .extend(import.1.variable.as_ref().map(|_| name.clone()));
+        } else if let Some((importer, key)) = request.stored_key(name) {
+            plan.keys.insert(name.clone(), key.clone());
+            plan.keys_from_variables
+                .extend(importer.keys_from_variables.get(name).cloned());
+        }
+        if let Some(previous) = &payer.previous {
+            if payer.import.is_some() {
+                connections::copy_settings(&client, previous, name, warnings).await?;
+            }
+            connections::move_agent(&client, &id, previous, name).await?;
+            plan.keys.remove(previous);
+        }
+    }
+    let held = Vec::from_iter(held.into_iter().map(|it| proposal.moved(it)));
+    for grant in plan
+        .models
+        .iter()
+        .filter(|_| plan.has_fallback_price && request.is_renewed())
+    {
+        set_fallback(&client, &grant.connection, warnings).await?;
     }
     // The budget comes before the grants, so that a failure leaves no unlimited agent. Setting it also
     // gives a new connection its prices.
-    let has_new_model = plan.models.iter().any(|it| !held.contains(&it));
+    let has_new_model = plan.models.iter().any(|it| !held.contains(it));
     let is_repeated = request.options.review || previous.is_some_and(|it| !it.is_complete);
     if let Some(budget) = proposal.budget
         && (has_new_model || is_repeated || Some(budget) != proposal.previous_budget)
@@ -138,20 +166,52 @@ pub(crate) async fn apply(
     Ok(plan)
 }
 
-/// Adds a connection with the user's key, and returns its revision.
-async fn add_connection(
-    access: &ClusterAccess,
-    import: &Import,
-    warnings: &Warnings,
-) -> Result<u64, Failure> {
-    let key = sealing_key::choose(None, access)?;
-    let secret = SecretInput {
-        file: None,
-        text: Some(import.key.clone()),
-    };
-    let change = Change::begin(access, until_committed(), warnings).await?;
-    let added = change.add(&import.spec, Some(key), secret, false).await?;
-    delivery::report(&added.gateways, warnings)?;
-    let registry = Registry::read(&change.client, String::new()).await?;
-    Ok(registry.get(&import.spec.name)?.changed_revision)
+/// Sets or removes the budget for all of the user's agents when their defaults have changed. In between,
+/// a limit that they have raised stays.
+pub(crate) async fn follow_total_budget(
+    request: &Request<'_>,
+    plan: &mut Plan,
+    notes: Notes,
+) -> Result<(), Failure> {
+    let limit = request.total_budget();
+    if limit != request.options.total_budget {
+        notes.note_always(
+            "warning: your `total-budget` applies only in a personal or development cluster",
+        );
+    }
+    let is_other = |it: &&Plan| it.profile == plan.profile && it.agent != plan.agent;
+    let others = Vec::from_iter(request.plans.iter().filter(is_other));
+    let last = plan
+        .total_budget
+        .or_else(|| others.iter().find_map(|it| it.total_budget));
+    // A plan can outlast its cluster.
+    if last == limit
+        && (limit.is_none() || request.cluster.client.is_some() && plan.total_budget.is_some())
+    {
+        return Ok(());
+    }
+    let client = request.cluster.access().client()?;
+    let key = daily_budget_key(Subject::Owner(own_name(&client).await?))?;
+    let exists = find(&client, &key).await?.is_some();
+    if exists && last != limit || !exists && limit.is_some() {
+        let set = SetBudget {
+            key,
+            limit,
+            rule: None,
+            is_person: false,
+        };
+        let done = set
+            .run(&client, &until_committed(), |_| Ok(()), &Warnings(notes))
+            .await?;
+        delivery::report(&done.gateways, notes)?;
+    }
+    for other in others.into_iter().filter(|it| it.total_budget.is_some()) {
+        Plan {
+            total_budget: limit,
+            ..other.clone()
+        }
+        .save()?;
+    }
+    plan.total_budget = limit;
+    plan.save()
 }

@@ -22,8 +22,12 @@ use crate::directory::GITHUB;
 
 /// The key of an agent's daily budget for all models.
 pub(crate) fn budget_key(agent: String) -> Result<api::BudgetKey, Failure> {
+    daily_budget_key(Subject::Agent(agent))
+}
+
+pub(crate) fn daily_budget_key(subject: Subject) -> Result<api::BudgetKey, Failure> {
     let measure: Measure = "usd/day".parse().map_err(Failure::local)?;
-    Ok(measure.key(Subject::Agent(agent), ALL_CONNECTIONS))
+    Ok(measure.key(subject, ALL_CONNECTIONS))
 }
 
 pub(crate) struct ClusterState {
@@ -84,6 +88,10 @@ impl ClusterState {
     /// Whether the cluster is the user's alone, so that it may hold the user's own keys.
     pub(crate) fn is_private(&self) -> bool {
         self.client.is_none() || chancery_devcluster::directory_of(&self.profile).is_some()
+    }
+
+    pub(crate) fn is_personal(&self) -> bool {
+        self.client.is_none() || personal::is_personal(&self.profile)
     }
 
     /// The connection for a host, preferably the one called `name`.

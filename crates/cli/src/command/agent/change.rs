@@ -1,6 +1,9 @@
 //! `agent register`, `agent update` and `agent remove`.
 
-use std::time::SystemTime;
+use std::{
+    io::{IsTerminal, stderr, stdin},
+    time::SystemTime,
+};
 
 use chancery_admin::{
     Failure,
@@ -11,6 +14,7 @@ use chancery_admin::{
     write::{CommittedView, WriteRequest},
 };
 use chancery_client::api;
+use chancery_project::offer_removal;
 use clap::Args;
 use serde::Serialize;
 
@@ -61,6 +65,10 @@ pub struct UpdateArgs {
 pub struct RemoveArgs {
     /// Agent name, such as `billing`, or its full SPIFFE ID
     id: String,
+    /// Also remove the plan, budget and home directory that `chancery run` keeps for the agent [default: ask
+    /// on a terminal]
+    #[arg(long)]
+    purge: bool,
     #[command(flatten)]
     write: StopWriteArgs,
     #[command(flatten)]
@@ -174,6 +182,11 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         ..Default::default()
     };
     let is_gone = async || Ok(!agent::exists(&client, &id).await?);
+    let may_ask = stdin().is_terminal() && stderr().is_terminal() && !output.is_json();
+    let offer = || offer_removal(&args.cluster, &id, args.purge, may_ask, output.notes());
+    if args.purge && is_gone().await? {
+        return offer().await;
+    }
     let (committed, answer) = stop::remove(&client, begin, request, is_gone).await?;
     let api::RemoveResponse {
         suspensions,
@@ -201,7 +214,7 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
             suspensions.join(", ")
         ));
     }
-    Ok(())
+    offer().await
 }
 
 fn names(subjects: Vec<api::Subject>) -> Vec<String> {

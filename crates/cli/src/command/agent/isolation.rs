@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_admin::{Failure, Notes, directories};
+use chancery_admin::{Failure, Notes, Silent, directories};
 use chancery_files::{durable, managed};
 use chancery_supervisor::{HostPattern, IsolationOptions, PublishedPort};
 use clap::{Args, ValueEnum};
@@ -45,7 +45,7 @@ enum Saving {
 /// The options that can be saved. The file's keys are the options' names.
 #[derive(Debug, Clone, Default, Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-struct Access {
+pub(crate) struct Access {
     /// Host or package registry that the program may reach; repeat for more
     ///
     /// A host is `example.com`, `*.example.com` or `10.0.0.5:5432`. The default ports are 80 and
@@ -76,12 +76,26 @@ struct Access {
 impl IsolationArgs {
     /// The given and the saved options. Saves the options if asked.
     pub fn options(&self, agent: Option<&str>, notes: Notes) -> Result<IsolationOptions, Failure> {
+        self.read(agent, self.save_isolation, notes)
+    }
+
+    /// The same, without saving them.
+    pub fn preview(&self, agent: &str) -> Result<IsolationOptions, Failure> {
+        self.read(Some(agent), None, &Silent)
+    }
+
+    fn read(
+        &self,
+        agent: Option<&str>,
+        saving: Option<Saving>,
+        notes: Notes,
+    ) -> Result<IsolationOptions, Failure> {
         let mut options = IsolationOptions {
             published: self.publish.clone(),
             ..IsolationOptions::default()
         };
         // They must exist to be hidden. Otherwise a program that can write to a parent could create them.
-        let own = ["isolation", "projects", "recipes"].into_iter();
+        let own = ["isolation", "projects", "recipes", ""].into_iter();
         let own = own.filter_map(|it| Some(directories::config()?.join(it)));
         options
             .hidden
@@ -100,7 +114,7 @@ impl IsolationArgs {
         };
         // Without the lock, concurrent runs would drop each other's additions.
         let lock = |_| managed::lock(&file.with_file_name(".lock"));
-        let _lock = self.save_isolation.map(lock).transpose()?;
+        let _lock = saving.map(lock).transpose()?;
         let mut saved = Access::default();
         if self.save_isolation != Some(Saving::Replace) {
             let loaded = Access::load(&file).and_then(|it| it.add_to(&mut options).map(|()| it));
@@ -109,7 +123,7 @@ impl IsolationArgs {
                     .next("correct the file, or replace it with --save-isolation")
             })?;
         }
-        if self.save_isolation.is_some() {
+        if saving.is_some() {
             saved.extend(&self.access)?;
             let mut dropped = Access::load(&file).unwrap_or_default().hide;
             dropped.retain(|it| !saved.hide.contains(it));
@@ -130,7 +144,7 @@ impl IsolationArgs {
 }
 
 impl Access {
-    fn add_to(&self, options: &mut IsolationOptions) -> Result<(), Failure> {
+    pub(crate) fn add_to(&self, options: &mut IsolationOptions) -> Result<(), Failure> {
         for host in &self.allow_host {
             let invalid = |error| Failure::usage(format_args!("--allow-host `{host}`: {error}"));
             options
@@ -206,8 +220,12 @@ impl Access {
         }
         let text = fs::read_to_string(file).map_err(Failure::local)?;
         let saved: Self = toml::from_str(&text).map_err(|error| Failure::usage(error.message()))?;
-        // An earlier run may have replaced a path with a link to something that it cannot see.
-        for path in saved.allow_read.iter().chain(&saved.allow_write) {
+        saved.check_paths().map(|()| saved)
+    }
+
+    /// An earlier run may have replaced a path with a link to something that it cannot see.
+    pub(crate) fn check_paths(&self) -> Result<(), Failure> {
+        for path in self.allow_read.iter().chain(&self.allow_write) {
             if real_path(path)? != expanded(path) {
                 return Err(Failure::usage(format_args!(
                     "`{}` is relative or contains a symbolic link",
@@ -215,7 +233,7 @@ impl Access {
                 )));
             }
         }
-        Ok(saved)
+        Ok(())
     }
 }
 

@@ -153,7 +153,8 @@ impl Recipe {
                 &base.canonicalize().unwrap_or_default(),
                 &inside,
             );
-            let selection = settings.select(&outside, &directory, &BTreeSet::new()).1;
+            let none = BTreeSet::new();
+            let selection = settings.select(&outside, &directory, &none).1;
             let is_trusted = !projects.iter().any(|it| real.starts_with(it));
             for command in &selection.commands {
                 references.add_command(command, &[], is_trusted);
@@ -260,16 +261,18 @@ impl Recipe {
         for (name, value) in env::vars_os().filter(|it| !isolation.passes(&it.0)) {
             let (name, value) = (name.to_string_lossy().into_owned(), value.to_string_lossy());
             let is_in = |patterns: &[String]| patterns.iter().any(|it| matches(it, &name));
+            let is_known = || {
+                value.is_empty()
+                    || self.is_ignored(&name)
+                    || is_key(&name, &value)
+                    || self.set_env.contains_key(&name)
+                    || self.moved_by.values().any(|it| *it == name)
+            };
             if is_in(&self.env) && redacted(std::slice::from_ref(&name), &value).is_none() {
                 survey.variables.push((name, value.into_owned()));
             } else if used.contains(&name) {
                 survey.left_out.insert(used_by_hooks(name));
-            } else if is_in(&self.env)
-                || is_in(&self.watch_env)
-                    && !(self.is_ignored(&name) || is_key(&name, &value) || value.is_empty())
-                    && !self.set_env.contains_key(&name)
-                    && !self.moved_by.values().any(|it| *it == name)
-            {
+            } else if is_in(&self.env) || is_in(&self.watch_env) && !is_known() {
                 survey.left_out.insert(name);
             }
         }

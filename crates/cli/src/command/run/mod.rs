@@ -1,7 +1,8 @@
 //! `chancery run`: sets up an agent for a project, once, and runs a program as that agent.
 
+mod defaults;
+
 use std::{
-    env,
     ffi::OsString,
     io::{self, IsTerminal},
     path::PathBuf,
@@ -11,11 +12,10 @@ use std::{
 use chancery_admin::{Failure, budget::syntax::dollars};
 use chancery_project::{PlanOptions, Prepared, prepare, repository_name, with_resume_advice};
 use chancery_signin::login::person::starter;
-use chancery_supervisor::{
-    EnrolmentOptions, HostPattern, RunOptions, describe, program::exit_like,
-};
+use chancery_supervisor::{EnrolmentOptions, RunOptions, describe, program::exit_like};
 use clap::Args;
 
+use self::defaults::Defaults;
 use super::agent::isolation::IsolationArgs;
 use crate::output::Output;
 
@@ -26,7 +26,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 pub struct RunArgs {
     /// Accept a first plan without a question
     ///
-    /// This never widens a plan that you have confirmed. It also refuses a changed git remote, and a new
+    /// This never widens a plan that you have confirmed: if your key or your set-up has changed, the run
+    /// warns and keeps the plan. It also refuses a changed git remote, and a new
     /// repository inside a project that an agent has worked in.
     #[arg(long, short)]
     yes: bool,
@@ -55,6 +56,9 @@ pub struct RunArgs {
     /// Give the agent no access to a repository
     #[arg(long, conflicts_with = "repo")]
     no_repo: bool,
+    /// Give this worktree an agent of its own [default: its repository's agent]
+    #[arg(long)]
+    own_agent: bool,
     /// Do not allow the package registries
     #[arg(long)]
     no_registries: bool,
@@ -75,7 +79,13 @@ pub struct RunArgs {
 }
 
 pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
+    let defaults = Defaults::load()?;
+    let (given, access) = (args.isolation.clone(), defaults.clone());
     let options = PlanOptions {
+        own_agent: args.own_agent,
+        branches: defaults.branches.clone(),
+        total_budget: defaults.total_budget,
+        isolation: Box::new(move |agent| access.add_to(given.preview(agent)?)),
         yes: args.yes,
         review: args.review,
         agent: args.agent.clone(),
@@ -91,20 +101,26 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         command: args.command.clone(),
         may_ask: io::stderr().is_terminal() && !output.is_json(),
     };
+    let isolation =
+        |agent: &str| defaults.add_to(args.isolation.options(Some(agent), output.notes())?);
     let Prepared {
         plan,
-        recipe,
+        isolation,
         cluster,
-    } = prepare(&options, output.notes()).await?;
+    } = prepare(&options, isolation, output.notes()).await?;
     chancery_devcluster::personal::follow_network(&cluster, output.notes()).await?;
-    let mut isolation = args.isolation.options(Some(&plan.agent), output.notes())?;
-    (isolation.hosts).extend(plan.all_hosts().flat_map(|it| it.parse::<HostPattern>()));
-    if env::current_dir().is_ok_and(|it| it != plan.directory) {
-        isolation.writable.push(plan.directory.clone());
-    }
-
-    let command = recipe.complete(&args.command);
-    isolation.recipe = Some(recipe);
+    let recipe = isolation.recipe.as_ref();
+    let command = recipe.map_or_else(|| args.command.clone(), |it| it.complete(&args.command));
+    // The program's own advice would look in the user's home.
+    let resume = recipe.filter(|it| {
+        !it.resume.is_empty() && io::stdin().is_terminal() && io::stdout().is_terminal()
+    });
+    let resume = resume.map(|it| {
+        format!(
+            "To continue a session, run `chancery run {} {}`.",
+            it.name, it.resume
+        )
+    });
     let options = RunOptions {
         enrolment: EnrolmentOptions {
             agent: Some(plan.agent.clone()),
@@ -134,7 +150,10 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         json_errors: output.is_json(),
     };
     match chancery_supervisor::run(&options, output.notes()).await {
-        Ok(status) => exit_like(status),
+        Ok(status) => {
+            resume.iter().for_each(|it| output.note(it));
+            exit_like(status)
+        }
         Err(error) => {
             Err(with_resume_advice(error.into(), &plan, &options.enrolment.cluster).await)
         }

@@ -1,0 +1,241 @@
+//! Compares the user's set-up with the confirmed plan, at every start.
+
+use std::{collections::BTreeSet, env, path::PathBuf};
+
+use chancery_admin::{Failure, Notes, connection::definition::hosts_of, plain::plain};
+use chancery_supervisor::{
+    HostPattern, IsolationOptions, Tools,
+    recipe::{Survey, short},
+};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    Request,
+    keys::{other_base_url, preset_name},
+    plan::{Grant, Plan, RepositoryChoice},
+};
+
+/// The user's set-up at this start.
+#[derive(Default)]
+pub(crate) struct SetUp {
+    /// The options of this run, the saved ones and the personal defaults.
+    pub(crate) isolation: IsolationOptions,
+    pub(crate) survey: Survey,
+    pub(crate) tools: Tools,
+}
+
+/// What plans have shown of the user's set-up. It only grows, so that a user whose shells differ is
+/// not asked again and again.
+#[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Shown {
+    reads: BTreeSet<String>,
+    /// The real paths of the scripts and prompts that the user's settings name.
+    followed: BTreeSet<PathBuf>,
+    registry_hosts: BTreeSet<String>,
+    /// What stays outside, and what differs inside.
+    differences: BTreeSet<String>,
+}
+
+impl SetUp {
+    fn reads(&self) -> impl Iterator<Item = &String> {
+        self.survey.reads.iter().chain(&self.tools.shared)
+    }
+
+    fn differences(&self) -> impl Iterator<Item = String> {
+        self.survey
+            .left_out
+            .iter()
+            .chain(&self.tools.differences)
+            .cloned()
+    }
+}
+
+impl Request<'_> {
+    /// What a plan has shown once the user has confirmed the present set-up.
+    pub(crate) fn shown(&self) -> Shown {
+        let previous = self.previous().filter(|_| !self.options.review);
+        let mut shown = previous.and_then(|it| it.shown.clone()).unwrap_or_default();
+        let set_up = &self.set_up;
+        shown.reads.extend(set_up.reads().cloned());
+        shown
+            .followed
+            .extend(set_up.survey.followed.values().cloned());
+        shown
+            .registry_hosts
+            .extend(set_up.tools.hosts.iter().cloned());
+        shown.differences.extend(set_up.differences());
+        shown
+    }
+
+    /// A sentence for each way in which the set-up has left a confirmed plan behind.
+    pub(crate) fn changes(&self, plan: &Plan) -> Vec<String> {
+        let mut changes = self.changed_keys(plan);
+        if plan.repository.is_some() {
+            let upstream = self
+                .upstream(plan)
+                .filter(|it| Some(it) != plan.upstream.as_ref());
+            changes.extend(upstream.map(|it| {
+                format!("the plan does not cover the remote `upstream`, {it}, which an agent could have added")
+            }));
+            if plan.branches != self.options.branches {
+                changes.push("your default branches have changed".to_owned());
+            }
+        }
+        let (set_up, shown) = (&self.set_up, plan.shown.clone().unwrap_or_default());
+        let new = |all: &mut dyn Iterator<Item = &String>, known: &BTreeSet<String>| {
+            Vec::from_iter(all.filter(|it| !known.contains(*it)).cloned())
+        };
+        let followed = set_up
+            .survey
+            .followed
+            .iter()
+            .filter(|it| !shown.followed.contains(it.1));
+        let mut hosts = set_up
+            .tools
+            .hosts
+            .iter()
+            .filter(|_| !plan.choices.has_no_registries);
+        // A plan of an earlier release lists no tools, and its runs report their differences.
+        let is_listed = plan.shown.is_some();
+        for (what, names) in [
+            (
+                "your hooks or settings need files that the plan does not share",
+                followed.map(|it| short(it.0)).collect(),
+            ),
+            (
+                "the plan does not allow your registries",
+                new(&mut hosts, &shown.registry_hosts),
+            ),
+            (
+                "the program can now read",
+                new(&mut set_up.reads().filter(|_| is_listed), &shown.reads),
+            ),
+            (
+                "these parts of your set-up stay outside",
+                new(&mut set_up.survey.left_out.iter(), &shown.differences),
+            ),
+        ] {
+            changes.extend((!names.is_empty()).then(|| format!("{what}: {}", names.join(", "))));
+        }
+        changes.extend(new(
+            &mut set_up.tools.differences.iter().filter(|_| is_listed),
+            &shown.differences,
+        ));
+        changes
+    }
+
+    /// The repository of the remote `upstream`, if a plan with these choices could cover it.
+    pub(crate) fn upstream(&self, plan: &Plan) -> Option<String> {
+        let origin = plan
+            .remote
+            .as_ref()
+            .filter(|_| plan.choices.repository == RepositoryChoice::Remote)?;
+        let host = origin.split('/').next()?.to_owned();
+        self.project.upstream(&[host]).filter(|it| it != origin)
+    }
+
+    /// Warns about what the plan does not cover. `--yes` accepts the differences, which widen nothing.
+    pub(crate) fn report_changes(&self, plan: &mut Plan, notes: Notes) -> Result<(), Failure> {
+        let changes = self.changes(plan);
+        for change in &changes {
+            notes.note_always(&format!("warning: {}", plain(change)));
+        }
+        if let Some(shown) = plan
+            .shown
+            .as_mut()
+            .filter(|_| self.options.yes && !changes.is_empty())
+        {
+            shown.differences.extend(self.set_up.differences());
+            plan.save()?;
+        }
+        if !changes.is_empty() && !self.changes(plan).is_empty() {
+            notes.note_always("this run keeps the confirmed plan. To update it, run the command on a terminal, without --yes");
+        }
+        Ok(())
+    }
+
+    /// Says where a plan lags behind the user's environment or this release's recipe.
+    pub(crate) fn report_drift(&self, plan: &Plan, notes: Notes) {
+        self.report_base_urls(plan, notes);
+        let is_old = |it: &Grant| {
+            (self.recipe.models.get(preset_name(&it.connection)))
+                .is_some_and(|new| *new != it.rules)
+        };
+        if plan.models.iter().any(is_old)
+            || self.recipe.hosts.iter().any(|it| !plan.hosts.contains(it))
+        {
+            notes.note_always(&format!(
+                "this release has a newer recipe. To see its plan, run: chancery run --review {}",
+                plan.program
+            ));
+        }
+    }
+
+    /// Warns if the user's environment sends model calls to another server than the plan does.
+    fn report_base_urls(&self, plan: &Plan, notes: Notes) {
+        for name in plan.models.iter().map(|it| &it.connection) {
+            let hosts = self
+                .cluster
+                .registry
+                .spec(name)
+                .map(hosts_of)
+                .unwrap_or_default();
+            if let Some(host) = hosts.first()
+                && let Some(variable) = other_base_url(name, host)
+            {
+                notes.note_always(&format!(
+                    "warning: {variable} does not apply, so model calls go to {host}. For another server, \
+                     add a connection, and name it with --model-api"
+                ));
+            }
+        }
+    }
+
+    /// The registries that a plan allows now: the user's own, and the public ones that those do not replace.
+    pub(crate) fn registries<'a>(&'a self, plan: &'a Plan) -> impl Iterator<Item = &'a str> {
+        let (tools, shown) = (&self.set_up.tools, plan.shown.as_ref());
+        let public = plan
+            .registries()
+            .filter(move |it| shown.is_none() || !tools.replaced.contains(*it));
+        let own = tools.hosts.iter().filter(move |it| {
+            !plan.choices.has_no_registries
+                && shown.is_some_and(|shown| shown.registry_hosts.contains(*it))
+        });
+        public.chain(own.map(String::as_str))
+    }
+
+    /// The options of a run with what the project adds to them.
+    pub(crate) fn with_project(&self, mut isolation: IsolationOptions) -> IsolationOptions {
+        if env::current_dir().is_ok_and(|it| it != self.project.directory) {
+            isolation.writable.push(self.project.directory.clone());
+        }
+        isolation.projects.clone_from(&self.recipe.projects);
+        isolation
+    }
+
+    /// The options of a run with everything that its plan allows.
+    pub(crate) fn isolation(&self, plan: &Plan, given: IsolationOptions) -> IsolationOptions {
+        let (mut isolation, mut recipe) = (self.with_project(given), self.recipe.clone());
+        let hosts = plan
+            .hosts
+            .iter()
+            .map(String::as_str)
+            .chain(self.registries(plan));
+        isolation
+            .hosts
+            .extend(hosts.flat_map(|it| it.parse::<HostPattern>()));
+        let survey = recipe.confirmed.insert(self.set_up.survey.clone());
+        survey.restrict(|path| {
+            plan.shown
+                .as_ref()
+                .is_some_and(|it| it.followed.contains(path))
+        });
+        IsolationOptions {
+            recipe: Some(recipe),
+            has_package_settings: plan.shown.is_some(),
+            is_planned: plan.shown.is_some(),
+            ..isolation
+        }
+    }
+}

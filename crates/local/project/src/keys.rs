@@ -1,0 +1,334 @@
+//! Decides which key pays for a project's calls, and notices when the user has another.
+
+use std::{
+    env,
+    path::PathBuf,
+    sync::{Arc, OnceLock},
+    thread,
+};
+
+use chancery_admin::connection::{
+    definition::{Definition, hosts_of, presets},
+    grants::holders,
+    secret::SecretInput,
+};
+use chancery_client::api;
+use chancery_connection::audience;
+use chancery_supervisor::{outside::first_line, recipe::short};
+use zeroize::Zeroizing;
+
+use crate::{
+    Request,
+    directory::GITHUB,
+    plan::{ModelChoice, Plan, digest},
+};
+
+/// A subscription's token, which Anthropic's terms forbid others to store.
+const SUBSCRIPTION_TOKEN: &str = "sk-ant-oat";
+
+/// A key that the user has now.
+pub(crate) struct Key {
+    /// `None` for the token of `gh`.
+    pub(crate) variable: Option<String>,
+    pub(crate) value: Zeroizing<String>,
+}
+
+/// The connection that a plan uses for an API.
+pub(crate) struct Payer {
+    pub(crate) connection: String,
+    pub(crate) host: String,
+    /// Whose key it has, for the user.
+    pub(crate) description: String,
+    /// The key to store there first.
+    pub(crate) import: Option<(api::ConnectionSpec, Key)>,
+    /// The connection that the project has used so far, if it is another.
+    pub(crate) previous: Option<String>,
+}
+
+/// The token of `gh`, which takes longer to ask for than the rest of a start.
+#[derive(Clone)]
+pub(crate) struct GhToken {
+    projects: Vec<PathBuf>,
+    token: Arc<OnceLock<Option<Zeroizing<String>>>>,
+}
+
+impl GhToken {
+    /// If the token `is_needed`, another thread asks for it at once.
+    pub(crate) fn new(projects: &[PathBuf], is_needed: bool) -> Self {
+        let token = Self {
+            projects: projects.to_vec(),
+            token: Arc::default(),
+        };
+        if is_needed {
+            let token = token.clone();
+            let _ = thread::Builder::new().spawn(move || token.get());
+        }
+        token
+    }
+
+    fn get(&self) -> Option<Zeroizing<String>> {
+        let ask = || {
+            first_line(
+                "gh",
+                &["auth", "token", "--hostname", GITHUB],
+                &self.projects,
+            )
+        };
+        self.token.get_or_init(|| ask().map(Zeroizing::new)).clone()
+    }
+}
+
+impl Key {
+    fn source(&self) -> String {
+        match &self.variable {
+            Some(name) => format!("{name} from your environment"),
+            None => "the token of `gh auth token`".to_owned(),
+        }
+    }
+
+    pub(crate) fn input(&self) -> SecretInput {
+        SecretInput {
+            file: None,
+            text: Some(self.value.clone()),
+        }
+    }
+}
+
+impl Request<'_> {
+    /// The plans for which a connection's key was taken from the user, this project's first.
+    fn importers(&self, connection: &str) -> impl Iterator<Item = &Plan> {
+        let others = self
+            .plans
+            .iter()
+            .filter(|it| it.profile == self.cluster.profile);
+        (self.previous().into_iter().chain(others))
+            .filter(move |it| it.keys.contains_key(connection))
+    }
+
+    /// A plan's record of the key that a connection still has.
+    pub(crate) fn stored_key(&self, connection: &str) -> Option<(&Plan, &(u64, String))> {
+        let revision = self.cluster.registry.find(connection)?.changed_revision;
+        let mut records = self
+            .importers(connection)
+            .filter_map(|it| Some((it, it.keys.get(connection)?)));
+        records.find(|it| it.1.0 == revision)
+    }
+
+    fn user_key(&self, spec: &api::ConnectionSpec, may_ask_gh: bool) -> Option<Key> {
+        let hosts = hosts_of(spec);
+        if other_base_url(&spec.name, hosts.first()?).is_some() {
+            return None;
+        }
+        let in_environment = spec.key_variables.iter().find_map(|name| {
+            let value = Zeroizing::new(env::var(name).ok()?.trim().to_owned());
+            let variable = Some(name.clone());
+            (!value.is_empty() && !value.starts_with(SUBSCRIPTION_TOKEN))
+                .then_some(Key { variable, value })
+        });
+        let of_gh = || {
+            Some(Key {
+                variable: None,
+                value: self.gh_token.get()?,
+            })
+        };
+        in_environment
+            .or_else(|| (may_ask_gh && hosts.iter().any(|it| it == GITHUB)).then(of_gh)?)
+    }
+
+    /// The user's key, if it is not the one that was taken for a connection of this project.
+    fn other_key(&self, spec: &api::ConnectionSpec) -> Option<Key> {
+        let name = spec.name.as_str();
+        // After `connection rotate`, the stored key is unknown. Only the user can say which is right.
+        let earlier = || {
+            self.importers(name)
+                .next()
+                .filter(|_| self.can_ask)?
+                .keys
+                .get(name)
+        };
+        let (_, stored) = self.stored_key(name).map(|it| it.1).or_else(earlier)?;
+        // An unset variable keeps the stored key.
+        let is_from_variable = self
+            .previous()
+            .is_some_and(|it| it.keys_from_variables.contains(name));
+        (self.user_key(spec, !is_from_variable)).filter(|it| digest(&it.value) != *stored)
+    }
+
+    /// A sentence for each connection of the plan for which the user now has another key.
+    pub(crate) fn changed_keys(&self, plan: &Plan) -> Vec<String> {
+        let is_chosen = |name: &str| {
+            matches!(&plan.choices.model, ModelChoice::Apis(names) if names.iter().any(|it| it == name))
+                && preset_name(name) != name
+        };
+        let specs = plan
+            .grants()
+            .flat_map(|it| self.cluster.registry.spec(&it.connection));
+        let keys = specs
+            .filter(|it| !is_chosen(&it.name))
+            .filter_map(|it| Some((it, self.other_key(it)?)));
+        let sentence = |(spec, key): (&api::ConnectionSpec, Key)| {
+            format!(
+                "{} differs from the stored key of `{}`",
+                key.source(),
+                spec.name
+            )
+        };
+        keys.map(sentence).collect()
+    }
+
+    /// Finds the connection for a name or a preset, or plans to add it. With `follows_key`, a project
+    /// leaves its connection for the user's current key. An error says what to do.
+    pub(crate) async fn payer(&self, name: &str, follows_key: bool) -> Result<Payer, String> {
+        let registry = &self.cluster.registry;
+        let named = registry.spec(name).ok();
+        let Some(preset) = preset(name) else {
+            return named.map(|it| self.stored_payer(it, None)).ok_or_else(|| format!(
+                "name a preset such as anthropic, gemini, openai or openrouter, or add the connection `{name}` with `chancery connection add`"
+            ));
+        };
+        let preset = preset.completed().spec(name)?;
+        let host = hosts_of(&preset).into_iter().next().unwrap_or_default();
+        let is_imported = |spec: &&api::ConnectionSpec| {
+            self.importers(&spec.name).next().is_some() && hosts_of(spec).contains(&host)
+        };
+        let granted = self.previous().into_iter().flat_map(Plan::grants);
+        let held = granted
+            .flat_map(|it| registry.spec(&it.connection))
+            .find(is_imported);
+        let existing = held
+            .or(named)
+            .or_else(|| self.cluster.connection_for(&host, name));
+        let key = match (held, existing) {
+            (Some(held), _) if !self.options.review => self.other_key(held).filter(|_| follows_key),
+            // Somebody has added that connection on purpose.
+            (None, Some(spec)) if !is_imported(&spec) => None,
+            _ if !self.cluster.is_private() => None,
+            _ => self.user_key(&preset, true),
+        };
+        let Some(key) = key else {
+            let advice = match (self.cluster.is_private(), other_base_url(name, &host)) {
+                (false, _) => format!("ask an admin to add a connection for {host}"),
+                (_, Some(variable)) => format!(
+                    "unset {variable}, or add a connection for that server and name it with --model-api"
+                ),
+                _ => format!(
+                    "set {}",
+                    preset.key_variables.first().map_or("its key", |it| it)
+                ),
+            };
+            return existing
+                .map(|it| self.stored_payer(it, self.user_key(it, false)))
+                .ok_or(advice);
+        };
+        let previous = |name: &str| held.map(|it| it.name.clone()).filter(|it| it != name);
+        if let Some(spec) = registry
+            .specs()
+            .filter(is_imported)
+            .find(|it| self.has_key(it, &key))
+        {
+            let previous = previous(&spec.name);
+            return Ok(Payer {
+                previous,
+                ..self.stored_payer(spec, Some(key))
+            });
+        }
+        let mut description = key.source();
+        let spec = match held {
+            Some(held) if self.is_only_user(&held.name).await => {
+                description.push_str(", in the place of the stored key");
+                held.clone()
+            }
+            _ => {
+                let names = [name.to_owned()]
+                    .into_iter()
+                    .chain((2..u32::MAX).map(|it| format!("{name}-{it}")));
+                let name = names
+                    .into_iter()
+                    .find(|it| registry.find(it).is_none())
+                    .unwrap_or_default();
+                api::ConnectionSpec {
+                    name,
+                    ..held.unwrap_or(&preset).clone()
+                }
+            }
+        };
+        (key.input().read(&spec))
+            .map_err(|it| format!("correct {}: {}", key.source(), it.message))?;
+        Ok(Payer {
+            connection: spec.name.clone(),
+            host,
+            description,
+            previous: previous(&spec.name),
+            import: Some((spec, key)),
+        })
+    }
+
+    fn has_key(&self, spec: &api::ConnectionSpec, key: &Key) -> bool {
+        self.stored_key(&spec.name)
+            .is_some_and(|it| it.1.1 == digest(&key.value))
+    }
+
+    /// Whether no other agent or grant set has a grant for a connection.
+    async fn is_only_user(&self, connection: &str) -> bool {
+        let Some(client) = &self.cluster.client else {
+            return false;
+        };
+        let own = format!(
+            "agent:spiffe://{}/{}",
+            self.cluster.registry.trust_domain, self.agent
+        );
+        holders(client, &audience(connection)).await == [own]
+    }
+
+    /// A connection that exists. `key` is the one that the user has for its API.
+    pub(crate) fn stored_payer(&self, spec: &api::ConnectionSpec, key: Option<Key>) -> Payer {
+        let mut description = format!("the connection `{}`", spec.name);
+        match (key, self.stored_key(&spec.name)) {
+            (Some(key), _) if self.has_key(spec, &key) => description = key.source(),
+            (Some(key), _) => description = format!("{description}, not {}", key.source()),
+            (_, Some((plan, _))) => {
+                description = format!(
+                    "{description}, whose key you gave in {}",
+                    short(&plan.directory)
+                );
+            }
+            _ => {}
+        }
+        Payer {
+            connection: spec.name.clone(),
+            host: hosts_of(spec).into_iter().next().unwrap_or_default(),
+            description,
+            import: None,
+            previous: None,
+        }
+    }
+}
+
+/// A preset that needs only a key.
+fn preset(name: &str) -> Option<Definition> {
+    let preset = presets().ok()?.remove(name)?.connection;
+    let is_fixed =
+        (preset.upstreams.iter()).all(|it| !it.host.is_empty() && !it.host.contains("REGION"));
+    (is_fixed && preset.provider.is_empty()).then_some(preset)
+}
+
+/// The preset after which a connection such as `openai-2` is named.
+pub(crate) fn preset_name(connection: &str) -> &str {
+    let numbered = connection
+        .rsplit_once('-')
+        .filter(|it| it.1.parse::<u32>().is_ok());
+    numbered.map_or(connection, |it| it.0)
+}
+
+/// A variable such as `OPENAI_BASE_URL` that names another server, to which the key then belongs.
+pub(crate) fn other_base_url(connection: &str, host: &str) -> Option<String> {
+    let preset = preset_name(connection).to_ascii_uppercase();
+    let variables =
+        env::vars_os().filter_map(|(name, it)| name.into_string().ok().zip(it.into_string().ok()));
+    let mut urls = variables.filter(|(name, url)| {
+        let is_url = name.ends_with("_BASE_URL") || name.ends_with("_API_BASE");
+        is_url && name.contains(&preset) && !url.is_empty()
+    });
+    urls.find(|(_, url)| url.split('/').nth(2) != Some(host))
+        .map(|it| it.0)
+}
