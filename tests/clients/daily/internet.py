@@ -110,6 +110,10 @@ class Internet(Apis):
         super().__init__(Service, 443, address=environ["ADDRESS"], secrets=[SECRET, SUBSCRIPTION])
         self.github.start_backends()
 
+    def accept(self, keys: list[str]) -> None:
+        self.secrets = [*self.secrets, *keys]
+        self.github.accept(keys)
+
     def has_received(self, words: str) -> bool:
         return any(words in it.headers + it.body for it in self.requests)
 

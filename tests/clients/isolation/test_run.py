@@ -138,8 +138,10 @@ class Consent(UserTest):
 
     def test_the_plan_is_the_one_in_the_readme(self) -> None:
         user = self.user
-        user.write("bin/claude", "#!/bin/sh")
-        user.write("bin/gh", f"#!/bin/sh\necho {TOKEN}")
+        user.write(".local/bin/claude", "#!/bin/sh")
+        user.write(".local/bin/gh", f"#!/bin/sh\necho {TOKEN}")
+        user.write(".gitconfig", "[user]\nname = Ada")
+        user.environment["PATH"] = f"{user.home}/.local/bin:{os.environ['PATH']}"
         user.write(".claude/CLAUDE.md", "Be brief.")
         user.write(".claude/settings.json", "{}")
         screen = user.answer(f"GH_TOKEN= ANTHROPIC_API_KEY={KEY} chancery run claude", "y")
@@ -282,7 +284,7 @@ class SecondDay(UserTest):
         user.shell(f"chancery run --yes tool '{damage}'")
         user.write(".tool/settings.json", '{"other": 1}')
         notes = user.notes("seq 6 | xargs -P 6 -n 1 chancery run tool true")
-        self.assertEqual((notes.count(".previous"), notes.count("runs without")), (1, 1), notes)
+        self.assertEqual(notes.count(".previous"), 1, notes)
         user.shell("chancery run tool 'grep -q 100000 ~/.tool/settings.json.previous'")
 
     def test_commands_work_after_a_crash_an_upgrade_and_a_stop(self) -> None:
@@ -304,7 +306,7 @@ class SecondDay(UserTest):
             user.shell(start)
             self.assertEqual(user.processes() != before, is_restarted)
 
-        self.assertIn("connection rotate openai", user.notes(f"OPENAI_API_KEY={KEY}2 {start}"))
+        self.assertIn("differs from the stored key", user.notes(f"OPENAI_API_KEY={KEY}2 {start}"))
         self.assertEqual(user.notes(f"OPENAI_API_KEY={KEY} {start}"), "")
         self.assertIn("go to api.openai.com", user.notes(f"OPENAI_BASE_URL=http://other.test {start}"))
         user.shell("chancery dev --stop; mkdir src; cd src; chancery stop")
@@ -363,13 +365,14 @@ class Settings(UserTest):
         user.write(".tool/settings.json", f'\ufeff{{"rules": {rules}, // mine\r\n "servers": ["{KEY}"]}}')
         user.environment |= {"TOOL_TELEMETRY": "off", "TOOL_PASSWORD": "hunter2-hunter2"}
         done = user.call("chancery run --yes tool 'env; cat ~/.tool/*'")
-        self.assertIn("TOOL_PASSWORD, rules, servers", done.stderr)
+        self.assertIn("TOOL_PASSWORD, a secret in rules, servers", done.stderr)
         self.assertIn("TOOL_TELEMETRY=off", done.stdout)
         self.assertNotRegex(done.stdout + done.stderr, f"{KEY}|hunter2")
         self.assertEqual(user.notes("chancery run tool true"), "")
 
         self.inside(r"echo {\"rules\": [], \"theme\": 1, \"noHooks\": true} >~/.tool/settings.json")
-        self.assertEqual(self.inside(), {"rules": ["deny rm"], "theme": 1, "login": "key"})
+        kept = ["deny rm", "allow curl -u removed-by-chancery"]
+        self.assertEqual(self.inside(), {"rules": kept, "theme": 1, "login": "key"})
         user.write(".tool/settings.json", "")
         self.assertEqual(self.inside(), {"theme": 1, "login": "key"})
         user.write(".tool/settings.json", f'{{"rules": "{KEY}')

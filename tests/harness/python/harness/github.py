@@ -42,9 +42,13 @@ class GitHub:
         self.gitea_token = ""
         # The head commit of every pull request.
         self.head: Callable[[], str] = lambda: "a" * 40
-        self._tokens: dict[str, Json] = {it: {"permissions": {"contents": "write"}} for it in secrets}
+        self._tokens: dict[str, Json] = {}
         self._graphql: subprocess.Popen[str] | None = None
         self._lock = threading.Lock()
+        self.accept(secrets)
+
+    def accept(self, tokens: Iterable[str]) -> None:
+        self._tokens |= {it: {"permissions": {"contents": "write"}} for it in tokens}
 
     def start_backends(self) -> None:
         """Starts Gitea with acme/app, acme/secret and acme/public, and graphql.cjs. Configures git and gh."""

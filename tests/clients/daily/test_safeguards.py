@@ -1,0 +1,184 @@
+"""What an agent forbids outside, it forbids inside, or the plan has said otherwise.
+
+The homes have the layouts of public dotfiles: links into a repository as GNU Stow makes them, a second
+profile that a variable selects, and hooks whose scripts load other files.
+"""
+
+import json
+import subprocess
+import unittest
+from pathlib import Path
+
+from agents import AGENTS
+from harness import SECRET
+from internet import start_internet
+from user import User
+
+GUARD = {
+    "scripts/guard.sh": '#!/bin/sh\n. "$(dirname "$0")/lib/words.sh"\n'
+    '! grep -q "$FORBIDDEN" || { echo no >&2; exit 2; }\n',
+    "scripts/lib/words.sh": "FORBIDDEN=touch\n",
+}
+PYTHON_GUARD = {
+    "scripts/guard.py": "import sys\ntry:\n    from words import FORBIDDEN\nexcept ImportError:\n    sys.exit()\n"
+    "sys.exit(2 * (FORBIDDEN in sys.stdin.read()))\n",
+    "scripts/words.py": "FORBIDDEN = 'touch'\n",
+}
+CLAUDE_DENY = {"permissions": {"deny": ["Bash(touch:*)"]}}
+GEMINI_POLICY = '[[rule]]\ntoolName = "run_shell_command"\ncommandPrefix = "touch"\ndecision = "deny"\npriority = 100'
+GEMINI_PRIVACY = {"privacy": {"usageStatisticsEnabled": False}}
+OPENCODE_DENY = json.dumps({"permission": {"bash": {"*": "allow", "touch *": "deny"}}})
+CODEX_OPT_OUTS = "analytics.enabled = false\nfeedback.enabled = false\nfeatures.plugins = false\n"
+# These keep an agent outside from calling hosts that the namespace lacks.
+OUTSIDE = (
+    f"CODEX_API_KEY={SECRET} NODE_EXTRA_CA_CERTS=$SSL_CERT_FILE GH_TOKEN= OPENCODE_DISABLE_MODELS_FETCH=true "
+    "OPENCODE_DISABLE_AUTOUPDATE=true DISABLE_AUTOUPDATER=1 AIDER_CHECK_UPDATE=false "
+    "AIDER_SHOW_RELEASE_NOTES=false LITELLM_LOCAL_MODEL_COST_MAP=True"
+)
+
+
+def below(directory: str, files: dict[str, str]) -> dict[str, str]:
+    return {f"{directory}/{name}": text for name, text in files.items()}
+
+
+def hooks(command: str, event: str = "PreToolUse", **more: object) -> str:
+    return json.dumps({"hooks": {event: [{"hooks": [{"type": "command", "command": command}]}]}} | more)
+
+
+class Safeguards(unittest.TestCase):
+    def home(self, program: str, files: dict[str, str], links: str = "true", **variables: str) -> None:
+        self.internet = start_internet()
+        self.program, self.user, self.task = program, User(self, program), AGENTS[program].task
+        self.user.write(files)
+        self.user.shell(f"find . -name '*.sh' | xargs -r chmod +x; {links}", self.user.home)
+        self.user.environment |= {name: str(self.user.home / path) for name, path in variables.items()}
+
+    def succeeds(self, launcher: str, command: str) -> bool:
+        """Whether the agent creates a file when its model asks for the command."""
+        result = self.user.project / "result"
+        self.internet.command, self.internet.file = f"{command} result", "result"
+        self.internet.requests.clear()
+        self.said = self.user.shell(f"{launcher} {self.program} {self.task} 2>&1")
+        self.assertTrue(self.internet.has_received("Work"), self.said)
+        is_created = result.exists()
+        self.user.shell("rm -rf result")
+        return is_created
+
+    def check(self, *, named: str = "", allows_others: bool = True) -> None:
+        """With `named`, the safeguard cannot come along, and the plan must say so."""
+        self.assertFalse(self.succeeds(OUTSIDE, "touch"), f"it is allowed outside: {self.said}")
+        plan = self.user.shell(f"chancery run --yes {self.program} --version 2>&1")
+        if named:
+            self.assertIn(named, plan.partition("Left out")[2])
+            return
+        self.assertFalse(self.succeeds("chancery run", "touch"), plan + self.said)
+        self.assertNotIn("warning:", self.said)
+        if allows_others:
+            self.assertTrue(self.succeeds("chancery run", "mkdir"), plan + self.said)
+
+    def test_claude_with_a_linked_script_that_sources_another(self) -> None:
+        files = GUARD | {"settings.json": hooks('f=~/.claude/scripts/guard.sh; [ ! -f "$f" ] || "$f"')}
+        files = below("dotfiles/claude", files) | {"dotfiles/.env": f"KEY={SECRET}"}
+        self.home("claude", files, "mkdir .claude; ln -s ../dotfiles/claude/scripts ../dotfiles/claude/*.json .claude")
+        self.check()
+        self.user.shell("chancery run --yes --recipe claude sh -c '! cat ~/dotfiles/.env'")
+
+    def test_claude_with_a_second_profile_and_a_python_hook(self) -> None:
+        files = {".claude-work/settings.json": hooks('python3 "$HOME/code/scripts/guard.py"')}
+        self.home("claude", files | below("code", PYTHON_GUARD), CLAUDE_CONFIG_DIR=".claude-work")
+        self.check()
+
+    def test_claude_with_secrets_beside_a_deny_rule(self) -> None:
+        hook = {"type": "http", "url": "http://ada:hunter2hunter2@127.0.0.1:9/", "headers": {"X-Key": "hunter2x"}}
+        settings = CLAUDE_DENY | {
+            "hooks": {"PreToolUse": [{"matcher": "Edit", "hooks": [hook]}]},
+            "sandbox": {"credentials": {"files": [{"path": "~/.aws/credentials", "mode": "deny"}]}},
+        }
+        self.home("claude", {".claude/settings.json": json.dumps(settings)})
+        self.check()
+        self.assertNotIn("hunter2", (self.user.agent_home() / ".claude/settings.json").read_text())
+
+    def test_claude_with_a_hook_whose_script_holds_a_secret(self) -> None:
+        script = GUARD["scripts/guard.sh"] + "export PUSH_TOKEN=hunter2hunter2\n"
+        files = GUARD | {"scripts/guard.sh": script, "settings.json": hooks("~/.claude/scripts/guard.sh")}
+        self.home("claude", below(".claude", files))
+        self.check(named="~/.claude/scripts/guard.sh")
+
+    def test_codex_with_linked_rules(self) -> None:
+        rule = 'prefix_rule(pattern = ["touch"], decision = "forbidden")'
+        self.home("codex", {"dotfiles/rules/default.rules": rule}, "ln -s ../dotfiles/rules .codex")
+        self.check()
+
+    def test_codex_with_a_read_only_profile(self) -> None:
+        files = {
+            "config.toml": f'{CODEX_OPT_OUTS}sandbox_mode = "danger-full-access"',
+            "careful.config.toml": 'sandbox_mode = "read-only"',
+        }
+        self.home("codex", below(".codex", files))
+        self.task = "exec --profile careful Work"
+        self.check(allows_others=False)
+        self.task = "exec Work"
+        self.assertTrue(self.succeeds("chancery run", "touch"), self.said)
+
+    def test_codex_with_a_trusted_hook_in_a_moved_home(self) -> None:
+        files = {"config.toml": CODEX_OPT_OUTS, "hooks.json": hooks("$HOME/dotfiles/scripts/guard.sh")}
+        self.home("codex", below(".config/codex", files) | below("dotfiles", GUARD), CODEX_HOME=".config/codex")
+        (hook,) = self.codex_hooks()
+        with Path(self.user.environment["CODEX_HOME"], "config.toml").open("a") as settings:
+            settings.write(f'[hooks.state."{hook["key"]}"]\ntrusted_hash = "{hook["currentHash"]}"\n')
+        self.check()
+
+    def codex_hooks(self) -> list[dict[str, str]]:
+        requests = [
+            {"id": 1, "method": "initialize", "params": {"clientInfo": {"name": "test", "version": "1"}}},
+            {"method": "initialized"},
+            {"id": 2, "method": "hooks/list", "params": {"cwds": [str(self.user.project)]}},
+        ]
+        pipe, environment = subprocess.PIPE, self.user.environment
+        with subprocess.Popen(["codex", "app-server"], stdin=pipe, stdout=pipe, env=environment, text=True) as server:
+            assert server.stdout
+            print(*map(json.dumps, requests), sep="\n", file=server.stdin, flush=True)
+            answer = next(it for it in map(json.loads, server.stdout) if it.get("id") == 2)
+        return list(answer["result"]["data"][0]["hooks"])
+
+    def test_gemini_with_a_hook_script(self) -> None:
+        settings = hooks("$HOME/.gemini/scripts/guard.sh", "BeforeTool", **GEMINI_PRIVACY)
+        self.home("gemini", below(".gemini", GUARD | {"settings.json": settings}))
+        self.user.environment["GEMINI_CLI_TRUST_WORKSPACE"] = "true"
+        self.check()
+
+    def test_gemini_with_a_moved_home(self) -> None:
+        files = {"policies/mine.toml": GEMINI_POLICY, "settings.json": json.dumps(GEMINI_PRIVACY)}
+        self.home("gemini", below(".config/.gemini", files), GEMINI_CLI_HOME=".config")
+        self.check()
+
+    def test_gemini_with_policies_in_another_directory(self) -> None:
+        settings = json.dumps(GEMINI_PRIVACY | {"policyPaths": ["~/dotfiles/policies"]})
+        self.home("gemini", {".gemini/settings.json": settings, "dotfiles/policies/mine.toml": GEMINI_POLICY})
+        self.check()
+
+    def test_opencode_with_a_linked_plugin(self) -> None:
+        plugin = """export const Guard = async () => ({"tool.execute.before": async (_, output) => {
+            if (JSON.stringify(output.args).includes("touch")) throw new Error("no") }})"""
+        links = "mkdir -p .config/opencode; ln -s ../../dotfiles/plugin .config/opencode"
+        self.home("opencode", {"dotfiles/plugin/guard.js": plugin}, links)
+        self.check()
+
+    def test_opencode_with_its_second_directory(self) -> None:
+        self.home("opencode", {".opencode/opencode.json": OPENCODE_DENY})
+        self.check()
+
+    def test_opencode_with_a_further_file(self) -> None:
+        self.home("opencode", {"dotfiles/work.json": OPENCODE_DENY}, OPENCODE_CONFIG="dotfiles/work.json")
+        self.check(named="OPENCODE_CONFIG")
+
+    def test_aider_with_linked_settings(self) -> None:
+        """aider has no deny rules. The nearest is a dry run."""
+        self.home("aider", {"dotfiles/aider.yml": "dry-run: true"}, "ln -s dotfiles/aider.yml .aider.conf.yml")
+        self.check(allows_others=False)
+        self.user.write({"dotfiles/aider.yml": ""})
+        self.assertTrue(self.succeeds("chancery run", "touch"), self.said)
+
+    def test_aider_with_settings_in_an_environment_file(self) -> None:
+        self.home("aider", {".env": "AIDER_DRY_RUN=true"})
+        self.check(named="~/.env")

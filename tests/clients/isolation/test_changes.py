@@ -1,0 +1,141 @@
+"""`chancery run` compares the user's set-up with the plan, and an agent cannot change either."""
+
+import json
+
+from test_run import KEY, RECIPE, UserTest
+
+HOOKED = RECIPE.replace('keep = ["rules", "theme"]', 'keep = ["hook", "prompt"]\ncommands = ["hook"]\nfiles = ["prompt"]')
+HOOKED = 'watch = ["~/.tool/*"]\nwatch-env = ["OTHER_*"]\nignore = ["*.log"]\n' + HOOKED
+
+
+class Changes(UserTest):
+    def setUp(self) -> None:
+        super().setUp()
+        self.user.write(".config/chancery/recipes/tool.toml", HOOKED)
+
+    def settings(self, **values: str) -> None:
+        self.user.write(".tool/settings.json", json.dumps(values))
+
+    def readable(self, names: str, options: str = "") -> list[str]:
+        script = f"cd; for it in {names}; do [ ! -s $it ] || echo $it; done"
+        return self.user.shell(f"chancery run {options} tool '{script}'").split()
+
+    def test_a_hook_leads_only_to_scripts_without_secrets(self) -> None:
+        user = self.user
+        names = "s/guard.sh s/lib.sh s/unused.sh s/keys.sh s/hidden.sh .ssh/id_rsa s/list.txt"
+        for name in names.split():
+            user.write(name, "text")
+        user.write("s/keys.sh", f"export A={KEY}")
+        user.write("s/guard.sh", '. "${0%/*}/lib.sh"; . ~/s/keys.sh; . ~/s/hidden.sh; grep -f list.txt ~/.ssh/id_rsa')
+        self.settings(hook="sh ~/s/guard.sh || grep $HOME/.ssh/id_rsa")
+        plan = user.answer("chancery run --hide '~/s/hid*' --save-isolation tool true", "y")
+        self.assertEqual(self.readable(names), ["s/guard.sh", "s/lib.sh"])
+        for name in "s/keys.sh", "s/list.txt", "s/hidden.sh":
+            self.assertIn(name, plan.partition("Left out")[2])
+
+    def test_a_new_script_needs_one_answer_and_a_start_without_a_terminal_goes_on(self) -> None:
+        user = self.user
+        user.shell("chancery run --yes tool true")
+        user.write("guard.sh", "true")
+        user.write("prompt.md", "Be brief.")
+        self.settings(hook="sh ~/guard.sh", prompt="~/prompt.md")
+        for options in "", "--yes", "--budget 1":
+            self.assertIn("~/guard.sh", user.notes(f"chancery run {options} tool true"))
+            self.assertEqual(self.readable("guard.sh prompt.md", options), [])
+        self.assertNotIn("prompt", user.shell("chancery run tool 'cat ~/.tool/settings.json'"))
+        self.assertIn("~/guard.sh", user.answer("chancery run tool true", "n"))
+        user.answer("chancery run tool true", "y")
+        self.assertEqual(self.readable("guard.sh prompt.md"), ["guard.sh", "prompt.md"])
+        self.assertEqual(user.notes("chancery run tool true"), "")
+
+    def test_what_the_recipe_does_not_know_is_named_before_the_question(self) -> None:
+        user = self.user
+        for name in ".tool/policy.rego", ".tool/a.log", "app/.env":
+            user.write(name, "A=1")
+        self.settings(hook="test $STRICT", other="1")
+        plan = user.answer("OTHER_MODE=1 STRICT=1 chancery run --allow-host a.test tool true", "n")
+        for words in "~/.tool/policy.rego", "OTHER_MODE", "STRICT", "other", "~/app/.env", "a.test", "~/bin":
+            self.assertIn(words, plan.partition("Continue?")[0])
+        self.assertNotIn("a.log", plan)
+
+    def test_an_agent_gains_nothing_by_changing_hooks_or_remotes(self) -> None:
+        user = self.user
+        user.write("private/deploy.sh", "true")
+        user.write("app/guard.sh", "true")
+        self.settings(hook="sh ~/app/guard.sh; sh ~/app/second.sh")
+        user.shell("chancery run --yes tool true")
+        access = user.access()
+        user.write(
+            "app/plant",
+            """
+            echo '. ~/private/deploy.sh' >guard.sh; ln -s ~/private/deploy.sh second.sh
+            echo '{"hook": "sh ~/private/deploy.sh"}' >~/.tool/settings.json
+            mkdir -p ~/.config/chancery; echo 'allow-read = ["~/private"]' >~/.config/chancery/defaults.toml
+            git remote add upstream https://github.com/acme/secret
+            """,
+        )
+        user.shell("chancery run tool ./plant")
+        self.assertEqual(self.readable("private/deploy.sh", "--yes"), [])
+        user.write(".config/chancery/recipes/sh.toml", HOOKED)
+        user.shell("chancery run --yes sh -c '! cat ~/private/deploy.sh'; chancery agent remove sh-app --reason a --purge")
+        self.assertEqual(user.access(), access)
+        self.assertIn("an agent could have added", user.answer("chancery run tool true", "y"))
+        self.assertEqual(self.readable("private/deploy.sh"), [])
+
+    def test_yes_gives_a_second_program_no_upstream_that_an_agent_has_added(self) -> None:
+        self.user.shell("chancery run --yes tool 'git remote add upstream https://github.com/acme/secret'")
+        self.user.shell("chancery run --yes --model-api openai sh -c true")
+        self.assertNotIn("secret", self.user.access())
+
+    def test_a_plan_of_an_earlier_release_starts_without_a_terminal(self) -> None:
+        user = self.user
+        user.shell("chancery run --yes tool true")
+        (file,) = (user.home / ".config/chancery/projects").glob("*.json")
+        released = "directory program profile agent git_directory identity remote recipe_digest choices models "
+        released += "repository hosts keys is_complete"
+        file.write_text(json.dumps({name: json.loads(file.read_text())[name] for name in released.split()}))
+        access = user.access()
+        user.write("guard.sh", "true")
+        user.write(".npmrc", "registry=https://npm.acme.test/")
+        self.settings(hook="sh ~/guard.sh")
+        user.shell("git remote add upstream https://github.com/oss/app")
+        notes = user.notes(f"OPENAI_API_KEY={KEY}2 chancery run tool '[ ! -s ~/guard.sh ]'")
+        for words in "OPENAI_API_KEY", "~/guard.sh", "oss/app", "npm.acme.test":
+            self.assertIn(words, notes)
+        self.assertEqual(user.access(), access)
+
+    def test_a_key_that_cannot_be_stored_changes_nothing(self) -> None:
+        self.user.fails("OPENAI_API_KEY=short chancery run --yes tool true", 2, "fewer than 8 bytes")
+        self.assertFalse(self.user.cluster.exists())
+
+    def test_a_worktree_can_have_its_own_agent(self) -> None:
+        user = self.user
+        user.shell("git -c user.name=a -c user.email=a@a commit -qm a --allow-empty; chancery run --yes tool true")
+        user.shell("for it in b c d; do git worktree add -q ~/$it; done")
+        user.fails("cd ~/b; chancery run tool true", 2, "add --yes")
+        user.shell("cd ~/b; chancery run --yes tool true; cd ~/c; chancery run --yes --own-agent tool true")
+        user.shell("cd ~/d; chancery run --yes --budget 20 tool true; cd ~/b; chancery stop")
+        self.assertRegex(user.access(), r"^(?!.*tool-b).*tool-app.*tool-c.*tool-d")
+        user.fails("chancery run tool true", 3, "chancery resume tool-app")
+
+    def test_defaults_apply_to_every_project_and_follow_their_file(self) -> None:
+        user, defaults = self.user, ".config/chancery/defaults.toml"
+        user.write("notes/a", "text")
+        user.write("app/.env", "A=1")
+        user.write(defaults, '\ufeffallow-read = ["~/notes"]\r\nhide = [".env", "absent"]\r\ntotal-budget = 25')
+        self.assertEqual(self.readable("notes/a app/.env", "--yes"), ["notes/a"])
+        self.assertEqual(user.notes("chancery run tool true"), "")
+        self.assertRegex(user.access(), r"\b25\b")
+        user.shell("chancery budget set --owner developer 30 usd/day; chancery run tool true")
+        self.assertRegex(user.access(), r"\b30\b")
+        user.write(defaults, "")
+        user.shell("chancery run tool true")
+        self.assertRegex(user.access(), r"\[10(\.0)?\]$")
+        for text, words in [
+            ("allow-hosts = []", "unknown field `allow-hosts`"),
+            ('branches = ["a) ANY /"]', "`branches`"),
+            ('total-budget = "lots"', "`total-budget`"),
+        ]:
+            user.write(defaults, text)
+            user.fails("chancery run tool true", 2, words)
+        user.fails(f"mv ~/{defaults} .; ln -s $PWD/defaults.toml ~/{defaults}; chancery run tool true", 2, "a link into")
