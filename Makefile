@@ -455,7 +455,7 @@ agents-quick: binary install-agents
 daily: binary install-github ## Test `chancery run` with real coding agents, on the first and the second day: ARGS='test_days -k codex'
 	@tests/harness/scripts/need.sh cc:gcc tmux:tmux
 	@tests/clients/agents/install.sh "$(TARGET)-agents" all
-	@$(IN_NAMESPACES) daily $(or $(ARGS),test_days test_settings test_budget test_subscriptions test_refusals test_travel)
+	@$(IN_NAMESPACES) daily $(or $(ARGS),test_days test_settings test_safeguards test_week test_budget test_subscriptions test_refusals test_travel)
 
 daily-quick: binary install-github install-agents
 	@$(IN_NAMESPACES) daily test_days -k claude

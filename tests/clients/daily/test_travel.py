@@ -42,6 +42,18 @@ class Proxy(Server):
         return f"HTTPS_PROXY=http://ada:{password}@127.0.0.1:{self.server_port}"
 
 
+def set_clock(user: User, days: int) -> str:
+    """Shifts the wall clock of all of the user's processes. Returns the options that a run then needs."""
+    offset, library = user.project / "offset", user.project / "clock.so"
+    if not library.exists():
+        run(f"cc -shared -fPIC -o {library} {CLOCK}")
+        offset.touch()
+        user.environment |= {"LD_PRELOAD": str(library), "CHANCERY_TEST_CLOCK": str(offset)}
+    with offset.open("r+b") as file:
+        file.write(struct.pack("q", days * DAY * 10**9))
+    return "--allow-env LD_PRELOAD,CHANCERY_TEST_CLOCK"
+
+
 class Travel(unittest.TestCase):
     def setUp(self) -> None:
         start_internet()
@@ -96,15 +108,7 @@ class Travel(unittest.TestCase):
         self.assertIn("chancery dev --stop", self.call())
 
     def set_clock(self, days: int) -> None:
-        """Shifts the wall clock of all of the user's processes."""
-        offset, library = self.user.project / "offset", self.user.project / "clock.so"
-        if not library.exists():
-            run(f"cc -shared -fPIC -o {library} {CLOCK}")
-            offset.touch()
-            self.user.environment |= {"LD_PRELOAD": str(library), "CHANCERY_TEST_CLOCK": str(offset)}
-            self.options = "--allow-env LD_PRELOAD,CHANCERY_TEST_CLOCK"
-        with offset.open("r+b") as file:
-            file.write(struct.pack("q", days * DAY * 10**9))
+        self.options = set_clock(self.user, days)
 
     def test_it_starts_after_any_length_of_sleep_and_after_a_clock_in_the_future(self) -> None:
         for days in 0, 1, 31, 500, 0:

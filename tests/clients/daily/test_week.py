@@ -7,6 +7,7 @@ import unittest
 
 from harness import SECRET
 from internet import start_internet
+from test_travel import Proxy, set_clock
 from user import CONFIRMATION, User
 
 OWN, CLIENT, ROTATED = (f"sk-ant-api03-made-up-{it}-0123456789" for it in ("own", "client", "rotated"))
@@ -89,6 +90,18 @@ class Week(unittest.TestCase):
         with self.subTest("a new model"):
             command = "MODEL=claude-sonnet-19 chancery run --allow-env MODEL claude"
             self.assertIn("had a price for only a part", self.work("app", command, answers=0, uses={ROTATED, NEW_TOKEN}))
+
+        with self.subTest("a changed proxy"):
+            proxy = Proxy()
+            self.addCleanup(proxy.shutdown)
+            for variables in proxy.variables(), "":
+                proxy.logins.clear()
+                self.work("app", f"{variables} {run}", answers=0, uses={ROTATED, NEW_TOKEN})
+                self.assertEqual(bool(proxy.logins), bool(variables))
+
+        with self.subTest("a long sleep"):
+            options = set_clock(user, 40)
+            self.work("app", f"chancery run {options} claude", answers=0, uses={ROTATED, NEW_TOKEN})
 
         with self.subTest("the end of a project"):
             home = next(user.home.glob(".local/state/chancery/homes/*+claude-shop/"))
