@@ -13,6 +13,8 @@ const SECRET_KEYS: &str = "*auth *authident *key *keyfile *passphrase *password 
     //* *credential *credentialcommand";
 /// The run sets its own proxy.
 const PROXY_KEYS: &str = "proxy http-proxy https-proxy no-proxy";
+/// A URL under an unknown key with one of these words is taken for a registry that gets lost.
+const REGISTRY_WORDS: [&str; 4] = ["channel", "index", "registr", "source"];
 const MIN_TOKEN_BYTES: usize = 16;
 const MAX_NAME_BYTES: usize = 48;
 
@@ -162,7 +164,8 @@ impl<'a> Filter<'a> {
         let is_kept = replaces || adds || is_in(&self.tool.keep);
         let kept = is_kept.then(|| self.without_credentials(text, replaces || adds));
         let Some(kept) = kept.flatten() else {
-            self.is_replaced |= replaces || adds;
+            let is_like_registry = REGISTRY_WORDS.iter().any(|it| key.contains(it));
+            self.is_replaced |= replaces || adds || is_like_registry && text.contains("://");
             // A line may be nothing but a secret.
             let name = Vec::from_iter(name.split('.').take(2)).join(".");
             let is_plain = |it: char| it.is_ascii_alphanumeric() || "@:._-".contains(it);

@@ -52,7 +52,12 @@ impl IsolationOptions {
         let Ok(mut plan) = options.spec() else {
             return Tools::default();
         };
-        Setup::new(&options, &mut plan, Some(&program.to_owned())).tools
+        let mut tools = Setup::new(&options, &mut plan, Some(&program.to_owned())).tools;
+        let remedy = "private registries get none of your credentials. If one needs them, add a connection for its host";
+        tools
+            .differences
+            .extend((!tools.hosts.is_empty()).then(|| remedy.to_owned()));
+        tools
     }
 
     /// Adds the toolchains and the copies to the plan, and the variables to the command.
@@ -69,14 +74,8 @@ impl IsolationOptions {
             notes.note_always(&format!("warning: {difference}"));
         }
         if !setup.unapplied.is_empty() {
-            let remedy = match self.is_planned {
-                true => "To bring them along without credentials, pass --review",
-                false => {
-                    "To share one with any credentials in it, pass it to --allow-read or --allow-env"
-                }
-            };
             notes.note_always(&format!(
-                "warning: your package settings in {} do not apply inside, so private names may go to public registries. {remedy}",
+                "warning: your package settings in {} do not apply inside, so private names may go to public registries. Pass them to --allow-read or --allow-env with any credentials in them, or make a plan with `chancery run --review`, which removes those",
                 plain(&listed(&setup.unapplied))
             ));
         }
@@ -136,7 +135,13 @@ impl<'a> Setup<'a> {
         for tool in &TABLE.tool {
             setup.add_trust(tool, &plan.directory);
             for (path, inside) in setup.files(tool, plan) {
-                if path.exists() && seen.insert(inside.clone()) {
+                // A toolchain has several names, such as SDKMAN's `current`.
+                let Ok(real) = path.metadata().and_then(|_| path.canonicalize()) else {
+                    continue;
+                };
+                let is_toolchain =
+                    setup.survey.is_toolchain(&real) && setup.survey.is_toolchain(&path);
+                if seen.insert(if is_toolchain { real } else { inside.clone() }) {
                     setup.add_file(tool, &path, inside, plan);
                 }
             }
@@ -180,7 +185,13 @@ impl<'a> Setup<'a> {
 
     fn add_file(&mut self, tool: &Tool, path: &Path, inside: PathBuf, plan: &mut SandboxSpec) {
         let is_in = |path: &Path, all: &[PathBuf]| all.iter().any(|it| path.starts_with(it));
-        let (name, word) = (self.shown(path), shell_word(path));
+        let name = self.shown(path);
+        let is_word = !shell_word(Path::new(name.trim_start_matches('~'))).starts_with('\'');
+        let word = if is_word {
+            name.clone()
+        } else {
+            shell_word(path)
+        };
         let Some(real) = follow(path, &plan.projects) else {
             self.tools.replaced.extend(tool.registry.clone());
             return self.differ(format!(
