@@ -12,13 +12,17 @@ installed=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../../target}/isolation")
 lfs=$(PATH=$installed/lfs/usr/bin:$PATH && command -v git-lfs) || case $* in
 '' | *test_differential*) "$skip" 'isolation: git-lfs is not installed' ;;
 esac
+managers=$installed/conda
+[ -x "$managers/bin/mise" ] || case $* in
+'' | *test_tools*) "$skip" 'isolation: Conda, mise and uv are not installed' ;;
+esac
 
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 trap 'exit 1' INT TERM
 chmod 755 "$work"
 cd "$work"
-mkdir bin
+mkdir bin managers
 mkdir -m 1777 tmp
 ln "$binary" bin/chancery 2>/dev/null || cp "$binary" bin/chancery
 [ -z "$lfs" ] || cp "$lfs" bin
@@ -40,11 +44,13 @@ chmod -R go=rX ssh passwd group
 in_namespaces() {
     unshare ${mapping:+"$mapping"} --net --ipc --pid --mount-proc --kill-child \
         env -i --default-signal=INT,QUIT IN_TEST_NAMESPACES=1 TIMEOUT=60 LANG=C.UTF-8 TMPDIR="$work/tmp" \
+        INSTALLED="$managers" MANAGERS="$work/managers" \
         KILLS="${KILLS:-10}" SEED="${SEED:-1}" PATH="$work/bin:/usr/bin:/bin:/usr/sbin:/sbin" sh -ec '
             ip link set lo up
             echo 0 >/proc/sys/net/ipv4/ip_unprivileged_port_start
             for file in resolv.conf nsswitch.conf passwd group; do mount --no-mtab --bind $file /etc/$file; done
             [ ! -d /etc/ssh ] || mount --no-mtab --bind ssh /etc/ssh
+            [ ! -d "$INSTALLED" ] || mount --no-mtab --bind "$INSTALLED" managers
             mount --no-mtab -t tmpfs none /opt
             "$@"; exit' sh "$@"
 }
