@@ -39,7 +39,11 @@ pub(crate) struct Shown {
 
 impl SetUp {
     fn reads(&self) -> impl Iterator<Item = &String> {
-        self.survey.reads.iter().chain(&self.tools.shared)
+        self.survey
+            .reads
+            .iter()
+            .chain(&self.survey.secrets)
+            .chain(&self.tools.shared)
     }
 
     fn differences(&self) -> impl Iterator<Item = String> {
@@ -76,7 +80,7 @@ impl Request<'_> {
                 .upstream(plan)
                 .filter(|it| Some(it) != plan.upstream.as_ref());
             changes.extend(upstream.map(|it| {
-                format!("the plan does not cover the remote `upstream`, {it}, which an agent could have added")
+                format!("there is a new remote `upstream`, {it}, which an agent could have added")
             }));
             if plan.branches != self.options.branches {
                 changes.push("your default branches have changed".to_owned());
@@ -100,11 +104,11 @@ impl Request<'_> {
         let is_listed = plan.shown.is_some();
         for (what, names) in [
             (
-                "your hooks or settings need files that the plan does not share",
+                "your hooks or settings need further files",
                 followed.map(|it| short(it.0)).collect(),
             ),
             (
-                "the plan does not allow your registries",
+                "you have further package registries",
                 new(&mut hosts, &shown.registry_hosts),
             ),
             (
@@ -150,7 +154,7 @@ impl Request<'_> {
             plan.save()?;
         }
         if !changes.is_empty() && !self.changes(plan).is_empty() {
-            notes.note_always("this run keeps the confirmed plan. To update it, run the command on a terminal, without --yes");
+            notes.note_always("the plan's keys, grants, scripts and hosts stay as they are until you confirm this on a terminal, without --yes");
         }
         Ok(())
     }

@@ -275,7 +275,7 @@ impl<'a> Request<'a> {
         let isolation = request.with_project((options.isolation)(&request.agent)?);
         request.set_up = SetUp {
             survey: request.recipe.survey(&isolation)?,
-            tools: isolation.tools(&[], program.as_os_str()),
+            tools: isolation.tools(program.as_os_str()),
             isolation,
         };
         let has_changes = |plan| request.can_ask && !request.changes(plan).is_empty();
@@ -357,7 +357,7 @@ impl<'a> Request<'a> {
         let is_same = plan.choices == self.options.choices(Some(plan))
             && plan.recipe_digest == self.recipe.digest
             && (remote.is_none() || remote == plan.remote)
-            && (plan.grants()).all(|it| self.cluster.registry.find(&it.connection).is_some())
+            && (plan.grants()).all(|it| self.cluster.connection(&it.connection).is_some())
             && self.cluster.has_agent(&plan.agent).await?
             && (self.options.budget.is_none()
                 || self.options.budget == self.cluster.budget_of(&plan.agent).await?);

@@ -38,12 +38,45 @@ pub(super) struct References<'a> {
     /// The files that stay outside, and the variables that the hooks use.
     pub(super) missing: BTreeSet<PathBuf>,
     pub(super) variables: BTreeSet<String>,
+    /// The scripts that are visible in any case, and seem to hold a secret.
+    pub(super) secrets: BTreeSet<PathBuf>,
     pub(super) seen: BTreeSet<PathBuf>,
 }
 
 impl References<'_> {
-    /// Follows a hook's command line, or a script in the directories `beside`.
-    pub(super) fn add_command(&mut self, text: &str, beside: &[&Path], is_trusted: bool) {
+    /// Follows a hook's command line. It may change to a directory, or call a script by its name alone.
+    pub(super) fn add_command(&mut self, text: &str, is_trusted: bool) {
+        let unquoted = text.replace('"', "");
+        let words = Vec::from_iter(unquoted.split(is_separator));
+        let directories = words
+            .iter()
+            .filter_map(|it| expanded(it))
+            .filter(|it| it.is_dir());
+        let directories = Vec::from_iter(directories);
+        self.add_script(
+            text,
+            &Vec::from_iter(directories.iter().map(|it| &**it)),
+            is_trusted,
+        );
+        for word in words.iter().filter(|it| !it.contains('/')) {
+            let program = search_path()
+                .map(|it| it.join(word))
+                .find(|it| it.is_file());
+            // Version managers and packages bring their own files.
+            let is_own = |it: &PathBuf| {
+                let real = it.canonicalize().unwrap_or_default();
+                !it.iter()
+                    .chain(&real)
+                    .any(|it| it == "shims" || it == "node_modules")
+            };
+            if let Some(program) = program.filter(is_own) {
+                self.add(&program, true, is_trusted);
+            }
+        }
+    }
+
+    /// Follows the text of a script in the directories `beside`.
+    fn add_script(&mut self, text: &str, beside: &[&Path], is_trusted: bool) {
         let names = text.split('$').skip(1).map(|it| variable(it).0);
         let names = names.filter(|it| !SHELL_VARIABLES.contains(it) && !it.is_empty());
         let set = names.filter(|it| env::var_os(it).is_some());
@@ -52,8 +85,7 @@ impl References<'_> {
         for line in text.lines().filter(|it| !it.trim_start().starts_with('#')) {
             let is_import = line.contains("import ") || line.contains("require");
             let unquoted = line.replace('"', "");
-            let words =
-                unquoted.split(|it: char| it.is_whitespace() || "'`;|&()<>=,[]".contains(it));
+            let words = unquoted.split(is_separator);
             // A quoted path may have spaces.
             for word in words.chain(line.split(['"', '\''])) {
                 paths.extend(word.contains('/').then(|| expanded(word)).flatten());
@@ -121,10 +153,20 @@ impl References<'_> {
             return;
         }
         let path = &normalized(path);
+        let real = follow(path, self.projects).filter(|it| !self.is_hidden(it));
+        let is_in = |path: &Path| self.visible.iter().any(|it| path.starts_with(it));
+        let has_place = is_in(path);
+        // The sandbox shares whatever a program in `PATH` links to.
+        let is_in_path = search_path().any(|it| path.parent() == Some(&it));
+        let is_visible = real.as_deref().is_some_and(|it| is_in_path || is_in(it));
+        if !is_trusted {
+            let is_named = !is_visible && self.missing.len() < MAX_FILES;
+            self.missing.extend(is_named.then(|| path.clone()));
+            return;
+        }
         if !self.seen.insert(path.clone()) {
             return;
         }
-        let real = follow(path, self.projects).filter(|it| !self.is_hidden(it));
         let Some((real, text)) = real.and_then(|it| Some((it.clone(), beginning(&it)?))) else {
             self.missing.insert(path.clone());
             return;
@@ -136,15 +178,14 @@ impl References<'_> {
             .is_ok_and(|it| it.permissions().mode() & 0o111 != 0);
         let is_script = SCRIPT_ENDINGS.split(' ').any(|it| it == ending)
             || is_executable && (is_program || text.starts_with("#!"));
-        let is_visible = self.visible.iter().any(|it| real.starts_with(it));
-        let is_allowed = is_trusted
-            && self.followed.len() < MAX_FILES
+        let has_secret = !is_program && secrets::is_in_file(&text);
+        let is_allowed = self.followed.len() < MAX_FILES
             && (is_script || !must_be_script)
             && !path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"."))
             // The interpreter of a virtual environment does not work alone.
             && !path.with_file_name("../pyvenv.cfg").exists()
-            && (is_program || (text.len() as u64) < MAX_TEXT_BYTES && !secrets::is_in_file(&text));
-        let has_place = self.visible.iter().any(|it| path.starts_with(it));
+            && (text.len() as u64) < MAX_TEXT_BYTES
+            && !has_secret;
         if !is_visible && !is_allowed {
             self.missing.insert(path.clone());
             return;
@@ -152,10 +193,12 @@ impl References<'_> {
         if !(is_visible && has_place) {
             self.followed.insert(path.clone(), real.clone());
         }
+        let is_in_project = self.projects.iter().any(|it| real.starts_with(it));
+        self.secrets
+            .extend((has_secret && !is_in_project).then(|| path.clone()));
         if is_script && !is_program {
             let beside = Vec::from_iter(path.parent().into_iter().chain(real.parent()));
-            let is_trusted = is_trusted && !self.projects.iter().any(|it| real.starts_with(it));
-            self.add_command(&text, &beside, is_trusted);
+            self.add_script(&text, &beside, !is_in_project);
         }
     }
 
@@ -181,6 +224,15 @@ impl References<'_> {
             real.starts_with(path.canonicalize().unwrap_or(path)) || real.ancestors().any(is_match)
         })
     }
+}
+
+pub(super) fn search_path() -> impl Iterator<Item = PathBuf> {
+    let list = env::var_os("PATH").unwrap_or_default();
+    Vec::from_iter(env::split_paths(&list).filter(|it| it.is_absolute())).into_iter()
+}
+
+fn is_separator(letter: char) -> bool {
+    letter.is_whitespace() || "'`;|&()<>=,[]".contains(letter)
 }
 
 /// Splits the text after a `$` into the variable's name and what follows.

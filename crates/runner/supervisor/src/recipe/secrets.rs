@@ -48,7 +48,8 @@ static IN_COMMANDS: LazyLock<Vec<Regex>> = LazyLock::new(|| {
 /// A secret in a script. The forms above would match ordinary code, such as `key=lambda`.
 static IN_SCRIPTS: LazyLock<Option<Regex>> = LazyLock::new(|| {
     let forms = [
-        r#"(?:KEY|TOKEN|SECRET|PASSW(?:OR)?D)\w* ?= ?['"]?[\w+-]{12,}['"]?\s*$"#,
+        r"(?:KEY|TOKEN|SECRET|PASSW(?:OR)?D)\w*=[\w+-][\w+/:.=-]{11,}(?:[\s;]|$)",
+        r#"(?i:key|token|secret|passw(?:or)?d)\w*['"]? ?[=:] ?['"](?:[\w+-][\w+/:.=-]{9,}\d|[\w+-]*\d[\w+/:.=-]{10})[\w+/:.=-]*['"]"#,
         r"[Bb]earer [\w.+/-]{16}",
         r"^-----BEGIN .*PRIVATE KEY-",
     ];
@@ -173,8 +174,13 @@ mod tests {
         assert!(!is_in_file(
             "sorted(key=lambda it: it)\ngrep -q 'BEGIN RSA PRIVATE KEY-' \"$1\"\nTOKEN=$1"
         ));
-        assert!(is_in_file(
-            "#!/bin/sh\nexport PUSH_TOKEN='hunter2hunter2'\n"
-        ));
+        for line in [
+            "export PUSH_TOKEN='hunter2hunter2'",
+            "BOT_TOKEN=\"1234567890:AAhunter\" notify",
+            "export AWS_SECRET_ACCESS_KEY=wJal/hunter/hunter",
+            "api_key = \"0123456789abcdef\"",
+        ] {
+            assert!(is_in_file(&format!("#!/bin/sh\n{line}\n")), "{line}");
+        }
     }
 }

@@ -14,7 +14,7 @@ use yaml_serde::{Mapping, Value};
 
 use super::{
     Recipe, below_home,
-    references::References,
+    references::{References, search_path},
     secrets::redacted,
     settings::{Format, Settings, matches},
     tree,
@@ -24,10 +24,12 @@ use crate::IsolationOptions;
 /// The user's settings at one start.
 #[derive(Clone, Default)]
 pub struct Survey {
-    /// The user's files that the recipe names, as it writes them.
+    /// The user's files that the recipe names, and where the links in its directories lead.
     pub reads: BTreeSet<String>,
     /// The scripts and prompts that the user's settings name, each with its real path. They need consent.
     pub followed: BTreeMap<PathBuf, PathBuf>,
+    /// The shared scripts and settings files that seem to hold a secret.
+    pub secrets: BTreeSet<String>,
     /// The settings, MCP servers, files and variables that stay outside.
     pub left_out: BTreeSet<String>,
     pub(super) settings: Vec<(String, Settings, Value)>,
@@ -102,8 +104,12 @@ impl Recipe {
                     .map(|it| it.path())
                     .filter(|it| it.is_symlink() && it.exists())
                 {
-                    let link = trusted(&link, &mut survey).map(|_| link);
-                    survey.links.extend(link);
+                    if let Some(target) = trusted(&link, &mut survey) {
+                        survey
+                            .reads
+                            .extend((!target.starts_with(&source)).then(|| short(&target)));
+                        survey.links.push(link);
+                    }
                 }
                 survey.reads.insert(path.clone());
                 survey.shared.push((path.clone(), source));
@@ -114,17 +120,16 @@ impl Recipe {
             .shared
             .iter()
             .filter_map(|it| Some(env::home_dir()?.join(below_home(&it.0))));
-        let search = env::var_os("PATH").unwrap_or_default();
-        let programs = env::split_paths(&search).filter(|it| it.is_absolute());
         let mut references = References {
             isolation,
             projects: &projects,
-            visible: (shared.chain(places).chain(programs))
+            visible: (shared.chain(places).chain(search_path()))
                 .chain([writable, real(&isolation.readable), real(&survey.links)].concat())
                 .collect(),
             followed: BTreeMap::new(),
             missing: BTreeSet::new(),
             variables: BTreeSet::new(),
+            secrets: BTreeSet::new(),
             seen: BTreeSet::new(),
         };
         let mut covered = BTreeSet::new();
@@ -157,7 +162,7 @@ impl Recipe {
             let selection = settings.select(&outside, &directory, &none).1;
             let is_trusted = !projects.iter().any(|it| real.starts_with(it));
             for command in &selection.commands {
-                references.add_command(command, &[], is_trusted);
+                references.add_command(command, is_trusted);
             }
             for text in selection.files {
                 let files = references.add_file(&text, base, is_trusted);
@@ -173,9 +178,15 @@ impl Recipe {
             if !self.share.contains(&path) {
                 survey.left_out.extend(selection.left_out);
                 survey.settings.push((path, settings, outside));
+            } else if !selection.left_out.is_empty() {
+                survey.secrets.insert(path);
             }
         }
+        covered.extend(references.followed.keys().cloned());
         (survey.followed, survey.missing) = (references.followed, &references.missing - &covered);
+        survey
+            .secrets
+            .extend(references.secrets.iter().map(|it| short(it)));
         let missing = survey.missing.iter().map(|it| used_by_hooks(short(it)));
         survey.left_out.extend(missing);
         covered.extend(self.share.iter().filter_map(|it| self.source(it)));
@@ -241,7 +252,7 @@ impl Recipe {
             let is_known = |source: &PathBuf| {
                 let is_empty = source.read_dir().is_ok_and(|mut it| it.next().is_none());
                 // Of a directory with scripts, only those in use matter.
-                let mut used = survey.followed.keys().chain(covered);
+                let mut used = covered.iter();
                 is_empty || used.any(|it| it.starts_with(source) || source.starts_with(it))
             };
             let is_state = self.is_ignored(path.rsplit('/').next().unwrap_or_default());

@@ -42,12 +42,11 @@ pub struct Tools {
 }
 
 impl IsolationOptions {
-    /// What the program gets with the package settings. It changes nothing. `projects` are the
-    /// directories in which agents can write, and `program` is the command's first word.
+    /// What the program gets with the package settings. It changes nothing. `program`
+    /// is the command's first word.
     #[must_use]
-    pub fn tools(&self, projects: &[PathBuf], program: &OsStr) -> Tools {
+    pub fn tools(&self, program: &OsStr) -> Tools {
         let mut options = self.clone();
-        options.projects.extend_from_slice(projects);
         options.has_package_settings = true;
         let Ok(mut plan) = options.spec() else {
             return Tools::default();
@@ -239,7 +238,7 @@ impl<'a> Setup<'a> {
             Some(filtered) => {
                 if !filter.left_out.is_empty() {
                     self.differ(format!(
-                        "{name} is copied without {}. To share the whole file, pass --allow-read {word}",
+                        "{name} is copied without {}. To share the whole file, with any credentials in it, pass --allow-read {word}",
                         listed(&filter.left_out)
                     ));
                 }
