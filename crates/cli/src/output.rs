@@ -157,6 +157,8 @@ pub fn print(text: &str) -> Result<(), Failure> {
 /// Asks on the terminal, and returns the answer in lower case.
 pub fn ask(question: &str) -> Result<String, Failure> {
     stderr::flush();
+    // What was typed earlier is no answer.
+    let _ = rustix::termios::tcflush(io::stdin(), rustix::termios::QueueSelector::IFlush);
     eprint!("{question} ");
     let mut answer = String::new();
     io::stdin().read_line(&mut answer).map_err(Failure::local)?;

@@ -1,11 +1,21 @@
 //! Stores a user's key, and moves a project from one connection to another.
+//!
+//! The name of a removed connection cannot be used again. So one that nobody needs only loses its key,
+//! and is spare for the next.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
 
 use chancery_admin::{
     ClusterAccess, Failure, Reporter,
     actions::connection::Change,
     agent::{get_agent, update},
     budget::{list_budgets, send_budget},
-    connection::{Registry, delivery, grants::holders, sealing_key},
+    connection::{Registry, delivery, grants::connection_of, sealing_key},
+    pages,
     price::Stored,
     write::WriteRequest,
 };
@@ -14,11 +24,15 @@ use chancery_client::{
     api::{self, budget_key::Subject},
 };
 use chancery_connection::audience;
+use chancery_files::managed::replace_public;
 
 use crate::{
     keys::Key,
+    plan::{digest, directory},
     setup::{REASON, until_committed},
 };
+
+const NO_KEY: &str = "removed-by-chancery";
 
 /// Adds the connection or replaces its key, and returns its revision.
 pub(crate) async fn store_key(
@@ -84,8 +98,7 @@ pub(crate) async fn copy_settings(
     Ok(())
 }
 
-/// Moves all of an agent's grants and budgets, so that no call uses the previous key. Removes the previous
-/// connection once nobody uses it.
+/// Moves all of an agent's grants and budgets, so that no call uses the previous key.
 pub(crate) async fn move_agent(
     client: &Client,
     id: &str,
@@ -134,14 +147,68 @@ pub(crate) async fn move_agent(
                 .committed,
         )
         .await?;
-    if holders(client, &audience(from)).await.is_empty() {
-        let request = api::RemoveConnectionRequest {
-            name: from.to_owned(),
-            ..Default::default()
-        };
-        WriteRequest::step(REASON)?
-            .send(client.send(request))
-            .await?;
-    }
     Ok(())
+}
+
+/// The IDs of the agents, and the names of the grant sets, that have a grant for a connection.
+pub(crate) async fn users_of(client: &Client, connection: &str) -> Result<Vec<String>, Failure> {
+    let agents = pages::all(client, api::ListRequest::default()).await?;
+    let sets = pages::all(client, api::ListGrantSetsRequest::default()).await?;
+    let agents = agents
+        .into_iter()
+        .filter_map(|it| it.spec)
+        .map(|it| (it.id, it.grants));
+    let all = agents.chain(sets.into_iter().map(|it| (it.name, it.grants)));
+    let users = all.filter(|(_, grants)| {
+        grants
+            .iter()
+            .any(|it| connection_of(it) == Some(connection))
+    });
+    Ok(users.map(|it| it.0).collect())
+}
+
+/// Deletes a connection's key if nobody uses it. Returns whether it did.
+pub(crate) async fn retire(
+    access: &ClusterAccess,
+    profile: &Path,
+    name: &str,
+    notes: &dyn Reporter,
+) -> Result<bool, Failure> {
+    let client = access.client()?;
+    let registry = Registry::read(&client, String::new()).await?;
+    let (Ok(spec), true) = (
+        registry.spec(name),
+        users_of(&client, name).await?.is_empty(),
+    ) else {
+        return Ok(false);
+    };
+    let key = Key {
+        variable: None,
+        value: NO_KEY.to_owned().into(),
+    };
+    let revision = store_key(access, &(spec.clone(), key), notes).await?;
+    let mut all = spare(profile, &registry);
+    all.insert(name.to_owned(), revision);
+    replace_public(
+        &spare_file(profile)?,
+        &serde_json::to_vec(&all).map_err(Failure::local)?,
+    )?;
+    Ok(true)
+}
+
+fn spare_file(profile: &Path) -> Result<PathBuf, Failure> {
+    Ok(directory()?.join(format!("{:.12}.spare", digest(&profile.to_string_lossy()))))
+}
+
+/// The connections that have had no key since these revisions.
+pub(crate) fn spare(profile: &Path, registry: &Registry) -> BTreeMap<String, u64> {
+    let bytes = spare_file(profile).ok().and_then(|it| fs::read(it).ok());
+    let mut all: BTreeMap<String, u64> =
+        serde_json::from_slice(&bytes.unwrap_or_default()).unwrap_or_default();
+    all.retain(|name, revision| {
+        registry
+            .find(name)
+            .is_some_and(|it| it.changed_revision == *revision)
+    });
+    all
 }

@@ -54,7 +54,9 @@ pub(crate) fn confirm(
     proposal: &Proposal,
     notes: Notes,
 ) -> Result<(), Failure> {
-    let doubt = suspicion(request, &proposal.plan).or_else(|| widening(request, proposal));
+    // The changes explain a new plan better than its grants do.
+    let widening = || widening(request, proposal).filter(|_| !request.has_changes);
+    let doubt = suspicion(request, &proposal.plan).or_else(widening);
     if doubt.is_none() && !request.is_renewed() && !request.is_joining() {
         return Ok(());
     }
@@ -81,16 +83,15 @@ pub(crate) fn confirm(
     for text in changes.into_iter().flatten().chain(doubt) {
         notes.note(&format!("Note: {}.", plain(&text)));
     }
+    let next = match request.has_changes && proposal.is_registered {
+        true => {
+            "to run with the plan that you confirmed before, pass --yes. A stored key also stays if you unset its variable"
+        }
+        false => "`chancery run --help` lists the options that change the plan",
+    };
     match ask("Continue?")? {
         Some(true) => Ok(()),
-        _ => Err(
-            Failure::refused("the plan was declined, and nothing was changed").next(match request
-                .confirmed()
-            {
-                Some(_) => "to run with the plan that you confirmed before, pass --yes",
-                None => "`chancery run --help` lists the options that change the plan",
-            }),
-        ),
+        _ => Err(Failure::refused("the plan was declined, and nothing was changed").next(next)),
     }
 }
 

@@ -9,22 +9,22 @@ use std::{
 
 use chancery_admin::connection::{
     definition::{Definition, hosts_of, presets},
-    grants::holders,
     secret::SecretInput,
 };
 use chancery_client::api;
-use chancery_connection::audience;
 use chancery_supervisor::{outside::first_line, recipe::short};
 use zeroize::Zeroizing;
 
 use crate::{
     Request,
+    connections::users_of,
     directory::GITHUB,
     plan::{ModelChoice, Plan, digest},
 };
 
 /// A subscription's token, which Anthropic's terms forbid others to store.
 const SUBSCRIPTION_TOKEN: &str = "sk-ant-oat";
+const REPLACING: &str = ", instead of this project's stored key";
 
 /// A key that the user has now.
 pub(crate) struct Key {
@@ -135,6 +135,12 @@ impl Request<'_> {
             .or_else(|| (may_ask_gh && hosts.iter().any(|it| it == GITHUB)).then(of_gh)?)
     }
 
+    /// An unset variable keeps the stored key.
+    fn may_ask_gh(&self, connection: &str) -> bool {
+        self.previous()
+            .is_none_or(|it| !it.keys_from_variables.contains(connection))
+    }
+
     /// The user's key, if it is not the one that was taken for a connection of this project.
     fn other_key(&self, spec: &api::ConnectionSpec) -> Option<Key> {
         let name = spec.name.as_str();
@@ -147,11 +153,7 @@ impl Request<'_> {
                 .get(name)
         };
         let (_, stored) = self.stored_key(name).map(|it| it.1).or_else(earlier)?;
-        // An unset variable keeps the stored key.
-        let is_from_variable = self
-            .previous()
-            .is_some_and(|it| it.keys_from_variables.contains(name));
-        (self.user_key(spec, !is_from_variable)).filter(|it| digest(&it.value) != *stored)
+        (self.user_key(spec, self.may_ask_gh(name))).filter(|it| digest(&it.value) != *stored)
     }
 
     /// A sentence for each connection of the plan for which the user now has another key.
@@ -180,7 +182,7 @@ impl Request<'_> {
     /// leaves its connection for the user's current key. An error says what to do.
     pub(crate) async fn payer(&self, name: &str, follows_key: bool) -> Result<Payer, String> {
         let registry = &self.cluster.registry;
-        let named = registry.spec(name).ok();
+        let named = self.cluster.connection(name);
         let Some(preset) = preset(name) else {
             return named.map(|it| self.stored_payer(it, None)).ok_or_else(|| format!(
                 "name a preset such as anthropic, gemini, openai or openrouter, or add the connection `{name}` with `chancery connection add`"
@@ -193,7 +195,7 @@ impl Request<'_> {
         };
         let granted = self.previous().into_iter().flat_map(Plan::grants);
         let held = granted
-            .flat_map(|it| registry.spec(&it.connection))
+            .filter_map(|it| self.cluster.connection(&it.connection))
             .find(is_imported);
         let existing = held
             .or(named)
@@ -203,7 +205,7 @@ impl Request<'_> {
             // Somebody has added that connection on purpose.
             (None, Some(spec)) if !is_imported(&spec) => None,
             _ if !self.cluster.is_private() => None,
-            _ => self.user_key(&preset, true),
+            _ => self.user_key(&preset, held.is_none_or(|it| self.may_ask_gh(&it.name))),
         };
         let Some(key) = key else {
             let advice = match (self.cluster.is_private(), other_base_url(name, &host)) {
@@ -227,24 +229,22 @@ impl Request<'_> {
             .find(|it| self.has_key(it, &key))
         {
             let previous = previous(&spec.name);
-            return Ok(Payer {
-                previous,
-                ..self.stored_payer(spec, Some(key))
-            });
+            let mut payer = self.stored_payer(spec, Some(key));
+            payer
+                .description
+                .extend(previous.as_ref().map(|_| REPLACING));
+            return Ok(Payer { previous, ..payer });
         }
-        let mut description = key.source();
+        let description = key.source() + held.map_or("", |_| REPLACING);
         let spec = match held {
-            Some(held) if self.is_only_user(&held.name).await => {
-                description.push_str(", in the place of the stored key");
-                held.clone()
-            }
+            Some(held) if self.is_only_user(&held.name).await => held.clone(),
             _ => {
                 let names = [name.to_owned()]
                     .into_iter()
                     .chain((2..u32::MAX).map(|it| format!("{name}-{it}")));
                 let name = names
                     .into_iter()
-                    .find(|it| registry.find(it).is_none())
+                    .find(|it| self.cluster.connection(it).is_none())
                     .unwrap_or_default();
                 api::ConnectionSpec {
                     name,
@@ -274,10 +274,12 @@ impl Request<'_> {
             return false;
         };
         let own = format!(
-            "agent:spiffe://{}/{}",
+            "spiffe://{}/{}",
             self.cluster.registry.trust_domain, self.agent
         );
-        holders(client, &audience(connection)).await == [own]
+        users_of(client, connection)
+            .await
+            .is_ok_and(|it| it == [own])
     }
 
     /// A connection that exists. `key` is the one that the user has for its API.

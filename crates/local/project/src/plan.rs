@@ -105,7 +105,7 @@ pub(crate) fn digest(text: &str) -> String {
     hex::encode(Sha256::digest(text))
 }
 
-fn directory() -> Result<PathBuf, Failure> {
+pub(crate) fn directory() -> Result<PathBuf, Failure> {
     let config = directories::config().ok_or_else(|| {
         Failure::usage("there is no directory for plans").next("set HOME or XDG_CONFIG_HOME")
     })?;

@@ -242,8 +242,10 @@ impl Proposal {
         let registered = request.cluster.connection_for(host, "github");
         // The user's token goes to no host that the project has chosen.
         let is_preset = host == GITHUB
-            && (request.cluster.registry.find("github").is_none()
-                || registered.is_some_and(|it| it.name == "github"));
+            && request
+                .cluster
+                .connection("github")
+                .is_none_or(|it| Some(it) == registered);
         let payer = match registered {
             _ if is_preset => (request.payer("github", request.is_renewed()).await)
                 .map_err(|it| format!("To grant {repository}, {it}, and pass --review"))?,

@@ -1,4 +1,4 @@
-//! Removes what `chancery run` keeps for an agent: its plan, budget, saved options and home.
+//! Removes what `chancery run` keeps for an agent: its plan, budget, keys, saved options and home.
 
 use std::{
     fs, io,
@@ -15,7 +15,7 @@ use chancery_admin::{
 };
 use chancery_supervisor::{isolated_runs, recipe::short};
 
-use crate::{consent::ask, plan::Plan, setup::REASON, state::budget_key};
+use crate::{connections::retire, consent::ask, plan::Plan, setup::REASON, state::budget_key};
 
 /// A run notices within ten seconds that its agent is gone, and then gives its program as long to exit.
 const RUN_ENDS_WITHIN_S: u32 = 30;
@@ -36,9 +36,8 @@ pub async fn offer_removal(
         Err(_) if !is_decided => return Ok(()),
         plans => plans?,
     };
-    plans.retain(|it| {
-        it.agent == name && it.person.is_none() && Some(&it.profile) == profile.as_ref()
-    });
+    plans.retain(|it| it.person.is_none() && Some(&it.profile) == profile.as_ref());
+    let (plans, mut others): (Vec<_>, Vec<_>) = plans.into_iter().partition(|it| it.agent == name);
     let (Some(plan), Some((config, state))) = (
         plans.first(),
         directories::config().zip(directories::state()),
@@ -47,7 +46,7 @@ pub async fn offer_removal(
     };
     let home = state.join("homes").join(path.replace('/', "+"));
     let question = format!(
-        "Also remove its plan, its budget, and its home with its sessions ({})?",
+        "Also remove its plan, its budget, its stored keys, and its home with its sessions ({})?",
         short(&home)
     );
     let is_agreed = is_decided || may_ask && ask(&question)? == Some(true);
@@ -72,6 +71,23 @@ pub async fn offer_removal(
     let (client, key) = (cluster.client()?, budget_key(id.to_owned())?);
     if find(&client, &key).await?.is_some() {
         send_budget(&client, &WriteRequest::step(REASON)?, key, None, None).await?;
+    }
+    for (connection, key) in &plan.keys {
+        if retire(cluster, &plan.profile, connection, notes).await? {
+            notes.note(&format!(
+                "deleted the key of the connection `{connection}`, which no other agent uses"
+            ));
+            continue;
+        }
+        // Only a plan records that a key is the user's, and may be replaced by their next one.
+        let is_user = |it: &&mut Plan| it.grants().any(|it| it.connection == *connection);
+        for other in others.iter_mut().filter(is_user) {
+            other
+                .keys
+                .entry(connection.clone())
+                .or_insert_with(|| key.clone());
+            other.save()?;
+        }
     }
     let beside = |ending: String| PathBuf::from(format!("{}@{ending}", home.display()));
     let mut paths = vec![

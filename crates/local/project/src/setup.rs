@@ -107,6 +107,7 @@ pub(crate) async fn apply(
                 connections::copy_settings(&client, previous, name, warnings).await?;
             }
             connections::move_agent(&client, &id, previous, name).await?;
+            connections::retire(&access, &plan.profile, previous, warnings).await?;
             plan.keys.remove(previous);
         }
     }

@@ -1,6 +1,6 @@
 //! What `chancery run` reads from the cluster.
 
-use std::{net::TcpStream, path::PathBuf};
+use std::{collections::BTreeMap, net::TcpStream, path::PathBuf};
 
 use chancery_admin::{
     ClusterAccess, Failure, Kind, agent,
@@ -18,7 +18,7 @@ use chancery_devcluster::personal;
 use chancery_signin::login::person::is_person;
 use chancery_supervisor::{logged_in, outside};
 
-use crate::directory::GITHUB;
+use crate::{connections::spare, directory::GITHUB};
 
 /// The key of an agent's daily budget for all models.
 pub(crate) fn budget_key(agent: String) -> Result<api::BudgetKey, Failure> {
@@ -36,6 +36,8 @@ pub(crate) struct ClusterState {
     /// `None` until the personal cluster is created.
     pub(crate) client: Option<Client>,
     pub(crate) registry: Registry,
+    /// The connections that `chancery run` has left without a key.
+    spare: BTreeMap<String, u64>,
     /// The person who is logged in. They cannot read the registry.
     pub(crate) person: Option<api::Person>,
 }
@@ -47,6 +49,7 @@ impl ClusterState {
             profile: PathBuf::new(),
             client: None,
             registry: Registry::default(),
+            spare: BTreeMap::new(),
             person: None,
         };
         let access = ClusterAccess::new(given, Vec::new(), None, None, None);
@@ -71,6 +74,7 @@ impl ClusterState {
             return Ok(state);
         }
         state.registry = Registry::read(&client, String::new()).await?;
+        state.spare = spare(&state.profile, &state.registry);
         let mut addresses = state.registry.gateways.iter().flat_map(|it| &it.addresses);
         let has_no_gateway = || !addresses.any(|it| TcpStream::connect(it).is_ok());
         if is_personal {
@@ -94,9 +98,20 @@ impl ClusterState {
         self.client.is_none() || personal::is_personal(&self.profile)
     }
 
+    /// The connection with this name, unless it is spare.
+    pub(crate) fn connection(&self, name: &str) -> Option<&api::ConnectionSpec> {
+        self.registry
+            .spec(name)
+            .ok()
+            .filter(|_| !self.spare.contains_key(name))
+    }
+
     /// The connection for a host, preferably the one called `name`.
     pub(crate) fn connection_for(&self, host: &str, name: &str) -> Option<&api::ConnectionSpec> {
-        let specs = self.registry.specs();
+        let specs = self
+            .registry
+            .specs()
+            .filter(|it| !self.spare.contains_key(&it.name));
         let specs = specs.filter(|it| hosts_of(it).iter().any(|it| it == host));
         specs.min_by_key(|it| it.name != name)
     }

@@ -65,7 +65,7 @@ pub struct UpdateArgs {
 pub struct RemoveArgs {
     /// Agent name, such as `billing`, or its full SPIFFE ID
     id: String,
-    /// Also remove the plan, budget and home directory that `chancery run` keeps for the agent [default: ask
+    /// Also remove the plan, budget, stored keys and home directory that `chancery run` keeps for the agent [default: ask
     /// on a terminal]
     #[arg(long)]
     purge: bool,

@@ -223,6 +223,14 @@ impl Access {
         saved.check_paths().map(|()| saved)
     }
 
+    /// Removes the shared paths that do not exist, and returns them.
+    pub(crate) fn take_missing(&mut self) -> Vec<PathBuf> {
+        let lists = [&mut self.allow_read, &mut self.allow_write].into_iter();
+        lists
+            .flat_map(|list| list.extract_if(.., |it| !expanded(it).exists()))
+            .collect()
+    }
+
     /// An earlier run may have replaced a path with a link to something that it cannot see.
     pub(crate) fn check_paths(&self) -> Result<(), Failure> {
         for path in self.allow_read.iter().chain(&self.allow_write) {

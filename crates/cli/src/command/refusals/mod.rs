@@ -71,7 +71,10 @@ pub async fn run(args: &RefusalsArgs, output: Output) -> Result<(), Failure> {
             return Ok(());
         }
         let answer = ask("\nAllow which? Give numbers, or press Enter for none:")?;
-        for word in answer.split([' ', ',']).filter(|it| !it.is_empty()) {
+        for word in answer
+            .split([' ', ','])
+            .filter(|it| !matches!(*it, "" | "n" | "no"))
+        {
             let invalid = |_| Failure::usage(format_args!("`{word}` is not a number"));
             chosen.push(word.parse().map_err(invalid)?);
         }

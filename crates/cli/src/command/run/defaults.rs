@@ -2,7 +2,7 @@
 
 use std::{mem, path::PathBuf};
 
-use chancery_admin::{Failure, budget::syntax::dollars, directories};
+use chancery_admin::{Failure, Notes, budget::syntax::dollars, directories};
 use chancery_project::check_own_file;
 use chancery_supervisor::IsolationOptions;
 use toml::{Table, Value};
@@ -19,13 +19,13 @@ pub(super) struct Defaults {
 }
 
 impl Defaults {
-    pub(super) fn load() -> Result<Self, Failure> {
+    pub(super) fn load(notes: Notes) -> Result<Self, Failure> {
         let file = directories::config().map(|it| it.join("defaults.toml"));
         let Some(file) = file.filter(|it| it.symlink_metadata().is_ok()) else {
             return Ok(Self::default());
         };
         check_own_file(&file)?;
-        let defaults = Self::from_text(&chancery_files::managed::read(&file)?).map_err(|why| {
+        let defaults = Self::from_text(&chancery_files::managed::read(&file)?, notes).map_err(|why| {
             Failure::usage(format_args!("`{}`: {why}", file.display())).next(
                 "correct the file. Besides the isolation options that can be saved, it takes `branches` and `total-budget`",
             )
@@ -36,7 +36,7 @@ impl Defaults {
         })
     }
 
-    fn from_text(text: &str) -> Result<Self, String> {
+    fn from_text(text: &str, notes: Notes) -> Result<Self, String> {
         let problem = |error: toml::de::Error| error.message().to_owned();
         let mut table: Table = toml::from_str(text).map_err(problem)?;
         let branches = table.remove("branches").map(Value::try_into::<Vec<String>>);
@@ -60,7 +60,13 @@ impl Defaults {
         let total_budget = total_budget
             .transpose()
             .map_err(|why| format!("`total-budget`: {why}"))?;
-        let access: Access = table.try_into().map_err(problem)?;
+        let mut access: Access = table.try_into().map_err(problem)?;
+        for path in access.take_missing() {
+            notes.note_always(&format!(
+                "warning: `{}` in your defaults does not exist",
+                path.display()
+            ));
+        }
         let checked = access
             .check_paths()
             .and_then(|()| access.add_to(&mut IsolationOptions::default()));

@@ -26,8 +26,8 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 pub struct RunArgs {
     /// Accept a first plan without a question
     ///
-    /// This never widens a plan that you have confirmed: if your key or your set-up has changed, the run
-    /// warns and keeps the plan. It also refuses a changed git remote, and a new
+    /// This never adds a key, a grant, a script or a host to a plan that you have confirmed: if your set-up
+    /// has changed, the run only warns. It also refuses a changed git remote, and a new
     /// repository inside a project that an agent has worked in.
     #[arg(long, short)]
     yes: bool,
@@ -79,7 +79,7 @@ pub struct RunArgs {
 }
 
 pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
-    let defaults = Defaults::load()?;
+    let defaults = Defaults::load(output.notes())?;
     let (given, access) = (args.isolation.clone(), defaults.clone());
     let options = PlanOptions {
         own_agent: args.own_agent,
