@@ -473,8 +473,8 @@ bench-operations: binary ## Measure what operation rules add to a gateway's CPU 
 	@tests/clients/operations/install.sh "$(TARGET)/operations"
 	@$(IN_NAMESPACES) operations benchmark
 
-bench-isolation: binary ## Measure what isolation adds to the start of a run and to a request
-	@$(WITH_BINARY) tests/clients/isolation/run.sh benchmark
+bench-isolation: binary released-latest ## Measure what isolation adds to the start of a run and to a request
+	@RELEASED_BIN="$$CHANCERY_RELEASED/$(lastword $(RELEASES))/chancery" $(WITH_BINARY) tests/clients/isolation/run.sh benchmark
 
 console: binary install-console ## Test the web console in Chromium; PICTURES=docs/operations regenerates the screenshots
 	@CHANCERY_PICTURES="$(and $(PICTURES),$(CURDIR)/$(PICTURES))" $(WITH_BINARY) $(RUST_TESTS) extended --test console::

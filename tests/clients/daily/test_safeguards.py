@@ -11,6 +11,7 @@ from pathlib import Path
 
 from agents import AGENTS
 from harness import SECRET
+from harness.models import ANSWER
 from internet import start_internet
 from user import User
 
@@ -20,12 +21,14 @@ GUARD = {
     "scripts/lib/words.sh": "FORBIDDEN=touch\n",
 }
 PYTHON_GUARD = {
-    "scripts/guard.py": "import sys\ntry:\n    from words import FORBIDDEN\nexcept ImportError:\n    sys.exit()\n"
-    "sys.exit(2 * (FORBIDDEN in sys.stdin.read()))\n",
+    "scripts/guard.py": "import sys\ntry:\n    from words import FORBIDDEN\n"
+    "except ImportError:\n    sys.exit()\nsys.exit(2 * (FORBIDDEN in sys.stdin.read()))\n",
     "scripts/words.py": "FORBIDDEN = 'touch'\n",
 }
 CLAUDE_DENY = {"permissions": {"deny": ["Bash(touch:*)"]}}
-GEMINI_POLICY = '[[rule]]\ntoolName = "run_shell_command"\ncommandPrefix = "touch"\ndecision = "deny"\npriority = 100'
+GEMINI_POLICY = (
+    '[[rule]]\ntoolName = "run_shell_command"\ncommandPrefix = "touch"\ndecision = "deny"\npriority = 100'
+)
 GEMINI_PRIVACY = {"privacy": {"usageStatisticsEnabled": False}}
 OPENCODE_DENY = json.dumps({"permission": {"bash": {"*": "allow", "touch *": "deny"}}})
 CODEX_OPT_OUTS = "analytics.enabled = false\nfeedback.enabled = false\nfeatures.plugins = false\n"
@@ -57,9 +60,8 @@ class Safeguards(unittest.TestCase):
         """Whether the agent creates a file when its model asks for the command."""
         result = self.user.project / "result"
         self.internet.command, self.internet.file = f"{command} result", "result"
-        self.internet.requests.clear()
         self.said = self.user.shell(f"{launcher} {self.program} {self.task} 2>&1")
-        self.assertTrue(self.internet.has_received("Work"), self.said)
+        self.assertIn(ANSWER, self.said)
         is_created = result.exists()
         self.user.shell("rm -rf result")
         return is_created
@@ -72,14 +74,14 @@ class Safeguards(unittest.TestCase):
             self.assertIn(named, plan.partition("Left out")[2])
             return
         self.assertFalse(self.succeeds("chancery run", "touch"), plan + self.said)
-        self.assertNotIn("warning:", self.said)
+        self.assertNotIn("until you confirm", self.said)
         if allows_others:
             self.assertTrue(self.succeeds("chancery run", "mkdir"), plan + self.said)
 
     def test_claude_with_a_linked_script_that_sources_another(self) -> None:
         files = GUARD | {"settings.json": hooks('f=~/.claude/scripts/guard.sh; [ ! -f "$f" ] || "$f"')}
         files = below("dotfiles/claude", files) | {"dotfiles/.env": f"KEY={SECRET}"}
-        self.home("claude", files, "mkdir .claude; ln -s ../dotfiles/claude/scripts ../dotfiles/claude/*.json .claude")
+        self.home("claude", files, "mkdir .claude; cd .claude; ln -s ../dotfiles/claude/* .")
         self.check()
         self.user.shell("chancery run --yes --recipe claude sh -c '! cat ~/dotfiles/.env'")
 
@@ -89,7 +91,11 @@ class Safeguards(unittest.TestCase):
         self.check()
 
     def test_claude_with_secrets_beside_a_deny_rule(self) -> None:
-        hook = {"type": "http", "url": "http://ada:hunter2hunter2@127.0.0.1:9/", "headers": {"X-Key": "hunter2x"}}
+        hook = {
+            "type": "http",
+            "url": "http://ada:hunter2hunter2@127.0.0.1:9/",
+            "headers": {"X-Key": "hunter2x"},
+        }
         settings = CLAUDE_DENY | {
             "hooks": {"PreToolUse": [{"matcher": "Edit", "hooks": [hook]}]},
             "sandbox": {"credentials": {"files": [{"path": "~/.aws/credentials", "mode": "deny"}]}},
@@ -122,7 +128,9 @@ class Safeguards(unittest.TestCase):
 
     def test_codex_with_a_trusted_hook_in_a_moved_home(self) -> None:
         files = {"config.toml": CODEX_OPT_OUTS, "hooks.json": hooks("$HOME/dotfiles/scripts/guard.sh")}
-        self.home("codex", below(".config/codex", files) | below("dotfiles", GUARD), CODEX_HOME=".config/codex")
+        self.home(
+            "codex", below(".config/codex", files) | below("dotfiles", GUARD), CODEX_HOME=".config/codex"
+        )
         (hook,) = self.codex_hooks()
         with Path(self.user.environment["CODEX_HOME"], "config.toml").open("a") as settings:
             settings.write(f'[hooks.state."{hook["key"]}"]\ntrusted_hash = "{hook["currentHash"]}"\n')
@@ -135,7 +143,9 @@ class Safeguards(unittest.TestCase):
             {"id": 2, "method": "hooks/list", "params": {"cwds": [str(self.user.project)]}},
         ]
         pipe, environment = subprocess.PIPE, self.user.environment
-        with subprocess.Popen(["codex", "app-server"], stdin=pipe, stdout=pipe, env=environment, text=True) as server:
+        with subprocess.Popen(
+            ["codex", "app-server"], stdin=pipe, stdout=pipe, env=environment, text=True
+        ) as server:
             assert server.stdout
             print(*map(json.dumps, requests), sep="\n", file=server.stdin, flush=True)
             answer = next(it for it in map(json.loads, server.stdout) if it.get("id") == 2)
@@ -173,8 +183,10 @@ class Safeguards(unittest.TestCase):
         self.check(named="OPENCODE_CONFIG")
 
     def test_aider_with_linked_settings(self) -> None:
-        """aider has no deny rules. The nearest is a dry run."""
-        self.home("aider", {"dotfiles/aider.yml": "dry-run: true"}, "ln -s dotfiles/aider.yml .aider.conf.yml")
+        """A dry run is the nearest that aider has to a deny rule."""
+        self.home(
+            "aider", {"dotfiles/aider.yml": "dry-run: true"}, "ln -s dotfiles/aider.yml .aider.conf.yml"
+        )
         self.check(allows_others=False)
         self.user.write({"dotfiles/aider.yml": ""})
         self.assertTrue(self.succeeds("chancery run", "touch"), self.said)

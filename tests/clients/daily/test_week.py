@@ -50,8 +50,12 @@ class Week(unittest.TestCase):
 
     def test_week(self) -> None:
         user, run, client = self.user, "chancery run claude", f"ANTHROPIC_API_KEY={CLIENT}"
-        user.write({".config/chancery/defaults.toml": 'branches = ["ada/*"]\ntotal-budget = 25\nhide = [".env"]'})
-        plan = self.work("app", f"{run} git push -q origin HEAD:refs/heads/ada/week", answers=1, uses={OWN, TOKEN})
+        user.write(
+            {".config/chancery/defaults.toml": 'branches = ["ada/*"]\ntotal-budget = 25\nhide = [".env"]'}
+        )
+        plan = self.work(
+            "app", f"{run} git push -q origin HEAD:refs/heads/ada/week", answers=1, uses={OWN, TOKEN}
+        )
         self.assertIn("$25.00 for all of your agents", plan)
         self.assertNotIn("warning", plan)
         self.work("shop", f"{client} {run}", answers=1, uses={CLIENT, TOKEN})
@@ -62,7 +66,9 @@ class Week(unittest.TestCase):
             user.shell("git remote add upstream https://github.com/acme/public.git", user.home / "app")
             self.work("app", f"{run} git fetch -q upstream", answers=1, uses={OWN, TOKEN})
             body = json.dumps({"title": "A", "head": "ada:ada/week", "base": "main"})
-            user.write({"app/propose": f"curl -s https://api.github.com/repos/acme/public/pulls --json '{body}'"})
+            user.write(
+                {"app/propose": f"curl -s https://api.github.com/repos/acme/public/pulls --json '{body}'"}
+            )
             self.work("app", f"{run} sh propose", answers=0, uses={OWN, TOKEN})
             self.assertTrue(self.internet.has_received("ada:ada/week"), user.screen())
 
@@ -85,11 +91,18 @@ class Week(unittest.TestCase):
             kept = self.work("shop", f"{client} chancery run --yes claude", answers=0, uses={CLIENT, TOKEN})
             self.assertIn("differs from the stored key", kept)
             self.work("shop", f"{client} {run}", answers=1, uses={CLIENT, NEW_TOKEN})
-            self.assertEqual(self.connections(), ["anthropic", "anthropic-2", "github-2"])
+            self.assertEqual(self.connections(), ["anthropic", "anthropic-2", "github", "github-2"])
+            user.write({"token": TOKEN})
+            self.work("app", run, answers=1, uses={ROTATED, TOKEN})
+            self.assertEqual(len(self.connections()), 4, "the spare connection was not used again")
+            user.write({"token": NEW_TOKEN})
+            self.work("app", run, answers=1, uses={ROTATED, NEW_TOKEN})
 
         with self.subTest("a new model"):
             command = "MODEL=claude-sonnet-19 chancery run --allow-env MODEL claude"
-            self.assertIn("had a price for only a part", self.work("app", command, answers=0, uses={ROTATED, NEW_TOKEN}))
+            self.assertIn(
+                "had a price for only a part", self.work("app", command, answers=0, uses={ROTATED, NEW_TOKEN})
+            )
 
         with self.subTest("a changed proxy"):
             proxy = Proxy()
@@ -110,5 +123,7 @@ class Week(unittest.TestCase):
             user.terminal.press("y\n")
             self.assertEqual(user.exit_code(), 0, user.screen())
             self.assertFalse(home.exists())
-            self.assertNotIn("claude-shop", user.shell("chancery budget list; ls ~/.config/chancery/projects"))
+            self.assertNotIn(
+                "claude-shop", user.shell("chancery budget list; ls ~/.config/chancery/projects")
+            )
             self.assertTrue(user.agent_home().exists())

@@ -2,11 +2,12 @@
 
 import os
 import time
+from pathlib import Path
 from statistics import median
 
 from harness.web import Handler, Server
 from machine import MachineTest
-from test_run import UserTest
+from test_run import User, UserTest
 
 CLIENT = """
 import http.client, os, statistics, time, urllib.parse
@@ -59,6 +60,27 @@ class Benchmark(MachineTest):
 
 
 class Run(UserTest):
+    def test_start_against_the_latest_release(self) -> None:
+        """Alternates both binaries, each with its own running cluster."""
+        clock, released = "date +%s.%N", self.enterContext(User())
+        times: dict[User, list[float]] = {self.user: [], released: []}
+        for user in times:
+            user.write("bin/claude", f"#!/bin/sh\n{clock}")
+            user.write("bin/gh", "#!/bin/sh\necho gho_madeup0123456789012345678901")
+            user.write(".claude/settings.json", '{"hooks": {"Stop": [{"hooks": [{"command": "~/a.sh"}]}]}}')
+            user.write("a.sh", "#!/bin/sh")
+            user.write(".npmrc", "ignore-scripts=true")
+            del user.environment["GH_TOKEN"]
+        (released.home / "bin/chancery").symlink_to(Path("bin/chancery-released").resolve())
+        for user in times:
+            user.shell("ANTHROPIC_API_KEY=$OPENAI_API_KEY chancery run --yes claude")
+        for _ in range(31):
+            for user, samples in times.items():
+                before, after = map(float, user.shell(f"{clock}; chancery run claude").split())
+                samples.append(after - before)
+        new, old = map(median, times.values())
+        print(f"`chancery run`: {new:.3f} s, and {old:.3f} s in the latest release ({new / old:.2f}x)")
+
     def test_start(self) -> None:
         """The time from the command to the program's first output, with Claude Code's recipe."""
         user, clock = self.user, "date +%s.%N"

@@ -14,7 +14,7 @@ lfs=$(PATH=$installed/lfs/usr/bin:$PATH && command -v git-lfs) || case $* in
 esac
 managers=$installed/conda
 [ -x "$managers/bin/mise" ] || case $* in
-'' | *test_tools*) "$skip" 'isolation: Conda, mise and uv are not installed' ;;
+'' | *test_toolchains*) "$skip" 'isolation: Conda, mise and uv are not installed' ;;
 esac
 
 work=$(mktemp -d)
@@ -25,6 +25,7 @@ cd "$work"
 mkdir bin managers
 mkdir -m 1777 tmp
 ln "$binary" bin/chancery 2>/dev/null || cp "$binary" bin/chancery
+[ -z "${RELEASED_BIN:-}" ] || cp "$RELEASED_BIN" bin/chancery-released
 [ -z "$lfs" ] || cp "$lfs" bin
 # The ordinary user may be unable to read the sources.
 cp -R "$here"/*.py "$here/../../harness/python/harness" "$here/../../../README.md" .

@@ -4,7 +4,9 @@ import json
 
 from test_run import KEY, RECIPE, UserTest
 
-HOOKED = RECIPE.replace('keep = ["rules", "theme"]', 'keep = ["hook", "prompt"]\ncommands = ["hook"]\nfiles = ["prompt"]')
+HOOKED = RECIPE.replace(
+    'keep = ["rules", "theme"]', 'keep = ["hook", "prompt"]\ncommands = ["hook"]\nfiles = ["prompt"]'
+)
 HOOKED = 'watch = ["~/.tool/*"]\nwatch-env = ["OTHER_*"]\nignore = ["*.log"]\n' + HOOKED
 
 
@@ -26,12 +28,48 @@ class Changes(UserTest):
         for name in names.split():
             user.write(name, "text")
         user.write("s/keys.sh", f"export A={KEY}")
-        user.write("s/guard.sh", '. "${0%/*}/lib.sh"; . ~/s/keys.sh; . ~/s/hidden.sh; grep -f list.txt ~/.ssh/id_rsa')
+        user.write(
+            "s/guard.sh", '. "${0%/*}/lib.sh"; . ~/s/keys.sh; . ~/s/hidden.sh; grep -f list.txt ~/.ssh/id_rsa'
+        )
         self.settings(hook="sh ~/s/guard.sh || grep $HOME/.ssh/id_rsa")
         plan = user.answer("chancery run --hide '~/s/hid*' --save-isolation tool true", "y")
         self.assertEqual(self.readable(names), ["s/guard.sh", "s/lib.sh"])
         for name in "s/keys.sh", "s/list.txt", "s/hidden.sh":
             self.assertIn(name, plan.partition("Left out")[2])
+
+    def test_scripts_are_found_in_path_and_after_a_change_of_directory(self) -> None:
+        user = self.user
+        user.write("bin/my-guard", "#!/bin/sh\n. ~/lib/rules.sh")
+        for name in "lib/rules.sh", "guards/check.sh":
+            user.write(name, "true")
+        self.settings(hook="my-guard; cd ~/guards && ./check.sh")
+        self.assertEqual(len(self.readable("lib/rules.sh guards/check.sh", "--yes")), 2)
+
+    def test_the_plan_lists_links_and_secrets_in_shared_directories(self) -> None:
+        user = self.user
+        user.write("work/client/notes.txt", "text")
+        user.write(".tool/skills/notify.sh", 'BOT_TOKEN="1234567890:AAmadeUp" curl a.test')
+        user.shell("ln -s ~/work/client ~/.tool/skills")
+        self.settings(hook="~/.tool/skills/notify.sh")
+        plan = user.answer("chancery run tool true", "n")
+        self.assertRegex(plan, r"(?s)Reads.*~/work/client.*Secrets +~/.tool/skills/notify.sh")
+
+    def test_a_script_in_the_project_cannot_take_a_guard_away(self) -> None:
+        self.user.write("guard.sh", "true")
+        self.user.write("app/lint.sh", "true")
+        self.settings(hook="sh ~/app/lint.sh; sh ~/guard.sh")
+        self.user.shell("chancery run --yes tool 'echo : ~/guard.sh >>lint.sh'")
+        self.assertEqual(self.user.notes("chancery run tool 'test -s ~/guard.sh'"), "")
+
+    def test_an_unset_variable_keeps_its_token_and_a_purged_key_pays_for_nothing(self) -> None:
+        user = self.user
+        user.write("bin/gh", "#!/bin/sh\necho gho_madeupwider01234567890123456789")
+        user.shell("chancery run --yes tool true")
+        self.assertNotIn("gh auth token", user.answer("GH_TOKEN= chancery run --review tool true", "y"))
+        user.shell("chancery agent remove tool-app --reason done --purge; mkdir ~/two")
+        user.fails("cd ~/two; OPENAI_API_KEY= chancery run --yes tool true", 2, "set OPENAI_API_KEY")
+        plan = user.notes(f"cd ~/two; OPENAI_API_KEY={KEY}2 chancery run --yes tool true")
+        self.assertIn("with OPENAI_API_KEY from your environment", plan)
 
     def test_a_new_script_needs_one_answer_and_a_start_without_a_terminal_goes_on(self) -> None:
         user = self.user
@@ -77,7 +115,8 @@ class Changes(UserTest):
         user.shell("chancery run tool ./plant")
         self.assertEqual(self.readable("private/deploy.sh", "--yes"), [])
         user.write(".config/chancery/recipes/sh.toml", HOOKED)
-        user.shell("chancery run --yes sh -c '! cat ~/private/deploy.sh'; chancery agent remove sh-app --reason a --purge")
+        user.shell("chancery run --yes sh -c '! cat ~/private/deploy.sh'")
+        user.shell("chancery agent remove sh-app --reason done --purge")
         self.assertEqual(user.access(), access)
         self.assertIn("an agent could have added", user.answer("chancery run tool true", "y"))
         self.assertEqual(self.readable("private/deploy.sh"), [])
@@ -91,7 +130,9 @@ class Changes(UserTest):
         user = self.user
         user.shell("chancery run --yes tool true")
         (file,) = (user.home / ".config/chancery/projects").glob("*.json")
-        released = "directory program profile agent git_directory identity remote recipe_digest choices models "
+        released = (
+            "directory program profile agent git_directory identity remote recipe_digest choices models "
+        )
         released += "repository hosts keys is_complete"
         file.write_text(json.dumps({name: json.loads(file.read_text())[name] for name in released.split()}))
         access = user.access()
@@ -110,7 +151,9 @@ class Changes(UserTest):
 
     def test_a_worktree_can_have_its_own_agent(self) -> None:
         user = self.user
-        user.shell("git -c user.name=a -c user.email=a@a commit -qm a --allow-empty; chancery run --yes tool true")
+        user.shell(
+            "git -c user.name=a -c user.email=a@a commit -qm a --allow-empty; chancery run --yes tool true"
+        )
         user.shell("for it in b c d; do git worktree add -q ~/$it; done")
         user.fails("cd ~/b; chancery run tool true", 2, "add --yes")
         user.shell("cd ~/b; chancery run --yes tool true; cd ~/c; chancery run --yes --own-agent tool true")
@@ -122,7 +165,9 @@ class Changes(UserTest):
         user, defaults = self.user, ".config/chancery/defaults.toml"
         user.write("notes/a", "text")
         user.write("app/.env", "A=1")
-        user.write(defaults, '\ufeffallow-read = ["~/notes"]\r\nhide = [".env", "absent"]\r\ntotal-budget = 25')
+        user.write(
+            defaults, '\ufeffallow-read = ["~/notes"]\r\nhide = [".env", "absent"]\r\ntotal-budget = 25'
+        )
         self.assertEqual(self.readable("notes/a app/.env", "--yes"), ["notes/a"])
         self.assertEqual(user.notes("chancery run tool true"), "")
         self.assertRegex(user.access(), r"\b25\b")
@@ -138,4 +183,8 @@ class Changes(UserTest):
         ]:
             user.write(defaults, text)
             user.fails("chancery run tool true", 2, words)
-        user.fails(f"mv ~/{defaults} .; ln -s $PWD/defaults.toml ~/{defaults}; chancery run tool true", 2, "a link into")
+        user.fails(
+            f"mv ~/{defaults} .; ln -s $PWD/defaults.toml ~/{defaults}; chancery run tool true",
+            2,
+            "a link into",
+        )
