@@ -37,6 +37,7 @@ from shell import LIMIT_SECONDS, Answer, Shell
 REPEATABLE = re.compile(
     r"^(chancery (doctor|top|history|calls|records find|\S+ (list|status|renew))\b|curl|grep)"
 )
+INHERITED = re.compile(r"LANG|TMPDIR|PYTHON\w+|GO(ROOT|PATH|CACHE|MODCACHE)")
 SETUP = Path(__file__).resolve().with_name("setup.sh")
 RETRY_SECONDS = 20
 ERROR = "chancery: "
@@ -102,14 +103,24 @@ def check_pages(sequence: str, chancery: Path) -> bool:
     """Runs comma-separated pages in one new shell and directory, until one of them is wrong."""
     # Unwind on SIGTERM, so that the page's nodes are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
-    environment = {name: value for name, value in os.environ.items() if not name.startswith("CHANCERY_")}
-    environment["PATH"] = f"{chancery.parent}:{environment['PATH']}"
-    with scratch_directory() as directory, Shell(directory, environment) as shell:
+    with (
+        scratch_directory() as directory,
+        tempfile.TemporaryDirectory() as home,
+        Shell(directory, new_users_environment(chancery, home)) as shell,
+    ):
         shell.run(f"source {shlex.quote(str(SETUP))}")
         try:
             return all(check(Path(page), shell) for page in sequence.split(","))
         finally:
             stop_detached_clusters(directory, chancery)
+
+
+def new_users_environment(chancery: Path, home: str) -> dict[str, str]:
+    """An environment without the settings, keys and proxies of whoever runs the test."""
+    inherited = {name: value for name, value in os.environ.items() if INHERITED.fullmatch(name)}
+    # A version manager's `python3` may not work with another home directory.
+    path = f"{chancery.parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
+    return inherited | {"PATH": path, "HOME": home, "ORIGINAL_HOME": str(Path.home())}
 
 
 def stop_detached_clusters(directory: Path, chancery: Path) -> None:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 import tempfile
 import unittest
 from pathlib import Path
+from unittest import mock
 
 RUNNER = Path(__file__).parent
 
@@ -48,6 +50,11 @@ class Pages(unittest.TestCase):
             "$ chancery stop",
             "chancery: refused: stop",
         )
+        self.assertEqual(result, (0, ""))
+
+    def test_a_page_sees_neither_the_variables_nor_the_home_directory_of_the_developer(self) -> None:
+        with mock.patch.dict(os.environ, PIP_INDEX_URL="https://pypi.test", HOME=str(self.page.parent)):
+            result = self.run_page("$ ls -A ~; echo ${PIP_INDEX_URL-unset}", "unset")
         self.assertEqual(result, (0, ""))
 
     def test_a_mismatch_is_reported_with_its_line_number(self) -> None:
