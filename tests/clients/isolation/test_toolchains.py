@@ -187,11 +187,15 @@ class WithoutPlan(MachineTest):
         script = "cat ~/.tool-versions ~/.npmrc 2>&-; echo $PIP_INDEX_URL"
         done = self.machine.attempt(f"set +e; {script}")
         self.assertEqual(done.stdout, "node 22.1.0\n\n")
-        self.assertIn("PIP_INDEX_URL, ~/.npmrc do not apply", done.stderr)
+        self.assertIn("PIP_INDEX_URL, ~/.npmrc do not apply inside, so private", done.stderr)
         options = "--allow-read ../.npmrc --allow-env PIP_INDEX_URL --hide ../.tool-versions"
         done = self.machine.attempt(f"set +e; {script}", options)
         self.assertEqual(done.stdout, "registry=https://npm.acme.test/\nhttps://pypi.acme.test/simple\n")
         self.assertNotIn("do not apply", done.stderr)
+
+    def test_the_warning_mentions_registries_only_if_the_user_has_a_private_one(self) -> None:
+        self.machine.write(".npmrc", "ignore-scripts=true")
+        self.assertIn("~/.npmrc do not apply inside. ", self.machine.attempt("true").stderr)
 
     def test_version_files_above_the_project_apply_unless_they_are_links(self) -> None:
         self.machine.write("work/.nvmrc", "lts/*")

@@ -73,8 +73,12 @@ impl IsolationOptions {
             notes.note_always(&format!("warning: {difference}"));
         }
         if !setup.unapplied.is_empty() {
+            let risk = match setup.tools.hosts.is_empty() && setup.tools.replaced.is_empty() {
+                true => "",
+                false => ", so private package names may go to public registries",
+            };
             notes.note_always(&format!(
-                "warning: your package settings in {} do not apply inside, so private names may go to public registries. Pass them to --allow-read or --allow-env with any credentials in them, or make a plan with `chancery run --review`, which removes those",
+                "warning: your package settings in {} do not apply inside{risk}. To share them with any credentials in them, use --allow-read or --allow-env. To share them without credentials, make a plan with `chancery run --review`",
                 plain(&listed(&setup.unapplied))
             ));
         }
