@@ -27,8 +27,8 @@ pub enum StartError {
     /// Another process of this node answers at its address.
     #[error(
         "node {0} is running already, at `{1}`, so this data directory is a copy: do not start it. \
-         To add another node, run `chancery node request`, `chancery node add` and `chancery \
-         join`. To move this node, first stop it at that address"
+         To add another node, run `chancery node invite` and `chancery join`. To move this node, \
+         first stop it at that address"
     )]
     RunsElsewhere(chancery_credential::NodeNumber, String),
     /// Raft rejected what is stored in the data directory.
@@ -50,7 +50,7 @@ pub struct Ended(pub(crate) String);
 #[error(
     "node {node} was permanently removed from the cluster, as its peers report ({}), and cannot \
      start again: to reuse this machine, create a new node in another directory and with new keys, \
-     using `chancery node request`, `chancery node add` and `chancery join`",
+     using `chancery node invite` and `chancery join`",
     numbers(.by)
 )]
 pub struct Removed {
