@@ -11,9 +11,15 @@ use crate::{
 
 fn describe(argument: &Arg) -> String {
     let help = argument.get_long_help().or(argument.get_help()).unwrap();
+    // The first paragraph of an option's help has no full stop.
+    let help = help.to_string();
+    let help = match help.split_once("\n\n") {
+        Some((summary, rest)) => format!("{}. {rest}", summary.trim_end_matches('.')),
+        None => help,
+    };
     let mut text = format!(
         "- `{argument}`: {}",
-        markdown_line(&help.to_string()).trim_end_matches('.')
+        markdown_line(&help).trim_end_matches('.')
     );
     if argument.get_action().takes_values() {
         let values = argument.get_possible_values();
