@@ -140,6 +140,30 @@ async fn simultaneous_calls_with_different_idempotency_keys_need_an_approval_eac
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_retry_with_the_same_idempotency_key_leaves_the_other_calls_approval_alone() {
+    let d = Deployment::start(LONG_WAIT).await;
+    let (clerk, approver) = (d.agent("clerk", &[REFUNDS]).await, Approver::of(&d));
+    let caller = d.caller(0, &clerk, "api").await;
+    let send = async |key| post_with(&caller, "/refunds/1", ("idempotency-key", key), "5").await;
+    let second_gives_up = async {
+        let first = approver.next().await.number;
+        let both_pending = until("two calls were pending", async || {
+            (approver.pending().await.into_iter()).find(|it| it.number != first)
+        });
+        let second = tokio::select! {
+            answer = send("b") => panic!("{answer:?}"),
+            second = both_pending => second.number,
+        };
+        approver.approve(first).await;
+        second
+    };
+    let (answer, second) = tokio::join!(send("a"), second_gives_up);
+    answer.assert_ok();
+    approver.approve(second).await;
+    send("a").await.assert_refused(403, "CALL_ALREADY_SENT");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_approver_reads_a_long_call_to_its_end_or_is_warned() {
     let d = Deployment::on(Cluster::of(3).await, 1, NO_WAIT).await;
     let (clerk, _) = (d.agent("clerk", &[REFUNDS]).await, Approver::of(&d));

@@ -82,18 +82,28 @@ impl HeldCalls {
         }
     }
 
-    /// Why a claim was refused.
-    async fn lost(&self, number: u64) -> Refusal {
+    async fn find(&self, number: u64) -> Result<Option<api::HeldCall>, Error> {
         let poll = api::PollHeldCallsRequest {
             numbers: vec![number],
             min_revision: String::new(),
         };
-        let found = self
-            .client
-            .send(poll)
-            .await
-            .ok()
-            .and_then(|mut it| it.calls.pop());
+        Ok(self.client.send(poll).await?.calls.pop())
+    }
+
+    /// Refuses to repeat a call that was sent on this request's approval, until the cluster forgets
+    /// the request or knows that the API has definitely refused the call.
+    pub(crate) async fn check_repeatable(&self, number: u64) -> Result<(), Refusal> {
+        let found = self.find(number).await.map_err(|it| unavailable(&it))?;
+        let may_have_run = |it: &api::HeldCall| {
+            it.state() == api::HeldCallState::Claimed
+                && !matches!(it.api_status, Some(400..=407 | 409..=499))
+        };
+        (found.filter(may_have_run)).map_or(Ok(()), |it| Err(refusal(&it)))
+    }
+
+    /// Why a claim was refused.
+    async fn lost(&self, number: u64) -> Refusal {
+        let found = self.find(number).await.ok().flatten();
         // If the node is behind, assume that the call was sent.
         let is_final = |it: &api::HeldCall| {
             !matches!(

@@ -2,23 +2,37 @@
 //!
 //! An approval is not bound to an idempotency key, because a late retry has a new one. But two calls
 //! with different keys that both wait are two calls. Each takes a numbered slot, which is part of its
-//! digest, and a retry may use the approval of any free slot.
+//! digest, and a retry may use the approval of any free slot. The gateway remembers the keys that it
+//! has sent, so that a retry with the same key does not use the other call's approval.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 
 use chancery_client::api;
 use chancery_credential::Claims;
 use http::HeaderMap;
 use parking_lot::Mutex;
 
-use super::{description::hash, headers::IDEMPOTENCY_KEYS};
+use super::{Dispatched, description::hash, headers::IDEMPOTENCY_KEYS};
 
 /// Further identical calls share the last slot.
 const MAX_SLOTS: u8 = 16;
+/// How many approved attempts a gateway remembers.
+const MAX_ATTEMPTS: usize = 4_096;
 
-/// The idempotency key in each slot that is in use, and how many attempts wait with it.
 #[derive(Default)]
-pub(crate) struct Twins(Mutex<HashMap<SlotId, (Vec<u8>, usize)>>);
+pub(crate) struct Twins {
+    /// The idempotency key in each slot that is in use, and how many attempts wait with it.
+    slots: Mutex<HashMap<SlotId, (Vec<u8>, usize)>>,
+    /// The newest is first.
+    attempts: Mutex<VecDeque<Attempt>>,
+}
+
+/// An attempt that has found an approval.
+struct Attempt {
+    keyed_call: Vec<u8>,
+    request: u64,
+    dispatched: Dispatched,
+}
 
 /// The hash of a call and its caller, and a slot's number.
 type SlotId = (Vec<u8>, u8);
@@ -27,6 +41,8 @@ type SlotId = (Vec<u8>, u8);
 pub(crate) struct Slot<'a> {
     twins: &'a Twins,
     id: SlotId,
+    /// The hash of the call, its caller and its idempotency key.
+    keyed_call: Vec<u8>,
 }
 
 impl Twins {
@@ -47,24 +63,46 @@ impl Twins {
             .map(|it| it.as_str());
         let names = parties.chain(caller.set.iter().map(|it| it.as_str()));
         let call = hash(names.map(str::as_bytes).chain([digest]));
-        let mut all = self.0.lock();
+        let mut all = self.slots.lock();
         let slots = || (0..MAX_SLOTS).map(|number| (call.clone(), number));
         let own = slots().find(|it| all.get(it).is_some_and(|(other, _)| other == key));
         let free = || slots().find(|it| !all.contains_key(it));
         let id = own.or_else(free).or_else(|| slots().next_back())?;
         all.entry(id.clone()).or_insert((key.to_vec(), 0)).1 += 1;
-        Some(Slot { twins: self, id })
+        Some(Slot {
+            twins: self,
+            id,
+            keyed_call: hash([&*call, key]),
+        })
     }
 }
 
 impl Slot<'_> {
+    /// Notes that this attempt will use the approval of `request`.
+    pub(crate) fn remember(self, request: u64, dispatched: &Dispatched) {
+        let mut attempts = self.twins.attempts.lock();
+        attempts.truncate(MAX_ATTEMPTS - 1);
+        attempts.push_front(Attempt {
+            keyed_call: self.keyed_call.clone(),
+            request,
+            dispatched: dispatched.clone(),
+        });
+    }
+
+    /// The request on whose approval this gateway last sent the call with the same key.
+    pub(crate) fn sent_on(&self) -> Option<u64> {
+        let attempts = self.twins.attempts.lock();
+        let is_own = |it: &&Attempt| it.keyed_call == self.keyed_call && it.dispatched.is_set();
+        attempts.iter().find(is_own).map(|it| it.request)
+    }
+
     /// Gives a request the digest of this slot, and lists those of the slots in which no call waits.
     pub(crate) fn apply(&self, request: &mut api::HoldCallRequest) {
         let digest = |number| match number {
             0 => request.digest.clone(),
             _ => hash([&*request.digest, &[number]]),
         };
-        let all = self.twins.0.lock();
+        let all = self.twins.slots.lock();
         let others = (0..MAX_SLOTS).filter(|it| !all.contains_key(&(self.id.0.clone(), *it)));
         (request.digest, request.twin_digests) = (digest(self.id.1), others.map(digest).collect());
     }
@@ -72,7 +110,7 @@ impl Slot<'_> {
 
 impl Drop for Slot<'_> {
     fn drop(&mut self) {
-        let mut all = self.twins.0.lock();
+        let mut all = self.twins.slots.lock();
         match all.get_mut(&self.id) {
             Some((_, count @ 2..)) => *count -= 1,
             _ => drop(all.remove(&self.id)),

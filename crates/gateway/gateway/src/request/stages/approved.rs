@@ -106,7 +106,7 @@ async fn send<'a>(
         }
     };
     let sending = async {
-        let once = await_approval(permitted.state(), via, &mut record.summary).await?;
+        let once = await_approval(permitted.state(), via, &mut record.summary, &dispatched).await?;
         permitted.state().needs_approval = false;
         permitted.state().approved = Some((dispatched.clone(), once.is_some()));
         let reserved = permitted.reserve(&record.summary).await?;
@@ -137,6 +137,7 @@ async fn await_approval(
     state: &mut State<'_>,
     via: &UpstreamResolver<'_>,
     summary: &mut Summary,
+    dispatched: &Dispatched,
 ) -> Result<Option<u64>, Refusal> {
     let (operations, effect) = examine(state, via).await?;
     if effect == Some(Effect::PushHandshake) {
@@ -153,6 +154,11 @@ async fn await_approval(
     in_slot(&mut bound);
     for _ in 0..MAX_ROUNDS {
         let held = held_calls.hold(&bound.request).await?;
+        if let Some(slot) = &slot
+            && let Some(sent) = slot.sent_on().filter(|it| *it != held.0.number)
+        {
+            held_calls.check_repeatable(sent).await?;
+        }
         let was_pending = held.0.state() == HeldCallState::Pending;
         summary.approval = recorded(&held.0);
         let call = held_calls.wait(held, deadline).await;
@@ -176,6 +182,9 @@ async fn await_approval(
             let json = HeaderValue::from_static("application/json");
             state.head.headers.insert(header::CONTENT_TYPE, json);
             state.body = RequestBody::Buffered(body.into());
+        }
+        if let Some((slot, number)) = slot.zip(once) {
+            slot.remember(number, dispatched);
         }
         return Ok(once);
     }
