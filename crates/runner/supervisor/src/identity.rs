@@ -269,7 +269,8 @@ async fn enrol_by_secret(
                         "this command cannot wait for two-person approval, so ask another \
                          operator to decline the pending change. Then run `chancery agent secret \
                          {agent} --out FILE`, and ask another operator to approve it. After the \
-                         approval, run `chancery agent run {agent}` with --secret FILE"
+                         approval, run `chancery agent run {agent}` with --secret FILE and the same \
+                         profile as now"
                     )));
                 }
                 (enrolment, None) => enrolment,
