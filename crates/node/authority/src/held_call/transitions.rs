@@ -203,11 +203,20 @@ impl Transition<'_> {
 
     /// Drops the unused approvals of an operator who has been removed or restricted.
     pub(crate) fn void_approvals_by(&mut self, operator: &PrincipalName) {
-        let is_own = |it: &&Arc<HeldCallRecord>| {
-            (it.answered_by.as_ref()).is_some_and(|by| by.is_operator(operator))
-        };
-        if self.state.has_person_accounts() {
-            let calls = self.state.tables.held_calls.values().filter(is_own);
+        self.void_approvals(|_, name| name == operator);
+    }
+
+    /// The same for every operator who is neither registered nor signed in.
+    pub(crate) fn void_approvals_of_absent_operators(&mut self) {
+        self.void_approvals(|state, name| state.operator(name).is_none());
+    }
+
+    fn void_approvals(&mut self, is_affected: impl Fn(&State, &PrincipalName) -> bool) {
+        let state = &*self.state;
+        if state.has_person_accounts() {
+            let calls = state.tables.held_calls.values().filter(
+                |it| matches!(&it.answered_by, Some(Actor::Operator(by)) if is_affected(state, by)),
+            );
             self.void(calls.cloned().collect());
         }
     }

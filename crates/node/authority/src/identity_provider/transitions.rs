@@ -59,7 +59,7 @@ impl Transition<'_> {
                      first)";
                 return Err(Rejection::new(Reason::PlatformInvalid, why));
             }
-            self.end_sign_ins(name, Some(spec));
+            self.end_sign_ins(&former.spec, Some(spec));
             self.keep_rules(&former.spec, Some(spec));
             self.revoke_renamed_people(&former.spec, Some(spec));
             self.revoke_disallowed_runs(&former.spec, spec);
@@ -133,7 +133,7 @@ impl Transition<'_> {
         self.keep_rules(&former.spec, None);
         self.revoke_renamed_people(&former.spec, None);
         self.erase(RowKey::Platform(name.clone()));
-        self.end_sign_ins(name, None);
+        self.end_sign_ins(&former.spec, None);
         self.emit(Event::PlatformsChanged);
         Ok(Answer::Nothing)
     }

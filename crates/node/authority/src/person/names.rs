@@ -246,8 +246,11 @@ impl State {
         }
         let mut record = self.with_name(naming, MAX_ACCOUNTS / 2)?;
         let name = (record.names.iter_mut()).find(|it| it.pattern == naming.pattern)?;
-        // A suspension may rest on the previous new name.
-        if self.suspension_of(&naming.account, &name.id).is_none() {
+        // Names that were suspended together stay linked, so that they are resumed together. An older
+        // suspension of the previous new name may be someone else's.
+        let since = |id: &SpiffeId| self.suspended_since(&Subject::Agent(id.clone()));
+        let is_older = since(&name.latest).is_some_and(|it| Some(it) < since(&name.id));
+        if is_older || self.suspension_of(&naming.account, &name.id).is_none() {
             name.latest = naming.name.clone();
         }
         let known = self.person_record(&naming.account);
@@ -283,7 +286,16 @@ impl Transition<'_> {
         }
         for naming in namings {
             if let Some(record) = self.state.noted(naming) {
+                let names = record.names.clone();
                 self.put_person(record);
+                // A responder may have suspended a new name before any token showed whose it is.
+                for PersonName { id, .. } in names {
+                    if let Some(suspended) = self.state.suspension_of(&naming.account, &id)
+                        && self.state.agent(&id).is_none()
+                    {
+                        self.extend_suspension(&suspended, &Subject::Agent(id));
+                    }
+                }
             }
         }
         Ok(Answer::Nothing)

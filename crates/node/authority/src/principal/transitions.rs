@@ -151,7 +151,12 @@ impl Transition<'_> {
             self.must_leave_an_admin(name)?;
         }
         let asked_ms = self.asked_ms_to_record().max(former.asked_ms);
-        if former.exceeds(spec.roles, &spec.owners) || !change.keys.removed.is_empty() {
+        let expires_sooner =
+            spec.expires_at != 0 && (former.expires_at == 0 || spec.expires_at < former.expires_at);
+        if former.exceeds(spec.roles, &spec.owners)
+            || expires_sooner
+            || !change.keys.removed.is_empty()
+        {
             self.void_approvals_by(name);
         }
         self.keys_changed(&change.keys.removed);

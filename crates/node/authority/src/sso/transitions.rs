@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chancery_credential::{GrantSetName, InstanceNumber, OwnerName, PrincipalName};
+use chancery_credential::{GrantSetName, InstanceNumber, OwnerName};
 
 use crate::access::evidence::Evidence;
 use crate::bounds::MAX_OPERATORS;
@@ -68,10 +68,11 @@ impl Transition<'_> {
             ends_ms: self.now.log_ms.saturating_add(sign_in.valid_ms),
             barred: true,
         })));
+        // The roles of a session that has ended are no longer known.
+        if (former.as_ref()).is_none_or(|it| it.exceeds(terms.roles, &terms.owners)) {
+            self.void_approvals_by(name);
+        }
         if let Some(former) = former {
-            if former.exceeds(terms.roles, &terms.owners) {
-                self.void_approvals_by(name);
-            }
             self.drop_operator(&former);
         }
         let lasts_s = terms.lifetime_ms.min(sign_in.lasts_ms) / 1_000;
@@ -113,11 +114,14 @@ impl Transition<'_> {
 
     /// Signs out the provider's operators whom the new `rules` no longer give the same access, or
     /// all of them if `rules` is `None`.
-    pub(crate) fn end_sign_ins(&mut self, platform: &PrincipalName, rules: Option<&PlatformSpec>) {
-        let over = self.state.signed_out_by(platform, rules);
+    pub(crate) fn end_sign_ins(&mut self, former: &PlatformSpec, rules: Option<&PlatformSpec>) {
+        let over = self.state.signed_out_by(&former.name, rules);
         for operator in over.into_iter().cloned().collect::<Vec<_>>() {
-            self.void_approvals_by(&operator.name);
             self.drop_operator(&operator);
+        }
+        // That includes operators who signed out earlier, whose claims are no longer known.
+        if former.has_operators() && rules != Some(former) {
+            self.void_approvals_of_absent_operators();
         }
     }
 

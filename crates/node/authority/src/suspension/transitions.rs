@@ -73,6 +73,18 @@ impl Transition<'_> {
         }
     }
 
+    /// Suspends `to` in the name of those who suspended `from`, unless it is suspended already.
+    pub(crate) fn extend_suspension(&mut self, from: &Subject, to: &Subject) {
+        let record = self.state.suspension(from).cloned();
+        if let Some(mut record) = record.filter(|_| !self.state.is_suspended(to)) {
+            record.since = self.revision;
+            self.put(Row::Suspension(to.clone(), record));
+            self.subject_changed(to);
+            self.revoke_all_under(to);
+            self.emit(Event::AuthorizationLost);
+        }
+    }
+
     /// The subject and, for an instance, its agent's other instances in the same pod or job. For a
     /// person, their other names.
     fn with_siblings(&self, subject: &Subject) -> Vec<Subject> {

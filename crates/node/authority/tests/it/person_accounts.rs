@@ -12,6 +12,7 @@ use crate::support::{
     World, agent_id, budget, key,
     people::{call, claim, naming, person_id, reply, shown, start},
     principal,
+    sign_in::{company, rule},
 };
 
 const GATEWAY: &str = "service:g";
@@ -91,6 +92,34 @@ fn another_account_cannot_take_a_new_name_on_which_a_suspension_rests() {
 }
 
 #[test]
+fn suspending_a_new_name_revokes_the_accounts_access_once_a_token_shows_that_name() {
+    let mut world = World::with_people();
+    let run = world.run("person:ann", "run", true);
+    let number = hold(&mut world, run, 1);
+    world.must("rob", Command::Suspend(person("smith")));
+    note(&mut world, "smith", "ann");
+    assert_eq!(
+        world.state.watermark(&person("ann")),
+        Some(world.state.revision())
+    );
+    assert!(world.state.held_call(number).is_none());
+    world.must("rob", Command::Resume(person("ann")));
+    token(&world, "smith", "ann").unwrap();
+}
+
+#[test]
+fn a_person_who_gives_up_a_suspended_name_is_resumed_without_it() {
+    let mut world = World::with_people();
+    world.must("rob", Command::Suspend(person("smith")));
+    note(&mut world, "smith", "ann");
+    note(&mut world, "ann", "ann");
+    assert_eq!(token(&world, "ann", "ann"), Err(Reason::ActorSuspended));
+    world.must("rob", Command::Resume(person("ann")));
+    token(&world, "ann", "ann").unwrap();
+    assert_eq!(token(&world, "smith", "smith"), Err(Reason::ActorSuspended));
+}
+
+#[test]
 fn a_name_passes_to_another_account_only_when_an_admin_releases_it() {
     let mut world = World::with_people();
     let run = world.run("person:ann", "run", true);
@@ -161,19 +190,20 @@ fn a_login_approves_only_while_its_account_is_confirmed() {
 
 #[test]
 fn an_approval_ends_when_its_approver_is_removed_or_loses_a_role() {
-    let change = |roles| {
+    let change = |roles, expires_at| {
         Command::UpdateOperator(OperatorChange {
             roles: Some(Roles::of(roles)),
             name: principal("rob"),
             keys: Default::default(),
-            expires_at: None,
+            expires_at,
             owners: None,
         })
     };
     for (command, stays) in [
         (Command::RemoveOperator(principal("rob")), false),
-        (change(&[Role::Auditor]), false),
-        (change(&[Role::Auditor, Role::Responder]), true),
+        (change(&[Role::Auditor], None), false),
+        (change(&[Role::Responder], Some(u32::MAX.into())), false),
+        (change(&[Role::Auditor, Role::Responder], None), true),
         (Command::RemoveOperator(principal("ada")), true),
     ] {
         let mut world = World::with_people();
@@ -182,6 +212,32 @@ fn an_approval_ends_when_its_approver_is_removed_or_loses_a_role() {
         world.must("rob", reply(number, For(3_600_000)));
         world.must("root", command);
         assert_eq!(world.state.held_call(number).is_some(), stays);
+    }
+}
+
+#[test]
+fn an_approval_outlasts_an_sso_session_but_not_the_loss_of_its_role() {
+    let readers = rule("readers", &[Role::Auditor], &[]);
+    let both = company(vec![
+        rule("on-call", &[Role::Responder], &[]),
+        readers.clone(),
+    ]);
+    for is_rule_removed in [true, false] {
+        let mut world = World::with_people();
+        world.must("root", Command::PutPlatform(both.clone()));
+        world.sign_in("t1", "cai@acme", &["on-call"]).unwrap();
+        let run = world.run("person:ann", "run", true);
+        let number = hold(&mut world, run, 1);
+        world.must("cai@acme", reply(number, For(3_600_000)));
+        world.must("cai@acme", Command::SignOut);
+        world.must("root", Command::PutPlatform(both.clone()));
+        assert!(world.state.held_call(number).is_some());
+        if is_rule_removed {
+            world.must("root", Command::PutPlatform(company(vec![readers.clone()])));
+        } else {
+            world.sign_in("t2", "cai@acme", &["readers"]).unwrap();
+        }
+        assert!(world.state.held_call(number).is_none());
     }
 }
 
