@@ -30,6 +30,8 @@ pub(crate) struct Answer {
     pub(crate) wall_ms: u64,
     /// The variables for which the gateway was restarted.
     pub(crate) changed: Result<Vec<String>, Failure>,
+    /// The variables that the gateway has now.
+    pub(crate) variables: Vec<String>,
 }
 
 /// Answers one command at a time, until the process exits.
@@ -60,7 +62,13 @@ async fn answer(
         None => Ok(Vec::new()),
     };
     let wall_ms = SystemClock::wall_ms();
-    send(&mut stream, &Answer { wall_ms, changed }).await
+    let variables = gateway.network_variables();
+    let answer = Answer {
+        wall_ms,
+        changed,
+        variables,
+    };
+    send(&mut stream, &answer).await
 }
 
 pub(crate) async fn ask(

@@ -237,6 +237,10 @@ impl DevGateway {
         true
     }
 
+    pub(crate) fn network_variables(&self) -> Vec<String> {
+        self.network.lock().variables()
+    }
+
     /// Restarts the gateway if its settings differ from these, and returns the variables that did.
     pub(crate) async fn follow(
         &self,

@@ -37,6 +37,11 @@ impl NetworkSettings {
         Self(names().filter_map(variable).collect())
     }
 
+    /// The names of the variables that are set.
+    pub(crate) fn variables(&self) -> Vec<String> {
+        self.0.keys().cloned().collect()
+    }
+
     /// The names of the variables that differ.
     pub(crate) fn differences(&self, other: &Self) -> Vec<String> {
         let differing = names().filter(|it| self.0.get(*it) != other.0.get(*it));

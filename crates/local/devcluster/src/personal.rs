@@ -121,8 +121,15 @@ pub async fn follow_network(cluster: &ClusterAccess, notes: Notes) -> Result<(),
     }
     let directory = directory()?;
     let _lock = lock(&directory.with_extension("lock"))?;
-    let settings = Some(NetworkSettings::of_this_process());
-    match ask(&directory, settings, RESTART_TIMEOUT).await {
+    let settings = NetworkSettings::of_this_process();
+    // A cron job lacks the user's variables, which does not mean that their network has changed.
+    let is_unknown = settings.variables().is_empty() && std::fs::File::open("/dev/tty").is_err();
+    match ask(&directory, (!is_unknown).then_some(settings), RESTART_TIMEOUT).await {
+        Ok(answer) if is_unknown && !answer.variables.is_empty() => notes.note_always(&format!(
+            "warning: the personal cluster's gateway keeps {} from an earlier start, because this run \
+             has no terminal. If that is wrong, run `chancery dev --stop`, and start again",
+            answer.variables.join(", ")
+        )),
         Ok(answer) => {
             let changed = answer.changed?.join(", ");
             if !changed.is_empty() {
