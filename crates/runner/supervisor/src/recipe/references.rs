@@ -12,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_sandbox::outside::follow;
+use chancery_sandbox::outside::{follow, matches};
 use glob::{MatchOptions, Pattern};
 
 use super::secrets;
@@ -38,6 +38,8 @@ pub(super) struct References<'a> {
     /// The files that stay outside, and the variables that the hooks use.
     pub(super) missing: BTreeSet<PathBuf>,
     pub(super) variables: BTreeSet<String>,
+    /// The hosts and ports that the hooks call.
+    pub(super) servers: BTreeSet<String>,
     /// The scripts that are visible in any case, and seem to hold a secret.
     pub(super) secrets: BTreeSet<PathBuf>,
     pub(super) seen: BTreeSet<PathBuf>,
@@ -58,6 +60,17 @@ impl References<'_> {
             &Vec::from_iter(directories.iter().map(|it| &**it)),
             is_trusted,
         );
+        // A directory in which no script was found may be a project, as in `uv run --project DIRECTORY`.
+        let home = env::home_dir().unwrap_or_default();
+        for directory in directories.iter().filter(|it| it.starts_with(&home)) {
+            let mut known = self.visible.iter().chain(self.followed.keys());
+            if !known.any(|it| it.starts_with(directory) || directory.starts_with(it)) {
+                self.missing.insert(normalized(directory));
+            }
+        }
+        let room = MAX_FILES.saturating_sub(self.servers.len());
+        self.servers
+            .extend(words.iter().filter_map(|it| server(it)).take(room));
         for word in words.iter().filter(|it| !it.contains('/')) {
             let program = search_path()
                 .map(|it| it.join(word))
@@ -81,8 +94,9 @@ impl References<'_> {
         let names = names.filter(|it| !SHELL_VARIABLES.contains(it) && !it.is_empty());
         let set = names.filter(|it| env::var_os(it).is_some());
         self.variables.extend(set.map(str::to_owned));
-        let mut paths = BTreeSet::new();
+        let mut all = BTreeSet::new();
         for line in text.lines().filter(|it| !it.trim_start().starts_with('#')) {
+            let mut paths = Vec::new();
             let is_import = line.contains("import ") || line.contains("require");
             let unquoted = line.replace('"', "");
             let words = unquoted.split(is_separator);
@@ -104,8 +118,14 @@ impl References<'_> {
                         .flat_map(|it| names.iter().map(|name| it.join(name))),
                 );
             }
+            // A loop may run each script of a directory. Elsewhere, a pattern is what a guard protects.
+            if is_trusted && line.trim_start().starts_with("for ") {
+                let flat = paths.iter().filter(|it| it.iter().all(|name| name != "**"));
+                all.extend(flat.flat_map(|it| matches(it)).take(MAX_FILES));
+            }
+            all.extend(paths);
         }
-        for path in paths {
+        for path in all {
             self.add(&path, true, is_trusted);
         }
     }
@@ -229,6 +249,16 @@ impl References<'_> {
 pub(super) fn search_path() -> impl Iterator<Item = PathBuf> {
     let list = env::var_os("PATH").unwrap_or_default();
     Vec::from_iter(env::split_paths(&list).filter(|it| it.is_absolute())).into_iter()
+}
+
+/// The host and port of a URL. Its other parts may hold a secret.
+fn server(word: &str) -> Option<String> {
+    let rest = word
+        .strip_prefix("https://")
+        .or_else(|| word.strip_prefix("http://"))?;
+    let server = rest.split(['/', '?', '#']).next()?.rsplit('@').next()?;
+    let has_valid_port = (server.split_once(':')).is_none_or(|it| it.1.parse::<u16>().is_ok());
+    (has_valid_port && !server.is_empty()).then(|| server.to_owned())
 }
 
 fn is_separator(letter: char) -> bool {

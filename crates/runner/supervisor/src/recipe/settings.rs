@@ -91,6 +91,12 @@ fn without_values(message: &str) -> String {
     }
 }
 
+/// The working directory and its repository's root. Programs look for a project's settings under either.
+pub(super) fn project_directories(directory: &Path) -> [&Path; 2] {
+    let root = directory.ancestors().find(|it| it.join(".git").exists());
+    [directory, root.unwrap_or(directory)]
+}
+
 /// What a recipe says about one settings file.
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -100,6 +106,8 @@ pub(super) struct Settings {
     pub(super) keep: Vec<String>,
     omit: Vec<String>,
     commands: Vec<String>,
+    /// A project's files of the same format, whose commands may need the user's files too.
+    pub(super) in_project: Vec<String>,
     files: Vec<String>,
     servers: Vec<String>,
     saved: Vec<String>,
@@ -111,7 +119,7 @@ pub(super) struct Settings {
 
 /// What one start takes from the user's file.
 pub(super) struct Selection<'a> {
-    directory: String,
+    directories: [String; 2],
     /// The texts that name files which the program cannot see. It might not start with them.
     unavailable: &'a BTreeSet<&'a str>,
     /// The values that `keep` names.
@@ -162,7 +170,7 @@ impl Settings {
         unavailable: &'a BTreeSet<&'a str>,
     ) -> (Option<Value>, Selection<'a>) {
         let mut selection = Selection {
-            directory: directory.to_string_lossy().into_owned(),
+            directories: project_directories(directory).map(|it| it.to_string_lossy().into_owned()),
             unavailable,
             carried: Vec::new(),
             left_out: BTreeSet::new(),
@@ -170,11 +178,11 @@ impl Settings {
             files: Vec::new(),
         };
         for table in &self.servers {
-            let path = table
-                .split('.')
-                .map(|it| it.replace(DIRECTORY, &selection.directory));
-            let servers = tree::get(outside, path).and_then(Value::as_mapping);
-            let names = servers.into_iter().flatten().filter_map(|it| it.0.as_str());
+            let servers = selection.directories.iter().filter_map(|directory| {
+                let path = table.split('.').map(|it| it.replace(DIRECTORY, directory));
+                tree::get(outside, path)?.as_mapping()
+            });
+            let names = servers.flatten().filter_map(|it| it.0.as_str());
             let names = names.map(|it| redacted(&[], it).unwrap_or_else(|| it.to_owned()));
             selection
                 .left_out
@@ -232,7 +240,7 @@ impl Settings {
             let is_match = |text: &&String| {
                 let mut pairs = text.split('.').zip(&*path);
                 pairs.all(|(it, key)| match it {
-                    DIRECTORY => *key == selection.directory,
+                    DIRECTORY => selection.directories.contains(key),
                     _ => matches(it, key),
                 })
             };

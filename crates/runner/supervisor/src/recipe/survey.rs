@@ -9,14 +9,14 @@ use std::{
 use chancery_admin::Failure;
 use chancery_files::managed::read;
 use chancery_proxy::is_key;
-use chancery_sandbox::outside::follow;
+use chancery_sandbox::outside::{follow, read_regular};
 use yaml_serde::{Mapping, Value};
 
 use super::{
     Recipe, below_home,
     references::{References, search_path},
     secrets::redacted,
-    settings::{Format, Settings, matches},
+    settings::{Format, Settings, matches, project_directories},
     tree,
 };
 use crate::IsolationOptions;
@@ -130,6 +130,7 @@ impl Recipe {
             missing: BTreeSet::new(),
             variables: BTreeSet::new(),
             secrets: BTreeSet::new(),
+            servers: BTreeSet::new(),
             seen: BTreeSet::new(),
         };
         let mut covered = BTreeSet::new();
@@ -182,6 +183,14 @@ impl Recipe {
                 survey.secrets.insert(path);
             }
         }
+        for command in self.project_commands(&directory) {
+            references.add_command(&command, false);
+        }
+        survey.left_out.extend(references.servers.iter().map(|it| {
+            format!(
+                "the server {it} (named in a hook), unless --allow-host or --allow-port allows it"
+            )
+        }));
         covered.extend(references.followed.keys().cloned());
         (survey.followed, survey.missing) = (references.followed, &references.missing - &covered);
         survey
@@ -198,6 +207,23 @@ impl Recipe {
         self.add_other_files(&mut survey, &covered);
         self.add_variables(&mut survey, isolation, &references.variables);
         Ok(survey)
+    }
+
+    /// The hooks in the project's own settings. An agent can write those, so an invalid file is no error.
+    fn project_commands(&self, directory: &Path) -> BTreeSet<String> {
+        let (mut commands, none) = (BTreeSet::new(), BTreeSet::new());
+        for settings in self.settings.values() {
+            for name in &settings.in_project {
+                let read = |base: &Path| {
+                    let bytes = read_regular(&base.join(name)).ok()?;
+                    Format::of(name).ok()?.read_written(&bytes)
+                };
+                for value in project_directories(directory).into_iter().filter_map(read) {
+                    commands.extend(settings.select(&value, directory, &none).1.commands);
+                }
+            }
+        }
+        commands
     }
 
     /// Each settings file, with a pattern replaced by the user's files that it matches.
