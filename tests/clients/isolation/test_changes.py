@@ -45,6 +45,52 @@ class Changes(UserTest):
         self.settings(hook="my-guard; cd ~/guards && ./check.sh")
         self.assertEqual(len(self.readable("lib/rules.sh guards/check.sh", "--yes")), 2)
 
+    def test_a_loop_leads_to_its_scripts_and_other_needs_of_hooks_are_named(self) -> None:
+        user = self.user
+        recipe = HOOKED.replace("commands =", 'in-project = ["local.json"]\ncommands =')
+        user.write(".config/chancery/recipes/tool.toml", recipe)
+        names = "s/checks/a.sh private/a.sh package/main.py local.sh"
+        for name in names.split():
+            user.write(name, "true")
+        user.write(
+            "s/guard.sh", "for it in ~/s/checks/*.sh; do $it; done\ncase $1 in ~/private/*) exit 2; esac"
+        )
+        user.write("app/local.json", '{"hook": "~/local.sh"}')
+        self.settings(hook="~/s/guard.sh; uv run --project ~/package guard; curl http://localhost:8080/check")
+        plan = user.answer("chancery run tool true", "y")
+        self.assertEqual(self.readable(names), ["s/checks/a.sh"])
+        for name in "~/package", "~/local.sh", "localhost:8080":
+            self.assertIn(name, plan.partition("Left out")[2])
+
+    def test_a_start_in_a_subdirectory_keeps_the_projects_hidden_paths_and_settings(self) -> None:
+        user = self.user
+        user.write(".config/chancery/recipes/tool.toml", RECIPE.replace('"rules"', '"{directory}"'))
+        user.write(".config/chancery/defaults.toml", 'hide = ["customers"]')
+        self.settings(**{str(user.project): "read-only"})
+        for name in "app/customers", "app/web/index.html":
+            user.write(name, "text")
+        user.shell("cd web; chancery run --yes tool '[ ! -s ../customers ]'")
+        user.shell("cd web; chancery run tool 'grep read-only ~/.tool/settings.json'")
+
+    def test_a_cron_job_leaves_the_proxy_in_place(self) -> None:
+        proxy = "HTTPS_PROXY=http://127.0.0.1:9 NO_PROXY=127.0.0.1,localhost"
+        self.user.shell(f"{proxy} chancery run --yes tool true")
+        self.assertIn("keeps HTTPS_PROXY", self.user.notes("chancery run tool true"))
+        self.assertNotIn("Changed", self.user.notes(f"{proxy} chancery run tool true"))
+
+    def test_projects_of_an_earlier_release_each_notice_a_new_key_and_can_keep_their_token(self) -> None:
+        user = self.user
+        user.shell("chancery run --yes tool true; mkdir ~/two; cd ~/two; chancery run --yes tool true")
+        # Release 0.10.1 records a key only in the first project that uses it, and without its source.
+        for file in (user.home / ".config/chancery/projects").glob("*.json"):
+            plan = json.loads(file.read_text()) | {"keys_from_variables": []}
+            file.write_text(json.dumps(plan | ({"keys": {}} if plan["agent"] == "tool-two" else {})))
+        user.environment["OPENAI_API_KEY"] += "2"
+        user.answer("chancery run --review tool true", "y")
+        self.assertIn("OPENAI_API_KEY", user.notes("cd ~/two; chancery run tool true"))
+        user.write("bin/gh", "#!/bin/sh\necho gho_madeupwider01234567890123456789")
+        self.assertEqual(user.notes("GH_TOKEN= chancery run tool true"), "")
+
     def test_the_plan_lists_links_and_secrets_in_shared_directories(self) -> None:
         user = self.user
         user.write("work/client/notes.txt", "text")

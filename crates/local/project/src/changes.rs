@@ -212,7 +212,11 @@ impl Request<'_> {
     /// The options of a run with what the project adds to them.
     pub(crate) fn with_project(&self, mut isolation: IsolationOptions) -> IsolationOptions {
         if env::current_dir().is_ok_and(|it| it != self.project.directory) {
-            isolation.writable.push(self.project.directory.clone());
+            let root = &self.project.directory;
+            isolation.writable.push(root.clone());
+            // The whole project is shared, so the user's defaults also hide paths below its root.
+            let patterns = isolation.optional_patterns.clone().into_iter();
+            (isolation.optional_patterns).extend(patterns.map(|(text, it)| (text, root.join(it))));
         }
         isolation.projects.clone_from(&self.recipe.projects);
         isolation

@@ -28,7 +28,7 @@ use chancery_files::managed::replace_public;
 
 use crate::{
     keys::Key,
-    plan::{digest, directory},
+    plan::{Plan, digest, directory},
     setup::{REASON, until_committed},
 };
 
@@ -167,20 +167,20 @@ pub(crate) async fn users_of(client: &Client, connection: &str) -> Result<Vec<St
     Ok(users.map(|it| it.0).collect())
 }
 
-/// Deletes a connection's key if nobody uses it. Returns whether it did.
+/// Deletes a connection's key if nobody uses it now that `plan` does not. Returns whether it did.
 pub(crate) async fn retire(
     access: &ClusterAccess,
-    profile: &Path,
+    plan: &Plan,
     name: &str,
     notes: &dyn Reporter,
 ) -> Result<bool, Failure> {
-    let client = access.client()?;
+    let (client, profile) = (access.client()?, &plan.profile);
     let registry = Registry::read(&client, String::new()).await?;
     let (Ok(spec), true) = (
         registry.spec(name),
         users_of(&client, name).await?.is_empty(),
     ) else {
-        return Ok(false);
+        return hand_over(plan, name).map(|()| false);
     };
     let key = Key {
         variable: None,
@@ -194,6 +194,22 @@ pub(crate) async fn retire(
         &serde_json::to_vec(&all).map_err(Failure::local)?,
     )?;
     Ok(true)
+}
+
+/// Copies a plan's record of a key to the other plans that use its connection. Only that record says
+/// that the key is the user's, and may be replaced by their next one.
+fn hand_over(plan: &Plan, name: &str) -> Result<(), Failure> {
+    for mut other in Plan::load_all()? {
+        if let Some(key) = plan.keys.get(name)
+            && other.profile == plan.profile
+            && other.grants().any(|it| it.connection == name)
+            && !other.keys.contains_key(name)
+        {
+            other.keys.insert(name.to_owned(), key.clone());
+            other.save()?;
+        }
+    }
+    Ok(())
 }
 
 fn spare_file(profile: &Path) -> Result<PathBuf, Failure> {

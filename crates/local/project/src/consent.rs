@@ -85,7 +85,7 @@ pub(crate) fn confirm(
     }
     let next = match request.has_changes && proposal.is_registered {
         true => {
-            "to run with the plan that you confirmed before, pass --yes. A stored key also stays if you unset its variable"
+            "to run with the plan that you confirmed before, pass --yes. A stored key also stays if you unset its variable. To keep a token instead of that of `gh`, set GH_TOKEN to it for one run with --review"
         }
         false => "`chancery run --help` lists the options that change the plan",
     };

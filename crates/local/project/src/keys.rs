@@ -268,6 +268,14 @@ impl Request<'_> {
             .is_some_and(|it| it.1.1 == digest(&key.value))
     }
 
+    /// Whether one of the user's variables has a connection's stored key.
+    pub(crate) fn is_in_variable(&self, connection: &str) -> bool {
+        (self.cluster.connection(connection)).is_some_and(|spec| {
+            self.user_key(spec, false)
+                .is_some_and(|key| self.has_key(spec, &key))
+        })
+    }
+
     /// Whether no other agent or grant set has a grant for a connection.
     async fn is_only_user(&self, connection: &str) -> bool {
         let Some(client) = &self.cluster.client else {

@@ -37,7 +37,7 @@ pub async fn offer_removal(
         plans => plans?,
     };
     plans.retain(|it| it.person.is_none() && Some(&it.profile) == profile.as_ref());
-    let (plans, mut others): (Vec<_>, Vec<_>) = plans.into_iter().partition(|it| it.agent == name);
+    plans.retain(|it| it.agent == name);
     let (Some(plan), Some((config, state))) = (
         plans.first(),
         directories::config().zip(directories::state()),
@@ -72,21 +72,11 @@ pub async fn offer_removal(
     if find(&client, &key).await?.is_some() {
         send_budget(&client, &WriteRequest::step(REASON)?, key, None, None).await?;
     }
-    for (connection, key) in &plan.keys {
-        if retire(cluster, &plan.profile, connection, notes).await? {
+    for connection in plan.keys.keys() {
+        if retire(cluster, plan, connection, notes).await? {
             notes.note(&format!(
                 "deleted the key of the connection `{connection}`, which no other agent uses"
             ));
-            continue;
-        }
-        // Only a plan records that a key is the user's, and may be replaced by their next one.
-        let is_user = |it: &&mut Plan| it.grants().any(|it| it.connection == *connection);
-        for other in others.iter_mut().filter(is_user) {
-            other
-                .keys
-                .entry(connection.clone())
-                .or_insert_with(|| key.clone());
-            other.save()?;
         }
     }
     let beside = |ending: String| PathBuf::from(format!("{}@{ending}", home.display()));

@@ -99,15 +99,16 @@ pub(crate) async fn apply(
                 .extend(import.1.variable.as_ref().map(|_| name.clone()));
         } else if let Some((importer, key)) = request.stored_key(name) {
             plan.keys.insert(name.clone(), key.clone());
-            plan.keys_from_variables
-                .extend(importer.keys_from_variables.get(name).cloned());
+            if importer.keys_from_variables.contains(name) || request.is_in_variable(name) {
+                plan.keys_from_variables.insert(name.clone());
+            }
         }
         if let Some(previous) = &payer.previous {
             if payer.import.is_some() {
                 connections::copy_settings(&client, previous, name, warnings).await?;
             }
             connections::move_agent(&client, &id, previous, name).await?;
-            connections::retire(&access, &plan.profile, previous, warnings).await?;
+            connections::retire(&access, &plan, previous, warnings).await?;
             plan.keys.remove(previous);
         }
     }

@@ -45,7 +45,9 @@ pub fn rejected_key(spec: &api::ConnectionSpec, may_be_users: bool) -> Option<St
     (has_key && spec.provider.is_none()).then_some(())?;
     let rotate = format!("chancery connection rotate {} --secret-file -", spec.name);
     let renew = match api_kind(spec) {
-        ApiKind::GitHub => "run `gh auth login` or set a new GH_TOKEN",
+        ApiKind::GitHub => {
+            "set a new GH_TOKEN (or run `gh auth login`, if the token came from `gh`)"
+        }
         _ => "set the new key in its variable",
     };
     Some(match may_be_users {
