@@ -4,6 +4,7 @@
 
 mod arrows;
 mod fuzz_targets;
+mod manual;
 mod modules;
 mod parsers;
 mod profile;

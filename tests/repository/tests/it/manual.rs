@@ -1,0 +1,79 @@
+//! The manual stays short, and readers can find each of its pages.
+
+use std::{collections::BTreeMap, fs};
+
+use crate::tree::{files, root};
+
+/// Before you raise a cap, merge pages or remove what is repeated. Never compress sentences.
+const MAX_PAGES: usize = 80;
+const MAX_WORDS: usize = 90_000;
+
+/// The pages that the messages, alerts and packages of releases name.
+const RELEASED_PAGES: &[&str] = &[
+    "getting-started/install.md",
+    "go.md",
+    "guides/isolation.md",
+    "guides/mint-over-grpc.md",
+    "guides/short-lived-credentials.md",
+    "guides/workload-agent.md",
+    "internals/testing.md",
+    "operations/back-up.md",
+    "operations/create-a-cluster.md",
+    "operations/export.md",
+    "operations/gateway.md",
+    "operations/kubernetes-and-compose.md",
+    "operations/monitor.md",
+    "operations/protect-keys.md",
+    "operations/recover.md",
+    "operations/renew-certificates.md",
+    "python.md",
+    "reference/export-tables.md",
+    "reference/http-api.md",
+    "reference/metrics.md",
+    "reference/oauth-providers.md",
+    "reference/recipes.md",
+    "typescript.md",
+];
+
+/// The text of each page by its path in `docs`, without the design decisions.
+fn pages() -> BTreeMap<String, String> {
+    let docs = root().join("docs");
+    let mut pages = BTreeMap::new();
+    for file in files(&docs) {
+        let path = file.strip_prefix(&docs).unwrap();
+        if path.extension().is_some_and(|it| it == "md") && !path.starts_with("decisions") {
+            let text = fs::read_to_string(&file).unwrap();
+            pages.insert(path.display().to_string(), text);
+        }
+    }
+    pages
+}
+
+#[test]
+fn the_hand_written_pages_stay_within_their_caps() {
+    let mut pages = pages();
+    pages.retain(|_, text| !text.lines().any(|it| it.starts_with("<!-- Generated")));
+    let count = pages.len();
+    let words = pages.values().flat_map(|it| it.split_whitespace()).count();
+    assert!(
+        count <= MAX_PAGES && words <= MAX_WORDS,
+        "the manual has {count} pages and {words} words, but may have {MAX_PAGES} and {MAX_WORDS}: \
+         merge pages, or remove what is repeated"
+    );
+}
+
+#[test]
+fn the_index_links_every_page() {
+    let mut pages = pages();
+    let index = pages.remove("README.md").unwrap();
+    pages.retain(|path, _| !index.contains(&format!("]({path}")));
+    assert!(pages.is_empty(), "docs/README.md lacks {:?}", pages.keys());
+}
+
+#[test]
+fn the_pages_that_released_messages_name_still_exist() {
+    let pages = pages();
+    for path in RELEASED_PAGES {
+        assert!(pages.contains_key(*path), "a release refers to docs/{path}");
+    }
+}
