@@ -258,7 +258,7 @@ attacks: rocksdb ## Run known attacks against a local three-node cluster, and ch
 	@$(BUILD_OPTIMIZED) --bin chancery --bin attacks
 	@"$(OPTIMIZED)/attacks"
 
-soak: rocksdb ## Run three nodes for an hour under mixed load, then with abusive clients (see docs/internals/long-runs.md)
+soak: rocksdb ## Run three nodes for an hour under mixed load, then with abusive clients (see docs/internals/testing.md)
 	@$(BUILD_OPTIMIZED) --bin chancery --bin soak
 	@CHANCERY_SOAK_OUT="$${CHANCERY_SOAK_OUT:-$$CARGO_TARGET_DIR/soak}" "$(OPTIMIZED)/soak"
 
@@ -381,7 +381,7 @@ examples: binary interop-tools install-oauth ## Run the examples, including thos
 	@PATH="$$PATH:/usr/sbin:$(TARGET)/interop/nginx/usr/sbin:$(TARGET)/interop/workload/python/bin" \
 		$(WITH_BINARY) tests/clients/examples/run.sh "$(TARGET)/clients/oauth"
 
-conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook and OCSF checks of docs/reference/conformance.md
+conformance: binary install-conformance ## Run the MCP, FAPI 2.0, JOSE cookbook and OCSF checks of docs/reference/compatible-clients.md
 	@$(WITH_BINARY) tests/clients/conformance/run.sh "$(TARGET)/conformance"
 
 differential: binary install-differential ## Compare real clients' results with and without the gateway: ARGS='--seed 7 --only ranges'
@@ -488,7 +488,7 @@ loom: ## Check the order in which revocations are published, under every thread 
 	@RUSTC_WORKSPACE_WRAPPER="$(CURDIR)/crates/base/revocation/tests/loom-rustc.sh" \
 		cargo test --config .cargo/optimized.toml -p chancery-revocation -p chancery-features --test revocation publication_loom
 
-# The simulator is built from a copy of the sources that has deliberate bugs: see docs/internals/simulation-bugs.md.
+# The simulator is built from a copy of the sources that has deliberate bugs: see docs/internals/simulation.md.
 # $(call on_simulator,COMMAND) runs that command of Cargo on the copy.
 on_simulator = tests/verification/mutation/source.sh copy "$(TARGET)/simulation-source" && \
 	CARGO_TARGET_DIR="$(TARGET)" RUSTC_WRAPPER="$(CURDIR)/tests/verification/simulation/rustc.sh" \

@@ -1,4 +1,4 @@
-# Finds what the vendors have added to their APIs: see docs/internals/upstream.md.
+# Finds what the vendors have added to their APIs: see docs/internals/extending.md.
 name: Upstream
 
 on:

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Sets up three named hosts as in docs/operations/join-with-files.md, and a fourth for the operator. Changes the IP
+# Sets up three named hosts as in docs/operations/add-nodes.md, and a fourth for the operator. Changes the IP
 # address of one host, once while its node runs and once while it is down. The cluster must keep serving, and the node
 # must reconnect without help.
 #

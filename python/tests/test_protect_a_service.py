@@ -1,4 +1,4 @@
-"""The example of "Protect your own service", typed into a shell as shown, on other ports."""
+"""The first example of docs/python.md, typed into a shell as shown, on other ports."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ def test_the_agent_of_the_page_calls_the_ledger_until_it_is_stopped(tmp_path: Pa
         (tmp_path / source.relative_to(ROOT)).write_text(source.read_text().replace("8000", port))
     (tmp_path / "target/debug").mkdir(parents=True)
     (tmp_path / "target/debug/chancery").symlink_to(Path(CHANCERY).resolve())
-    page = ROOT / "docs/getting-started/protect-a-service.md"
+    page = ROOT / "docs/python.md"
     transcript = page.read_text().split("```console\n")[1].split("```")[0]
     ports = " ".join(f"--{name}-port={free_port()}" for name in ("api", "peer", "admin"))
     transcript = transcript.replace("8000", port).replace("chancery dev", f"chancery dev {ports}")

@@ -18,7 +18,7 @@ from harness.terminal import Terminal
 from isolation import isolated, prepare_home
 from recipes import AGENT, read_page
 
-GUIDE = Path(__file__).parents[3] / "docs/guides/set-up-an-agent.md"
+GUIDE = Path(__file__).parents[3] / "docs/guides/run-agents.md"
 REPOSITORY = "https://api.github.com/repos/acme/app"
 # The model reads the issues and comments on one. Then it tries to merge a pull request.
 TRIAGE = f"curl -sS {REPOSITORY}/issues; {SHELL_COMMAND}; curl -sS -X PUT {REPOSITORY}/pulls/2/merge"

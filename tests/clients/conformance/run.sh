@@ -1,5 +1,5 @@
 #!/bin/sh
-# Runs what docs/reference/conformance.md lists, with what `install.sh DIR` installed, against a node that it starts on loopback.
+# Runs what docs/reference/compatible-clients.md lists, with what `install.sh DIR` installed, against a node that it starts on loopback.
 # CHANCERY_BIN names the binary of Chancery.
 set -eu
 

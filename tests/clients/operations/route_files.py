@@ -15,7 +15,7 @@ from harness.certificates import create_certificates
 from harness.cluster import LOCAL_UPSTREAMS, chancery, start_cluster
 from harness.processes import eventually, run
 
-PAGE = Path(__file__).parents[3] / "docs/guides/extend-a-preset.md"
+PAGE = Path(__file__).parents[3] / "docs/guides/describe-an-api.md"
 MANTLE = "bedrock-mantle.us-east-1.api.aws"
 HOSTS = ["api.openai.com", "api.github.com", "slack.com", MANTLE]
 OPENAI, GITHUB = "https://api.openai.com/v1", "https://api.github.com"
@@ -123,7 +123,8 @@ class RouteFiles(unittest.TestCase):
         self.assertIn(PASSED, call("tinkerer", *request))
 
     def test_the_samples_of_the_manual_have_an_effect(self) -> None:
-        samples = re.findall(r"```toml\n(.*?)```", PAGE.read_text(), re.DOTALL)
+        section = PAGE.read_text().partition("\n## Extend a preset\n")[2]
+        samples = re.findall(r"```toml\n(.*?)```", section, re.DOTALL)
         for connection, sample in zip(["slack", "openai", "github", "openai"], samples, strict=True):
             self.assertNotIn("in the route file", store(connection, sample))
             chancery(f"connection routes {connection} --remove")

@@ -72,7 +72,7 @@ def main() -> int:
         for problem in problems_of(vendor, survey):
             print(f"  {problem}")
             total += 1
-    print(f"{total} to resolve: see docs/internals/upstream.md" if total else "no drift")
+    print(f"{total} to resolve: see docs/internals/extending.md" if total else "no drift")
     return 1 if total else 0
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable
 from importlib import import_module
 from pathlib import Path
 
-GUIDE = Path(__file__).resolve().parents[3] / "docs/operations/query-history.md"
+GUIDE = Path(__file__).resolve().parents[3] / "docs/operations/export.md"
 
 Rows = list[list[str]]
 Engine = Callable[[str], Rows]
@@ -37,16 +37,22 @@ def chdb() -> Engine:
     return query
 
 
-def run_guide(query: Engine, heading: str) -> list[int]:
-    """Runs the statements under a heading, and returns the number of rows of each query."""
+def statements(heading: str) -> list[str]:
+    """The SQL statements under a heading of the guide."""
     section = GUIDE.read_text().split(f"\n## {heading}\n")[1].split("\n## ")[0]
-    counts = []
-    for block in re.findall(r"```sql\n(.*?)```", section, re.DOTALL):
-        for statement in block.split(";")[:-1]:
-            rows = query(statement)
-            if "CREATE VIEW" not in statement:
-                assert rows, f"{heading} found nothing: {statement}"
-                counts.append(len(rows))
+    return "".join(re.findall(r"```sql\n(.*?)```", section, re.DOTALL)).split(";")[:-1]
+
+
+def run_guide(query: Engine, heading: str) -> list[int]:
+    """Creates an engine's views, runs the guide's queries, and returns the number of rows of each."""
+    for statement in statements(heading):
+        if "CREATE VIEW" in statement:
+            query(statement)
+    queries = [statement for statement in statements("DuckDB") if "CREATE VIEW" not in statement]
+    if heading == "ClickHouse":
+        queries = [sql.replace("list_contains", "has").replace("unnest", "arrayJoin") for sql in queries]
+    counts = [len(query(sql)) for sql in queries]
+    assert counts and all(counts), f"a query found nothing in {heading}: {counts}"
     return counts
 
 

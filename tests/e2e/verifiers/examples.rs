@@ -169,7 +169,7 @@ async fn the_example_service_accepts_the_dpop_proof_of_the_guide_once() {
     assert_eq!(status(&ledger.send_with("GET /balance", &headers)), 401);
 }
 
-/// Suspends an agent and waits for all verifiers, as in `docs/guides/administer-from-rust.md`.
+/// Suspends an agent and waits for all verifiers, as in `docs/rust.md`.
 async fn suspend_agent(profile: &Path, id: &str) -> Result<(), Box<dyn Error>> {
     let client = Client::from_profile(profile)?;
     let agent = v1::subject::Subject::Agent(id.to_owned());
@@ -195,7 +195,7 @@ async fn the_sample_of_the_guide_suspends_an_agent() {
     assert_eq!(refused.reason(), Some("AGENT_SUSPENDED"), "{refused}");
 }
 
-/// Verifies a certificate chain and returns its agent's id, as in `docs/guides/verify-in-rust.md`.
+/// Verifies a certificate chain and returns its agent's id, as in `docs/rust.md`.
 async fn certified_agent_id(
     verifier: &Verifier,
     chain: &[CertificateDer<'_>],

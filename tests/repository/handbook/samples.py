@@ -13,7 +13,6 @@ import textwrap
 from pathlib import Path
 
 PAGES = ["README.md", "docs/*.md", "docs/guides/*.md", "docs/getting-started/quickstart.md"]
-PAGES += ["docs/getting-started/protect-a-service.md"]
 BLOCK = re.compile(r"^(?:<!-- (from|run by) (\S+) -->\n)? *```(\w*)\n(.*?)^ *```$", re.DOTALL | re.MULTILINE)
 HIDDEN = re.compile(r"^<!-- hidden$.*?^-->$", re.DOTALL | re.MULTILINE)
 SCAFFOLDING = re.compile(

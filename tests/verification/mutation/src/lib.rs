@@ -19,7 +19,7 @@ macro_rules! mutations {
         }
 
         impl Mutation {
-            /// All mistakes, in the order of the table in `docs/internals/simulation-bugs.md`.
+            /// All mistakes.
             pub const ALL: &[Self] = &[$(Self::$variant,)+];
 
             /// The name for the command line.
