@@ -51,8 +51,8 @@ LIBRARY
 done
 # List the third-party crates with their checksums from Cargo.lock. The workspace's own crates are covered by
 # the `chancery` package above.
-cargo tree --locked --package chancery-cli --edges normal,build --prefix none --no-dedupe \
-    --format '{p}|{l}' | sed 's/ (proc-macro)//' | sort -u | grep -v ' (/' |
+cargo tree --locked --package chancery-cli --edges normal,build --prefix none \
+    --format '{p}|{l}' | sed 's/ (proc-macro)//; s/ (\*)$//' | sort -u | grep -v ' (/' |
     while IFS='|' read -r crate licence; do
         name=${crate%% v*} number=${crate##* v}
         checksum=$(awk -v name="name = \"$name\"" -v number="version = \"$number\"" '

@@ -3,8 +3,8 @@
 set -eu
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-cargo tree --locked --package chancery-cli --edges normal --prefix none --no-dedupe --format '{p}' |
-    sed 's/ (proc-macro)//' | sort -u | grep -v ' (/' | while read -r name version; do
+cargo tree --locked --package chancery-cli --edges normal --prefix none --format '{p}' |
+    sed 's/ (proc-macro)//; s/ (\*)$//' | sort -u | grep -v ' (/' | while read -r name version; do
     for folder in "${CARGO_HOME:-$HOME/.cargo}"/registry/src/*/"$name-${version#v}"; do
         for notice in "$folder"/LICENSE* "$folder"/LICENCE* "$folder"/COPYING* "$folder"/NOTICE*; do
             [ -f "$notice" ] || continue
