@@ -52,7 +52,7 @@ pub fn rejected_key(spec: &api::ConnectionSpec, may_be_users: bool) -> Option<St
     };
     Some(match may_be_users {
         true => format!(
-            "If `chancery run` took the key from you, {renew}, and start again. Otherwise run: {rotate}"
+            "If `chancery run` took the key from you, {renew}, and start again on a terminal. Otherwise run: {rotate}"
         ),
         false => format!("To replace the key, run: {rotate}"),
     })
