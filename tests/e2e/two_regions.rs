@@ -1,5 +1,5 @@
 //! Two regions with two voters each, and a third site with one: availability and enforcement time
-//! during partitions. `--nocapture` prints the figures of `docs/operations/scale.md`. The
+//! during partitions. `--nocapture` prints the measured times. The
 //! simulator's scenario of the same name checks the time limits.
 
 use std::{
