@@ -87,11 +87,10 @@ pub(crate) async fn copy_settings(
         write()?.send(client.send(request)).await?;
     }
     let mut prices = Stored::read(client, from, String::new()).await?.list;
-    prices.connection = connection();
+    let replaced = Stored::read(client, to, String::new()).await?;
+    (prices.connection, prices.revision) = (connection(), replaced.list.revision);
     if !prices.models.is_empty()
-        && let Some(request) = Stored::read(client, to, String::new())
-            .await?
-            .request(prices, notes)?
+        && let Some(request) = replaced.request(prices, notes)?
     {
         write()?.send(client.send(request)).await?;
     }
