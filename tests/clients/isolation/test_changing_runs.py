@@ -74,7 +74,7 @@ class ChangingRuns(MachineTest):
     def test_the_reported_command_allows_a_blocked_port_until_it_is_disallowed(self) -> None:
         (server, port), shell = self.server(), self.machine.isolated_shell()
         self.assertFalse(shell.succeeds(f"curl -fs --noproxy '' http://localhost:{port}"))
-        self.machine.shell(shell.errors.readline().split("`")[1])
+        self.machine.shell(shell.errors.readline().split("`")[3])
         peer = self.connect(shell, server)
         (run,) = json.loads(self.machine.shell("chancery agent runs --output json"))
         self.assertEqual((run["allowed"], run["blocked"]), ([f"localhost:{port}"], []))
