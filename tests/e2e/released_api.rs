@@ -129,7 +129,8 @@ fn every_reason_metric_and_path_still_exists() {
             let path = entry.unwrap().path();
             if path.is_dir() {
                 folders.push(path);
-            } else if path.extension().is_some_and(|extension| extension == "rs") {
+            } else if path.extension().is_some_and(|it| it == "rs") || path.ends_with("tools.toml")
+            {
                 sources += &fs::read_to_string(path).unwrap();
             }
         }
