@@ -78,6 +78,11 @@ class Changes(UserTest):
         self.assertIn("keeps HTTPS_PROXY", self.user.notes("chancery run tool true"))
         self.assertNotIn("Changed", self.user.notes(f"{proxy} chancery run tool true"))
 
+    def test_the_gateway_follows_a_proxy_after_its_binary_was_replaced(self) -> None:
+        self.user.shell('cp "$(command -v chancery)" ~/old; ~/old run --yes tool true; rm ~/old')
+        proxy = "HTTPS_PROXY=http://127.0.0.1:9 NO_PROXY=127.0.0.1,localhost"
+        self.assertIn("Changed: HTTPS_PROXY", self.user.notes(f"{proxy} chancery run tool true"))
+
     def test_projects_of_an_earlier_release_each_notice_a_new_key_and_can_keep_their_token(self) -> None:
         user = self.user
         user.shell("chancery run --yes tool true; mkdir ~/two; cd ~/two; chancery run --yes tool true")

@@ -6,7 +6,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
 pub(crate) fn chancery() -> io::Result<Command> {
-    let mut command = Command::new(std::env::current_exe()?);
+    // After an upgrade has replaced the file, only the kernel's link still leads to this program.
+    let path = Some(std::env::current_exe()?).filter(|it| it.exists());
+    let mut command = Command::new(path.unwrap_or_else(|| "/proc/self/exe".into()));
     command.stdin(Stdio::null());
     Ok(command)
 }
