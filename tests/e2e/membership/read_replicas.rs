@@ -61,7 +61,12 @@ async fn a_replica_answers_for_the_whole_cluster_without_merging_anything() {
     let merged = |position: usize| {
         (cluster.nodes[position].metrics()).sum("chancery_activity_rows_merged_total")
     };
-    assert!(merged(1) > 0.0 && merged(REPLICA) == 0.0);
+    // The leader has answered for the replica. The other voters may receive the reports later.
+    until("another voter merged activity", async || {
+        (merged(1) > 0.0).then_some(())
+    })
+    .await;
+    assert_eq!(merged(REPLICA), 0.0);
 
     // It has no file in which its last mints could wait for the restart.
     mint(&agent.at(&cluster, &[REPLICA])).await.unwrap();
