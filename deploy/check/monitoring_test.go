@@ -1,6 +1,8 @@
 package check
 
 import (
+	"crypto/tls"
+	"crypto/x509"
 	"encoding/json"
 	"net/http"
 	"net/url"
@@ -50,6 +52,32 @@ settings = { authorization-url = "https://notes.test/authorize", token-url = "ht
 upstreams = [{ host = "notes.test", header = "Authorization: Bearer {}" }]
 `))
 	c.run("apply", "--file", file)
+}
+
+// Keeps 160 of an agent's 256 connections open, because a node reports only callers that use half of a quota.
+func (c *cluster) useMostOfAQuota() {
+	agent := filepath.Join(c.t.TempDir(), "busy")
+	c.run("agent", "key", agent)
+	c.run("agent", "register", "busy", "--owner", "payments", "--public-key", filepath.Join(agent, "identity.pub"))
+	identity, err := tls.LoadX509KeyPair(filepath.Join(agent, "identity.pem"), filepath.Join(agent, "identity.key"))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	root, err := os.ReadFile(filepath.Join(c.profile, "root.pem"))
+	if err != nil {
+		c.t.Fatal(err)
+	}
+	settings := &tls.Config{Certificates: []tls.Certificate{identity}, RootCAs: x509.NewCertPool()}
+	settings.RootCAs.AppendCertsFromPEM(root)
+	for range 160 {
+		client := http.Client{Transport: &http.Transport{TLSClientConfig: settings.Clone(), ForceAttemptHTTP2: true}}
+		c.t.Cleanup(client.CloseIdleConnections)
+		answer, err := client.PostForm("https://127.0.0.1:7411/oauth/token", url.Values{"grant_type": {"client_credentials"}})
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		_ = answer.Body.Close()
+	}
 }
 
 // Starts an exporter with the chart's arguments.
@@ -206,6 +234,8 @@ func startPrometheus(t *testing.T, cluster *cluster) *prometheus {
 	// `rate` has a result only after two scrapes with mints between them.
 	p.waitFor(t, `sum(rate(chancery_mints_total[2m])) and sum(rate(chancery_mint_refusals_total[2m]))`)
 	p.waitFor(t, `chancery_issuing_ca_remaining_seconds`)
+	cluster.useMostOfAQuota()
+	p.waitFor(t, `chancery_quota_used_ratio`)
 	return p
 }
 
