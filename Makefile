@@ -101,14 +101,16 @@ full-rest:
 	@$(RUN_STEPS) beside:install-test-tools,install-conformance binary released wait sim-smoke export-quick go-extended \
 		conformance test-scale
 
-# The drills have deadlines, so they run one at a time. With CI=true, a skipped check is a failure.
+# Drills with tight deadlines run first, one at a time. The other suites mostly wait, so they run in parallel.
+# With CI=true, a skipped check is a failure.
 release-check: rocksdb ## Run the drills, and the suites that are too slow for `make test-all` (needs root)
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" $(RUN_STEPS) \
-		beside:install-test-tools,install-deploy binary released wait check-sdk-rust \
-		upstream differential github operations accounts providers logins story agents agents-isolated daily llama \
-		package-quick package-test deploy-check attacks nemesis powercut \
-		drill-expiry drill-replace drill-surroundings drill-go drill-records drill-refresh-kills drill-keycloak \
-		drill-people drill-approvals drill-isolation-kills kubernetes
+		beside:install-test-tools,install-deploy,interop-tools,install-github,install-agents,install-console \
+		binary released wait deploy-check attacks nemesis powercut drill-replace drill-records drill-approvals \
+		drill-surroundings beside:kubernetes beside:agents,daily beside:agents-isolated,story,llama \
+		beside:differential,github,operations beside:drill-people,drill-keycloak,drill-refresh-kills \
+		check-sdk-rust upstream package-quick package-test accounts providers logins drill-expiry drill-go \
+		drill-isolation-kills
 
 # Set these on the command line. Environment variables of the same names must not deselect tests.
 TEST =
