@@ -130,9 +130,15 @@ async fn a_backup_at_a_replica_has_the_spending_totals_of_a_voter() {
     mint(&agent.at(&cluster, &[0])).await.unwrap();
     record_model_call(&cluster, 0, &agent, 1).await;
     until_counted(&cluster, 0, 1, 1).await;
-    // A voter saves its totals when it starts, and then every minute.
-    cluster.restart(0).await;
-    until_counted(&cluster, 0, 1, 1).await;
+    // A voter saves its totals when it starts, and then every minute. The replica copies that file.
+    assert_eq!(cluster.nodes[0].stop(), Some(0));
+    let totals = cluster.nodes[0].directory().join("calls/spending/0.totals");
+    let earlier = std::fs::read(&totals).unwrap_or_default();
+    cluster.start(0).await;
+    until("the voter had saved its totals", async || {
+        (std::fs::read(&totals).ok()? != earlier).then_some(())
+    })
+    .await;
     succeed(&cluster.path(), &["backup", "key"]);
     run_at(
         &cluster,

@@ -175,7 +175,13 @@ async fn a_thousand_calls_are_each_logged_once_although_their_node_is_killed() {
 
     // The first node's copies add nothing when it is back.
     scene.cluster.start(0).await;
-    assert_eq!(scene.calls(&agent).await, expected);
+    let operator = scene.cluster.operator_at(2);
+    until("every node answered", || async {
+        let page = operator.list_calls(v1::ListCallsRequest::default()).await;
+        page.ok()?.unanswered_nodes.is_empty().then_some(())
+    })
+    .await;
+    assert_eq!(scene.until_counted(&agent, 1_000).await, expected);
 }
 
 #[tokio::test(flavor = "multi_thread")]
