@@ -22,6 +22,7 @@ pub mod http_rule;
 pub mod jwt;
 pub mod key_file;
 pub mod local_runs;
+pub mod logins;
 pub mod membership;
 pub mod new_file;
 #[cfg(feature = "node")]

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, path::Path};
 
 use chancery_admin::{
-    ClusterAccess, Failure,
+    ClusterAccess, Failure, logins,
     profile::{IDENTITY_FILE, ROOT_FILE, read_identity},
 };
 use chancery_client::{Client, Identity, api, reasons};
@@ -17,7 +17,8 @@ const NO_APPROVER: [&str; 3] = ["METHOD_NOT_PERMITTED", "REGISTRATION_EXPIRED", 
 
 /// The profiles that a run's program can read.
 pub(crate) struct ReadableKeys {
-    profiles: Vec<ClusterAccess>,
+    /// The selected profile, unless the program is isolated.
+    selected: Option<ClusterAccess>,
     /// Each instance, with the keys that need no further report.
     reported: BTreeSet<(u64, KeyThumbprint)>,
 }
@@ -26,14 +27,22 @@ impl ReadableKeys {
     /// `started` is the instance, if the selected profile has just started it.
     pub(crate) fn of(options: &EnrolmentOptions, started: Option<u64>) -> Self {
         let is_exposed = options.has_program && (!options.is_isolated || options.is_saved);
-        let timeout = Some(options.cluster.timeout());
-        let default = ClusterAccess::new(None, Vec::new(), None, None, timeout);
-        let profiles = [options.cluster.clone(), default];
         let own = |number| Some((number, identity_of(&options.cluster)?.key_thumbprint()));
         Self {
-            profiles: profiles.into_iter().filter(|_| is_exposed).collect(),
+            selected: is_exposed.then(|| options.cluster.clone()),
             reported: started.and_then(own).into_iter().collect(),
         }
+    }
+
+    /// The selected profile, the default one, and those in which the user has logged in as a person.
+    fn profiles(&self) -> Vec<ClusterAccess> {
+        let Some(selected) = &self.selected else {
+            return Vec::new();
+        };
+        let timeout = Some(selected.timeout());
+        let directories = logins::profiles().into_iter().map(Some).chain([None]);
+        let others = directories.map(|it| ClusterAccess::new(it, Vec::new(), None, None, timeout));
+        [selected.clone()].into_iter().chain(others).collect()
     }
 
     /// Reports each key that is new, such as that of a later login. `home`, `client` and `number` are the
@@ -44,7 +53,7 @@ impl ReadableKeys {
         client: &Client,
         number: u64,
     ) -> Result<(), Failure> {
-        for profile in &self.profiles {
+        for profile in &self.profiles() {
             let is_new = |it: &Identity| !self.reported.contains(&(number, it.key_thumbprint()));
             let Some(identity) = identity_of(profile).filter(is_new) else {
                 continue;

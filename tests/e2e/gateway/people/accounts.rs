@@ -120,6 +120,24 @@ async fn a_run_with_a_secret_cannot_be_approved_with_a_key_that_it_can_read() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_login_in_another_profile_cannot_approve_after_an_operators_run_could_read_it() {
+    let c = company().await;
+    c.log_in("ann");
+    let _operators_run = c.run("profile");
+    let project = c.d.cluster.path().join("project");
+    fs::create_dir(&project).unwrap();
+    let script = Program::script(&format!("curl -so /dev/null -X DELETE https://{HOST}/a"));
+    let mut command = c.command("ann", "agent run coder --isolate -- sh -c");
+    let _isolated_run = Program::start(command.arg(script).current_dir(project));
+    let number = &c.d.json(&["held"])[0]["number"];
+    c.assert_fails(
+        "ann",
+        &format!("held approve {number}"),
+        "could read its key",
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_disabled_person_approves_nothing() {
     let c = company().await;
     c.admin("settings set --unisolated-self-approval true");
@@ -150,6 +168,10 @@ async fn login_fails_if_a_run_would() {
         !succeeded && printed.contains("refreshed ID tokens"),
         "{printed}"
     );
+    let staff = "people/{sub} groups=staff grant-set=staff agent=coder";
+    c.set_rules(&[staff, "people/{sub} grant-set=staff agent=other"]);
+    let (succeeded, printed) = c.try_login("ann", "");
+    assert!(!succeeded && printed.contains("the agent"), "{printed}");
     c.provider.accounts().omits_groups = false;
     c.provider.accounts().backdates_s = 290;
     let (succeeded, printed) = c.try_login("ann", "");

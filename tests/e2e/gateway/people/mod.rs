@@ -66,13 +66,19 @@ impl Company {
     }
 
     fn set_pattern(&self, name: &str, agents: &str) {
-        let rule = format!("people/{name} groups=staff grant-set=staff {agents}");
+        self.set_rules(&[&format!(
+            "people/{name} groups=staff grant-set=staff {agents}"
+        )]);
+    }
+
+    fn set_rules(&self, rules: &[&str]) {
         let issuer = &self.provider.server.url;
         let line = format!(
-            "platform people company --issuer {issuer} --audience {CLIENT_ID} --roots provider.pem --people"
+            "platform people company --issuer {issuer} --audience {CLIENT_ID} --roots provider.pem"
         );
+        let rules = rules.iter().flat_map(|it| ["--people", it]);
         self.d
-            .succeed(&Vec::from_iter(line.split(' ').chain([&*rule])));
+            .succeed(&Vec::from_iter(line.split(' ').chain(rules)));
     }
 
     #[track_caller]

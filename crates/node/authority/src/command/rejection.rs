@@ -676,7 +676,7 @@ reasons! {
         "ask a registrar or responder of the agent to approve it, or run the agent with `--isolate` and without `--dir`; an admin can allow this with `chancery settings set --unisolated-self-approval true`"
     LoginExposed "LOGIN_EXPOSED" PermissionDenied
         "call {} cannot be approved with a login that existed during one of your runs without isolation, because that agent could read its key"
-        "stop your runs that `chancery agent instances` shows as not isolated, and any that you started with `--secret` or `--platform` (if those used `--dir`, ask an operator to end their instances), and then run `chancery login` again"
+        "stop your runs without isolation, including those that you started as an operator or with `--secret` or `--platform`; if one was killed or used `--dir`, end its instance with `chancery agent end-instance`, or ask an operator to; then run `chancery login` again"
 
     RevokedTokensFull "REVOKED_TOKENS_FULL" ResourceExhausted
         "signing key {} has reached the limit of individually revoked tokens"

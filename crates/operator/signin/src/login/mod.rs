@@ -13,7 +13,7 @@ use std::{
 };
 
 use chancery_admin::{
-    ClusterAccess, Failure, Kind, Notes,
+    ClusterAccess, Failure, Kind, Notes, logins,
     time::{self, DurationArg, instant},
     write::{CommittedView, WriteRequest},
 };
@@ -149,6 +149,14 @@ impl<'a> Attempt<'a> {
             .keep(&self.directory, &self.endpoints, &self.root)?;
         profile::pin(&self.directory, committed, self.notes)?;
         settings.save(&self.directory)?;
+        if person.is_some()
+            && let Err(failure) = logins::remember(&self.directory)
+        {
+            self.notes.note_always(&format!(
+                "warning: agents that you run with another profile and without isolation could approve \
+                 calls with this login, because its location could not be recorded: {failure}"
+            ));
+        }
         let previous = Session::replace(&self.directory, person).await?;
         // Saves the cluster's members, so that the profile works while the node that it names is down.
         let saved = ClusterAccess::for_profile(&self.directory, self.options.cluster.timeout());

@@ -11,6 +11,8 @@ use super::person::{Session, present_login};
 /// A token that is this much older on arrival than expected is reported.
 const TOLERANCE: Duration = Duration::from_secs(30);
 const ROUNDING: Duration = Duration::from_secs(3);
+const SAME_CLAIMS: &str = "ask the identity provider's administrator to put the same claims into refreshed \
+    ID tokens as into the first, or ask a Chancery admin for a rule that needs only claims that both have";
 
 /// Renews the session's ID token. Returns how long it gives a run access.
 pub(super) async fn test(
@@ -43,6 +45,9 @@ pub(super) async fn test(
             None
         }
     };
+    if let Some(renewed) = &confirmed {
+        compare_rules(person, renewed, notes)?;
+    }
     let lasts = confirmed.and_then(|it| it.valid_for_s);
     // Both `iat` and the node's answer are rounded to seconds.
     let is_shorter = |it: &Duration| *it + ROUNDING < grace;
@@ -69,14 +74,27 @@ pub(super) async fn test(
     Ok(lasts)
 }
 
+/// A renewed token that lacks a claim can still match a later rule, which then applies to every run.
+fn compare_rules(first: &api::Person, renewed: &api::Person, notes: Notes) -> Result<(), Failure> {
+    if let Some(lost) = first.agents.iter().find(|it| !renewed.agents.contains(it)) {
+        let why = format_args!("it matches another rule, which does not list the agent {lost}");
+        return Err(not_accepted(Failure::refused(why)));
+    }
+    if renewed.grant_set != first.grant_set {
+        notes.note_always(&format!(
+            "warning: your runs get the grant set {} instead of {}, because the ID token that the \
+             identity provider renewed matches another rule. To avoid that, {SAME_CLAIMS}",
+            renewed.grant_set, first.grant_set
+        ));
+    }
+    Ok(())
+}
+
 fn not_accepted(failure: Failure) -> Failure {
     let message = format!(
         "your runs would fail, because the cluster refuses the ID token that the identity provider \
          renewed: {}",
         failure.message
     );
-    Failure { message, ..failure }.next(
-        "ask the identity provider's administrator to put the same claims into refreshed ID tokens as \
-         into the first, or ask a Chancery admin for a rule that needs only claims that both have",
-    )
+    Failure { message, ..failure }.next(SAME_CLAIMS)
 }
