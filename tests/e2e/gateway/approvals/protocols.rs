@@ -172,7 +172,8 @@ async fn a_merge_that_is_approved_for_a_time_goes_into_no_other_branch() {
     };
     let router = Router::new()
         .route(PULL, get(pull))
-        .route(&format!("{PULL}/merge"), put(async || ()));
+        .route(&format!("{PULL}/merge"), put(async || ()))
+        .route(&format!("{PULL}/update-branch"), put(async || ()));
     let d = Deployment::with_upstream(Cluster::of(1).await, Upstream::serving(router), 1, NO_WAIT)
         .await;
     d.add_connection("github", SECRET, &["--preset=github"])
@@ -202,4 +203,17 @@ async fn a_merge_that_is_approved_for_a_time_goes_into_no_other_branch() {
         limited.status.is_server_error() && limited.body.contains("rate limit"),
         "{limited:?}"
     );
+
+    let update = async |number| {
+        let request = caller.request(
+            "PUT",
+            &format!("/repos/acme/app/pulls/{number}/update-branch"),
+        );
+        caller.fetch(request.body(text_body("")).unwrap()).await
+    };
+    update(7).await;
+    let held = approver.pending().await.pop().unwrap();
+    approver.approve_for_a_time(held.number).await;
+    update(7).await.assert_ok();
+    update(8).await.assert_refused(403, "CALL_NEEDS_APPROVAL");
 }

@@ -306,6 +306,10 @@ async fn bind(
             }
             description.note = format!("The pull request's title: {:?}", pull.title);
         }
+        // Updating a pull request's branch merges into a branch that the summary does not name.
+        None if operations.iter().any(|it| it.name == "pulls.merge") => {
+            description.has_unknown_resource = true;
+        }
         Some(Effect::PushHandshake) | None => {}
     }
     Ok(Bound {
