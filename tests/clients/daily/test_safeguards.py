@@ -31,6 +31,8 @@ GEMINI_POLICY = (
 )
 GEMINI_PRIVACY = {"privacy": {"usageStatisticsEnabled": False}}
 OPENCODE_DENY = json.dumps({"permission": {"bash": {"*": "allow", "touch *": "deny"}}})
+OPENCODE_PLUGIN = """export const Guard = async () => ({"tool.execute.before": async (_, output) => {
+    if (JSON.stringify(output.args).includes("touch")) throw new Error("no") }})"""
 CODEX_OPT_OUTS = "analytics.enabled = false\nfeedback.enabled = false\nfeatures.plugins = false\n"
 # These keep an agent outside from calling hosts that the namespace lacks.
 OUTSIDE = (
@@ -110,6 +112,13 @@ class Safeguards(unittest.TestCase):
         self.home("claude", below(".claude", files))
         self.check(named="~/.claude/scripts/guard.sh")
 
+    def test_claude_with_a_hook_in_a_subagents_front_matter(self) -> None:
+        guard = "hooks:\n  PreToolUse:\n  - hooks:\n    - type: command\n      command: ~/scripts/guard.sh"
+        subagent = f"---\nname: careful\ndescription: Works carefully\n{guard}\n---\nBe careful.\n"
+        self.home("claude", GUARD | {".claude/agents/careful.md": subagent})
+        self.task = f"--agent careful {self.task}"
+        self.check()
+
     def test_codex_with_linked_rules(self) -> None:
         rule = 'prefix_rule(pattern = ["touch"], decision = "forbidden")'
         self.home("codex", {"dotfiles/rules/default.rules": rule}, "ln -s ../dotfiles/rules .codex")
@@ -164,14 +173,24 @@ class Safeguards(unittest.TestCase):
 
     def test_gemini_with_policies_in_another_directory(self) -> None:
         settings = json.dumps(GEMINI_PRIVACY | {"policyPaths": ["~/dotfiles/policies"]})
-        self.home("gemini", {".gemini/settings.json": settings, "dotfiles/policies/mine.toml": GEMINI_POLICY})
+        policies = below("dotfiles/policies", {"mine.toml": GEMINI_POLICY, ".gitkeep": ""})
+        self.home("gemini", {".gemini/settings.json": settings} | policies)
         self.check()
 
     def test_opencode_with_a_linked_plugin(self) -> None:
-        plugin = """export const Guard = async () => ({"tool.execute.before": async (_, output) => {
-            if (JSON.stringify(output.args).includes("touch")) throw new Error("no") }})"""
         links = "mkdir -p .config/opencode; ln -s ../../dotfiles/plugin .config/opencode"
-        self.home("opencode", {"dotfiles/plugin/guard.js": plugin}, links)
+        self.home("opencode", {"dotfiles/plugin/guard.js": OPENCODE_PLUGIN}, links)
+        self.check()
+
+    def test_opencode_with_a_plugin_that_imports_a_package(self) -> None:
+        files = {
+            "plugin/guard.js": 'import { FORBIDDEN } from "words"\n'
+            + OPENCODE_PLUGIN.replace('"touch"', "FORBIDDEN"),
+            "package.json": json.dumps({"dependencies": {"words": "1.0.0"}}),
+            "node_modules/words/package.json": json.dumps({"name": "words", "version": "1.0.0"}),
+            "node_modules/words/index.js": 'exports.FORBIDDEN = "touch"',
+        }
+        self.home("opencode", below(".config/opencode", files))
         self.check()
 
     def test_opencode_with_its_second_directory(self) -> None:

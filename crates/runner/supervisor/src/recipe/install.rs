@@ -48,7 +48,7 @@ impl Recipe {
         let told = fs::read(&record).ok();
         let told: Option<BTreeSet<String>> = told.and_then(|it| serde_json::from_slice(&it).ok());
         let needs = survey.needs.iter();
-        let unavailable = needs.filter(|it| it.1.iter().any(|it| survey.missing.contains(it)));
+        let unavailable = needs.filter(|it| it.1.iter().all(|it| survey.missing.contains(it)));
         let unavailable = BTreeSet::from_iter(unavailable.map(|it| it.0.as_str()));
         for (path, settings, outside) in &survey.settings {
             let mode = Mode::Whole {

@@ -130,15 +130,47 @@ impl References<'_> {
         }
     }
 
+    /// Follows the hooks in the front matter of a subagent, a skill or a command. Programs accept front
+    /// matter that is not valid YAML, so it is read as text.
+    pub(super) fn add_front_matter(&mut self, file: &Path) {
+        let Some(real) = follow(file, self.projects).filter(|it| it.is_file()) else {
+            return;
+        };
+        let text = beginning(&real).unwrap_or_default();
+        let mut lines = text
+            .trim_start_matches('\u{feff}')
+            .lines()
+            .map(str::trim_end);
+        if lines.next() != Some("---") {
+            return;
+        }
+        let is_trusted = !self.projects.iter().any(|it| real.starts_with(it));
+        let mut is_in_hooks = false;
+        for line in lines.take_while(|it| *it != "---") {
+            if line.starts_with(char::is_alphabetic) {
+                is_in_hooks = line.starts_with("hooks:");
+            }
+            if is_in_hooks {
+                self.add_command(line, is_trusted);
+            }
+        }
+    }
+
     /// Follows a setting that names a file or a directory, or includes files with `{file:PATH}`. Returns
-    /// the paths of its files. A relative path is below `base`.
-    pub(super) fn add_file(&mut self, text: &str, base: &Path, is_trusted: bool) -> Vec<PathBuf> {
+    /// the files that each of its names leads to. A relative path is below `base`.
+    pub(super) fn add_file(
+        &mut self,
+        text: &str,
+        base: &Path,
+        is_trusted: bool,
+    ) -> Vec<Vec<PathBuf>> {
         let included = text
             .split("{file:")
             .skip(1)
             .filter_map(|it| it.split('}').next());
-        let mut files = Vec::new();
+        let mut groups = Vec::new();
         for name in included.chain([text.trim_start_matches("file://")]) {
+            let mut files = Vec::new();
             let path = expanded(name).unwrap_or_else(|| base.join(name));
             let is_known = self.visible.iter().any(|it| path.starts_with(it));
             match path.to_str().filter(|_| !is_known && !name.is_empty()) {
@@ -157,12 +189,13 @@ impl References<'_> {
                 }
                 _ => files.extend(path.is_file().then_some(path)),
             }
+            groups.extend((!files.is_empty()).then_some(files));
         }
-        for file in &files {
+        for file in groups.iter().flatten() {
             self.missing.extend(file.is_dir().then(|| file.clone()));
             self.add(file, false, is_trusted);
         }
-        files
+        groups
     }
 
     /// `is_trusted` says that no agent can write to the file that names `path`.

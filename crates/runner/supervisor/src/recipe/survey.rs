@@ -9,7 +9,7 @@ use std::{
 use chancery_admin::Failure;
 use chancery_files::managed::read;
 use chancery_proxy::is_key;
-use chancery_sandbox::outside::{follow, read_regular};
+use chancery_sandbox::outside::{self, follow, read_regular};
 use yaml_serde::{Mapping, Value};
 
 use super::{
@@ -35,7 +35,7 @@ pub struct Survey {
     pub(super) settings: Vec<(String, Settings, Value)>,
     /// Each shared path of the recipe, and its real path.
     pub(super) shared: Vec<(String, PathBuf)>,
-    /// The files that each setting's text needs.
+    /// A setting's text, and files of which it needs at least one. A text can have several entries.
     pub(super) needs: Vec<(String, Vec<PathBuf>)>,
     /// The files that stay outside although a setting names them.
     pub(super) missing: BTreeSet<PathBuf>,
@@ -54,6 +54,20 @@ impl Survey {
             self.left_out.insert(used_by_hooks(short(&path)));
             self.missing.insert(path);
         }
+    }
+
+    /// Whether a directory that a variable has moved takes the file's place inside, and has no copy of it.
+    fn is_replaced(&self, file: &Path) -> bool {
+        let home = env::home_dir().unwrap_or_default();
+        let real = |path: &Path| path.canonicalize().ok();
+        let content = |path: &Path| read_regular(&real(path)?).ok();
+        let is_same = |other: &Path| {
+            real(other) == real(file) || content(other).is_some_and(|it| Some(it) == content(file))
+        };
+        self.shared.iter().any(|(place, source)| {
+            let below = file.strip_prefix(home.join(below_home(place)));
+            below.is_ok_and(|it| !is_same(&source.join(it)) && !it.as_os_str().is_empty())
+        })
     }
 }
 
@@ -166,12 +180,13 @@ impl Recipe {
                 references.add_command(command, is_trusted);
             }
             for text in selection.files {
-                let files = references.add_file(&text, base, is_trusted);
-                for file in files.iter().filter(|_| base != inside) {
-                    let place = file.strip_prefix(base).map(|it| inside.join(it));
-                    survey.moved.extend(place.map(|it| (it, file.clone())));
+                for files in references.add_file(&text, base, is_trusted) {
+                    for file in files.iter().filter(|_| base != inside) {
+                        let place = file.strip_prefix(base).map(|it| inside.join(it));
+                        survey.moved.extend(place.map(|it| (it, file.clone())));
+                    }
+                    survey.needs.push((text.clone(), files));
                 }
-                survey.needs.push((text, files));
             }
             survey.reads.insert(path.clone());
             covered.insert(source);
@@ -181,6 +196,12 @@ impl Recipe {
                 survey.settings.push((path, settings, outside));
             } else if !selection.left_out.is_empty() {
                 survey.secrets.insert(path);
+            }
+        }
+        for (_, source) in &survey.shared {
+            let patterns = ["*.md", "*/*.md"].map(|it| source.join(it));
+            for file in patterns.iter().flat_map(|it| outside::matches(it)) {
+                references.add_front_matter(&file);
             }
         }
         for command in self.project_commands(&directory) {
@@ -193,6 +214,8 @@ impl Recipe {
         }));
         covered.extend(references.followed.keys().cloned());
         (survey.followed, survey.missing) = (references.followed, &references.missing - &covered);
+        let replaced = references.seen.iter().filter(|it| survey.is_replaced(it));
+        survey.missing.extend(Vec::from_iter(replaced.cloned()));
         survey
             .secrets
             .extend(references.secrets.iter().map(|it| short(it)));
