@@ -101,7 +101,7 @@ class Week(unittest.TestCase):
         with self.subTest("a new model"):
             command = "MODEL=claude-sonnet-19 chancery run --allow-env MODEL claude"
             self.assertIn(
-                "had a price for only a part", self.work("app", command, answers=0, uses={ROTATED, NEW_TOKEN})
+                "had a fallback price", self.work("app", command, answers=0, uses={ROTATED, NEW_TOKEN})
             )
 
         with self.subTest("a changed proxy"):

@@ -169,7 +169,7 @@ impl Totals {
             (self.unpriced, "had no price"),
             (
                 self.partly_priced,
-                "had a price for only a part of the usage",
+                "had a fallback price, or a price for only a part of the usage",
             ),
             (
                 self.estimated,

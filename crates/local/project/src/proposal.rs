@@ -134,6 +134,8 @@ impl Proposal {
             .extend(Some(request.project.directory.clone()).filter(|it| it != directory));
         if is_renewed {
             (plan.shown, plan.branches) = (Some(request.shown()), request.options.branches.clone());
+        }
+        if is_renewed || previous.is_some_and(Plan::is_subscription) {
             plan.has_fallback_price = cluster.is_personal();
         }
         // `--yes` takes no remote that an agent could have added.

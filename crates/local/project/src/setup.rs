@@ -113,12 +113,10 @@ pub(crate) async fn apply(
         }
     }
     let held = Vec::from_iter(held.into_iter().map(|it| proposal.moved(it)));
-    for grant in plan
-        .models
-        .iter()
-        .filter(|_| plan.has_fallback_price && request.is_renewed())
-    {
-        set_fallback(&client, &grant.connection, warnings).await?;
+    for grant in &plan.models {
+        if plan.has_fallback_price && (request.is_renewed() || !held.contains(grant)) {
+            set_fallback(&client, &grant.connection, warnings).await?;
+        }
     }
     // The budget comes before the grants, so that a failure leaves no unlimited agent. Setting it also
     // gives a new connection its prices.
