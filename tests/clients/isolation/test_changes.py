@@ -62,6 +62,45 @@ class Changes(UserTest):
         for name in "~/package", "~/local.sh", "localhost:8080":
             self.assertIn(name, plan.partition("Left out")[2])
 
+    def test_a_hook_in_a_skills_front_matter_leads_to_its_script(self) -> None:
+        for name in "guard.sh", "mentioned.sh":
+            self.user.write(name, "true")
+        skill = "---\nname: a: b\nhooks:\n  Stop:\n  - command: ~/guard.sh\nnote: ~/mentioned.sh\n---\n"
+        self.user.write(".tool/skills/db/SKILL.md", f"{skill}hooks: ~/mentioned.sh".replace("\n", "\r\n"))
+        self.assertEqual(self.readable("guard.sh mentioned.sh", "--yes"), ["guard.sh"])
+
+    def test_a_script_whose_place_a_second_profile_takes_is_named(self) -> None:
+        user = self.user
+        for name in ".tool/skills/first.sh", ".tool/skills/both.sh", "work/skills/both.sh":
+            user.write(name, "true")
+        user.write("work/settings.json", '{"hook": "~/.tool/skills/first.sh; ~/.tool/skills/both.sh"}')
+        plan = user.answer("CONFIG_OF_TOOL=~/work chancery run tool true", "n")
+        self.assertIn("~/.tool/skills/first.sh", plan.partition("Left out")[2])
+        self.assertNotIn("both.sh", plan)
+
+    def test_a_directory_in_a_setting_stays_although_one_of_its_files_is_left_out(self) -> None:
+        user = self.user
+        for name in "prompts/a.md", "prompts/.gitkeep":
+            user.write(name, "text")
+        self.settings(prompt="~/prompts")
+        user.shell("chancery run --yes tool 'grep prompts ~/.tool/settings.json'")
+        user.write("prompts/unconfirmed.md", "text")
+        user.shell("chancery run tool 'grep prompts ~/.tool/settings.json'")
+        self.assertEqual(self.readable("prompts/a.md prompts/unconfirmed.md"), ["prompts/a.md"])
+
+    def test_a_model_api_that_is_added_later_gets_the_fallback_price(self) -> None:
+        user = self.user
+        user.environment["ANTHROPIC_API_KEY"] = KEY
+        user.shell("chancery run --yes --subscription tool true")
+        for api in "openai", "anthropic":
+            self.assertIn("Unknown models", user.answer(f"chancery run --model-api {api} tool true", "y"))
+            self.assertIn('"*"', user.shell(f"chancery price list {api} --output json"))
+
+    def test_the_plan_says_why_a_public_registry_is_blocked(self) -> None:
+        self.user.shell("chancery run --yes tool true")
+        self.user.write(".config/pip/pip.conf", "[global]\nfind-links = /srv/wheels")
+        self.assertIn("--allow-host pypi", self.user.notes("chancery run tool true"))
+
     def test_a_start_in_a_subdirectory_keeps_the_projects_hidden_paths_and_settings(self) -> None:
         user = self.user
         user.write(".config/chancery/recipes/tool.toml", RECIPE.replace('"rules"', '"{directory}"'))
@@ -77,6 +116,8 @@ class Changes(UserTest):
         self.user.shell(f"{proxy} chancery run --yes tool true")
         self.assertIn("keeps HTTPS_PROXY", self.user.notes("chancery run tool true"))
         self.assertNotIn("Changed", self.user.notes(f"{proxy} chancery run tool true"))
+        self.user.shell("chancery dev --stop")
+        self.assertIn("restarted without HTTPS_PROXY", self.user.notes("chancery run tool true"))
 
     def test_the_gateway_follows_a_proxy_after_its_binary_was_replaced(self) -> None:
         self.user.shell('cp "$(command -v chancery)" ~/old; ~/old run --yes tool true; rm ~/old')

@@ -1,7 +1,7 @@
 //! The personal cluster: a development cluster that commands start when they need it.
 
 use std::{
-    env,
+    env, fs,
     net::TcpListener,
     path::{Path, PathBuf},
     time::Duration,
@@ -9,7 +9,7 @@ use std::{
 
 use chancery_admin::{ClusterAccess, Failure, Notes, Silent, directories};
 use chancery_connection::account::now_ms;
-use chancery_files::managed::{create_private_directory, lock};
+use chancery_files::managed::{create_private_directory, lock, replace_public};
 use chancery_supervisor::{is_key, isolated_runs};
 use rustix::process::getuid;
 
@@ -33,6 +33,8 @@ const STARTING_TIME: Duration = Duration::from_secs(1);
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_CLOCK_DIFFERENCE_MS: u64 = 5_000;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
+/// The names of the last run's proxy and trust variables. Their values may be secret.
+const NETWORK_FILE: &str = "dev-network";
 
 pub fn directory() -> Result<PathBuf, Failure> {
     directories::personal_cluster().ok_or_else(|| {
@@ -123,12 +125,24 @@ pub async fn follow_network(cluster: &ClusterAccess, notes: Notes) -> Result<(),
     let _lock = lock(&directory.with_extension("lock"))?;
     let settings = NetworkSettings::of_this_process();
     // A cron job lacks the user's variables, which does not mean that their network has changed.
-    let is_unknown = settings.variables().is_empty() && std::fs::File::open("/dev/tty").is_err();
+    let is_unknown = settings.variables().is_empty() && fs::File::open("/dev/tty").is_err();
+    let record = directory.join(NETWORK_FILE);
+    let (names, last) = (
+        settings.variables().join(", "),
+        fs::read_to_string(&record).unwrap_or_default(),
+    );
+    if !is_unknown && names != last {
+        replace_public(&record, names.as_bytes())?;
+    }
     match ask(&directory, (!is_unknown).then_some(settings), RESTART_TIMEOUT).await {
         Ok(answer) if is_unknown && !answer.variables.is_empty() => notes.note_always(&format!(
             "warning: the personal cluster's gateway keeps {} from an earlier start, because this run \
              has no terminal. If that is wrong, run `chancery dev --stop`, and start again",
             answer.variables.join(", ")
+        )),
+        Ok(_) if is_unknown && !last.is_empty() => notes.note_always(&format!(
+            "warning: the personal cluster has restarted without {last}, which an earlier run had set. If \
+             calls fail, set the same for this run"
         )),
         Ok(answer) => {
             let changed = answer.changed?.join(", ");

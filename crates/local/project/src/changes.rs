@@ -104,7 +104,7 @@ impl Request<'_> {
         let is_listed = plan.shown.is_some();
         for (what, names) in [
             (
-                "your hooks or settings need further files",
+                "these files are not shared yet, so the hooks and settings that need them do not work",
                 followed.map(|it| short(it.0)).collect(),
             ),
             (

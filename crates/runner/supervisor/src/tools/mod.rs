@@ -56,6 +56,13 @@ impl IsolationOptions {
         tools
             .differences
             .extend((!tools.hosts.is_empty()).then(|| remedy.to_owned()));
+        let blocked = tools.replaced.iter().map(|it| {
+            format!(
+                "the public registry {it} is blocked, because your settings may have another source for its \
+                 packages. If nobody could misuse your packages' names there, pass --allow-host {it}"
+            )
+        });
+        tools.differences.extend(blocked);
         tools
     }
 
@@ -78,7 +85,7 @@ impl IsolationOptions {
                 false => ", so private package names may go to public registries",
             };
             notes.note_always(&format!(
-                "warning: your package settings in {} do not apply inside{risk}. To share them with any credentials in them, use --allow-read or --allow-env. To share them without credentials, make a plan with `chancery run --review`",
+                "warning: your package settings in {} do not apply inside{risk}. To share them with any credentials in them, use --allow-read or --allow-env. To share them without credentials, run `chancery run --review` on a terminal",
                 plain(&listed(&setup.unapplied))
             ));
         }
