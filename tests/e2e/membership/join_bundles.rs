@@ -114,3 +114,21 @@ async fn a_join_bundle_omits_revoked_nodes() {
         .collect();
     assert_eq!(numbers, [1, 2]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replacing_a_removed_node_says_that_the_new_one_does_not_vote() {
+    let mut cluster = Cluster::of(2).await;
+    let remove = with_profile(&["node", "remove", "2"]);
+    cluster.build.succeed(&cluster.path(), &remove);
+    let new = cluster.request();
+    let request = cluster.nodes[new].request_file();
+    let add = add(&cluster, new, request.to_str().unwrap(), "new.admission");
+    let options = add.iter().skip(2).map(String::as_str);
+    let replace = Vec::from_iter(["node", "replace", "2"].into_iter().chain(options));
+    let output = run(&cluster.path(), &replace);
+    let notes = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        output.status.success() && notes.contains("chancery node promote 3"),
+        "{notes}"
+    );
+}

@@ -91,6 +91,12 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
         promote(&client, &args.write.options(), number, &mut deadline).await?;
     } else if old.standing() != api::node::Standing::Removed {
         caught_up(args, number, &mut deadline).await?;
+    } else if !is_voter(&client, number).await? {
+        output.note_always(&format!(
+            "warning: node {} was already removed, so node {number} stays a learner. If it should \
+             vote, start it, and run `chancery node promote {number}`",
+            args.old
+        ));
     }
     if !old.check_only {
         let write = WriteRequest::step("a node is being replaced")?;
@@ -162,6 +168,11 @@ async fn admitted(
         draft.steps_at_the_node()
     ));
     Ok(number)
+}
+
+async fn is_voter(client: &Client, number: u64) -> Result<bool, Failure> {
+    let nodes = status(client).await?.nodes;
+    Ok((nodes.iter()).any(|it| it.number == number && it.standing() == api::node::Standing::Voter))
 }
 
 /// Waits until the leader reports that a learner has caught up.
