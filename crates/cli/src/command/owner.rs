@@ -26,7 +26,8 @@ pub enum OwnerCommand {
     /// Transfer all of an owner's agents to another owner
     ///
     /// The existing tokens of up to 1,024 transferred agents stay valid, and suspending the new
-    /// owner revokes them. Beyond that limit, the transfer revokes the agents' tokens.
+    /// owner revokes them. Beyond that limit, or if the new owner is suspended, throttled or has a
+    /// budget, the transfer revokes the agents' tokens.
     ///
     /// If the command is interrupted, run it again to transfer the remaining agents. The previous
     /// owner stays registered, with no agents.

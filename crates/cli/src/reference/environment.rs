@@ -118,7 +118,7 @@ const VARIABLES: [(&str, &[(&str, &str)]); 5] = [
             ("CHANCERY_TOKEN_FILE", "The first of those token files."),
             (
                 "CHANCERY_CERTIFICATE",
-                "The directory with the agent's X.509 certificate, if you requested one.",
+                "The directory with the agent's X.509 certificate, if the cluster issues certificates.",
             ),
             (
                 "CHANCERY_RUN",

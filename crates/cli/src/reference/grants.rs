@@ -121,7 +121,7 @@ const RULES: [(&str, &str); 10] = [
     ),
     (
         "tool=generate(model=gpt-5-mini)",
-        "At an HTTP API, that operation with that argument. No wildcard matches an operation that begins with `admin.`, or a [provider operation](../guides/isolation-network.md#provider-operations).",
+        "At an HTTP API, that operation with that argument. Only `tool=*` without argument limits matches an operation that begins with `admin.`. No wildcard matches a [provider operation](../guides/isolation-network.md#provider-operations).",
     ),
     (
         "tool=@contribute(repo=acme/app)",

@@ -64,8 +64,8 @@ pub struct KubernetesArgs {
     /// URL of the Kubernetes API server, for rejecting the tokens of deleted pods with a
     /// `TokenReview` [default: tokens are not reviewed]
     ///
-    /// Chancery's nodes need the Kubernetes role `system:auth-delegator`. Their configuration must
-    /// set `kubernetes_server` and `kubernetes_token`.
+    /// Chancery's nodes need the Kubernetes role `system:auth-delegator`. Nodes outside that
+    /// Kubernetes cluster must set `kubernetes_server` and `kubernetes_token`.
     #[arg(long, value_name = "URL")]
     pub(super) api_server: Option<String>,
     #[command(flatten)]

@@ -57,7 +57,7 @@ operations! {
     BackUp: "Back up the registry and the audit log", Who::AUDITOR, KEY;
     RegisterAgents: "Register, change and remove agents, owners, grant sets and identity providers (a team's operators can manage only that team's agents)", Who::REGISTRAR, KEY;
     Enrol: "Enrol as an instance of an agent", Who::ANYONE, TO_ENROL;
-    RenewInstances: "Renew instances, which postpones their expiry, and confirm their people", Who::NODE, KEY;
+    RenewInstances: "Renew instances, which postpones their expiry, and record that the people for whom they act are still signed in", Who::NODE, KEY;
     EndInstance: "Remove an instance (an instance can remove only itself, and a person only their own runs)", Who::AGENT.or(Who::PERSON).or(Who::REGISTRAR).or(Who::RESPONDER), KEY;
     BeginRun: "Report that a process has started to run as the calling instance", Who::AGENT, KEY;
     RegisterServices: "Register, change and remove services, and choose how an audience's tokens are signed", Who::REGISTRAR, KEY;
@@ -68,9 +68,9 @@ operations! {
     StartRun: "Start a run that acts for the calling person", Who::PERSON, KEY;
     ConfirmPerson: "Present a new ID token of the calling person, or of the calling instance's person", Who::AGENT.or(Who::PERSON), KEY;
     ExposeKey: "Report that an instance can read the caller's key", Who::OPERATOR.or(Who::PERSON), KEY;
-    ReleaseNames: "Free people's names for other accounts", Who::ADMIN, KEY;
+    ReleaseNames: "Release people's names, so that other accounts can take them", Who::ADMIN, KEY;
     ReadOwnRuns: "Read the calling person's own runs, calls, held calls, budgets and spending", Who::PERSON, KEY;
-    AnswerCalls: "Approve or decline a held call (a person only those that are made for them)", Who::PERSON.or(Who::REGISTRAR).or(Who::RESPONDER), KEY;
+    AnswerCalls: "Approve or decline a held call (a person may answer only calls made on their behalf)", Who::PERSON.or(Who::REGISTRAR).or(Who::RESPONDER), KEY;
     HoldCalls: "Request approval of a call, and claim an approved one (only gateways)", Who::SERVICE, KEY;
     Suspend: "Suspend agents, owners, grant sets or everything, and revoke their tokens", Who::RESPONDER, KEY;
     SlowAgents: "Throttle agents, and close anomaly detection findings", Who::RESPONDER, KEY;
@@ -93,7 +93,7 @@ operations! {
     ReadOwnCalls: "Read the calling instance's own calls to connections", Who::AGENT, KEY;
     WatchConnections: "Receive connections with their sealed secrets, and mint assertions (only gateways, which count as services in this table)", Who::SERVICE, KEY;
     ManageBudgets: "Set and remove budgets and prices (a team's operators can only create and lower the budgets of that team's agents and owners)", Who::REGISTRAR, KEY;
-    LeaseBudgets: "Lease slices of budgets (only gateways)", Who::SERVICE, KEY;
+    LeaseBudgets: "Lease parts of budgets in advance (only gateways)", Who::SERVICE, KEY;
     UpdateAccounts: "Refresh, reseal and revoke the tokens of OAuth accounts (only gateways)", Who::SERVICE, KEY;
     Maintain: "Advance log time, delete expired entries, and refresh the bundles of federated trust domains", Who::LEADER, KEY;
     Bootstrap: "Create the cluster", Who::BOOTSTRAP, NOTHING;
