@@ -270,8 +270,8 @@ fn page() -> String {
     let mut page = "# Permissions\n\n\
         This table lists which callers may perform each operation, and how they authenticate. It is \
         generated from the table that the nodes enforce. A node checks a request when it arrives, \
-        and again when its command is applied. If a method appears in several rows, the contents of \
-        the request determine which row applies.\n\n\
+        and again when it applies the requested change. If a method appears in several rows, the \
+        contents of the request determine which row applies.\n\n\
         Registrar, responder, admin and auditor are \
         [operator roles](../concepts/overview.md#identities-and-roles). \"Operators\" means an \
         operator with any role.\n\n\
