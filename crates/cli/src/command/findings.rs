@@ -80,7 +80,8 @@ pub enum FindingsCommand {
 pub struct CloseArgs {
     /// Number of the finding, as listed by `chancery findings`
     number: u64,
-    /// Mark the activity as harmless, so that the same finding is not raised again for a week
+    /// Mark the activity as harmless, so that the same finding is not raised again for a week, or
+    /// for 400 days if it reports an idle agent
     #[arg(long)]
     safe: bool,
     #[command(flatten)]
