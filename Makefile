@@ -318,9 +318,9 @@ bench-guard: rocksdb ## Check the work of hot paths and whole requests against t
 		$(BUILD_OPTIMIZED) --bin chancery --bin bench-guard && "$(OPTIMIZED)/bench-guard" $(if $(filter 1,$(RECORD)),--record); \
 	else tests/harness/scripts/skip.sh "bench-guard: valgrind is not installed"; fi
 
-revoke-report: rocksdb ## Measure how long a revoked token is still accepted, and write docs/reference/revocation-latency.md
-	@$(BUILD_OPTIMIZED) --bin chancery --bin revoke-report
-	@"$(OPTIMIZED)/revoke-report" --docs docs/reference
+revoke-report: $(if $(BINARY),rocksdb,measured) ## Measure how long a revoked token is still accepted, and write docs/reference/revocation-latency.md
+	@$(BUILD_OPTIMIZED) --bin revoke-report
+	@CHANCERY_MEASURED="$(abspath $(or $(BINARY),$(TARGET)/release/chancery))" "$(OPTIMIZED)/revoke-report" --docs docs/reference
 
 handbook: binary ## Run the docs' commands on real nodes; REWRITE=1 updates their output
 	@REWRITE= python3 tests/repository/handbook/test_handbook.py

@@ -6,12 +6,17 @@ mod commits;
 mod failover;
 mod page;
 mod plot;
+mod regions;
 mod scene;
 mod scenes;
 mod spans;
 
-use std::{path::PathBuf, process::ExitCode};
+use std::{
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
+use chancery_tests::chancery::Build;
 use clap::Parser;
 
 use crate::{page::Report, scene::Fixture, scenes::KINDS};
@@ -69,9 +74,18 @@ async fn measure(arguments: &Arguments) -> Report {
     println!("{} leaders killed under load", arguments.leaders);
     let failovers = failover::measure(&mut scene, arguments.leaders).await;
     scene.end().await;
+    let mut regions = Vec::new();
+    for placement in regions::PLACEMENTS {
+        println!("{}, {:?} away", placement.name, placement.round_trip);
+        let latencies = placement.measure().await;
+        regions.push((placement, latencies));
+    }
+    let version = Build::this().succeed(Path::new("."), &["--version"]).stdout;
     Report {
+        version: String::from_utf8_lossy(&version).trim().to_owned(),
         commits,
         series,
         failovers,
+        regions,
     }
 }

@@ -7,7 +7,8 @@ use chancery_tests::nemesis::round::GUARANTEES;
 use crate::{
     commits::Commits,
     failover::Failovers,
-    scenes::{Kind, Measurements},
+    regions::{AGENTS, Latencies, Placement},
+    scenes::{KILL_WITHIN_MS, Kind, Measurements},
     spans::ms,
 };
 
@@ -19,9 +20,12 @@ const OUTAGE: Duration = Duration::from_millis(1_200);
 
 /// All measurements.
 pub struct Report {
+    /// The output of the measured binary's `--version`.
+    pub version: String,
     pub commits: Commits,
     pub series: Vec<(Kind, Measurements)>,
     pub failovers: Failovers,
+    pub regions: Vec<(Placement, Latencies)>,
 }
 
 impl Report {
@@ -48,21 +52,18 @@ impl Report {
              operator revokes it, with and without faults. `make revoke-report` runs the \
              measurements and generates the page.\n\nThree nodes and all clients share one \
              machine. At each node, two clients check the token continuously. Two SDK verifiers \
-             also check the token in their own process. Each revocation waits until all nodes \
-             enforce it.\n\n",
+             also check the token in their own process. The operator gets the response to a \
+             revocation once all nodes enforce it.\n\n",
         );
         let _ = writeln!(
             page,
-            "The machine has {} cores, and the binary was built {}. The times in the table are \
-             milliseconds after the revocation was sent. The time of an accepted check is the \
-             moment when the client sent that check.\n\n![The distribution of the time until the \
-             last acceptance, for each scenario](revocation.svg)\n",
+            "The machine has {} cores. The nodes are a release build of `{}`, and the clients \
+             and verifiers are an optimized development build. The times in the table are \
+             milliseconds after the revocation was sent. \"Last accepted\" is the moment when a \
+             client began the last check that accepted the token.\n\n![The distribution of the \
+             time until the last acceptance, for each scenario](revocation.svg)\n",
             std::thread::available_parallelism().map_or(0, usize::from),
-            if cfg!(debug_assertions) {
-                "with the test profile, which is only partly optimized"
-            } else {
-                "with optimization"
-            },
+            self.version,
         );
         page.push_str(
             "| Scenario | Revocations | Last accepted by a node: p50 | p99 | max | Last accepted \
@@ -96,7 +97,8 @@ impl Report {
              any fault, nodes stop accepting the token within {:.0} ms of the commit, and \
              verifiers within {:.0} ms. These limits are F·κ and V·κ: the duration of a node's \
              [read lease](../concepts/overview.md#read-leases) (F) and the maximum age of a \
-             verifier's view (V), multiplied by an allowance for clock drift (κ).\n\nWhile the \
+             verifier's view (V), multiplied by an allowance for clock drift (κ).\n\nThe leader \
+             is killed within about {KILL_WITHIN_MS} ms after the revocation is sent. While the \
              cluster has no leader, a revocation waits until a new leader is elected. If a \
              revocation is sent to a partitioned node, the client retries at another node, and \
              the time is measured from the first attempt.\n",
@@ -117,9 +119,9 @@ impl Report {
         let _ = writeln!(
             page,
             "## Leader failover\n\nThis test killed the leader {} times while the SDK requested \
-             {} tokens. Of those requests, {} failed, and the SDK made {} retries. The median \
-             time from the kill to the next successful write was {} ms (the target is at most {} \
-             ms), and the maximum was {} ms.",
+             {} tokens. Of those requests, {} failed, and the SDK made {} retries. Changes \
+             to the registry need a leader. The median time from the kill to the next successful \
+             change was {} ms (the target is at most {} ms), and the maximum was {} ms.",
             failovers.outage.all().len(),
             failovers.mints,
             failovers.lost,
@@ -128,6 +130,27 @@ impl Report {
             ms(OUTAGE),
             ms(failovers.outage.most()),
         );
-        page
+        page + &self.regions_to_markdown()
+    }
+
+    fn regions_to_markdown(&self) -> String {
+        let mut section = format!(
+            "\n## Nodes in other regions\n\nEach row is a cluster with three voters, in which \
+             proxies delay the traffic to and from the distant nodes. A client beside the leader \
+             registers and suspends {AGENTS} agents, one at a time. The times are \
+             medians.\n\n| Distant nodes | Round-trip time, ms | Registration, ms | Suspension \
+             until enforced, ms |\n|---|---|---|---|\n"
+        );
+        for (placement, latencies) in &self.regions {
+            let _ = writeln!(
+                section,
+                "| {} | {} | {} | {} |",
+                placement.name,
+                placement.round_trip.as_millis(),
+                ms(latencies.registrations.at(50)),
+                ms(latencies.suspensions.at(50)),
+            );
+        }
+        section
     }
 }

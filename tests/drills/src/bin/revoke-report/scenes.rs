@@ -42,6 +42,9 @@ impl fmt::Display for Kind {
 /// How long a node is paused. The worst case is a pause shorter than its read lease, after which it
 /// still accepts tokens.
 const PAUSE: Duration = Duration::from_millis(1_000);
+/// The leader is killed this soon after the revocation is sent. A healthy cluster would enforce the
+/// revocation before a later kill.
+pub const KILL_WITHIN_MS: u64 = 2;
 /// How long to watch for further acceptances after the response.
 const WATCH_AFTER: Duration = Duration::from_millis(300);
 
@@ -108,7 +111,7 @@ async fn measure_one(scene: &mut Fixture, kind: Kind, rng: &mut Rng) -> Measurem
         match kind {
             Kind::Healthy | Kind::NodeCutOff => {}
             Kind::LeaderKilled => {
-                tokio::time::sleep(Duration::from_millis(rng.u64(..12))).await;
+                tokio::time::sleep(Duration::from_millis(rng.u64(..=KILL_WITHIN_MS))).await;
                 nodes[leader].kill();
             }
             Kind::NodePaused => {
