@@ -101,16 +101,19 @@ full-rest:
 	@$(RUN_STEPS) beside:install-test-tools,install-conformance binary released wait sim-smoke export-quick go-extended \
 		conformance test-scale
 
-# Drills with tight deadlines run first, one at a time. The other suites mostly wait, so they run in parallel.
+# There are three stages, so that two cores are enough: drills with tight deadlines, one at a time; suites that
+# mostly wait, and that fail if they get too little CPU time; and suites that keep the cores busy.
 # With CI=true, a skipped check is a failure.
 release-check: rocksdb ## Run the drills, and the suites that are too slow for `make test-all` (needs root)
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" $(RUN_STEPS) \
 		beside:install-test-tools,install-deploy,interop-tools,install-github,install-agents,install-console \
-		binary released wait deploy-check attacks nemesis powercut drill-replace drill-records drill-approvals \
-		drill-surroundings beside:kubernetes beside:agents,daily beside:agents-isolated,story,llama \
-		beside:differential,github,operations beside:drill-people,drill-keycloak,drill-refresh-kills \
-		check-sdk-rust upstream package-quick package-test accounts providers logins drill-expiry drill-go \
-		drill-isolation-kills
+		binary released wait \
+		idle:upstream,check-sdk-rust deploy-check attacks nemesis powercut drill-replace drill-records drill-approvals \
+		drill-surroundings wait \
+		beside:kubernetes beside:drill-people,drill-refresh-kills,drill-keycloak beside:differential \
+		drill-expiry drill-go accounts providers logins wait \
+		beside:agents-isolated,llama beside:daily,story \
+		github operations agents package-quick package-test drill-isolation-kills
 
 # Set these on the command line. Environment variables of the same names must not deselect tests.
 TEST =
