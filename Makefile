@@ -94,7 +94,7 @@ full-rust:
 
 full-clients:
 	@$(RUN_STEPS) beside:install-test-tools,interop-tools,install-oauth,install-differential,install-github,install-agents,install-isolation,install-approvals \
-		binary released-latest wait oauth-clients examples differential-quick github-quick providers-quick approvals \
+		binary released wait oauth-clients examples differential-quick github-quick providers-quick approvals \
 		beside:agents-quick daily-quick isolation
 
 full-rest:
@@ -166,7 +166,7 @@ sdk-examples:
 	@cargo build --workspace --examples
 
 # Oldest first, as in tests/harness/rust/released.rs.
-RELEASES := 9d3fb3d def14724 b7da7d17 158392b8 eabbfc65
+RELEASES := 9d3fb3d def14724 b7da7d17 158392b8 eabbfc65 5d12a0da
 
 released: ## Build the binaries of earlier releases, for the upgrade tests
 	@tests/releases/build.sh "$$CHANCERY_RELEASED" $(RELEASES)
@@ -400,8 +400,9 @@ operations: binary $(if $(ARGS),,github) ## Test operation rules with real SDKs 
 accounts: binary interop-tools ## Test OAuth accounts with the official MCP SDKs: ARGS='-k storm'
 	@$(IN_NAMESPACES) accounts scenarios $(ARGS)
 
-approvals: binary released-latest install-approvals ## Test late approvals with real SDKs and tracers, and people across an upgrade: ARGS='test_retries -k stripe'
-	@export RELEASED_BIN="$$CHANCERY_RELEASED/$(lastword $(RELEASES))/chancery"; \
+# People got accounts in 0.11.0, so their upgrade starts from 0.10.1.
+approvals: binary released install-approvals ## Test late approvals with real SDKs and tracers, and people across an upgrade: ARGS='test_retries -k stripe'
+	@export RELEASED_BIN="$$CHANCERY_RELEASED/eabbfc65/chancery"; \
 	$(IN_NAMESPACES) approvals $(or $(ARGS),test_retries && $(IN_NAMESPACES) approvals test_upgrade)
 
 providers: providers-quick ## Test sign-ins and `connection test` at mocks of hosted providers, and an account at Keycloak

@@ -1,4 +1,4 @@
-"""People's runs, suspensions, budgets and logins across a rolling upgrade from the latest release."""
+"""People's runs, suspensions, budgets and logins across a rolling upgrade from release 0.10.1."""
 
 import json
 import os

@@ -143,6 +143,11 @@ async fn the_data_of_0_10_1_opens_and_its_pending_operations_complete() {
     goes_on("eabbfc65").await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_data_of_0_11_0_opens_and_its_pending_operations_complete() {
+    goes_on("5d12a0da").await;
+}
+
 async fn goes_on(commit: &str) {
     let _ports = lease_ports(commit);
     let home = unpack(commit);

@@ -251,6 +251,12 @@ async fn a_cluster_of_0_2_0_is_upgraded_under_load_without_a_failed_request() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
+async fn a_cluster_of_0_10_1_is_upgraded_under_load_without_a_failed_request() {
+    roll_followers_first(Release::V0_10_1).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn a_leader_of_the_first_release_is_upgraded_first_and_a_node_is_killed_in_between() {
     roll_leader_first_with_a_crash(Release::FIRST).await;
 }
@@ -283,6 +289,12 @@ async fn the_release_before_operations_and_this_build_replay_a_log_to_the_same_s
 #[ignore = "needs a released binary: make test-extended"]
 async fn release_0_2_0_and_this_build_replay_a_log_to_the_same_state() {
     replay_both_ways(Release::V0_2_0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
+async fn release_0_10_1_and_this_build_replay_a_log_to_the_same_state() {
+    replay_both_ways(Release::V0_10_1).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -321,6 +333,7 @@ async fn diff_and_apply_work_with_nodes_of_older_releases() {
         Release::BEFORE_GATEWAYS,
         Release::BEFORE_OPERATIONS,
         Release::V0_2_0,
+        Release::V0_10_1,
         Release::LATEST,
     ]
     .into_iter()

@@ -45,11 +45,16 @@ impl Release {
         commit: "158392b8",
         cluster_version: 16,
     };
-    /// The latest release, 0.10.1. A test that relies on what a release lacks needs a constant
-    /// that does not move.
-    pub const LATEST: Self = Self {
+    /// Release 0.10.1, which has no accounts for people.
+    pub const V0_10_1: Self = Self {
         commit: "eabbfc65",
         cluster_version: 20,
+    };
+    /// The latest release, 0.11.0. A test that relies on what a release lacks needs a constant
+    /// that does not move.
+    pub const LATEST: Self = Self {
+        commit: "5d12a0da",
+        cluster_version: 22,
     };
 
     /// The release's binary. If it is missing, reports a skipped test and returns `None`.

@@ -65,7 +65,7 @@ approvals)
     programs "$tools/conda/bin" node
     case ${1-} in
     test_upgrade*)
-        [ -x "${RELEASED_BIN:?RELEASED_BIN must name the binary of the latest release}" ] || skip "$RELEASED_BIN is not built"
+        [ -x "${RELEASED_BIN:?RELEASED_BIN must name the binary of release 0.10.1}" ] || skip "$RELEASED_BIN is not built"
         ln -s "$(realpath "$RELEASED_BIN")" "$work/bin/chancery-released"
         ;;
     esac

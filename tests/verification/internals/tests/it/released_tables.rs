@@ -21,6 +21,7 @@ fn released_data_has_a_readable_row_in_every_table() {
         ("91ce9033", Table::Prices),
         ("7576f812", Table::Prices),
         ("eabbfc65", Table::HeldCall),
+        ("5d12a0da", Table::Person),
     ];
     let listed = releases.map(|(commit, _)| commit.to_owned());
     assert_eq!(BTreeSet::from(listed), commits());
