@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use chancery_admin::{
-    Failure,
+    ClusterAccess, Failure,
     key_file::public_key,
     profile::{self, IDENTITY_FILE, certificate_beside, public_key_beside, write_identity},
 };
@@ -118,6 +118,17 @@ pub struct KeyArgs {
     cluster: ClusterArgs,
 }
 
+impl KeyArgs {
+    /// The selected cluster. CHANCERY_PROFILE may name the profile that is to be created.
+    fn cluster(&self) -> ClusterAccess {
+        let absolute = |path: &PathBuf| std::path::absolute(path).ok();
+        match self.cluster.profile() {
+            Some(it) if absolute(&it) == absolute(&self.dir) => self.cluster.before_profile(),
+            _ => ClusterAccess::clone(&self.cluster),
+        }
+    }
+}
+
 #[derive(Serialize)]
 struct KeyView {
     private_key: PathBuf,
@@ -139,14 +150,14 @@ const COLUMNS: [Column; 5] = [
 /// As [`make`], and the new profile is pinned to the same cluster. Profiles of agents and services
 /// are not, so that they keep working after a restore.
 pub fn make_for_operator(args: &KeyArgs, output: Output) -> Result<(), Failure> {
-    let pin = args.cluster.pin()?;
+    let pin = args.cluster().pin()?;
     make(args, output)?;
     pin.map_or(Ok(()), |pin| profile::write_pin(&args.dir, &pin))
 }
 
 /// Makes a private key, its certificate and its public key in a new directory.
 pub fn make(args: &KeyArgs, output: Output) -> Result<(), Failure> {
-    let cluster = args.cluster.try_profile()?;
+    let cluster = args.cluster().try_profile()?;
     let root = cluster
         .as_ref()
         .map(|cluster| read(&cluster.root))

@@ -19,6 +19,7 @@ mod fuzz_targets;
 mod help;
 mod key_files;
 mod key_storage;
+mod node_user;
 mod ocsf;
 mod output;
 mod plain_log;
@@ -149,7 +150,8 @@ fn without_empty_variables(command: clap::Command) -> clap::Command {
 fn report_usage(error: &clap::Error) -> ExitCode {
     let text = error.render().to_string();
     let safe = redaction::redacted(&text);
-    if error.use_stderr() && asks_for_json(std::env::args().skip(1)) {
+    let words = args_os().map(|word| word.to_string_lossy().into_owned());
+    if error.use_stderr() && asks_for_json(words.skip(1)) {
         let failure = Failure::usage(text.trim_start_matches("error: ").trim_end()).next(
             "`chancery commands` lists the commands, and `--help` after a command its options",
         );

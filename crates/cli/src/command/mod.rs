@@ -1,6 +1,7 @@
 //! The commands: one file or folder for each command or group of commands.
 
 mod activity;
+mod admin_keys;
 pub(crate) mod agent;
 mod allow;
 mod apply;

@@ -12,6 +12,7 @@ use serde::Serialize;
 
 use crate::{
     cluster_args::ClusterArgs,
+    node_user::act_as_owner,
     output::{Column, Output},
 };
 
@@ -135,6 +136,7 @@ impl Successor {
     /// Points a profile at this cluster, unless one of the profile's nodes still answers: the
     /// cluster is then a trial copy. The new node exists already, so a failure is only reported.
     pub async fn offer_to(&self, directory: &Path, endpoints: &[String]) -> ProfileOutcome {
+        let _profile_owner = act_as_owner(directory);
         let repointed = self.repoint(directory, endpoints).await;
         let shown = directory.display();
         ProfileOutcome {

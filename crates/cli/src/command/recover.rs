@@ -8,16 +8,18 @@ use std::{
 
 use chancery_admin::{Failure, profile, shell::shell_word, time::Moment};
 use chancery_admission::{Admission, data_directory};
-use chancery_backup::{Survivor, complete_recovery, recover};
+use chancery_backup::{Survivor, complete_recovery, recover, surviving_data};
 use chancery_client::ClusterId;
-use chancery_provision::{cluster::next_cluster_id, node::CONFIG_FILE};
+use chancery_files::spki_from_pem;
+use chancery_provision::{bundle::load_root, cluster::next_cluster_id, node::CONFIG_FILE};
 use clap::Args;
 
 use super::{
+    admin_keys::{OperatorArgs, listed},
     profile::Successor,
-    restore::{COLUMNS, NewClusterView, restorer},
+    restore::{COLUMNS, NewClusterView},
 };
-use crate::output::Output;
+use crate::{node_user::act_as_owner, output::Output};
 
 /// How long another node may take to accept a connection.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -45,26 +47,36 @@ pub struct RecoverArgs {
     /// Perform the recovery. Without this option, the command only reports the node's state
     #[arg(long)]
     yes: bool,
-    /// An operator's profile from the previous cluster. Only that operator can resume the new
-    /// cluster. If none of the profile's nodes is reachable, the profile is updated to point to the
-    /// new cluster
-    #[arg(long, env = "CHANCERY_PROFILE", value_name = "DIR")]
-    profile: Option<PathBuf>,
+    #[command(flatten)]
+    operators: OperatorArgs,
+    /// Directory with the private key of the cluster's root CA. Only --replace-admin-key needs it
+    #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
+    ca: PathBuf,
 }
 
 pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
+    let operators = args.operators.read()?;
+    let root = (args.operators.replaces_keys()).then(|| load_root(&args.ca));
+    let root = root.transpose()?;
+    let node_user = act_as_owner(&args.dir);
     let admission = Admission::load(&args.dir)?;
+    if let Some(root) = root {
+        check_is_root_of(&admission, root.certificate_pem(), &args.ca)?;
+    }
     let data = data_directory(&args.dir);
-    complete_recovery(&data)?;
-    let survivor = Survivor::open(&data).map_err(Failure::local)?;
+    if args.yes {
+        complete_recovery(&data)?;
+    }
+    let survivor = Survivor::open(&surviving_data(&data)?).map_err(Failure::local)?;
     let state = survivor.state();
     let time = Moment::format(state.calendar_ms());
     output.note(&format!(
-        "node {} has every change up to revision {} ({time}), with {} agents; the voters were {}",
+        "node {} has every change up to revision {} ({time}), with {} agents; the voters were {}, and the admins {}",
         admission.node,
         survivor.last(),
         state.agent_count(),
         numbers(&survivor),
+        listed(&state.replaceable_admins()),
     ));
     if let Some((number, address)) = survivor.others().find(|(_, address)| answers(address)) {
         return Err(Failure::refused(format_args!(
@@ -98,11 +110,11 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         previous: others.filter(|it| *it != admission.api_address).collect(),
     };
     let previous_id = ClusterId(survivor.identity().lineage);
-    let restorer = restorer(args.profile.as_deref());
-    let (restored, former) = recover(survivor, &data, lineage, &reason, restorer)?;
+    let (restored, former) = recover(survivor, &data, lineage, &reason, &operators)?;
     let admission = admission.adopt_cluster_id(&args.dir, lineage)?;
+    drop(node_user);
     let mut begun = NewClusterView::new(&admission, &restored, time);
-    if let Some(profile) = &args.profile
+    if let Some(profile) = &args.operators.profile
         && let Some(endpoints) = remaining_endpoints(profile, previous_id, &successor)
     {
         begun.profile = Some(successor.offer_to(profile, &endpoints).await);
@@ -116,6 +128,19 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         begun.next_steps()
     ));
     Ok(())
+}
+
+/// Checks that the caller holds the root CA that this node's clients trust.
+fn check_is_root_of(admission: &Admission, root_pem: &str, ca: &Path) -> Result<(), Failure> {
+    let key = |pem: &str| spki_from_pem(pem).map_err(Failure::local);
+    if key(root_pem)? == key(&admission.root_certificate)? {
+        return Ok(());
+    }
+    Err(Failure::usage(format_args!(
+        "`{}` does not hold the root CA of this node; nothing was changed",
+        ca.display()
+    ))
+    .next("set --ca to the root CA that signed this node's current certificate"))
 }
 
 /// The profile's endpoints without the lost nodes. `None` unless the profile is pinned to the

@@ -11,7 +11,7 @@ use chancery_admission::{
 };
 use chancery_backup::{Archive, BackupLocation, FirstNode, Restored, first_node_after, restore};
 use chancery_client::{ClusterId, Profile};
-use chancery_credential::{KeyThumbprint, Revision};
+use chancery_credential::Revision;
 use chancery_provision::{
     bundle::{check_root, load_root},
     cluster::next_cluster_id,
@@ -23,11 +23,15 @@ use serde::Serialize;
 use tokio::runtime::Handle;
 
 use super::{
+    admin_keys::OperatorArgs,
     backup::{OpenArgs, progress::ProgressLine},
     node::request::RequestArgs,
     profile::{ProfileOutcome, Successor},
 };
-use crate::output::{Column, Output};
+use crate::{
+    node_user::{act_as_new_owner, act_as_owner},
+    output::{Column, Output},
+};
 
 /// Arguments of `restore`.
 #[derive(Debug, Clone, Args)]
@@ -40,6 +44,9 @@ and removals that came after it.
 Run this command on the machine that will be the node, or run it elsewhere and move the directory
 to that machine. Once the new cluster is in use, never start a node of the previous cluster
 again.
+
+If no admin has a profile any more, create one with `chancery operator key`, and give its public
+key to --replace-admin-key. `chancery backup verify` lists the admins' names.
 
 To test a backup while the cluster is still running, give the restored node different addresses.
 Your profile is then left unchanged.")]
@@ -57,11 +64,8 @@ pub struct RestoreArgs {
     /// Directory with the private key of the previous cluster's root CA, created by `chancery init`
     #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
     ca: PathBuf,
-    /// An operator's profile from the previous cluster. Only that operator can resume the new
-    /// cluster. If none of the profile's nodes is reachable, the profile is updated to point to the
-    /// new cluster
-    #[arg(long, env = "CHANCERY_PROFILE", value_name = "DIR")]
-    profile: Option<PathBuf>,
+    #[command(flatten)]
+    operators: OperatorArgs,
 }
 
 /// The summary of a restored or recovered cluster.
@@ -76,6 +80,10 @@ pub struct NewClusterView {
     cluster_version: u32,
     /// The only operator who may resume the cluster.
     resumed_by: Option<String>,
+    /// The admins whose keys were replaced.
+    replaced_admins: Vec<String>,
+    #[serde(skip)]
+    needs_approval: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub profile: Option<ProfileOutcome>,
 }
@@ -101,6 +109,8 @@ impl NewClusterView {
             as_of,
             cluster_version: restored.version,
             resumed_by: restored.resumed_by.as_ref().map(ToString::to_string),
+            replaced_admins: (restored.replaced_admins.iter().map(ToString::to_string)).collect(),
+            needs_approval: restored.needs_approval,
             profile: None,
         }
     }
@@ -111,6 +121,15 @@ impl NewClusterView {
             format!("{}\n{NEXT}", self.who_resumes()),
             self.cluster_version,
         );
+        if !self.replaced_admins.is_empty() {
+            let names = self.replaced_admins.join(", ");
+            steps += &format!("\nThe previous keys of {names} no longer work.");
+        }
+        if self.needs_approval && self.replaced_admins.len() == 1 {
+            steps += "\nTwo-person approval is still on, so adding a node needs a second admin. If \
+                no other admin has a key,\nrun `chancery recover --replace-admin-key` for one before \
+                you start this node.";
+        }
         if version < CLUSTER_VERSION {
             steps += &format!(
                 "\nThe cluster starts at version {version}. Newer features, such as `chancery \
@@ -132,27 +151,18 @@ impl NewClusterView {
                  responder who was removed later. Block their access to the node until you have \
                  removed them again. From cluster version 12, --profile lets only that profile's \
                  operator resume the cluster, provided that the operator is a responder with no \
-                 owner restriction and no expiry date."
+                 owner restriction and no expiry date. If no operator has a key any more, see \
+                 --replace-admin-key in `chancery recover --help`."
                 .to_owned(),
         }
     }
-}
-
-/// The thumbprint of the restoring operator's key, or `None` if the profile has no readable key.
-pub fn restorer(profile: Option<&Path>) -> Option<KeyThumbprint> {
-    let key = Profile::load(profile?).ok()?.identity?;
-    Some(
-        chancery_admin::profile::read_identity(&key)
-            .ok()?
-            .key_thumbprint(),
-    )
 }
 
 pub async fn run(args: &RestoreArgs, output: Output) -> Result<(), Failure> {
     let (copy, runtime) = (args.clone(), Handle::current());
     let restoring = tokio::task::spawn_blocking(move || copy.restore(&runtime));
     let (mut begun, successor) = restoring.await.map_err(Failure::local)??;
-    if let Some(profile) = &args.profile {
+    if let Some(profile) = &args.operators.profile {
         let endpoints = [successor.endpoint.clone()];
         begun.profile = Some(successor.offer_to(profile, &endpoints).await);
     }
@@ -172,10 +182,16 @@ impl RestoreArgs {
         let directory = &self.request.dir;
         check_is_free(directory)?;
         let root = load_root(&self.ca)?;
-        if let Some(profile) = &self.profile {
-            let trusted = Profile::load(profile).map_err(Failure::local)?.root;
-            check_root(&root, &self.ca, &trusted)?;
+        if let Some(profile) = &self.operators.profile {
+            let profile = Profile::load(profile).map_err(|error| {
+                Failure::local(error).next(
+                    "if every profile is lost, create one with `chancery operator key`, and add \
+                     --replace-admin-key",
+                )
+            })?;
+            check_root(&root, &self.ca, &profile.root)?;
         }
+        let operators = self.operators.read()?;
         let archive = Archive::decrypt(self.place.open(runtime)?, self.open.keys()?.as_ref())?;
         let head = archive.head().clone();
 
@@ -202,13 +218,14 @@ impl RestoreArgs {
             head.revision
         );
         let mut line = ProgressLine::new();
+        let _node_user = act_as_owner(directory);
         let restored = restore(
             archive,
             &data_directory(directory),
             admission.identity(),
             &FirstNode::New(admission.node_spec()),
             &reason,
-            restorer(self.profile.as_deref()),
+            &operators,
             |progress| line.show(progress),
         )?;
         admission.install(directory, &NodeKeys::load(directory)?, now)?;
@@ -222,6 +239,7 @@ impl RestoreArgs {
 
     /// Reads the join request of an earlier attempt, or creates one.
     fn node(&self) -> Result<NodeRequest, Failure> {
+        let _node_user = act_as_new_owner(&self.request.dir)?;
         let file = self.request.dir.join(REQUEST_FILE);
         if !file.exists() {
             return make(&self.request.options());

@@ -13,7 +13,7 @@ use clap::{Args, ValueEnum};
 use tracing_subscriber::EnvFilter;
 
 use super::signals;
-use crate::{plain_log::PlainLog, request_format::WithRequest};
+use crate::{node_user::create_files_as_owner, plain_log::PlainLog, request_format::WithRequest};
 
 /// Arguments of `serve`.
 #[derive(Debug, Clone, Args)]
@@ -116,7 +116,11 @@ pub fn harden() -> Result<(), Failure> {
 pub async fn run(args: &ServeArgs) -> Result<(), Failure> {
     harden()?;
     args.log.start()?;
-    serve(load(&args.config)?).await
+    let config = load(&args.config)?;
+    let _node_user = create_files_as_owner(&config.data_dir);
+    // A change of user resets the process's permission to dump its memory.
+    harden()?;
+    serve(config).await
 }
 
 /// Reads a node's configuration.

@@ -94,7 +94,7 @@ pub use budget::{
     SliceReport,
 };
 pub use chancery_transparency::RecordsTree;
-pub use cluster::restore::first_node_after;
+pub use cluster::restore::{entries_between, first_node_after};
 pub use cluster::{CalendarRecord, ClockRecord, MetaRecord, PreviousClockOffset, VersionRecord};
 pub use command::about_kind::AboutKind;
 pub use command::dry_run::DryRun;

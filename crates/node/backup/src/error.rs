@@ -32,6 +32,9 @@ pub enum BackupError {
     /// A key or key file is invalid.
     #[error("{0}")]
     Keys(String),
+    /// An admin's key cannot be replaced.
+    #[error("{0}")]
+    AdminKey(String),
     /// The backup's location cannot be used.
     #[error("`{place}`: {why}")]
     BackupLocation {

@@ -20,10 +20,10 @@ pub mod fuzz_targets;
 mod location;
 mod restore;
 
-pub use chancery_consensus::{FirstNode, Restored, Survivor, first_node_after};
+pub use chancery_consensus::{FirstNode, Operators, Restored, Survivor, first_node_after};
 
 pub use archive::{Archive, ArchiveWriter};
 pub use encryption::{KeyPair, Keys, Recipients};
 pub use error::BackupError;
 pub use location::{BackupLocation, Sink};
-pub use restore::{Progress, Summary, complete_recovery, recover, restore, verify};
+pub use restore::{Progress, Summary, complete_recovery, recover, restore, surviving_data, verify};

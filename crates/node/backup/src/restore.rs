@@ -9,9 +9,9 @@ use std::{
 
 use chancery_calls::{CALLS_DIRECTORY, Ledger};
 use chancery_consensus::{
-    DirectoryIdentity, Export, FirstNode, Inheritance, Restoration, Restored, Survivor,
+    DirectoryIdentity, Export, FirstNode, Inheritance, Operators, Restoration, Restored, Survivor,
 };
-use chancery_credential::{KeyThumbprint, Lineage};
+use chancery_credential::{Lineage, PrincipalName};
 use chancery_files::durable;
 use chancery_wire::api::BackupHead;
 
@@ -44,6 +44,8 @@ pub struct Summary {
     pub rows: u64,
     /// The number of registered agents in the backup.
     pub agents: usize,
+    /// The admins whose keys a restore can replace.
+    pub admins: Vec<PrincipalName>,
 }
 
 impl<'a> Archive<Box<dyn Read + 'a>> {
@@ -92,7 +94,12 @@ pub fn verify<R: Read>(
         random: 0,
     };
     inherited.succeed(next, None).map_err(not_a_state)?;
-    Ok(Summary { head, rows, agents })
+    Ok(Summary {
+        head,
+        rows,
+        agents,
+        admins: inherited.state().replaceable_admins(),
+    })
 }
 
 fn not_a_state(error: io::Error) -> BackupError {
@@ -105,7 +112,6 @@ fn not_a_state(error: io::Error) -> BackupError {
 
 /// Restores a backup into `data`, the data directory of a new cluster's first node. On failure, the
 /// directory is deleted. The spending totals go into the call log's directory, next to `data`.
-/// For `restorer`, see [`Restoration::finish`].
 ///
 /// # Errors
 /// [`BackupError`].
@@ -115,7 +121,7 @@ pub fn restore<R: Read>(
     identity: DirectoryIdentity,
     first: &FirstNode,
     reason: &str,
-    restorer: Option<KeyThumbprint>,
+    operators: &Operators,
     mut tell: impl FnMut(Progress),
 ) -> Result<Restored, BackupError> {
     if data.symlink_metadata().is_ok() {
@@ -123,7 +129,7 @@ pub fn restore<R: Read>(
     }
     let of = archive.head().rows;
     let mut rows = 0;
-    let made = make(data, identity, first, reason, restorer, |restoration| {
+    let made = make(data, identity, first, reason, operators, |restoration| {
         let mut totals = BTreeMap::<u64, Vec<u8>>::new();
         while let Some(next) = archive.next_rows()? {
             rows += next.len() as u64;
@@ -158,7 +164,7 @@ pub fn recover(
     data: &Path,
     lineage: Lineage,
     reason: &str,
-    restorer: Option<KeyThumbprint>,
+    operators: &Operators,
 ) -> Result<(Restored, PathBuf), BackupError> {
     let former = survivor.identity();
     let identity = DirectoryIdentity { lineage, ..former };
@@ -167,7 +173,7 @@ pub fn recover(
         identity,
         &FirstNode::Survivor,
         reason,
-        restorer,
+        operators,
         |restoration| survivor.hand_over(restoration).map_err(not_a_state),
     )?;
     // The previous directory is closed before it is moved.
@@ -183,11 +189,24 @@ pub fn recover(
 /// # Errors
 /// An I/O error.
 pub fn complete_recovery(data: &Path) -> Result<(), BackupError> {
-    let made = beside(data, UNFINISHED);
-    if data.exists() || !made.exists() || !has_previous(data)? {
-        return Ok(());
+    match surviving_data(data)? {
+        made if made != data => rename_directory(&made, data),
+        _ => Ok(()),
     }
-    rename_directory(&made, data)
+}
+
+/// Where the node's data is before [`complete_recovery`].
+///
+/// # Errors
+/// An I/O error.
+pub fn surviving_data(data: &Path) -> Result<PathBuf, BackupError> {
+    let made = beside(data, UNFINISHED);
+    let is_interrupted = !data.exists() && made.exists() && has_previous(data)?;
+    Ok(if is_interrupted {
+        made
+    } else {
+        data.to_owned()
+    })
 }
 
 /// Whether a [`recover`] has moved a previous directory away from `data`.
@@ -215,7 +234,7 @@ fn make(
     identity: DirectoryIdentity,
     first: &FirstNode,
     reason: &str,
-    restorer: Option<KeyThumbprint>,
+    operators: &Operators,
     fill: impl FnOnce(&mut Restoration) -> Result<(), BackupError>,
 ) -> Result<StagedDirectory, BackupError> {
     let path = beside(data, UNFINISHED);
@@ -224,8 +243,11 @@ fn make(
     let filled = fill(&mut restoration);
     let restored = filled.and_then(|()| {
         restoration
-            .finish(first, reason, restorer)
-            .map_err(not_a_state)
+            .finish(first, reason, operators)
+            .map_err(|error| match error.kind() {
+                io::ErrorKind::InvalidInput => BackupError::AdminKey(error.to_string()),
+                _ => not_a_state(error),
+            })
     });
     match restored {
         Ok(restored) => Ok(StagedDirectory { path, restored }),

@@ -110,7 +110,7 @@ pub use peers::{
 };
 #[cfg(any(test, feature = "prefill"))]
 pub use prefill::prefill;
-pub use restoration::{FirstNode, Inheritance, Restoration, Restored, Survivor};
+pub use restoration::{FirstNode, Inheritance, Operators, Restoration, Restored, Survivor};
 pub use status::{Member, Status};
 pub use transfers::SnapshotProgress;
 pub use transparency_log::TransparencyLog;

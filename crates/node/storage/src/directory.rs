@@ -47,7 +47,8 @@ struct Inner {
     start: u64,
     failure: Failure,
     cache: Cache,
-    _lock: File,
+    /// `None` if a directory that is only read has no lock file.
+    _lock: Option<File>,
 }
 
 impl DataDirectory {
@@ -62,7 +63,7 @@ impl DataDirectory {
     pub fn create(path: impl AsRef<Path>, marker: &Marker) -> Result<Self> {
         let path = path.as_ref();
         durable::make_directory(path)?;
-        let directory = Self::new(Self::locked(path, marker)?);
+        let directory = Self::new(Self::locked(path, marker, Some(lock_file(path)?))?);
         let owned = [
             log::DIRECTORY,
             log::SYNCED,
@@ -105,12 +106,25 @@ impl DataDirectory {
     /// error.
     pub fn open(path: impl AsRef<Path>, marker: &Marker) -> Result<Self> {
         let path = path.as_ref();
-        if !durable::is_directory(path) {
-            return Err(Error::NotAMember {
-                path: path.to_owned(),
-            });
+        must_be_a_directory(path)?;
+        let mut inner = Self::locked(path, marker, Some(lock_file(path)?))?;
+        if Self::check_member(path, marker)?.incarnation < marker.incarnation {
+            marker.write(path, Phase::Member)?;
         }
-        let mut inner = Self::locked(path, marker)?;
+        inner.start = starts::count(path)?;
+        Ok(Self::new(inner))
+    }
+
+    /// As [`Self::open`], but writes nothing, and counts no start.
+    pub(crate) fn open_read_only(path: &Path, marker: &Marker) -> Result<Self> {
+        must_be_a_directory(path)?;
+        let inner = Self::locked(path, marker, durable::open_existing(&path.join(LOCK))?)?;
+        Self::check_member(path, marker)?;
+        Ok(Self::new(inner))
+    }
+
+    /// Checks that the directory is complete and this member's, and returns its marker.
+    fn check_member(path: &Path, marker: &Marker) -> Result<Marker> {
         let found = match Marker::read(path)? {
             Some((found, Phase::Member)) => found,
             Some((found, Phase::Outdated)) => {
@@ -140,11 +154,7 @@ impl DataDirectory {
         marker.admit(path, &found)?;
         log::must_exist(path)?;
         state::must_exist(path)?;
-        if found.incarnation < marker.incarnation {
-            marker.write(path, Phase::Member)?;
-        }
-        inner.start = starts::count(path)?;
-        Ok(Self::new(inner))
+        Ok(found)
     }
 
     /// The marker of a directory, read without locking it; `None` when no node was created there.
@@ -162,9 +172,10 @@ impl DataDirectory {
         }
     }
 
-    fn locked(path: &Path, marker: &Marker) -> Result<Inner> {
-        let lock = durable::open_file(&path.join(LOCK))?;
-        if !lock.lock(path)? {
+    fn locked(path: &Path, marker: &Marker, lock: Option<File>) -> Result<Inner> {
+        if let Some(lock) = &lock
+            && !lock.lock(path)?
+        {
             return Err(Error::InUse {
                 path: path.to_owned(),
             });
@@ -188,19 +199,23 @@ impl DataDirectory {
     /// Those of [`LogStore::open`] and [`StateStore::open`], and [`Error::StateBehindLog`].
     pub fn open_stores(&self) -> Result<(LogStore, StateStore)> {
         let log = LogStore::open(self)?;
-        let found = state::FoundState::read(self, &log)?;
-        let applied = found.applied;
-        if let Some(purged) = log.purged().filter(|purged| applied < Some(purged.index)) {
+        self.find_state(log::Extent::of(&log))?.close_gap()?;
+        Ok((log, StateStore::open(self)?))
+    }
+
+    /// Reads the state without changing it, and checks it against the log.
+    pub(crate) fn find_state(&self, log: log::Extent) -> Result<state::FoundState> {
+        let found = state::FoundState::read(self, log)?;
+        let applied = found.applied_index();
+        if let Some(purged) = log.purged.filter(|purged| applied < Some(*purged)) {
             return Err(Error::StateBehindLog {
                 path: self.path().to_owned(),
                 applied: applied.unwrap_or(0),
-                purged: purged.index,
+                purged,
             });
         }
-        let last = log.last_index().max(applied).unwrap_or(0);
-        self.reached().check(last)?;
-        found.close_gap()?;
-        Ok((log, StateStore::open(self)?))
+        self.reached().check(log.last.max(applied).unwrap_or(0))?;
+        Ok(found)
     }
 
     /// Marks the directory as outdated, so that no later process uses it, because the node has
@@ -239,6 +254,19 @@ impl DataDirectory {
 
     pub(crate) fn cache(&self) -> &Cache {
         &self.inner.cache
+    }
+}
+
+fn lock_file(directory: &Path) -> Result<File> {
+    durable::open_file(&directory.join(LOCK))
+}
+
+fn must_be_a_directory(path: &Path) -> Result<()> {
+    match durable::is_directory(path) {
+        true => Ok(()),
+        false => Err(Error::NotAMember {
+            path: path.to_owned(),
+        }),
     }
 }
 

@@ -104,6 +104,14 @@ pub(crate) fn open_file(path: &Path) -> Result<File> {
         .map_err(Error::io(path, "open"))
 }
 
+/// Opens a file in order to lock it; `None` if it does not exist. NFS locks only a file that is open
+/// for writing, which a read-only mount refuses.
+pub(crate) fn open_existing(path: &Path) -> Result<Option<File>> {
+    let writable = OpenOptions::new().read(true).write(true).open(path);
+    let opened = if_present(writable.or_else(|_| fs::File::open(path)));
+    Ok(opened.map_err(Error::io(path, "open"))?.map(File))
+}
+
 /// Makes renames, creations and removals in a directory durable.
 pub(crate) fn sync_directory(path: &Path) -> Result<()> {
     // The parent of a relative path of one component is the empty path.

@@ -19,6 +19,7 @@
 //! - `chain`: finds writes that are missing in the middle of a database
 //! - `framing`: finds the damage on which RocksDB would never return
 //! - `reached`: a file beside the directory that records how far the node has applied the log
+//! - `read_only`: the log and the state of a stopped node, read without any write
 //! - `durable`, `sealed`: small files that are replaced atomically and have a checksum
 //! - `simulated` (under `--cfg simulation` only): replaces `database` and `durable` by disks in
 //!   memory that lose unsynced writes
@@ -45,6 +46,7 @@ mod marker;
 #[cfg(not(simulation))]
 mod options;
 mod reached;
+mod read_only;
 mod row;
 mod sealed;
 #[cfg(simulation)]
@@ -65,5 +67,6 @@ pub use log::{
 };
 pub use marker::Marker;
 pub use reached::Reached;
+pub use read_only::ReadOnlyStores;
 pub use row::{Row, RowWrite, Rows, Tally, TallyBuilder};
 pub use state::{Applied, Checkpoint, FinishedState, StagedState, StateStore};

@@ -41,6 +41,9 @@ impl From<BackupError> for Failure {
             BackupError::KeyMissing | BackupError::WrongKey => {
                 failure.next("set --key to the private key that `chancery backup key` created")
             }
+            BackupError::AdminKey(_) => {
+                Self::usage(&error).next("correct --replace-admin-key, and run the command again")
+            }
             _ => failure,
         }
     }

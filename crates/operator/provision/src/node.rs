@@ -144,8 +144,16 @@ pub fn install(
     bundle: &Path,
     now: SystemTime,
 ) -> Result<(Admission, Installation), Failure> {
+    install_bundle(dir, Admission::read(bundle)?, now)
+}
+
+/// As [`install`], for a join bundle that has been read.
+pub fn install_bundle(
+    dir: &Path,
+    admission: Admission,
+    now: SystemTime,
+) -> Result<(Admission, Installation), Failure> {
     let keys = NodeKeys::load(dir)?;
-    let admission = Admission::read(bundle)?;
     let installed = admission.install(dir, &keys, now).map_err(|error| {
         let lacks_its_data =
             admission.readmitted && matches!(error, AdmissionError::DataGone { .. });

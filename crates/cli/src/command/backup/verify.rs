@@ -30,9 +30,11 @@ struct VerifiedView {
     cluster_version: u32,
     rows: u64,
     agents: usize,
+    /// The names for `restore --replace-admin-key`.
+    admins: Vec<String>,
 }
 
-const COLUMNS: [Column; 7] = [
+const COLUMNS: [Column; 8] = [
     ("trust domain", "/trust_domain"),
     ("lineage", "/lineage"),
     ("revision", "/revision"),
@@ -40,6 +42,7 @@ const COLUMNS: [Column; 7] = [
     ("cluster version", "/cluster_version"),
     ("rows", "/rows"),
     ("agents", "/agents"),
+    ("admins", "/admins"),
 ];
 
 pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
@@ -49,7 +52,12 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
         let mut line = ProgressLine::new();
         verify(archive, |progress| line.show(progress))
     });
-    let Summary { head, rows, agents } = reading.await.map_err(Failure::local)??;
+    let Summary {
+        head,
+        rows,
+        agents,
+        admins,
+    } = reading.await.map_err(Failure::local)??;
     let view = VerifiedView {
         lineage: lineage(&head).to_string(),
         time: Moment::format(head.time_ms),
@@ -58,6 +66,7 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
         cluster_version: head.cluster_version,
         rows,
         agents,
+        admins: admins.iter().map(ToString::to_string).collect(),
     };
     output.record(&view, &COLUMNS)?;
     output.note("\nThe backup is intact and can be restored.");

@@ -7,13 +7,14 @@ use std::{os::unix::process::CommandExt as _, path::PathBuf, process::Command, t
 use chancery_admin::{Failure, shell::shell_word};
 use chancery_admission::{Admission, Installation};
 use chancery_machine::stderr;
-use chancery_provision::node::{CONFIG_FILE, install};
+use chancery_provision::node::{CONFIG_FILE, install_bundle};
 use clap::Args;
 use serde::Serialize;
 
 use super::{node::request::ListenArgs, serve};
 use crate::{
     key_storage::KeyStorageArgs,
+    node_user::act_as_owner,
     output::{Column, Output},
     secret_input::TokenInput,
 };
@@ -78,7 +79,11 @@ pub async fn run(args: &JoinArgs, output: Output) -> Result<(), Failure> {
         stderr::detach(drop).map_err(Failure::local)?;
     }
     let joined = match (&args.admission, &args.token) {
-        (Some(bundle), _) => Some(install(&args.dir, bundle, SystemTime::now())?),
+        (Some(bundle), _) => {
+            let bundle = Admission::read(bundle)?;
+            let _node_user = act_as_owner(&args.dir);
+            Some(install_bundle(&args.dir, bundle, SystemTime::now())?)
+        }
         (None, token) => {
             let input = TokenInput::at(token.clone().unwrap_or_default());
             token::join(args, &input, output).await?

@@ -20,7 +20,10 @@ use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 
 use super::JoinArgs;
-use crate::{command::node::request::RequestArgs, output::Output, secret_input::TokenInput};
+use crate::{
+    command::node::request::RequestArgs, node_user::act_as_new_owner, output::Output,
+    secret_input::TokenInput,
+};
 
 /// The most connections that a joining node handles concurrently while it waits for its bundle.
 const CONNECTIONS: usize = 64;
@@ -34,6 +37,7 @@ pub async fn join(
 ) -> Result<Option<(Admission, Installation)>, Failure> {
     let text = input.read_line("Paste the join token, and press Enter: ")?;
     let token = JoinToken::parse(&text).map_err(Failure::usage)?;
+    let node_user = act_as_new_owner(&args.dir)?;
     if args.dir.join(ADMISSION_FILE).exists() {
         return already_joined(args, &token, output).map(|()| None);
     }
@@ -49,6 +53,8 @@ pub async fn join(
     let node = NewNode::prepare(&request.options())?;
     let message = token.request_message(&node.request)?;
     let (api, peer) = listen_addresses(args, &node)?;
+    // A low port needs root.
+    drop(node_user);
     let (api, peer) = (bind(api, "api").await?, bind(peer, "peer").await?);
     let mut answers = std::pin::pin!(
         stream::select(api, peer)
@@ -142,6 +148,7 @@ fn install(
     node: &NewNode,
     admission: &Admission,
 ) -> Result<Installation, Failure> {
+    let _node_user = act_as_new_owner(&args.dir)?;
     node.write_config(&args.dir)?;
     Ok(admission.install(&args.dir, &node.keys, SystemTime::now())?)
 }

@@ -10,6 +10,7 @@ use serde::Serialize;
 
 use crate::{
     key_storage::KeyStorageArgs,
+    node_user::act_as_new_owner,
     output::{Column, Output},
 };
 
@@ -83,6 +84,7 @@ impl RequestArgs {
 }
 
 pub fn run(args: &RequestArgs, output: Output) -> Result<(), Failure> {
+    let _node_user = act_as_new_owner(&args.dir)?;
     let request = make(&args.options())?;
     output.record(
         &RequestView {

@@ -19,6 +19,8 @@ use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
 use crate::instance::InstanceRecord;
 use crate::node::{NodeRecord, NodeSpec};
+use crate::principal::keys::KeyChange;
+use crate::principal::operator::{OperatorChange, OperatorRecord};
 use crate::signing_key::EpochRecord;
 use crate::state::State;
 use crate::state::key_holders::Holder;
@@ -59,6 +61,13 @@ impl Table {
 #[must_use]
 pub const fn first_node_after(next_node: u64) -> NodeNumber {
     NodeNumber(next_node.saturating_add(NODES))
+}
+
+/// The number of log entries after revision `from`, through `to`. The revisions that restores have
+/// skipped do not count.
+#[must_use]
+pub const fn entries_between(from: u64, to: u64) -> u64 {
+    to.saturating_sub(from) % REVISIONS
 }
 
 impl State {
@@ -141,6 +150,48 @@ impl State {
             self.erase(RowKey::Link(Box::new(Link { subject, to })));
         }
         Ok(())
+    }
+
+    /// The admins whose keys a restore can replace: those with no expiry date. There is always one.
+    #[must_use]
+    pub fn replaceable_admins(&self) -> Vec<PrincipalName> {
+        self.permanent_admins().map(|it| it.name.clone()).collect()
+    }
+
+    /// After [`succeed`](Self::succeed), makes `key` an admin's only key, and the admin a responder.
+    /// The change takes a revision of its own, and is returned for the audit log. It needs no
+    /// approval, and writes a row that every cluster version knows.
+    ///
+    /// # Errors
+    /// The name is not one of [`replaceable_admins`](Self::replaceable_admins), or another principal
+    /// or a node has the key.
+    pub fn replace_admin_key(
+        &mut self,
+        name: &PrincipalName,
+        key: KeyThumbprint,
+    ) -> Result<OperatorChange, Rejection> {
+        let admin = self.permanent_admins().find(|it| it.name == *name).cloned();
+        let admin = admin.ok_or_else(|| Rejection::new(Reason::OperatorUnknown, name))?;
+        if (self.holder(&key)).is_some_and(|holder| holder != Holder::Operator(name.clone())) {
+            return Err(Rejection::new(Reason::KeyInUse, key));
+        }
+        let change = OperatorChange {
+            name: name.clone(),
+            roles: Some(admin.roles.iter().chain([Role::Responder]).collect()),
+            keys: KeyChange {
+                added: vec![key],
+                removed: admin.keys.iter().copied().filter(|it| *it != key).collect(),
+            },
+            expires_at: None,
+            owners: None,
+        };
+        let spec = change.applied_to(&admin)?;
+        self.advance(Revision(self.revision().0.saturating_add(1)));
+        self.put(Row::Operator(Arc::new(OperatorRecord {
+            spec,
+            ..OperatorRecord::clone(&admin)
+        })));
+        Ok(change)
     }
 
     /// After [`succeed`](Self::succeed), lets only the operator with this key resume the cluster:

@@ -11,7 +11,9 @@ use std::{
     path::Path,
 };
 
-use chancery_authority::{Actor, Answer, Command, Evidence, Meta, NodeSpec, RequestId, State};
+use chancery_authority::{
+    Actor, Answer, Command, Evidence, Meta, NodeSpec, Reason, RequestId, State,
+};
 use chancery_credential::{KeyThumbprint, NodeNumber, PrincipalName, Revision, Subject};
 use chancery_storage::{DataDirectory, Row, StagedState, StateStore};
 use openraft::vote::RaftLeaderId as _;
@@ -50,6 +52,16 @@ pub enum FirstNode {
     Survivor,
 }
 
+/// Who controls a restored cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Operators {
+    /// The key of the only operator who may resume the cluster, if there is such an operator
+    /// ([`State::reserve_resumption`]). Otherwise that is the first of `admin_keys`.
+    pub restorer: Option<KeyThumbprint>,
+    /// Admins, each with the key that replaces all of theirs.
+    pub admin_keys: Vec<(PrincipalName, KeyThumbprint)>,
+}
+
 /// A summary of a completed restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Restored {
@@ -63,6 +75,10 @@ pub struct Restored {
     pub agents: usize,
     /// The only operator who may resume the cluster; `None` if every responder may.
     pub resumed_by: Option<PrincipalName>,
+    /// The admins whose keys were replaced.
+    pub replaced_admins: Vec<PrincipalName>,
+    /// Whether two-person approval is on.
+    pub needs_approval: bool,
 }
 
 impl Restoration {
@@ -92,16 +108,16 @@ impl Restoration {
     }
 
     /// Creates the restored cluster from the added rows, and syncs it to disk. `reason` records
-    /// their origin in the audit log. Only the operator with the key `restorer` may then resume the
-    /// cluster, if there is such an operator ([`chancery_authority::State::reserve_resumption`]).
+    /// their origin in the audit log.
     ///
     /// # Errors
-    /// A disk I/O error, or the rows do not form a valid state.
+    /// A disk I/O error; `InvalidData` if the rows do not form a valid state; `InvalidInput` if an
+    /// admin's key cannot be replaced.
     pub fn finish(
         mut self,
         first: &FirstNode,
         reason: &str,
-        restorer: Option<KeyThumbprint>,
+        operators: &Operators,
     ) -> io::Result<Restored> {
         let DirectoryIdentity { lineage, node, .. } = self.identity;
         let former = self.inherited.state.revision();
@@ -121,7 +137,14 @@ impl Restoration {
                 )));
             }
         }
-        let resumed_by = restorer.and_then(|key| state.reserve_resumption(&key));
+        let suspension = Command::Suspend(Subject::Everything);
+        entries.push(offline_entry(&state, node, suspension, reason));
+        for (name, key) in &operators.admin_keys {
+            entries.push(replace_admin_key(&mut state, self.identity, name, *key)?);
+        }
+        let new_keys = operators.admin_keys.iter().map(|(_, key)| key);
+        let mut restorers = operators.restorer.iter().chain(new_keys);
+        let resumed_by = restorers.find_map(|key| state.reserve_resumption(key));
 
         let revision = state.revision();
         let rows: Vec<_> = state.rows().collect();
@@ -138,7 +161,6 @@ impl Restoration {
         let finished = self.staged.finish(applied.clone(), &tally)?;
         self.store.install(finished)?;
 
-        entries.push(beginning(&state, node, reason));
         // Apply no retention limits here. The node prunes the audit log once it runs.
         let bounds = HistoryBounds {
             bytes: u64::MAX,
@@ -156,8 +178,41 @@ impl Restoration {
             version: state.version(),
             agents: state.agent_count(),
             resumed_by,
+            replaced_admins: (operators.admin_keys.iter().map(|(name, _)| name.clone())).collect(),
+            needs_approval: state.settings().is_some_and(|it| it.second_person),
         })
     }
+}
+
+/// Replaces an admin's keys, and returns the entry for the audit log.
+fn replace_admin_key(
+    state: &mut State,
+    identity: DirectoryIdentity,
+    name: &PrincipalName,
+    key: KeyThumbprint,
+) -> io::Result<HistoryEntry> {
+    let change = state.replace_admin_key(name, key).map_err(|rejection| {
+        let why = match rejection.reason() {
+            Reason::KeyInUse => "the new key belongs to another principal or a node".to_owned(),
+            _ => {
+                let admins = state.replaceable_admins();
+                let admins = Vec::from_iter(admins.iter().map(PrincipalName::as_str)).join(", ");
+                format!("the admins with no expiry date are: {admins}")
+            }
+        };
+        let message = format!("cannot replace the key of {name}: {why}");
+        io::Error::new(io::ErrorKind::InvalidInput, message)
+    })?;
+    let reason = "key replaced offline with --replace-admin-key";
+    let mut entry = offline_entry(
+        state,
+        identity.node,
+        Command::UpdateOperator(change),
+        reason,
+    );
+    // Exporters tell two restores of one backup apart by the entry that follows the suspension.
+    entry.meta.request.random = identity.marker().cluster;
+    Ok(entry)
 }
 
 fn invalid(why: String) -> io::Error {
@@ -211,14 +266,19 @@ fn only_voter(
     ))
 }
 
-/// The audit log entry for the cluster-wide suspension with which a restored cluster starts.
-fn beginning(state: &State, number: NodeNumber, reason: &str) -> HistoryEntry {
+/// The audit log entry for a change that the restore itself has made at the state's revision.
+fn offline_entry(
+    state: &State,
+    number: NodeNumber,
+    command: Command,
+    reason: &str,
+) -> HistoryEntry {
     let log_time_ms = state.log_time_ms();
     HistoryEntry {
         revision: state.revision(),
         log_time_ms,
         ahead_ms: state.ahead_ms(),
-        command: Command::Suspend(Subject::Everything),
+        command,
         named: Vec::new(),
         meta: Meta {
             actor: Actor::Bootstrap,

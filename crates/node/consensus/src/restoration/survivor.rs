@@ -4,7 +4,7 @@ use std::{io, path::Path};
 
 use chancery_authority::{Stamped, State};
 use chancery_credential::{NodeNumber, Revision};
-use chancery_storage::{DataDirectory, LogStore, StateStore};
+use chancery_storage::ReadOnlyStores;
 use openraft::{EntryPayload, entry::RaftEntry as _};
 
 use super::Restoration;
@@ -18,17 +18,15 @@ use crate::{
     state_machine::{Loaded, history_entry, load, next_chunk},
 };
 
-/// A surviving node, with its data directory open.
+/// A surviving node, with its data directory open for reading.
 pub struct Survivor {
     identity: DirectoryIdentity,
     state: State,
-    log: LogStore,
-    store: StateStore,
-    _directory: DataDirectory,
+    stores: ReadOnlyStores,
 }
 
 impl Survivor {
-    /// Opens the data directory of a node that does not run.
+    /// Opens the data directory of a node that does not run, and changes nothing in it.
     ///
     /// # Errors
     /// The node runs, there is no data directory, or it is damaged.
@@ -38,15 +36,12 @@ impl Survivor {
                 path: path.to_owned(),
             }
         })?;
-        let directory = DataDirectory::open(path, &identity.marker())?;
-        let (log, store) = directory.open_stores()?;
-        let Loaded { state, .. } = load(store.rows(), store.applied(), identity.lineage)?;
+        let stores = ReadOnlyStores::open(path, &identity.marker())?;
+        let Loaded { state, .. } = load(stores.rows(), stores.applied(), identity.lineage)?;
         Ok(Self {
             identity,
             state,
-            log,
-            store,
-            _directory: directory,
+            stores,
         })
     }
 
@@ -66,7 +61,7 @@ impl Survivor {
     #[must_use]
     pub fn last(&self) -> Revision {
         Revision(
-            self.log
+            self.stores
                 .last_index()
                 .max(Some(self.state.revision().0))
                 .unwrap_or(0),
@@ -96,7 +91,7 @@ impl Survivor {
     /// # Errors
     /// A disk I/O error, or an entry that this build cannot read.
     pub fn hand_over(&self, restoration: &mut Restoration) -> io::Result<()> {
-        let mut rows = self.store.rows();
+        let mut rows = self.stores.rows();
         loop {
             let chunk = next_chunk(&mut rows)?;
             if chunk.is_empty() {
@@ -104,10 +99,10 @@ impl Survivor {
             }
             restoration.add(chunk)?;
         }
-        let mut next = self.store.applied().map_or(0, |applied| applied.index + 1);
-        let end = self.log.last_index().map_or(0, |last| last + 1);
+        let mut next = self.stores.applied().map_or(0, |applied| applied.index + 1);
+        let end = self.stores.last_index().map_or(0, |last| last + 1);
         while next < end {
-            for (_, entry) in self.log.read(next..end, MAX_APPEND_BYTES)? {
+            for (_, entry) in self.stores.entries(next..end, MAX_APPEND_BYTES)? {
                 let entry = decode_entry(entry)?;
                 next = entry.index() + 1;
                 restoration.follow(entry)?;

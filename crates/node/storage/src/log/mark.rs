@@ -31,11 +31,11 @@ impl SyncedMark {
     }
 
     /// The number of the batch that the log must at least reach.
-    pub(super) fn read(&self) -> Result<u64> {
-        let content = durable::read_file(&self.path)?.unwrap_or_default();
-        let number = KIND.unseal(&self.path, &content).and_then(|number| {
+    pub(super) fn read(path: &Path) -> Result<u64> {
+        let content = durable::read_file(path)?.unwrap_or_default();
+        let number = KIND.unseal(path, &content).and_then(|number| {
             let number = number.try_into().map_err(|_| Error::Damaged {
-                path: self.path.clone(),
+                path: path.to_owned(),
                 why: "the file does not contain a number".into(),
             })?;
             Ok(u64::from_be_bytes(number))

@@ -36,11 +36,16 @@ mod writer;
 pub use completion::{Completion, OnFlushed, completion};
 pub use flushed::FlushedIndex;
 pub use ledger::Purged;
+pub(crate) use read::entries_on_disk;
 pub use store::{LogGauge, LogStatistics, LogStore};
 
 use std::path::Path;
 
-use crate::{DataDirectory, Result, chain::Chain, database::Database};
+use crate::{
+    DataDirectory, Error, Result,
+    chain::{self, Chain},
+    database::Database,
+};
 
 /// The directory of the log's database in the data directory.
 pub(crate) const DIRECTORY: &str = "log";
@@ -53,6 +58,54 @@ pub(crate) fn create(directory: &DataDirectory) -> Result<()> {
     let database = Database::create(&path, directory.cache(), directory.marker())?;
     Chain::create(&database)?;
     mark::SyncedMark::open(&directory.path().join(SYNCED))?.record(0)
+}
+
+/// Opens the log's database without changing it, and fails unless it holds every batch that was
+/// synced. Opening it for writing would discard what follows a damaged record.
+pub(crate) fn open_read_only(directory: &DataDirectory) -> Result<Database> {
+    let path = directory.path().join(DIRECTORY);
+    let synced = mark::SyncedMark::read(&directory.path().join(SYNCED))?;
+    let database = Database::open_read_only(&path, directory.cache(), directory.marker(), None)?;
+    chain::must_have_no_gap(&database)?;
+    let found = database.get_number(form::NUMBER)?.unwrap_or(0);
+    if found < synced {
+        return Err(Error::SyncedWritesLost {
+            path,
+            synced,
+            found,
+        });
+    }
+    Ok(database)
+}
+
+/// The indexes of the first and last entries that a log holds, and of the last one that it purged.
+#[derive(Clone, Copy)]
+pub(crate) struct Extent {
+    pub(crate) first: Option<u64>,
+    pub(crate) last: Option<u64>,
+    pub(crate) purged: Option<u64>,
+}
+
+impl Extent {
+    pub(crate) fn of(log: &LogStore) -> Self {
+        Self {
+            first: log.first_index(),
+            last: log.last_index(),
+            purged: log.purged().map(|purged| purged.index),
+        }
+    }
+
+    pub(crate) fn read(database: &Database) -> Result<Self> {
+        let purged = form::read_metadata(database)?.purged;
+        let (first, next) = form::read_extent(database, purged.as_ref())?;
+        let purged_index = purged.as_ref().map(|purged| purged.index);
+        let (first, last) = ledger::Ledger::new(first, next, purged).extent().unzip();
+        Ok(Self {
+            first,
+            last,
+            purged: purged_index,
+        })
+    }
 }
 
 /// Returns an error when the log of a member is missing.

@@ -34,12 +34,30 @@ pub(super) fn entries(
                 read.take_tail(plan.tail);
                 return Ok(read.entries);
             }
-            End::Missing(index) => {
-                let why = format!("entry {index} is missing");
-                return Err(Error::corrupt(database.path(), why));
-            }
+            End::Missing(index) => return Err(missing(database, index)),
         }
     }
+}
+
+/// As [`entries`], for a log that nobody writes. It must hold all of `range`.
+pub(crate) fn entries_on_disk(
+    database: &Database,
+    range: Range<u64>,
+    max_bytes: usize,
+) -> Result<Entries> {
+    let mut read = Read {
+        entries: Vec::new(),
+        bytes: 0,
+        max_bytes,
+    };
+    match read.take_disk(database, range)? {
+        End::Full | End::Complete => Ok(read.entries),
+        End::Missing(index) => Err(missing(database, index)),
+    }
+}
+
+fn missing(database: &Database, index: u64) -> Error {
+    Error::corrupt(database.path(), format!("entry {index} is missing"))
 }
 
 /// Entries collected for one answer.

@@ -3,7 +3,6 @@
 use std::{
     fmt,
     ops::Range,
-    path::Path,
     sync::{Arc, Weak, atomic::Ordering},
 };
 
@@ -21,7 +20,7 @@ use super::{
 };
 use crate::{
     DataDirectory, Error, Footprint, Result,
-    chain::{self, Chain},
+    chain::Chain,
     database::{Database, Durability, WriteBatch},
 };
 
@@ -81,8 +80,8 @@ impl LogStore {
     /// synced writes is refused before anything on the disk is changed.
     pub fn open(directory: &DataDirectory) -> Result<Self> {
         let path = directory.path().join(super::DIRECTORY);
+        drop(super::open_read_only(directory)?);
         let mark = SyncedMark::open(&directory.path().join(super::SYNCED))?;
-        must_hold_synced_batches(&path, directory, mark.read()?)?;
         let database = Database::open(&path, directory.cache(), directory.marker())?;
         let metadata = form::read_metadata(&database)?;
         let (first, next) = form::read_extent(&database, metadata.purged.as_ref())?;
@@ -301,21 +300,4 @@ impl Drop for Handle {
         self.shared.close();
         self.writer.end();
     }
-}
-
-/// Returns an error when the log has a gap, or ends before the last batch that was synced. Changes
-/// nothing: recovery for writing would drop the records and tables that it cannot read, which an
-/// operator might still save.
-fn must_hold_synced_batches(path: &Path, directory: &DataDirectory, synced: u64) -> Result<()> {
-    let database = Database::open_read_only(path, directory.cache(), directory.marker(), None)?;
-    chain::must_have_no_gap(&database)?;
-    let found = database.get_number(form::NUMBER)?.unwrap_or(0);
-    if found < synced {
-        return Err(Error::SyncedWritesLost {
-            path: path.to_owned(),
-            synced,
-            found,
-        });
-    }
-    Ok(())
 }

@@ -116,6 +116,10 @@ pub(crate) fn open_file(path: &Path) -> Result<File> {
     })
 }
 
+pub(crate) fn open_existing(path: &Path) -> Result<Option<File>> {
+    exists(path).then(|| open_file(path)).transpose()
+}
+
 pub(crate) fn sync_directory(_: &Path) -> Result<()> {
     Ok(())
 }
