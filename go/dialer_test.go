@@ -179,11 +179,10 @@ func TestRootReplacement(t *testing.T) {
 	previous := must(os.ReadFile(agent + "/root.pem"))
 	c.Run("root", "replace", "--ca", "chancery-ca")
 	handOut()
-	c.Run("node", "renew", "--all", "--ca", "chancery-ca")
+	c.Run("root", "switch", "--ca", "chancery-ca")
 	restart()
 	c.Run("root", "retire", "--ca", "chancery-ca")
 	handOut()
-	c.Run("node", "renew", "--all", "--ca", "chancery-ca")
 	restart()
 
 	// Removing the root that an open connection relied on closes that connection.

@@ -84,7 +84,7 @@ class Changes(unittest.TestCase):
         print(f"{time.monotonic() - self.began:4.0f} s  {step}: {sum(before.values())} calls, none failed")
 
     def replace_root(self) -> None:
-        for step in ["root replace", "node renew --all", "root retire", "node renew --all"]:
+        for step in ["root replace", "node renew --all", "root switch", "root retire"]:
             chancery(f"{step} --ca chancery-ca")
             for profile in ["gateway", "ledger", "billing", "victim"]:
                 shutil.copy("chancery-profile/root.pem", profile)

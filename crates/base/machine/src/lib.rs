@@ -1,5 +1,5 @@
 //! What a server uses of its machine: the clocks, the free space on a disk, the CPU time and memory
-//! of its process, and standard error.
+//! of its process, TCP ports, and standard error.
 //!
 //! Read leases and all other durations that safety depends on are measured with CLOCK_BOOTTIME,
 //! which is never set and counts while the machine sleeps. The wall clock is for `iat`, `exp` and
@@ -11,6 +11,7 @@
 
 mod clocks;
 mod heap;
+mod listen;
 mod priority;
 mod process_usage;
 mod room;
@@ -23,6 +24,7 @@ mod system_clock;
 
 pub use clocks::{Clocks, SystemClocks};
 pub use heap::{CountingAllocator, heap_bytes};
+pub use listen::listen;
 pub use priority::lower_thread_priority;
 pub use process_usage::{cpu_time, resident_bytes};
 pub use room::{Disk, DiskSpace};

@@ -17,7 +17,6 @@ use chancery_export::{
     Archives, Destination, Format, Log, Options, Source, Status, send_heartbeats,
 };
 use clap::{Args, ValueEnum};
-use tokio::net::TcpListener;
 use tracing::info;
 
 use super::{serve::LogArgs, signals};
@@ -180,7 +179,7 @@ pub async fn run(args: &ExportArgs) -> Result<(), Failure> {
 }
 
 async fn serve_metrics(address: SocketAddr, status: Status) -> Result<(), Failure> {
-    let listener = TcpListener::bind(address).await.map_err(|error| {
+    let listener = chancery_machine::listen(address).await.map_err(|error| {
         Failure::local(format_args!("cannot listen on {address}: {error}"))
             .next("choose another address with --health-listen")
     })?;

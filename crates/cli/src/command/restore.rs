@@ -5,7 +5,7 @@ use std::{
     time::SystemTime,
 };
 
-use chancery_admin::{Failure, key_file::REQUEST_FILE, shell::shell_word, time::Moment};
+use chancery_admin::{Failure, Notes, key_file::REQUEST_FILE, shell::shell_word, time::Moment};
 use chancery_admission::{
     ADMISSION_FILE, Admission, NodeKeys, NodeRequest, SubjectName, data_directory,
 };
@@ -15,6 +15,7 @@ use chancery_credential::Revision;
 use chancery_provision::{
     bundle::{check_root, load_root},
     cluster::next_cluster_id,
+    names,
     node::{CONFIG_FILE, make},
 };
 use chancery_server::CLUSTER_VERSION;
@@ -58,7 +59,8 @@ pub struct RestoreArgs {
     open: OpenArgs,
     #[command(flatten)]
     request: RequestArgs,
-    /// DNS name or IP address to include in the node's server certificate. Repeat for several names
+    /// DNS name or IP address to include in the node's server certificate. Repeat for several
+    /// names. The issuer URL's host and the setting `server-name` are always included
     #[arg(long = "san", value_name = "NAME", required = true)]
     names: Vec<SubjectName>,
     /// Directory with the private key of the previous cluster's root CA, created by `chancery init`
@@ -160,7 +162,7 @@ impl NewClusterView {
 
 pub async fn run(args: &RestoreArgs, output: Output) -> Result<(), Failure> {
     let (copy, runtime) = (args.clone(), Handle::current());
-    let restoring = tokio::task::spawn_blocking(move || copy.restore(&runtime));
+    let restoring = tokio::task::spawn_blocking(move || copy.restore(&runtime, output.notes()));
     let (mut begun, successor) = restoring.await.map_err(Failure::local)??;
     if let Some(profile) = &args.operators.profile {
         let endpoints = [successor.endpoint.clone()];
@@ -177,7 +179,11 @@ pub async fn run(args: &RestoreArgs, output: Output) -> Result<(), Failure> {
 }
 
 impl RestoreArgs {
-    fn restore(&self, runtime: &Handle) -> Result<(NewClusterView, Successor), Failure> {
+    fn restore(
+        &self,
+        runtime: &Handle,
+        notes: Notes,
+    ) -> Result<(NewClusterView, Successor), Failure> {
         let now = SystemTime::now();
         let directory = &self.request.dir;
         check_is_free(directory)?;
@@ -196,7 +202,7 @@ impl RestoreArgs {
         let head = archive.head().clone();
 
         let request = self.node()?;
-        let admission = Admission {
+        let mut admission = Admission {
             lineage: next_cluster_id(head.lineage_generation)?,
             trust_domain: (head.trust_domain.parse())
                 .map_err(|_| Failure::local("the backup has no valid trust domain"))?,
@@ -228,6 +234,8 @@ impl RestoreArgs {
             &operators,
             |progress| line.show(progress),
         )?;
+        let names = names::complete(&root, &self.names, &restored.required_names, notes);
+        admission.server_certificate_chain = root.sign(&request, &names, now)?;
         admission.install(directory, &NodeKeys::load(directory)?, now)?;
         let successor = Successor {
             cluster_id: ClusterId(admission.lineage),

@@ -1,30 +1,34 @@
 //! `chancery root`: replaces the root CA that signs the nodes' server certificates.
 
-use std::{
-    path::PathBuf,
-    time::{Duration, SystemTime},
-};
+use std::{path::PathBuf, time::SystemTime};
 
-use chancery_admin::{Failure, time::DurationArg};
-use chancery_admission::{FORMER_FILE, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root};
-use chancery_client::{Error, api};
+use chancery_admin::{Failure, Kind};
+use chancery_admission::{ChainStage, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root};
 use chancery_files::managed::replace_public;
 use chancery_keystore::{KeyStorage, StoredKey};
-use chancery_provision::bundle::load_root;
+use chancery_provision::{
+    bundle::load_root,
+    members::{self, Members},
+};
 use clap::{Args, Subcommand};
 
+use super::node::certificates::replace_each;
 use crate::{cluster_args::ClusterArgs, key_storage::KeyStorageArgs, output::Output};
-
-/// How long a node may take to answer.
-const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(5));
 
 /// `chancery root …`.
 #[derive(Debug, Subcommand)]
 pub enum RootCommand {
     /// Create a new root CA; clients that trust the previous root keep working
     Replace(ReplaceArgs),
-    /// Stop trusting the previous root CA, after `root replace`
-    Retire(RetireArgs),
+    /// Give the nodes certificates from the new root CA, after `root replace`
+    ///
+    /// Go programs need the new `root.pem` first. Other clients accept the nodes through a
+    /// cross-certificate until `root retire`.
+    Switch(StepArgs),
+    /// Stop using the previous root CA, after `root switch`
+    ///
+    /// Clients that trust only the previous root can then no longer connect.
+    Retire(StepArgs),
 }
 
 /// Arguments of `root replace`.
@@ -39,9 +43,9 @@ pub struct ReplaceArgs {
     cluster: ClusterArgs,
 }
 
-/// Arguments of `root retire`.
+/// Arguments of `root switch` and `root retire`.
 #[derive(Debug, Args)]
-pub struct RetireArgs {
+pub struct StepArgs {
     /// Directory with the root CA's private key, created by `chancery init`
     #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
     ca: PathBuf,
@@ -53,6 +57,7 @@ impl RootCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
             Self::Replace(args) => replace(args, output),
+            Self::Switch(args) => switch(args, output).await,
             Self::Retire(args) => retire(args, output).await,
         }
     }
@@ -89,68 +94,103 @@ fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
     output.note(&format!(
         "The cluster has a new root CA. `{}` contains the new and the previous root \
          certificate.\n\n\
-         next:\n  1. give that file to all clients, which need no restart:\n     \
+         next:\n  1. give that file to all clients:\n     \
          - copy it over `root.pem` in every profile, gateway directory and instance's --dir\n     \
          - replace each file of `agent secret` or `platform access` that is in use with a new one\n     \
-         Go programs must have it before step 2. Restart those that were built with 0.10.1 or \
-         earlier.\n  2. chancery node renew --all --ca {ca}\n  3. chancery root retire --ca {ca}",
+         - restart programs that read it only once, such as your own gRPC and OAuth clients\n  \
+         2. refresh every copy of `{ca}`, such as that of the renewal timer or the Helm chart\n  \
+         3. chancery root switch --ca {ca}\n  4. chancery root retire --ca {ca}\n\
+         The nodes keep the previous root until step 3, even if `node renew` runs.",
         trusted.display(),
         ca = args.ca.display()
     ));
     Ok(())
 }
 
-/// Checks that every node's certificate chains to the current root. Once the old root is retired,
-/// any other node would be unreachable, even for renewal.
-async fn check_nodes(args: &RetireArgs) -> Result<(), Failure> {
-    let present = args.ca.join(ROOT_CERTIFICATE_FILE);
-    for (node, client) in args
-        .cluster
-        .refreshed()
-        .await?
-        .trusting(present)
-        .client_per_node(TIMEOUT)?
-    {
-        let answer = client.send(api::StatusRequest::default()).await;
-        if let Err(error @ (Error::Unavailable { .. } | Error::Unknown { .. })) = answer {
-            return Err(Failure::refused(format_args!(
-                "`{node}` did not present a certificate from the new root CA, so the previous \
-                 root is still needed ({error})"
-            ))
-            .next(format_args!(
-                "start or remove any node that is down, then run `chancery node renew --all --ca \
-                 {}`",
-                args.ca.display()
-            )));
-        }
-    }
-    Ok(())
-}
-
-async fn retire(args: &RetireArgs, output: Output) -> Result<(), Failure> {
-    let trusted = args.cluster.root_file()?;
-    if args.ca.join(FORMER_FILE).exists() {
-        check_nodes(args).await?;
-    }
-    if !Root::retire_previous(&args.ca)? {
-        return Err(Failure::usage(format_args!(
-            "there is no previous root to retire: `{}` has not replaced another root",
-            args.ca.join(ROOT_CERTIFICATE_FILE).display()
-        )));
-    }
+async fn switch(args: &StepArgs, output: Output) -> Result<(), Failure> {
     let root = load_root(&args.ca)?;
-    replace_public(&trusted, root.trusted_pem().as_bytes())?;
+    if !root.has_previous() {
+        return Err(not_replaced(args));
+    }
+    let members = members::ask_all(&args.cluster, output.notes()).await?;
+    advance(&root, members, ChainStage::CrossSigned, output).await?;
     output.note(&format!(
-        "`{}` now contains only the new root certificate.\n\n\
-         next:\n  1. restart the programs that have read the previous `root.pem` only once:\n     \
-         - gateways, workload agents, runs, exporters and SDK users of 0.10.1 or earlier\n     \
-         - isolated runs that may write to the directory of their profile, secret or access file\n     \
-         - your own gRPC and OAuth clients\n  \
-         2. chancery node renew --all --ca {}\n     After that, clients that trust only the \
-         previous root can no longer connect.\n  \
-         3. copy the file to all clients again, so that they stop trusting the previous root",
-        trusted.display(),
+        "\nThe nodes have certificates from the new root CA. Clients that trust only the previous \
+         root still connect, except Go programs.\n\n\
+         next: once all clients have the new `root.pem`, run\n  chancery root retire --ca {}",
         args.ca.display()
     ));
     Ok(())
+}
+
+async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
+    let trusted = args.cluster.root_file()?;
+    let root = load_root(&args.ca)?;
+    let members = members::ask_all(&args.cluster, output.notes()).await?;
+    // Release 0.11.0 deleted the previous root first, and left the nodes to the next renewal.
+    if earliest_stage(args, &root, &members)? == ChainStage::Current && !root.has_previous() {
+        return Err(not_replaced(args));
+    }
+    // A node may not serve its new certificate yet, so connect as a client of the new root alone.
+    let cluster = args.cluster.trusting(args.ca.join(ROOT_CERTIFICATE_FILE));
+    let members = members::ask_all(&cluster, output.notes()).await?;
+    advance(&root, members, ChainStage::Current, output).await?;
+    replace_public(&trusted, root.certificate_pem().as_bytes())?;
+    Root::retire_previous(&args.ca)?;
+    output.note(&format!(
+        "\nClients that trust only the previous root can no longer connect. `{}` now contains only \
+         the new root certificate.\n\n\
+         next: copy that file to all clients again, so that they stop trusting the previous root",
+        trusted.display(),
+    ));
+    Ok(())
+}
+
+/// The stage of the node that is furthest behind. Fails unless every node has switched, because any
+/// other would become unreachable, even for renewal.
+fn earliest_stage(args: &StepArgs, root: &Root, members: &Members) -> Result<ChainStage, Failure> {
+    let switch = format!("chancery root switch --ca {}", args.ca.display());
+    let mut earliest = ChainStage::Current;
+    for (endpoint, member) in members {
+        let member = member.as_ref().map_err(|failure| match failure.kind {
+            Kind::Outage | Kind::Unknown => Failure::refused(format_args!(
+                "`{endpoint}` did not answer, and may still need the previous root ({})",
+                failure.message
+            ))
+            .next(format_args!(
+                "start or remove any node that is down, run `{switch}`, and run this command again"
+            )),
+            _ => failure.clone(),
+        })?;
+        earliest = earliest.min(root.stage_of(&member.chain)?);
+        if earliest == ChainStage::Previous {
+            return Err(Failure::refused(format_args!(
+                "{} still has a certificate from the previous root CA; `node renew` does not \
+                 change that",
+                member.name
+            ))
+            .next(format_args!(
+                "give all clients the new `root.pem`, run `{switch}`, and run this command again"
+            )));
+        }
+    }
+    Ok(earliest)
+}
+
+async fn advance(
+    root: &Root,
+    members: Members,
+    stage: ChainStage,
+    output: Output,
+) -> Result<(), Failure> {
+    let now = SystemTime::now();
+    replace_each(members, |node| root.advance_chain(node, stage, now), output).await
+}
+
+fn not_replaced(args: &StepArgs) -> Failure {
+    Failure::usage(format_args!(
+        "there is no previous root: `{}` has not replaced another root",
+        args.ca.join(ROOT_CERTIFICATE_FILE).display()
+    ))
+    .next("run `chancery root replace` first; if you did, --ca may be an earlier copy")
 }

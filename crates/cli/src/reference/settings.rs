@@ -29,6 +29,7 @@ fn default(option: &str) -> String {
         "slow-on-alert" => it.slow_on_alert.to_string(),
         "second-person" => it.second_person.to_string(),
         "sensitive" if it.sensitive.is_empty() => "none".to_owned(),
+        "server-name" if it.server_names.is_empty() => "none".to_owned(),
         "hold-idle-days" => it.hold_idle_days.to_string(),
         "person-grace-s" => it.person_grace_s.to_string(),
         "person-login-s" => it.person_login_s.to_string(),

@@ -156,7 +156,7 @@ impl Gateway {
 
 async fn listen(address: SocketAddr) -> Result<(TcpListener, SocketAddr), Error> {
     let error = |cause| Error::Listen { address, cause };
-    let listener = TcpListener::bind(address).await.map_err(error)?;
+    let listener = chancery_machine::listen(address).await.map_err(error)?;
     let bound = listener.local_addr().map_err(error)?;
     Ok((listener, bound))
 }

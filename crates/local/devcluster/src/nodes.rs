@@ -191,7 +191,9 @@ impl<'a> Cluster<'a> {
         if !bundle.exists() {
             let ca = self.directory.path.join("ca");
             let (names, access) = (["127.0.0.1".parse()?, "localhost".parse()?], self.access());
-            let draft = Draft::new(&request, &names, &ca, Some(bundle.clone()), &access)?;
+            let (path, client) = (Some(bundle.clone()), access.client()?);
+            let draft = Draft::new(&request, &names, &ca, path, (&access, &client), &Silent).await;
+            let draft = draft.map_err(|it| self.not_added(&it))?;
             let added = add_node(&access, &draft, &WriteRequest::step("")?, false, &Silent).await;
             added.map_err(|it| self.not_added(&it))?;
         }

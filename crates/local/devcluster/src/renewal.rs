@@ -53,15 +53,12 @@ fn renew_servers(ca: &Path, nodes: &[PathBuf]) -> Result<(), Failure> {
         let Ok(bundle) = Admission::load(node) else {
             continue;
         };
-        let chain = &bundle.server_certificate_chain;
         // A certificate from a time when the clock was ahead lasts long enough, but is not valid yet.
         let enough = match is_valid(node) {
             true => RENEW_WITHIN,
             false => Duration::MAX,
         };
-        if let Some(chain) =
-            root.renew_chain(chain, &bundle.name, &bundle.api_address, enough, now)?
-        {
+        if let Some(chain) = root.renew_chain(bundle.certificate(), &[], enough, now)? {
             let renewed = bundle.with_chain(chain, now)?;
             renewed.install(node, &NodeKeys::load(node)?, now)?;
         }

@@ -25,7 +25,7 @@ use super::{
     error::AdmissionError,
     node_keys::NodeKeys,
     public_key::public_key_from_pem,
-    server_names::host_of,
+    server_names::{SubjectName, host_of},
 };
 
 /// A node's join bundle.
@@ -138,36 +138,8 @@ impl Admission {
 
     /// Checks that clients that trust the root would trust the certificate at `now`.
     pub(super) fn check_chain(&self, now: SystemTime) -> Result<(), AdmissionError> {
-        let untrusted = |why: String| AdmissionError::Untrusted(why);
-        let mut roots = RootCertStore::empty();
-        for root in certificates(&self.root_certificate)? {
-            roots
-                .add(root)
-                .map_err(|error| untrusted(error.to_string()))?;
-        }
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
-            .build()
-            .map_err(|error| untrusted(error.to_string()))?;
-        let chain = certificates(&self.server_certificate_chain)?;
-        let (leaf, intermediates) = chain
-            .split_first()
-            .ok_or_else(|| untrusted("the certificate chain is empty".to_owned()))?;
-        let host = ServerName::try_from(host_of(&self.api_address)?.to_string())
-            .map_err(|error| untrusted(error.to_string()))?;
-        let now = now
-            .duration_since(UNIX_EPOCH)
-            .map_err(|error| untrusted(error.to_string()))?;
-        verifier
-            .verify_server_cert(
-                leaf,
-                intermediates,
-                &host,
-                &[],
-                UnixTime::since_unix_epoch(now),
-            )
-            .map_err(|error| untrusted(error.to_string()))?;
-        Ok(())
+        let (chain, host) = (&self.server_certificate_chain, host_of(&self.api_address)?);
+        verify_chain(chain, &self.root_certificate, &host, now)
     }
 
     /// Checks that the root signed the certificate, whether or not it has expired since.
@@ -243,6 +215,45 @@ impl Admission {
     pub fn is_same_node(&self, later: &Self) -> bool {
         (self.lineage, self.node) == (later.lineage, later.node) && self.peer_key == later.peer_key
     }
+}
+
+/// Checks that clients that trust the roots in `trusted` would accept `chain` for `host` at `now`.
+pub(super) fn verify_chain(
+    chain: &str,
+    trusted: &str,
+    host: &SubjectName,
+    now: SystemTime,
+) -> Result<(), AdmissionError> {
+    let untrusted = |why: String| AdmissionError::Untrusted(why);
+    let mut roots = RootCertStore::empty();
+    for root in certificates(trusted)? {
+        roots
+            .add(root)
+            .map_err(|error| untrusted(error.to_string()))?;
+    }
+    let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+    let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), provider)
+        .build()
+        .map_err(|error| untrusted(error.to_string()))?;
+    let chain = certificates(chain)?;
+    let (leaf, intermediates) = chain
+        .split_first()
+        .ok_or_else(|| untrusted("the certificate chain is empty".to_owned()))?;
+    let host =
+        ServerName::try_from(host.to_string()).map_err(|error| untrusted(error.to_string()))?;
+    let now = now
+        .duration_since(UNIX_EPOCH)
+        .map_err(|error| untrusted(error.to_string()))?;
+    verifier
+        .verify_server_cert(
+            leaf,
+            intermediates,
+            &host,
+            &[],
+            UnixTime::since_unix_epoch(now),
+        )
+        .map_err(|error| untrusted(error.to_string()))?;
+    Ok(())
 }
 
 fn certificates(pem: &str) -> Result<Vec<CertificateDer<'static>>, AdmissionError> {

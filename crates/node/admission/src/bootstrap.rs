@@ -98,7 +98,8 @@ macro_rules! define {
                     hold_idle_days: 0,
                     person_grace_s: chancery_authority::DEFAULT_PERSON_GRACE_S,
                     person_login_s: 0,
- unisolated_self_approval: false,
+                    unisolated_self_approval: false,
+                    server_names: Vec::new(),
                     sensitive: Vec::new(),
                     former: FormerSpans::default(),
                 })

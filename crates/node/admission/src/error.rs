@@ -146,14 +146,22 @@ pub enum AdmissionError {
     Crypto(String),
     /// The join bundle or certificate to be renewed was signed by a different root CA.
     #[error(
-        "this join bundle was not created with this root CA ({0}): use the root CA directory of \
-         the bundle's cluster"
+        "the root CA in --ca did not sign the node's certificate: if this directory was copied before \
+         `chancery root replace`, copy it again, together with the profile's `root.pem`; otherwise \
+         use the root CA directory of the node's cluster"
     )]
-    OtherRoot(String),
+    OtherRoot,
+    /// A certificate of the previous root is due, and that root's key is gone.
+    #[error(
+        "the node's certificate is from the previous root CA, whose key is gone: give all clients \
+         the new `root.pem`, and then run `chancery root switch`"
+    )]
+    NotSwitched,
     /// The root CA cannot be replaced again until its predecessor is retired.
     #[error(
         "the root CA in `{0}` recently replaced another root, which is not retired yet: give all \
-         clients the new root certificate, and then run `chancery root retire`"
+         clients the new root certificate, and then run `chancery root switch` and `chancery root \
+         retire`"
     )]
     NotRetired(String),
     /// The data directory could not be created, or its identity could not be read.

@@ -32,6 +32,7 @@ mod join;
 mod node_keys;
 mod previous_root;
 mod public_key;
+mod renewal;
 mod request;
 mod root;
 mod server_names;
@@ -41,6 +42,7 @@ mod workload_root;
 
 pub use admitted::{Admission, AdmittedPeer};
 pub use bootstrap::{Bootstrap, BootstrapSettings, FirstOperator};
+pub use chancery_authority::{SERVER_NAMES_SINCE, required_names};
 pub use error::AdmissionError;
 pub use installed::{
     ADMISSION_FILE, Installation, InstalledNode, SERVER_CERTIFICATE_FILE, data_directory,
@@ -50,10 +52,10 @@ pub use join::{
     JOIN_TOKEN_PREFIX, JoinAnswer, JoinConnection, JoinToken, JoinTokenError, contact_joining_node,
 };
 pub use node_keys::{NodeKeys, PEER_KEY_FILE, SERVER_KEY_FILE};
-pub use previous_root::FORMER_FILE;
+pub use renewal::{ChainStage, NodeCertificate};
 pub use request::NodeRequest;
 pub use root::{NewRoot, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, SERVER_CERTIFICATE_DAYS};
-pub use server_names::{SubjectName, host_of};
+pub use server_names::{SubjectName, host_of, missing_names};
 pub use workload_root::{
     ISSUING_CA_DAYS, IssuingCa, WORKLOAD_ROOT_CERTIFICATE_FILE, WORKLOAD_ROOT_KEY_FILE,
     WorkloadRoot, crl_number, is_renewal_due,

@@ -21,9 +21,10 @@ use chancery_files::{
     durable::rename, managed::read, managed::replace_private, managed::replace_public,
     spki_from_pem,
 };
-use chancery_keystore::{CertificateKey, KeyStorage};
+use chancery_keystore::{CertificateKey, KeyStorage, StoredKey};
 use rcgen::{BasicConstraints, IsCa, KeyUsagePurpose, PublicKeyData, SubjectPublicKeyInfo};
 use x509_parser::parse_x509_certificate;
+use zeroize::Zeroizing;
 
 use super::{
     admitted::Admission,
@@ -36,13 +37,16 @@ use super::{
 /// The file that stages the new root's certificate during a rotation, until its key is installed.
 const NEXT_FILE: &str = "root-next.pem";
 /// The file with the new root's cross-certificate, followed by the previous root's certificate.
-pub const FORMER_FILE: &str = "root-former.pem";
+const FORMER_FILE: &str = "root-former.pem";
+/// The previous root's key file, which renews certificates until the nodes have switched.
+pub(super) const FORMER_KEY_FILE: &str = "root-former.key";
 
 /// The previous root CA, during a rotation.
 pub(super) struct PreviousRoot {
     pub(super) certificate: String,
     /// The cross-certificate that the previous root issued for the new root's key.
     link: String,
+    key_file: PathBuf,
 }
 
 impl PreviousRoot {
@@ -75,7 +79,24 @@ impl PreviousRoot {
         Ok(is_linked.then(|| Self {
             certificate: pem::encode(certificate),
             link,
+            key_file: directory.join(FORMER_KEY_FILE),
         }))
+    }
+
+    /// Opens the previous root's key, which may need a passphrase or a token.
+    pub(super) fn open(&self) -> Result<Root, AdmissionError> {
+        if !self.key_file.exists() {
+            return Err(AdmissionError::NotSwitched);
+        }
+        let key = StoredKey::open(&self.key_file)?.for_certificates()?;
+        if spki_from_pem(&self.certificate).map_err(crypto)? != key.subject_public_key_info() {
+            return Err(AdmissionError::NotSwitched);
+        }
+        Ok(Root {
+            key,
+            certificate: self.certificate.clone(),
+            former: None,
+        })
     }
 }
 
@@ -130,24 +151,31 @@ impl Root {
 
         // Write the key last, so that the current root stays usable if this is interrupted.
         let former = format!("{link}{}", present.certificate);
+        let former_key = Zeroizing::new(read(&directory.join(ROOT_KEY_FILE))?);
+        replace_private(&directory.join(FORMER_KEY_FILE), former_key.as_bytes())?;
         replace_public(&directory.join(NEXT_FILE), new.root.certificate.as_bytes())?;
         replace_public(&directory.join(FORMER_FILE), former.as_bytes())?;
         replace_private(&directory.join(ROOT_KEY_FILE), new.key_file.as_bytes())?;
         Self::load(directory)
     }
 
-    /// Forgets the previous root: nodes that are certified from now on are trusted only by clients
-    /// that have this one. Returns whether there was one.
+    /// Deletes the previous root's key and certificate, if there are any.
     ///
     /// # Errors
     /// [`AdmissionError::File`].
-    pub fn retire_previous(directory: &Path) -> Result<bool, AdmissionError> {
-        let path = directory.join(FORMER_FILE);
-        if !path.exists() {
-            return Ok(false);
+    pub fn retire_previous(directory: &Path) -> Result<(), AdmissionError> {
+        for path in [FORMER_KEY_FILE, FORMER_FILE].map(|name| directory.join(name)) {
+            if path.exists() {
+                fs::remove_file(&path).map_err(|error| AdmissionError::write(&path, &error))?;
+            }
         }
-        fs::remove_file(&path).map_err(|error| AdmissionError::write(&path, &error))?;
-        Ok(true)
+        Ok(())
+    }
+
+    /// Whether this root has replaced another, which is not retired yet.
+    #[must_use]
+    pub const fn has_previous(&self) -> bool {
+        self.former.is_some()
     }
 
     /// The certificates that clients should trust now: this root's, and the previous one's.
@@ -165,11 +193,6 @@ impl Root {
             Some(former) => format!("{certificate}{}{}", former.link, self.certificate),
             None => certificate,
         }
-    }
-
-    /// Whether a node's chain has the expected length: 3 during a root rotation, otherwise 1.
-    pub(super) const fn fits(&self, length: usize) -> bool {
-        length == if self.former.is_some() { 3 } else { 1 }
     }
 }
 

@@ -21,15 +21,14 @@ use rcgen::{
     Issuer, KeyUsagePurpose, SerialNumber, SubjectPublicKeyInfo,
 };
 use time::OffsetDateTime;
-use x509_parser::certificate::X509Certificate;
 use zeroize::Zeroizing;
 
 use super::{
-    admitted::Admission,
+    admitted::verify_chain,
     error::AdmissionError,
     previous_root::{PreviousRoot, certificate_file},
     request::NodeRequest,
-    server_names::{SubjectName, host_of, names_of},
+    server_names::{SubjectName, host_of},
 };
 
 /// The file that holds the root's private key, or a reference to it.
@@ -182,91 +181,33 @@ impl Root {
         names: &[SubjectName],
         now: SystemTime,
     ) -> Result<String, AdmissionError> {
-        self.certify(
-            request.name(),
-            request.api_address(),
-            request.server_key(),
-            names,
-            now,
-        )
+        let (name, key) = (request.name(), request.server_key());
+        let leaf = self.certify(name, request.api_address(), key, names, now)?;
+        Ok(self.with_rotation_chain(leaf))
     }
 
-    /// Returns a copy of the join bundle `former` with a new 90-day server certificate.
-    ///
-    /// # Errors
-    /// [`AdmissionError::OtherRoot`], or as [`Self::sign`].
-    pub fn renew(
-        &self,
-        former: &Admission,
-        names: &[SubjectName],
-        now: SystemTime,
-    ) -> Result<Admission, AdmissionError> {
-        let is_known = former.root_certificate == self.certificate
-            || (self.former.as_ref()).is_some_and(|it| it.certificate == former.root_certificate);
-        if !is_known {
-            return Err(AdmissionError::OtherRoot(
-                "the join bundle has a different root certificate".into(),
-            ));
-        }
-        former
-            .check_signature()
-            .map_err(|why| AdmissionError::OtherRoot(why.to_string()))?;
-        let server_certificate_chain = self.certify(
-            &former.name,
-            &former.api_address,
-            &former.server_key()?,
-            names,
-            now,
-        )?;
-        Ok(Admission {
-            server_certificate_chain,
-            root_certificate: self.certificate.clone(),
-            ..former.clone()
-        })
-    }
-
-    /// Issues a 90-day certificate for the same key and names as `former`. Returns `None` if
-    /// `former` is valid for longer than `enough` and no root rotation requires a new chain.
-    ///
-    /// # Errors
-    /// [`AdmissionError::OtherRoot`] when this root did not sign the previous one, or as
-    /// [`Self::sign`].
-    pub fn renew_chain(
-        &self,
-        former: &str,
-        name: &PrincipalName,
-        api_address: &str,
-        enough: Duration,
-        now: SystemTime,
-    ) -> Result<Option<String>, AdmissionError> {
-        let der = der_of(former)?;
-        let (_, certificate) = x509_parser::parse_x509_certificate(&der).map_err(crypto)?;
-        let is_own = is_signed_by(&certificate, &self.certificate)?;
-        let is_former = match &self.former {
-            Some(former) => is_signed_by(&certificate, &former.certificate)?,
-            None => false,
+    /// Whether clients would accept `name` under this root's name constraints. A root that Chancery
+    /// generated has none.
+    #[must_use]
+    pub fn permits(&self, name: &SubjectName) -> bool {
+        let accepted = || {
+            let der = der_of(&self.certificate)?;
+            let (_, root) = x509_parser::parse_x509_certificate(&der).map_err(crypto)?;
+            if root.name_constraints().map_err(crypto)?.is_none() {
+                return Ok(());
+            }
+            // The TLS library judges a trial certificate, whose key is the root's own.
+            let mut params = params_for("trial")?;
+            params.subject_alt_names = vec![name.san()?];
+            let trial = params.signed_by(&self.key, &self.issuer().map_err(crypto)?);
+            let trial = trial.map_err(crypto)?.pem();
+            verify_chain(&trial, &self.certificate, name, SystemTime::now())
         };
-        if !is_own && !is_former {
-            return Err(AdmissionError::OtherRoot(
-                "a different root CA signed the node's certificate".into(),
-            ));
-        }
-        let left = certificate.validity().not_after.timestamp()
-            - OffsetDateTime::from(now).unix_timestamp();
-        let lasts = u64::try_from(left).is_ok_and(|left| left > enough.as_secs());
-        // During a root rotation, the chain must also include the cross-certificate and the new
-        // root.
-        let is_complete =
-            chancery_files::certificates(former).is_ok_and(|chain| self.fits(chain.len()));
-        if lasts && is_own && is_complete {
-            return Ok(None);
-        }
-        let names = names_of(&certificate)?;
-        let key = PeerPublicKey::from_spki(certificate.public_key().raw).map_err(crypto)?;
-        self.certify(name, api_address, &key, &names, now).map(Some)
+        accepted().is_ok()
     }
 
-    fn certify(
+    /// Signs a node's certificate, and returns it without a chain.
+    pub(super) fn certify(
         &self,
         name: &PrincipalName,
         api_address: &str,
@@ -291,8 +232,7 @@ impl Root {
         params.use_authority_key_identifier_extension = true;
         let key = SubjectPublicKeyInfo::from_der(key.spki()).map_err(crypto)?;
         let issuer = self.issuer().map_err(crypto)?;
-        let certificate = params.signed_by(&key, &issuer).map_err(crypto)?.pem();
-        Ok(self.with_rotation_chain(certificate))
+        Ok(params.signed_by(&key, &issuer).map_err(crypto)?.pem())
     }
 }
 
@@ -300,14 +240,6 @@ impl fmt::Debug for Root {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Root").finish_non_exhaustive()
     }
-}
-
-/// Whether the key of the first certificate in `pem` signed `certificate`.
-fn is_signed_by(certificate: &X509Certificate<'_>, pem: &str) -> Result<bool, AdmissionError> {
-    let issuer = der_of(pem)?;
-    let (_, issuer) = x509_parser::parse_x509_certificate(&issuer).map_err(crypto)?;
-    let signed = certificate.verify_signature(Some(issuer.public_key()));
-    Ok(signed.is_ok())
 }
 
 pub(super) fn params_for(common_name: &str) -> Result<CertificateParams, AdmissionError> {

@@ -1,12 +1,16 @@
-//! The names in a server certificate. They come from the operator, never from the node's request.
+//! The names in a server certificate. They come from the operator and the cluster's settings, never
+//! from the node's request.
 
 use std::{fmt, net::IpAddr, str::FromStr};
 
 use rcgen::SanType;
-use rustls::pki_types::ServerName;
+use rustls::{client::verify_server_name, pki_types::ServerName, server::ParsedCertificate};
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName};
 
-use super::error::AdmissionError;
+use super::{
+    error::AdmissionError,
+    root::{crypto, der_of},
+};
 
 /// A DNS name or an IP address, as a subject alternative name (RFC 5280 §4.2.1.6).
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,6 +59,20 @@ pub fn host_of(address: &str) -> Result<SubjectName, AdmissionError> {
         Ok(1..) => host.parse().map_err(|_| invalid()),
         _ => Err(invalid()),
     }
+}
+
+/// The `required` names for which clients would reject the first certificate in `chain`.
+///
+/// # Errors
+/// The certificate is malformed.
+pub fn missing_names(
+    chain: &str,
+    required: &[SubjectName],
+) -> Result<Vec<SubjectName>, AdmissionError> {
+    let der = der_of(chain)?.into();
+    let certificate = ParsedCertificate::try_from(&der).map_err(crypto)?;
+    let is_missing = |name: &&SubjectName| verify_server_name(&certificate, &name.0).is_err();
+    Ok(required.iter().filter(is_missing).cloned().collect())
 }
 
 /// The names in a server certificate.

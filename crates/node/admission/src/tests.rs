@@ -220,7 +220,7 @@ fn only_the_same_nodes_join_bundle_renews_its_certificate() {
         .root
         .renew(&former, &Operator::names(), later)
         .unwrap_err();
-    assert!(matches!(refused, AdmissionError::OtherRoot(_)), "{refused}");
+    assert!(matches!(refused, AdmissionError::OtherRoot), "{refused}");
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 /// The newest cluster version that this build knows (`docs/operations/upgrade.md`). A new kind of
 /// command or row, and another outcome of an old command, needs a new one.
-pub const CLUSTER_VERSION: u32 = 22;
+pub const CLUSTER_VERSION: u32 = 23;
 /// Longest reason of a command, in bytes.
 pub const MAX_REASON_BYTES: usize = 512;
 /// Longest description, in bytes.

@@ -157,6 +157,7 @@ pub use principal::{
 pub use public_key::PublicKeyRecord;
 pub use revocation::ViewCursor;
 pub use settings::inequality::Inequality;
+pub use settings::server_names::{SERVER_NAMES_SINCE, required_names};
 pub use settings::{
     DEFAULT_PERSON_GRACE_S, FormerSpans, ParseWhenBehindError, Settings, SettingsChange, WhenBehind,
 };

@@ -58,12 +58,12 @@ pub enum ConfigError {
         beside: PathBuf,
     },
     /// The file is not valid TOML, or a key is unknown, missing or of the wrong type.
-    #[error("the configuration `{}` is not valid: {source}", path.display())]
+    #[error("the configuration `{}` is not valid: {why}", path.display())]
     Parse {
         /// The path of the configuration file.
         path: PathBuf,
-        /// The error, with its position in the file.
-        source: Box<toml::de::Error>,
+        /// The error and the line that has it.
+        why: String,
     },
     /// A value is out of its bounds.
     #[error("`{key}` is {value}: expected {expected}")]
@@ -92,6 +92,27 @@ pub enum ConfigError {
          address"
     )]
     AdminNotLoopback(SocketAddr),
+}
+
+/// A parse error in one line. The parser's own text has a drawing that needs several.
+fn describe(error: &toml::de::Error, text: &str) -> String {
+    let message = error.message().trim();
+    let message = ["u16", "u32", "u64", "usize"]
+        .iter()
+        .fold(message.to_owned(), |it, name| {
+            it.replace(&format!("expected {name}"), "expected a whole number")
+        });
+    // A missing key has no position.
+    let span = error.span().filter(|span| span.end > 0);
+    let Some(before) = span.and_then(|span| text.get(..span.start)) else {
+        return message;
+    };
+    let index = before.matches('\n').count();
+    let line = text.lines().nth(index).unwrap_or_default();
+    match line.split_once('=') {
+        Some((key, _)) => format!("line {}, `{}`: {message}", index + 1, key.trim()),
+        None => format!("line {}: {message}", index + 1),
+    }
 }
 
 /// A node's local configuration.
@@ -255,9 +276,9 @@ impl Config {
             FileError::Read { path, source } => ConfigError::Read { path, source },
             error => ConfigError::Unusable(error),
         })?;
-        let config = Self::parse(&text).map_err(|source| ConfigError::Parse {
+        let config = Self::parse(&text).map_err(|error| ConfigError::Parse {
             path: path.to_owned(),
-            source: Box::new(source),
+            why: describe(&error, &text),
         })?;
         config.validate()?;
         Ok((config, text))
@@ -423,6 +444,17 @@ mod tests {
             16 + 7 + 3 + 2,
             "a setting is missing in the example or in this test"
         );
+    }
+
+    #[test]
+    fn a_type_error_names_its_line_and_key() {
+        let text = "[records]\nkeep_bytes = '3G'";
+        assert_eq!(
+            describe(&Config::parse(text).unwrap_err(), text),
+            "line 2, `keep_bytes`: invalid type: string \"3G\", expected a whole number"
+        );
+        let missing = describe(&Config::parse("").unwrap_err(), "");
+        assert!(missing.starts_with("missing field"), "{missing}");
     }
 
     #[test]

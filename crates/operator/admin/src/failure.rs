@@ -229,8 +229,8 @@ fn no_answer(last: &str) -> Failure {
             Kind::Local,
             "the node's certificate was not signed by the trusted root (the profile's \
              `root.pem`, or --root); check that the node belongs to this cluster, or copy the new \
-             `root.pem` if the root CA was replaced. An enrolment secret or an access file has its \
-             own copy of the root, so replace that file",
+             `root.pem` if the root CA was replaced. An enrolment secret, an access file or a copy \
+             of the root CA's directory also contains the root, so replace that too",
         )
     } else if mentions(&[
         "certificate expired",
@@ -247,7 +247,8 @@ fn no_answer(last: &str) -> Failure {
         (
             Kind::Local,
             "the node's certificate is not valid for this hostname; connect with a name that is \
-             in the certificate, or add this name with `chancery node renew --san NAME`",
+             in the certificate, or add this name with `chancery settings set --server-name NAME` \
+             and `chancery node renew --all`",
         )
     } else if mentions(&[
         "InvalidContentType",

@@ -17,7 +17,8 @@ impl From<AdmissionError> for Failure {
             | AdmissionError::Settings(_) => Kind::Usage,
             AdmissionError::BadProof(_)
             | AdmissionError::OtherKeys(_)
-            | AdmissionError::OtherRoot(_)
+            | AdmissionError::OtherRoot
+            | AdmissionError::NotSwitched
             | AdmissionError::NotJoined(_)
             | AdmissionError::AlreadyJoined { .. }
             | AdmissionError::DataGone { .. }

@@ -3,10 +3,9 @@
 use std::{
     collections::BTreeMap,
     path::{Path, PathBuf},
-    time::SystemTime,
 };
 
-use chancery_admin::{ClusterAccess, Failure, membership::status};
+use chancery_admin::{ClusterAccess, Failure, Notes, membership::status};
 use chancery_admission::{
     Admission, AdmissionError, AdmittedPeer, NodeRequest, ROOT_CERTIFICATE_FILE, Root, SubjectName,
 };
@@ -14,7 +13,9 @@ use chancery_client::{Client, api};
 use chancery_credential::{ConsistencyToken, Lineage, NodeNumber, PeerPublicKey, Revision};
 use chancery_files::{managed::read, spki_from_pem};
 
-/// The parts of a join bundle that can be prepared before the cluster is called.
+use crate::names::Template;
+
+/// The parts of a join bundle that can be prepared before the node is added.
 pub struct Draft {
     pub request: NodeRequest,
     pub path: PathBuf,
@@ -23,26 +24,28 @@ pub struct Draft {
 }
 
 impl Draft {
-    /// Reads the join request, checks the root CA and signs the node's certificate, so that local
-    /// errors appear before the cluster is called.
-    pub fn new(
+    /// Reads the join request, checks the root CA and signs the node's certificate, so that errors
+    /// appear before the cluster is changed. The certificate also gets the cluster's names.
+    pub async fn new(
         request: &Path,
         names: &[SubjectName],
         ca: &Path,
         path: Option<PathBuf>,
-        cluster: &ClusterAccess,
+        (cluster, client): (&ClusterAccess, &Client),
+        notes: Notes,
     ) -> Result<Self, Failure> {
         let request = NodeRequest::read(request)?;
         let root = load_root(ca)?;
         check_root(&root, ca, &cluster.root_file()?)?;
-        let chain = root.sign(&request, names, SystemTime::now())?;
+        let template = Template::ask(client, &root, names, notes).await?;
+        let (chain, root_certificate) = template.sign(&root, &request)?;
         let path =
             path.unwrap_or_else(|| PathBuf::from(format!("{}.admission.json", request.name())));
         Ok(Self {
             request,
             path,
             chain,
-            root_certificate: root.certificate_pem().to_owned(),
+            root_certificate,
         })
     }
 
@@ -141,8 +144,9 @@ pub fn check_root(root: &Root, ca: &Path, trusted: &Path) -> Result<(), Failure>
         trusted.display(),
     ))
     .next(
-        "set --ca to the directory that `chancery init` created for this cluster; if the root CA \
-         was replaced, copy its new `root.pem` into your profile",
+        "set --ca to the directory that `chancery init` created for this cluster. After `chancery \
+         root replace`, copy that directory again if --ca is a copy, and copy the new `root.pem` \
+         into your profile",
     ))
 }
 

@@ -6,16 +6,17 @@ use std::{
 };
 
 use chancery_admin::{
-    Failure,
+    Failure, Silent,
     profile::{self, write_identity},
 };
 use chancery_admission::{
     Admission, Bootstrap, BootstrapSettings, FirstOperator, NewRoot, NodeRequest, SubjectName,
+    required_names,
 };
 use chancery_client::{ClusterId, ClusterPin, Identity};
 use chancery_credential::{Lineage, NodeNumber, PrincipalName, Revision};
 
-use crate::ChooseStorage;
+use crate::{ChooseStorage, names};
 
 /// A cluster to create, and where its files go.
 pub struct NewCluster {
@@ -57,7 +58,6 @@ impl NewCluster {
     /// Writes the root CA, the profile and the join bundle. Everything else that can fail comes first.
     pub fn store(
         &self,
-
         new: &NewRoot,
         request: &NodeRequest,
         names: &[SubjectName],
@@ -65,6 +65,9 @@ impl NewCluster {
     ) -> Result<Admission, Failure> {
         let trust_domain = self.settings.checked()?.trust_domain;
         let root = &new.root;
+        let required = required_names(&self.settings.issuer_url, &[]);
+        // A new root has no name constraints, so there is nothing to warn about.
+        let names = names::complete(root, names, &required, &Silent);
         let operator = Identity::generate().map_err(Failure::local)?;
         let admission = Admission {
             lineage: random_cluster_id(1)?,
@@ -74,7 +77,7 @@ impl NewCluster {
             api_address: request.api_address().to_owned(),
             peer_address: request.peer_address().to_owned(),
             peer_key: request.peer_key().clone(),
-            server_certificate_chain: root.sign(request, names, now)?,
+            server_certificate_chain: root.sign(request, &names, now)?,
             root_certificate: root.certificate_pem().to_owned(),
             peers: Vec::new(),
             as_of: Revision(0),

@@ -7,6 +7,8 @@ pub mod bundle;
 pub mod cluster;
 pub mod discovery;
 pub mod gateway;
+pub mod members;
+pub mod names;
 pub mod node;
 pub mod serve;
 pub mod workload_root;

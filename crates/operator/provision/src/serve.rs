@@ -27,7 +27,7 @@ pub fn unusable(config: &Path, error: ConfigError) -> Failure {
              configuration"
                 .to_owned()
         }
-        ConfigError::Read { .. } | ConfigError::Parse { .. } => {
+        ConfigError::Read { .. } => {
             "`chancery join --token` or `chancery node request` creates the initial configuration file".to_owned()
         }
         _ => format!("correct `{}`", config.display()),

@@ -16,7 +16,6 @@ use chancery_provision::{
 };
 use chancery_server::Config;
 use futures::{StreamExt as _, stream};
-use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 
 use super::JoinArgs;
@@ -134,7 +133,7 @@ fn listen_addresses(args: &JoinArgs, node: &NewNode) -> Result<(SocketAddr, Sock
 }
 
 async fn bind(address: SocketAddr, port: &str) -> Result<TcpListenerStream, Failure> {
-    let listener = TcpListener::bind(address).await.map_err(|error| {
+    let listener = chancery_machine::listen(address).await.map_err(|error| {
         Failure::local(format_args!("cannot listen on {address}: {error}")).next(format_args!(
             "stop the program that uses this address, or choose another with --{port}-listen; \
              the join token is still unused"

@@ -81,7 +81,8 @@ impl NodeAdmin for NodeCommands<'_> {
         on_commit: impl FnOnce(Option<api::Committed>),
     ) -> Result<u64, Failure> {
         let (ca, bundle) = (&self.args.ca, Some(node.bundle.clone()));
-        let draft = Draft::new(&node.request, &node.names, ca, bundle, self.cluster)?;
+        let (cluster, notes) = ((self.cluster, client), self.output.notes());
+        let draft = Draft::new(&node.request, &node.names, ca, bundle, cluster, notes).await?;
         let write = WriteRequest::step("its pod is waiting")?;
         let added = admit(client, &write, &draft.request, false).await?;
         let number = added.number;

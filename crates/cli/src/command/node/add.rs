@@ -54,7 +54,7 @@ const COLUMNS: [Column; 9] = [
 ];
 
 pub async fn run(args: &AddArgs, output: Output) -> Result<(), Failure> {
-    let draft = args.admission.draft(&args.cluster)?;
+    let draft = args.admission.draft(&args.cluster, output.notes()).await?;
 
     let (request, write) = (&draft.request, args.write.request()?);
     let added = add_node(

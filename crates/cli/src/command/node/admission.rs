@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use chancery_admin::{ClusterAccess, Failure};
+use chancery_admin::{ClusterAccess, Failure, Notes};
 use chancery_admission::SubjectName;
 use chancery_provision::bundle::Draft;
 use clap::Args;
@@ -13,7 +13,8 @@ pub struct AdmissionArgs {
     /// The node's join request, created by `chancery node request`
     #[arg(long, value_name = "FILE")]
     request: PathBuf,
-    /// DNS name or IP address to include in the node's server certificate. Repeat for several names
+    /// DNS name or IP address to include in the node's server certificate. Repeat for several
+    /// names. The issuer URL's host and the setting `server-name` are always included
     #[arg(long = "san", value_name = "NAME", required = true)]
     names: Vec<SubjectName>,
     /// Directory with the root CA's private key, created by `chancery init`
@@ -26,13 +27,15 @@ pub struct AdmissionArgs {
 }
 
 impl AdmissionArgs {
-    pub fn draft(&self, cluster: &ClusterAccess) -> Result<Draft, Failure> {
+    pub async fn draft(&self, cluster: &ClusterAccess, notes: Notes) -> Result<Draft, Failure> {
         Draft::new(
             &self.request,
             &self.names,
             &self.ca,
             self.admission.clone(),
-            cluster,
+            (cluster, &cluster.client()?),
+            notes,
         )
+        .await
     }
 }

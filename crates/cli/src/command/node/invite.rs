@@ -1,10 +1,7 @@
 //! `chancery node invite`, on the operator's machine: adds a node that joins with a token, and
 //! makes it a voter.
 
-use std::{
-    path::PathBuf,
-    time::{Duration, SystemTime},
-};
+use std::{path::PathBuf, time::Duration};
 
 use api::node::Standing;
 use chancery_admin::{
@@ -23,6 +20,7 @@ use chancery_client::{Client, api};
 use chancery_provision::{
     add::{admit, note_shared_address},
     bundle::{bundle, check_root, load_root},
+    names::Template,
     workload_root::certify_after_join,
 };
 use clap::Args;
@@ -37,8 +35,8 @@ const APPROVAL_PAUSE: Duration = Duration::from_secs(1);
 pub struct InviteArgs {
     #[command(flatten)]
     node: InviteeArgs,
-    /// Another DNS name or IP address to include in the node's server certificate, such as that of
-    /// a load balancer. Repeat for several names
+    /// Another DNS name or IP address to include in the node's server certificate. Repeat for several
+    /// names. The issuer URL's host and the setting `server-name` are always included
     #[arg(long = "san", value_name = "NAME")]
     names: Vec<SubjectName>,
     /// Directory with the root CA's private key, created by `chancery init` [default: `chancery-ca`
@@ -67,15 +65,16 @@ pub async fn run(args: &InviteArgs, output: Output) -> Result<(), Failure> {
     check_root(&root, &ca, &args.cluster.root_file()?)?;
     let client = args.cluster.client()?;
     let earlier = added_earlier(&invitee, &status(&client).await?.nodes, output)?;
+    let template = Template::ask(&client, &root, &invitee.names, output.notes()).await?;
 
     let invitation = Invitation::print(&invitee, &root, Some(&client), output).await?;
     let (number, answer) = tokio::select! {
         request = invitation.request(output) => {
             let request = request?;
-            let chain = root.sign(&request, &invitee.names, SystemTime::now())?;
+            let (chain, roots) = template.sign(&root, &request)?;
             let added = add(args, &client, &invitation, &request, output).await?;
             let number = added.number;
-            let bundle = bundle(&client, &request, chain, root.certificate_pem(), added).await?;
+            let bundle = bundle(&client, &request, chain, &roots, added).await?;
             let answer = JoinAnswer::Admitted(Box::new(bundle));
             (number, Some(invitation.sign(&request, &answer)?))
         }

@@ -2,6 +2,7 @@
 
 pub mod add;
 mod admission;
+pub(super) mod certificates;
 pub mod deadline;
 mod demote;
 pub mod invitation;

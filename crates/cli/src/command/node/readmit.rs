@@ -50,7 +50,7 @@ const COLUMNS: [Column; 7] = [
 ];
 
 pub async fn run(args: &ReadmitArgs, output: Output) -> Result<(), Failure> {
-    let draft = args.admission.draft(&args.cluster)?;
+    let draft = args.admission.draft(&args.cluster, output.notes()).await?;
     draft.check_path()?;
     let client = args.cluster.client()?;
     let nodes = status(&client).await?.nodes;

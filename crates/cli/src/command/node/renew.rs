@@ -7,21 +7,19 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use chancery_admin::{
-    Failure,
-    membership::{forwarder, is_from_older_release, is_member, status},
-    time::DurationArg,
-};
-use chancery_admission::{Admission, AdmittedPeer, Root, SubjectName};
+use chancery_admin::{Failure, membership::status};
+use chancery_admission::{Admission, AdmittedPeer, ChainStage, Root, SubjectName};
 use chancery_client::{Client, api};
 use chancery_credential::{NodeNumber, PeerPublicKey};
 use chancery_provision::{
-    bundle::{as_of, load_root},
+    bundle::{as_of, check_root, load_root},
+    members, names,
     node::RENEW_WITHIN,
 };
 use clap::Args;
 use serde::Serialize;
 
+use super::certificates::replace_each;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
@@ -33,9 +31,10 @@ use crate::{
 Run this command on the machine that has the root CA's private key. --all also requires an
 admin's profile.
 
---all renews only the certificates that expire within 60 days, and keeps the names in them, so it
-is safe to run at any time. One reachable node is enough: it forwards the certificates to the other
-members. The package's `chancery-renew.timer` runs it every day.
+--all renews only the certificates that expire within 60 days, or that lack the issuer URL's host or
+a name of the setting `server-name`. It keeps their other names and their root CA, so it is safe to
+run at any time, even while you replace the root CA. One reachable node is enough: it forwards the
+certificates to the other members. The package's `chancery-renew.timer` runs it every day.
 
 Without --all, the command writes a new join bundle for one node. Install the bundle on that node
 with `chancery join`.")]
@@ -46,8 +45,9 @@ pub struct RenewArgs {
     /// The node's previous join bundle
     #[arg(value_name = "BUNDLE", required_unless_present = "all")]
     former: Option<PathBuf>,
-    /// DNS name or IP address to include in the node's server certificate. Repeat for several names
-    #[arg(long = "san", value_name = "NAME", required_unless_present = "all")]
+    /// DNS name or IP address to include in the node's server certificate. Repeat for several
+    /// names [default: the names in the join bundle's certificate]
+    #[arg(long = "san", value_name = "NAME")]
     names: Vec<SubjectName>,
     /// Directory with the root CA's private key, created by `chancery init`
     #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
@@ -76,22 +76,8 @@ const COLUMNS: [Column; 3] = [
     ("admission", "/admission"),
 ];
 
-/// How long one node may take to answer.
-const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
-
-#[derive(Serialize)]
-struct NodeView {
-    endpoint: String,
-    name: String,
-    /// `renewed`, `valid`, or an error message.
-    state: String,
-}
-
-const NODE_COLUMNS: [Column; 3] = [
-    ("endpoint", "/endpoint"),
-    ("name", "/name"),
-    ("certificate", "/state"),
-];
+/// How long the cluster may take to answer a renewal that must also work without it.
+const OFFLINE_AFTER: Duration = Duration::from_secs(3);
 
 pub async fn run(args: &RenewArgs, output: Output) -> Result<(), Failure> {
     let root = load_root(&args.ca)?;
@@ -101,106 +87,37 @@ pub async fn run(args: &RenewArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Renews the listed nodes directly, and the other members through a node that answered.
 async fn all(args: &RenewArgs, root: &Root, output: Output) -> Result<(), Failure> {
-    let mut outcomes = Vec::new();
-    let mut answering = None;
-    for (endpoint, client) in args.cluster.refreshed().await?.client_per_node(TIMEOUT)? {
-        let outcome = renew(root, &client, None).await;
-        if outcome.is_ok() {
-            answering = Some(client);
-        }
-        outcomes.push((endpoint, outcome));
-    }
-    if let Some(client) = answering {
-        let client = forwarder(&client);
-        let members = status(&client).await?.nodes;
-        for member in members.iter().filter(|node| is_member(node)) {
-            let done = outcomes
-                .iter()
-                .filter_map(|(_, outcome)| outcome.as_ref().ok());
-            if done.clone().any(|(name, _)| *name == member.name) {
-                continue;
-            }
-            let outcome = renew(root, &client, Some(member.number)).await;
-            match outcomes
-                .iter_mut()
-                .find(|(it, _)| *it == member.api_address)
-            {
-                Some((_, listed)) if outcome.is_ok() => *listed = outcome,
-                Some(_) => {}
-                None if outcome.as_ref().is_err_and(is_from_older_release) => {
-                    output.note_always(&format!(
-                        "{} was skipped, because not all nodes are upgraded: add --endpoint {}",
-                        member.name, member.api_address
-                    ));
-                }
-                None => outcomes.push((member.api_address.clone(), outcome)),
-            }
-        }
-    }
-    let view = |(endpoint, outcome): &(String, Outcome)| {
-        let (name, state) = match outcome {
-            Ok((name, state)) => (name.clone(), (*state).to_owned()),
-            Err(failure) => (String::new(), failure.message.clone()),
-        };
-        let endpoint = endpoint.clone();
-        NodeView {
-            endpoint,
-            name,
-            state,
-        }
+    let members = members::ask_all(&args.cluster, output.notes()).await?;
+    let required = members::agreed_names(&members).await.unwrap_or_default();
+    let required = names::complete(root, &[], &required, output.notes());
+    let stages = members::answered(&members).filter_map(|it| root.stage_of(&it.chain).ok());
+    let unfinished = match stages.min() {
+        Some(ChainStage::Previous) => Some("switch"),
+        Some(ChainStage::CrossSigned) => Some("retire"),
+        _ => None,
     };
-    output.list(
-        &outcomes.iter().map(view).collect::<Vec<_>>(),
-        &NODE_COLUMNS,
-    )?;
-    outcomes
-        .into_iter()
-        .try_for_each(|(_, outcome)| outcome.map(drop))
+    if let Some(step) = unfinished {
+        output.note_always(&format!(
+            "The root CA is being replaced, and renewal takes none of those steps. Once all clients \
+             have the new `root.pem`, run `chancery root {step}`."
+        ));
+    }
+    let now = SystemTime::now();
+    replace_each(
+        members,
+        |node| root.renew_chain(node, &required, RENEW_WITHIN, now),
+        output,
+    )
+    .await
 }
 
-/// One node's renewal result: its name, and `renewed` or `valid` (no renewal was needed).
-type Outcome = Result<(String, &'static str), Failure>;
-
-/// Renews the certificate of `member`, or else of the responding node, if it expires soon.
-async fn renew(root: &Root, client: &Client, member: Option<u64>) -> Outcome {
-    let present = send(client, member, String::new()).await?;
-    let name = (present.name.parse()).map_err(|_| Failure::unexpected("usable name"))?;
-    let address = &present.api_address;
-    let renewed = root.renew_chain(
-        &present.chain,
-        &name,
-        address,
-        RENEW_WITHIN,
-        SystemTime::now(),
-    )?;
-    let Some(chain) = renewed else {
-        return Ok((present.name, "valid"));
-    };
-    send(client, member, chain).await?;
-    Ok((present.name, "renewed"))
-}
-
-async fn send(
-    client: &Client,
-    member: Option<u64>,
-    chain: String,
-) -> Result<api::RenewCertificateResponse, Failure> {
-    let Some(number) = member else {
-        let request = api::RenewCertificateRequest {
-            chain,
-            ..Default::default()
-        };
-        return Ok(client.send(request).await?);
-    };
-    let request = api::RenewMemberCertificateRequest {
-        number,
-        chain,
-        ..Default::default()
-    };
-    let renewed = client.send(request).await?;
-    (renewed.certificate).ok_or_else(|| Failure::unexpected("certificate"))
+/// The cluster's names, if the profile is of this root's cluster and a node answers.
+async fn required_names(args: &RenewArgs, root: &Root) -> Option<Vec<String>> {
+    check_root(root, &args.ca, &args.cluster.try_profile().ok()??.root).ok()?;
+    let client = args.cluster.client().ok()?;
+    let asked = tokio::time::timeout(OFFLINE_AFTER, names::ask(&client)).await;
+    asked.ok()?.ok()
 }
 
 async fn file(
@@ -211,7 +128,18 @@ async fn file(
     output: Output,
 ) -> Result<(), Failure> {
     let former = Admission::read(former)?;
-    let mut renewed = root.renew(&former, &args.names, SystemTime::now())?;
+    let own = match args.names.is_empty() {
+        true => former.certificate().names()?,
+        false => args.names.clone(),
+    };
+    let required = required_names(args, root).await;
+    let names = names::complete(
+        root,
+        &own,
+        required.as_deref().unwrap_or_default(),
+        output.notes(),
+    );
+    let mut renewed = root.renew(&former, &names, SystemTime::now())?;
     if args.peers {
         name_present_nodes(&mut renewed, &args.cluster.client()?).await?;
     }
@@ -230,6 +158,9 @@ async fn file(
          restart.",
         path.display()
     ));
+    if required.is_none() {
+        output.note("Then run `chancery node renew --all`, which adds any of the cluster's names that are missing.");
+    }
     Ok(())
 }
 

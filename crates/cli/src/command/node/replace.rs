@@ -77,7 +77,7 @@ const COLUMNS: [Column; 5] = [
 ];
 
 pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
-    let draft = args.admission.draft(&args.cluster)?;
+    let draft = args.admission.draft(&args.cluster, output.notes()).await?;
     let client = args.cluster.client()?;
     let mut deadline = args.wait.begin(output);
     let nodes = status(&client).await?.nodes;

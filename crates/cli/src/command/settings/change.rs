@@ -14,6 +14,11 @@ pub(super) struct ChangeArgs {
     /// or trailing slash. After a change, tokens with the previous `iss` are rejected
     #[arg(long, value_name = "URL")]
     issuer_url: Option<String>,
+    /// A DNS name or IP address that every node's server certificate needs besides the issuer URL's
+    /// host, such as a load balancer's. Repeat for up to 32 names. The new list replaces the previous
+    /// list, and `none` clears it. `chancery node renew --all` adds the names. Initially empty
+    #[arg(long = "server-name", value_name = "NAME")]
+    server_names: Vec<String>,
     /// Lifetime of a token when the request specifies none, in whole seconds from 1s up to
     /// --ttl-cap. Initially 5m
     #[arg(long = "ttl", value_name = "DURATION")]
@@ -132,12 +137,8 @@ impl ChangeArgs {
             person_grace_s: self.person_grace_s,
             person_login_s: self.person_login_s,
             unisolated_self_approval: self.unisolated_self_approval,
-            sensitive: (!self.sensitive.is_empty()).then(|| api::AudiencePatterns {
-                patterns: match &*self.sensitive {
-                    [none] if none == "none" => Vec::new(),
-                    all => all.to_vec(),
-                },
-            }),
+            sensitive: list(&self.sensitive).map(|patterns| api::AudiencePatterns { patterns }),
+            server_names: list(&self.server_names).map(|names| api::ServerNames { names }),
             ttl_default_s: seconds("--ttl", self.ttl_default)?,
             ttl_cap_s: seconds("--ttl-cap", self.ttl_cap)?,
             leeway_s: seconds("--leeway", self.leeway)?,
@@ -151,6 +152,15 @@ impl ChangeArgs {
             v_default_ms: milliseconds("--verifier-default-age", self.v_default)?,
             v_max_ms: milliseconds("--verifier-max-age", self.v_max)?,
         })
+    }
+}
+
+/// The new list, if the option was given.
+fn list(given: &[String]) -> Option<Vec<String>> {
+    match given {
+        [] => None,
+        [none] if none == "none" => Some(Vec::new()),
+        all => Some(all.to_vec()),
     }
 }
 

@@ -4,7 +4,8 @@ mod change;
 
 use std::time::Duration;
 
-use chancery_admin::{Failure, time::DurationArg, write::CommittedView};
+use chancery_admin::{Failure, membership::status, time::DurationArg, write::CommittedView};
+use chancery_admission::{SERVER_NAMES_SINCE, required_names};
 use chancery_client::{Client, api, reasons};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -76,6 +77,7 @@ pub struct SetArgs {
 struct SettingsView {
     trust_domain: String,
     issuer_url: String,
+    server_names: Vec<String>,
     ttl_default: String,
     ttl_cap: String,
     leeway: String,
@@ -104,9 +106,10 @@ struct SettingsView {
 }
 
 /// The output columns. A changeable setting's heading is the name of its option.
-const COLUMNS: [Column; 27] = [
+const COLUMNS: [Column; 28] = [
     ("trust domain", "/trust_domain"),
     ("issuer-url", "/issuer_url"),
+    ("server-name", "/server_names"),
     ("ttl", "/ttl_default"),
     ("ttl-cap", "/ttl_cap"),
     ("leeway", "/leeway"),
@@ -166,6 +169,7 @@ impl SettingsView {
         Ok(Self {
             trust_domain: settings.trust_domain,
             issuer_url: settings.issuer_url,
+            server_names: settings.server_names,
             ttl_default: format_seconds(settings.ttl_default_s),
             ttl_cap: format_seconds(settings.ttl_cap_s),
             leeway: format_seconds(settings.leeway_s),
@@ -263,8 +267,9 @@ impl From<api::Rule> for RuleView {
 }
 
 /// Each setting's name in the server's messages, and the command-line option that changes it.
-const OPTIONS: [(&str, &str); 21] = [
+const OPTIONS: [(&str, &str); 22] = [
     ("issuer_url", "--issuer-url"),
+    ("server_names", "--server-name"),
     ("ttl_default_s", "--ttl"),
     ("ttl_cap_s", "--ttl-cap"),
     ("leeway_s", "--leeway"),
@@ -322,6 +327,14 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     }
     let client = args.cluster.client()?;
     let former = current(&client, String::new()).await?;
+    // An older node would ignore the names, and apply the rest of the change.
+    if change.server_names.is_some() && status(&client).await?.cluster_version < SERVER_NAMES_SINCE
+    {
+        return Err(Failure::refused(format_args!(
+            "--server-name needs cluster version {SERVER_NAMES_SINCE}"
+        ))
+        .next("upgrade all nodes, and run `chancery cluster upgrade`"));
+    }
     let write = args.write.request()?;
     let request = api::SetSettingsRequest {
         change: Some(change),
@@ -336,7 +349,13 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     if output.is_json() {
         return output.record(&view, &COLUMNS);
     }
-    output.record(&differences(&former, &view)?, &COLUMNS)
+    output.record(&differences(&former, &view)?, &COLUMNS)?;
+    let required = |it: &SettingsView| required_names(&it.issuer_url, &it.server_names);
+    if (required(&view).iter()).any(|name| !required(&former).contains(name)) {
+        output
+            .note("\nnext: add the name to the nodes' certificates:\n  chancery node renew --all");
+    }
+    Ok(())
 }
 
 /// The settings that changed, each with its former and its present value, and the committed

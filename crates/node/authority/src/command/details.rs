@@ -178,6 +178,7 @@ impl SettingsChange {
             ),
             ("second_person", one(self.second_person)),
             ("sensitive", sensitive),
+            ("server_names", self.server_names.clone()),
         ];
         let numbers = (self.numbers()).map(|(name, number)| (name, one(Some(number))));
         let all = named.into_iter().chain(numbers);

@@ -505,6 +505,7 @@ impl Command {
     #[must_use]
     pub fn needs_version(&self) -> u32 {
         match self {
+            Self::SetSettings(change) if change.server_names.is_some() => crate::SERVER_NAMES_SINCE,
             _ if self.needs_person_accounts() => PERSON_ACCOUNTS_SINCE,
             _ if self.is_about_people() => RUNS_FOR_PEOPLE_SINCE,
             Self::PutConnection { connection, .. } if connection.spec.api_kind.is_some() => {

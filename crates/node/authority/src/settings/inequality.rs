@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::bounds::MAX_SCHEDULED_EPOCHS;
+use crate::settings::server_names::{MAX_SERVER_NAMES, is_server_name};
 use crate::settings::{FormerSpans, Settings};
 
 /// Longest issuer URL, in bytes.
@@ -82,6 +83,7 @@ impl Settings {
         let mut rules = Rules::default();
         self.check_durations(&mut rules);
         self.check_issuer_url(&mut rules);
+        self.check_server_names(&mut rules);
         rules.at_least("person_grace_s", self.person_grace_s, 10, "ten seconds");
         rules.at_most("person_grace_s", self.person_grace_s, 86_400, "a day");
         if self.person_login_s != 0 {
@@ -108,6 +110,15 @@ impl Settings {
         let is_one = !host.is_empty() && !host.starts_with('/') && host.bytes().all(plain);
         let arithmetic = "must be an https URL without a query or fragment (RFC 8414 §2)";
         rules.push("issuer_url", is_one, arithmetic.to_owned());
+    }
+
+    fn check_server_names(&self, rules: &mut Rules) {
+        let count = self.server_names.len();
+        let arithmetic = format!("has {count} names, and must have at most {MAX_SERVER_NAMES}");
+        rules.push("server_names", count <= MAX_SERVER_NAMES, arithmetic);
+        let are_names = self.server_names.iter().all(|name| is_server_name(name));
+        let arithmetic = "must be DNS names or IP addresses, without ports or wildcards";
+        rules.push("server_names", are_names, arithmetic.to_owned());
     }
 
     /// No duration is longer than a year, and none in milliseconds is zero, so that sums, products

@@ -2,6 +2,7 @@
 //! them. Settings of a single node are in its configuration file.
 
 pub(crate) mod inequality;
+pub(crate) mod server_names;
 pub(crate) mod transitions;
 
 use std::{fmt, str::FromStr};
@@ -92,6 +93,9 @@ macro_rules! define {
             /// Whether people and operators may approve the calls of their own runs that are not
             /// isolated, although such an agent can read their key. Needs cluster version 20.
             pub unisolated_self_approval: bool,
+            /// The DNS names and IP addresses that every node's server certificate needs besides
+            /// the issuer URL's host, such as a load balancer's. Needs cluster version 23.
+            pub server_names: Vec<String>,
             /// Longer durations from previous settings that may still be in use. No command sets
             /// them directly.
             pub former: FormerSpans,
@@ -114,6 +118,7 @@ macro_rules! define {
                     person_grace_s: DEFAULT_PERSON_GRACE_S,
                     person_login_s: 0,
                     unisolated_self_approval: false,
+                    server_names: Vec::new(),
                     former: FormerSpans::default(),
                 }
             }
@@ -150,6 +155,8 @@ macro_rules! define {
             pub person_login_s: Option<u64>,
             /// See [`Settings::unisolated_self_approval`].
             pub unisolated_self_approval: Option<bool>,
+            /// The complete new list for [`Settings::server_names`].
+            pub server_names: Option<Vec<String>>,
         }
 
         impl SettingsChange {
@@ -181,6 +188,8 @@ macro_rules! define {
                     person_login_s: self.person_login_s.unwrap_or(present.person_login_s),
                     unisolated_self_approval: (self.unisolated_self_approval)
                         .unwrap_or(present.unisolated_self_approval),
+                    server_names: (self.server_names.clone())
+                        .unwrap_or_else(|| present.server_names.clone()),
                 };
                 made.keep_longer_durations(present);
                 made

@@ -246,6 +246,10 @@ impl Canonical {
             self.text("login");
             self.u64(settings.person_login_s);
         }
+        if !settings.server_names.is_empty() {
+            self.text("names");
+            self.list(&settings.server_names, |out, name| out.text(name));
+        }
     }
 
     pub(crate) fn grants(&mut self, grants: &[Grant]) {

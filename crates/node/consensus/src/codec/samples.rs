@@ -210,6 +210,7 @@ fn settings() -> impl Strategy<Value = Settings> {
                 person_grace_s: hold_idle_days.max(1),
                 person_login_s: hold_idle_days / 2,
                 unisolated_self_approval: !slow_on_alert,
+                server_names: vec![settings.issuer_url.clone(); grants.len()],
                 sensitive: grants.into_iter().map(|grant| grant.audience).collect(),
                 ..numbers.applied_to(&settings)
             }
@@ -245,6 +246,7 @@ fn settings_change() -> impl Strategy<Value = SettingsChange> {
             ),
         )| {
             SettingsChange {
+                server_names: issuer_url.clone().map(|name| vec![name]),
                 issuer_url,
                 records_when_behind,
                 slow_on_alert,

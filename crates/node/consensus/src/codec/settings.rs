@@ -31,6 +31,7 @@ macro_rules! convert {
                 },
                 person_login_s: settings.person_login_s,
                 unisolated_self_approval: settings.unisolated_self_approval,
+                server_names: settings.server_names.clone(),
                 former: (*left != FormerSpans::default()).then(|| former(left)),
             }
         }
@@ -53,6 +54,7 @@ macro_rules! convert {
                 },
                 person_login_s: settings.person_login_s,
                 unisolated_self_approval: settings.unisolated_self_approval,
+                server_names: settings.server_names.clone(),
                 former: former.unwrap_or_default(),
             })
         }
@@ -68,6 +70,7 @@ macro_rules! convert {
                 person_grace_s: change.person_grace_s,
                 person_login_s: change.person_login_s,
                 unisolated_self_approval: change.unisolated_self_approval,
+                server_names: (change.server_names.clone()).map(|names| pb::ServerNames { names }),
                 sensitive: change.sensitive.as_ref().map(|all| pb::AudiencePatterns {
                     patterns: all.iter().map(text).collect(),
                 }),
@@ -88,6 +91,7 @@ macro_rules! convert {
                 person_grace_s: change.person_grace_s,
                 person_login_s: change.person_login_s,
                 unisolated_self_approval: change.unisolated_self_approval,
+                server_names: change.server_names.as_ref().map(|all| all.names.clone()),
                 sensitive: (change.sensitive.as_ref())
                     .map(|all| read_audiences(&all.patterns))
                     .transpose()?,

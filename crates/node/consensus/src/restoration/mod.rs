@@ -79,6 +79,8 @@ pub struct Restored {
     pub replaced_admins: Vec<PrincipalName>,
     /// Whether two-person approval is on.
     pub needs_approval: bool,
+    /// The names that every node's server certificate needs.
+    pub required_names: Vec<String>,
 }
 
 impl Restoration {
@@ -180,6 +182,7 @@ impl Restoration {
             resumed_by,
             replaced_admins: (operators.admin_keys.iter().map(|(name, _)| name.clone())).collect(),
             needs_approval: state.settings().is_some_and(|it| it.second_person),
+            required_names: (state.settings().map(|it| it.required_names())).unwrap_or_default(),
         })
     }
 }

@@ -101,6 +101,7 @@ macro_rules! convert {
                 person_grace_s: Some(settings.person_grace_s),
                 person_login_s: Some(settings.person_login_s),
                 unisolated_self_approval: Some(settings.unisolated_self_approval),
+                server_names: settings.server_names.clone(),
                 sensitive: settings.sensitive.iter().map(ToString::to_string).collect(),
             }
         }
@@ -119,6 +120,7 @@ macro_rules! convert {
                 person_grace_s: message.person_grace_s,
                 person_login_s: message.person_login_s,
                 unisolated_self_approval: message.unisolated_self_approval,
+                server_names: message.server_names.map(|all| all.names),
                 sensitive: message.sensitive.map(sensitive).transpose()?,
             })
         }

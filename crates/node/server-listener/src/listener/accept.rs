@@ -54,7 +54,7 @@ impl Listener {
         limits: Limits,
     ) -> io::Result<Self> {
         Ok(Self {
-            tcp: TcpListener::bind(address).await?,
+            tcp: chancery_machine::listen(address).await?,
             tls,
             limits,
         })

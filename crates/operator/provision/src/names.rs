@@ -1,0 +1,80 @@
+//! The names that a cluster requires in every node's server certificate.
+
+use std::time::SystemTime;
+
+use chancery_admin::{Failure, Notes};
+use chancery_admission::{NodeRequest, Root, SubjectName, required_names};
+use chancery_client::{Client, Error, api};
+
+/// Asks a node for the issuer URL's host and the setting `server_names`.
+pub async fn ask(client: &Client) -> Result<Vec<String>, Failure> {
+    let answer = client.send(api::GetSettingsRequest::default()).await?;
+    let settings = (answer.settings).ok_or_else(|| Failure::unexpected("settings"))?;
+    Ok(required_names(&settings.issuer_url, &settings.server_names))
+}
+
+/// `given`, followed by the cluster's `required` names. A name that the root's name constraints
+/// exclude is left out with a warning, because clients would reject the whole certificate.
+pub fn complete(
+    root: &Root,
+    given: &[SubjectName],
+    required: &[String],
+    notes: Notes,
+) -> Vec<SubjectName> {
+    let mut names = given.to_vec();
+    for name in required.iter().filter_map(|name| name.parse().ok()) {
+        if !root.permits(&name) {
+            notes.note_always(&format!(
+                "warning: the root CA's name constraints exclude `{name}`, so the nodes' \
+                 certificates cannot have that name"
+            ));
+        } else if !names.contains(&name) {
+            names.push(name);
+        }
+    }
+    names
+}
+
+/// What a new node's certificate has in common with those of the members.
+pub struct Template {
+    names: Vec<SubjectName>,
+    /// `None` if the node did not show its chain, as the first release cannot.
+    member_chain: Option<String>,
+}
+
+impl Template {
+    /// Reads the cluster's names and a member's chain, and checks that `root` can sign one like it.
+    pub async fn ask(
+        client: &Client,
+        root: &Root,
+        given: &[SubjectName],
+        notes: Notes,
+    ) -> Result<Self, Failure> {
+        let names = complete(root, given, &ask(client).await?, notes);
+        let member_chain = match client.send(api::RenewCertificateRequest::default()).await {
+            Ok(member) => Some(member.chain),
+            // If the operator lacks the role, adding the node is refused too.
+            Err(Error::Refused(_)) => None,
+            Err(error) => return Err(error.into()),
+        };
+        if let Some(chain) = &member_chain {
+            root.stage_of(chain)?;
+        }
+        Ok(Self {
+            names,
+            member_chain,
+        })
+    }
+
+    /// Returns the new node's chain, and the root certificates for its join bundle.
+    pub fn sign(&self, root: &Root, request: &NodeRequest) -> Result<(String, String), Failure> {
+        let (names, now) = (&self.names, SystemTime::now());
+        Ok(match &self.member_chain {
+            Some(chain) => root.sign_like(chain, request, names, now)?,
+            None => (
+                root.sign(request, names, now)?,
+                root.certificate_pem().to_owned(),
+            ),
+        })
+    }
+}
