@@ -185,7 +185,6 @@ pub(crate) fn raft_config(
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         quorum_loss_probe_interval: Some(election_max_ms.saturating_mul(2).max(1_000)),
-        install_snapshot_timeout: 60_000,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(compaction.entries_per_snapshot),
         replication_lag_threshold: compaction.lag_for_snapshot,
         max_in_snapshot_log_to_keep: compaction.entries_kept,
@@ -226,7 +225,6 @@ mod tests {
         assert_eq!(config.enable_leader_restore, Some(false));
         assert_eq!(config.enable_pre_vote, Some(true));
         assert_eq!(config.quorum_loss_probe_interval, Some(1_000));
-        assert_eq!(config.install_snapshot_timeout, 60_000);
     }
 
     #[test]

@@ -23,12 +23,11 @@ use tonic::transport::server::Connected;
 
 use crate::peers::{
     book::PeerBook,
+    limits::HANDSHAKE_LIMIT,
     slot_pool::{PoolSlot, SlotPool, client_network},
     transport::{Connection, Later, Transport},
 };
 
-/// How long a handshake may take; a peer needs one round trip and one signature.
-pub(crate) const HANDSHAKE_LIMIT: Duration = Duration::from_secs(3);
 /// The maximum number of concurrent TLS handshakes. The limit per address, below, allows for one
 /// connection per [`Lane`](super::dialer::Lane), and for peers that share an address.
 pub(crate) const HANDSHAKES: usize = 256;

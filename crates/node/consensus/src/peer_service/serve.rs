@@ -9,14 +9,13 @@ use tonic::transport::Server;
 
 use super::{listener::incoming, service::Peers};
 use crate::peers::{
-    limits::{MAX_MESSAGE_BYTES, MAX_STREAMS, STREAM_WINDOW},
+    limits::{BULK_ANSWER_LIMIT, MAX_MESSAGE_BYTES, MAX_STREAMS, STREAM_WINDOW},
     tls::PeerIdentity,
     transport::Transport,
 };
 
 /// The interval between HTTP/2 pings. A connection whose peer does not answer one is closed.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
-const KEEPALIVE_LIMIT: Duration = Duration::from_secs(2);
 /// The maximum size of a peer's request headers.
 const MAX_HEADER_BYTES: u32 = 16 * 1024;
 
@@ -39,7 +38,7 @@ pub(crate) fn serve(
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let router = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(KEEPALIVE_LIMIT))
+        .http2_keepalive_timeout(Some(BULK_ANSWER_LIMIT))
         .http2_max_header_list_size(MAX_HEADER_BYTES)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(STREAM_WINDOW)

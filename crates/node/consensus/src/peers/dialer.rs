@@ -1,10 +1,18 @@
 //! Connections to peers: opened when first used, pinned to the key in the peer's record, shared by
 //! all callers, and opened again after a loss.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use chancery_credential::NodeNumber;
-use chancery_wire::peer::peer_service_client::PeerServiceClient;
+use chancery_wire::peer::{IntroduceRequest, peer_service_client::PeerServiceClient};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
@@ -13,7 +21,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::{
     dismissal::{ObservedStream, RemovalReports},
-    limits::{MAX_MESSAGE_BYTES, STREAM_WINDOW},
+    limits::{BULK_ANSWER_LIMIT, HANDSHAKE_LIMIT, MAX_MESSAGE_BYTES, STREAM_WINDOW},
     tls::PeerIdentity,
     transport::Transport,
 };
@@ -21,10 +29,11 @@ use crate::peer_record::PeerRecord;
 
 /// How long a connection waits for the first lookup of a peer's name, which then continues.
 const LOOKUP_LIMIT: Duration = Duration::from_millis(250);
-/// The time limit for TCP and TLS at one address. A peer that takes longer counts as unreachable.
-const CONNECT_LIMIT: Duration = Duration::from_millis(750);
-/// The interval between HTTP/2 pings. A connection closes if a ping gets no reply within
-/// `KEEPALIVE_LIMIT`, so that reconnecting after a partition does not wait for TCP's backoff.
+/// The time limit for TCP's handshake at one address, which takes one round trip. A peer that takes
+/// longer counts as unreachable.
+const CONNECT_LIMIT: Duration = Duration::from_millis(1_500);
+/// The interval between HTTP/2 pings. A connection without bulk data closes if a ping gets no reply
+/// within `KEEPALIVE_LIMIT`, so that no request waits long for a frozen peer.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 const KEEPALIVE_LIMIT: Duration = Duration::from_secs(2);
 /// A server name, which rustls requires. It is neither sent (as SNI) nor compared.
@@ -48,14 +57,60 @@ pub(crate) enum Lane {
     Messages,
 }
 
+impl Lane {
+    const fn keepalive_limit(self) -> Duration {
+        match self {
+            Self::Entries | Self::Snapshots => BULK_ANSWER_LIMIT,
+            Self::Control | Self::Changes | Self::Enforcer | Self::Messages => KEEPALIVE_LIMIT,
+        }
+    }
+
+    /// Whether the lane's requests use the control lane while it cannot connect. A firewall can
+    /// refuse new connections and spare the open ones. The leader then still grants read leases, so
+    /// it must also accept commands and report their enforcement.
+    const fn falls_back(self) -> bool {
+        matches!(self, Self::Changes | Self::Enforcer)
+    }
+}
+
 /// A client for one peer over one lane. Cheap to clone.
 pub(crate) type PeerClient = PeerServiceClient<Channel>;
+
+/// One lane to one peer.
+struct Link {
+    record: PeerRecord,
+    client: PeerClient,
+    attempts: Arc<Attempts>,
+}
+
+/// The state of a link's attempts to connect.
+#[derive(Default)]
+struct Attempts {
+    /// Whether the last attempt has failed, or has not finished.
+    is_unconnected: AtomicBool,
+    is_retrying: AtomicBool,
+}
+
+impl Link {
+    /// Tries to connect in the background, unless that is in progress.
+    fn retry(&self) {
+        if self.attempts.is_retrying.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        let (mut client, attempts) = (self.client.clone(), self.attempts.clone());
+        tokio::spawn(async move {
+            // A channel connects only for a request. The response does not matter.
+            let _ = client.introduce(IntroduceRequest::default()).await;
+            attempts.is_retrying.store(false, Ordering::Relaxed);
+        });
+    }
+}
 
 /// All connections of this node to its peers.
 pub(crate) struct Dialer {
     identity: PeerIdentity,
     transport: Arc<dyn Transport>,
-    open: Mutex<BTreeMap<(NodeNumber, Lane), (PeerRecord, PeerClient)>>,
+    open: Mutex<BTreeMap<(NodeNumber, Lane), Link>>,
     removal_reports: RemovalReports,
 }
 
@@ -91,13 +146,24 @@ impl Dialer {
         lane: Lane,
     ) -> Result<PeerClient, UnusableRecord> {
         let mut open = self.open.lock();
-        if let Some((known, client)) = open.get(&(number, lane))
-            && known == record
+        if let Some(link) = open.get(&(number, lane))
+            && link.record == *record
         {
-            return Ok(client.clone());
+            if lane.falls_back() && link.attempts.is_unconnected.load(Ordering::Relaxed) {
+                link.retry();
+                drop(open);
+                return self.client(number, record, Lane::Control);
+            }
+            return Ok(link.client.clone());
         }
-        let client = self.connect(number, record)?;
-        open.insert((number, lane), (record.clone(), client.clone()));
+        let attempts = Arc::<Attempts>::default();
+        let client = self.connect(number, record, lane, attempts.clone())?;
+        let link = Link {
+            record: record.clone(),
+            client: client.clone(),
+            attempts,
+        };
+        open.insert((number, lane), link);
         Ok(client)
     }
 
@@ -105,6 +171,8 @@ impl Dialer {
         &self,
         number: NodeNumber,
         record: &PeerRecord,
+        lane: Lane,
+        attempts: Arc<Attempts>,
     ) -> Result<PeerClient, UnusableRecord> {
         let unusable = |reason: String| UnusableRecord { number, reason };
         let tls = self
@@ -119,18 +187,23 @@ impl Dialer {
         let dial = tower::service_fn(move |_: Uri| {
             let (connector, transport) = (connector.clone(), transport.clone());
             let (address, name) = (address.clone(), name.clone());
-            let removal_reports = removal_reports.clone();
+            let (removal_reports, attempts) = (removal_reports.clone(), attempts.clone());
             async move {
                 let (transport, connector) = (&transport, &connector);
                 let (name, reports) = (&name, &removal_reports);
                 let attempt = |address: String| async move {
-                    let connection = transport.dial(&address).await?;
+                    let dialing = tokio::time::timeout(CONNECT_LIMIT, transport.dial(&address));
+                    let connection = dialing.await??;
                     let connected = connector.connect(name.clone(), connection).await;
                     connected.inspect_err(|error| reports.observe(number, error))
                 };
+                // Set beforehand, because an attempt is suspended when its request is cancelled.
+                attempts.is_unconnected.store(true, Ordering::Relaxed);
                 let addresses = transport.resolve(&address, LOOKUP_LIMIT).await?;
-                let stream = chancery_dial::race(addresses, CONNECT_LIMIT, attempt).await?;
-                std::io::Result::Ok(TokioIo::new(ObservedStream {
+                let limit = CONNECT_LIMIT + HANDSHAKE_LIMIT;
+                let stream = chancery_dial::race(addresses, limit, attempt).await?;
+                attempts.is_unconnected.store(false, Ordering::Relaxed);
+                io::Result::Ok(TokioIo::new(ObservedStream {
                     stream,
                     peer: number,
                     removal_reports,
@@ -140,7 +213,7 @@ impl Dialer {
         let endpoint = Endpoint::from_shared(format!("http://{}", record.peer_address))
             .map_err(|error| unusable(error.to_string()))?
             .http2_keep_alive_interval(KEEPALIVE_INTERVAL)
-            .keep_alive_timeout(KEEPALIVE_LIMIT)
+            .keep_alive_timeout(lane.keepalive_limit())
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(STREAM_WINDOW);

@@ -1,12 +1,26 @@
-//! Size limits for the traffic between peers. Each is well above what an honest peer sends, so
-//! reaching one is an error and not a slow path.
+//! Limits for the traffic between peers. Each is well above what an honest peer needs, so reaching
+//! one is an error and not a slow path.
+
+use std::time::Duration;
+
+/// How long sent bytes may go unacknowledged before the kernel closes the connection
+/// (`TCP_USER_TIMEOUT`). This detects a dead link however slow the link is, and spares a healed one
+/// TCP's backoff.
+pub(crate) const UNACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(5);
+
+/// How long a connection that carries bulk data may go without an answer, to an append or to a ping.
+/// It is long, because on a slow link both wait behind earlier data.
+pub(crate) const BULK_ANSWER_LIMIT: Duration = Duration::from_secs(120);
+
+/// How long a TLS handshake may take. It needs one round trip and one signature.
+pub(crate) const HANDSHAKE_LIMIT: Duration = Duration::from_secs(3);
 
 /// The maximum size of a gRPC message. An append carries at most [`MAX_APPEND_BYTES`] of entries,
 /// or one entry, which is at most [`MAX_COMMAND_BYTES`].
 pub(crate) const MAX_MESSAGE_BYTES: usize = 16 * 1024 * 1024;
 
 /// The maximum total size of the entries in one append.
-pub(crate) const MAX_APPEND_BYTES: usize = 4 * 1024 * 1024;
+pub(crate) const MAX_APPEND_BYTES: usize = 1024 * 1024;
 
 /// The maximum size of an encoded command, far above the largest message that a client can send.
 pub(crate) const MAX_COMMAND_BYTES: usize = 1024 * 1024;
@@ -18,6 +32,10 @@ pub(crate) const MAX_GROUPED_BYTES: usize = 2 * 1024;
 
 /// The size limit of a snapshot chunk, which its last row may exceed.
 pub(crate) const MAX_CHUNK_BYTES: usize = 1024 * 1024;
+
+/// The size limit of a snapshot chunk that is sent to a peer. The peer sees progress only when a
+/// whole chunk has arrived.
+pub(crate) const MAX_SENT_CHUNK_BYTES: usize = 256 * 1024;
 
 /// The HTTP/2 flow-control window (RFC 9113 §6.9): the bytes that can be sent before the receiver
 /// has read any.

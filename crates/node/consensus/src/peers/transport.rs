@@ -13,7 +13,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-use super::counted::CountedStream;
+use super::{counted::CountedStream, limits::UNACKNOWLEDGED_LIMIT};
 
 /// A boxed future.
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -54,9 +54,11 @@ impl TcpTransport {
     /// # Errors
     /// The address cannot be resolved, or is taken.
     pub async fn bind(address: &str) -> io::Result<Self> {
-        Ok(Self {
-            listener: TcpListener::bind(address).await?,
-        })
+        let listener = match address.parse() {
+            Ok(address) => chancery_machine::listen(address).await?,
+            Err(_) => TcpListener::bind(address).await?,
+        };
+        Ok(Self { listener })
     }
 
     /// The address of the listener, which is of interest when the system chose the port.
@@ -81,19 +83,19 @@ impl Transport for TcpTransport {
     }
 
     fn dial<'a>(&'a self, address: &'a str) -> Later<'a, io::Result<Box<dyn Connection>>> {
-        Box::pin(async move {
-            let stream = TcpStream::connect(address).await?;
-            stream.set_nodelay(true)?;
-            Ok(Box::new(CountedStream(stream)) as Box<dyn Connection>)
-        })
+        Box::pin(async move { configured(TcpStream::connect(address).await?) })
     }
 
     fn accept(&self) -> Later<'_, io::Result<(Box<dyn Connection>, IpAddr)>> {
         Box::pin(async move {
             let (stream, from) = self.listener.accept().await?;
-            stream.set_nodelay(true)?;
-            let connection: Box<dyn Connection> = Box::new(CountedStream(stream));
-            Ok((connection, from.ip()))
+            Ok((configured(stream)?, from.ip()))
         })
     }
+}
+
+fn configured(stream: TcpStream) -> io::Result<Box<dyn Connection>> {
+    stream.set_nodelay(true)?;
+    socket2::SockRef::from(&stream).set_tcp_user_timeout(Some(UNACKNOWLEDGED_LIMIT))?;
+    Ok(Box::new(CountedStream(stream)))
 }

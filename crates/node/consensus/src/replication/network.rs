@@ -248,7 +248,7 @@ impl RaftNetworkV2<Types> for Network {
         vote: Vote,
         snapshot: Snapshot,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
-        option: RPCOption,
+        _: RPCOption,
     ) -> Result<SnapshotResponse<Types>, StreamingError<Types>> {
         let client = self.client(Lane::Snapshots)?;
         let route = send_snapshot::Route {
@@ -256,7 +256,7 @@ impl RaftNetworkV2<Types> for Network {
             to: self.target,
             transfers: &self.transfers,
         };
-        let sending = send_snapshot::send(client, route, vote, snapshot, option.soft_ttl());
+        let sending = send_snapshot::send(client, route, vote, snapshot);
         tokio::select! {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = sending => sent.map_err(|error| {

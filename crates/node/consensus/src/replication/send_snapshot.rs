@@ -1,20 +1,12 @@
 //! Sends a snapshot. Rows are read from the checkpoint on disk in bounded chunks, and only the
 //! chunks on their way to the peer are in memory.
 
-use std::{
-    io,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-    time::Duration,
-};
+use std::{io, sync::Arc};
 
 use bytes::Bytes;
 use chancery_credential::NodeNumber;
 use chancery_storage::{Checkpoint, Row};
 use chancery_wire::peer as pb;
-use futures::StreamExt;
 use openraft::raft::SnapshotResponse;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,9 +14,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use crate::{
     codec::{Undecodable, decode_applied, peer as codec, raft::read_vote},
     disk_work::run_blocking,
-    peers::dialer::PeerClient,
+    peers::{dialer::PeerClient, limits::MAX_SENT_CHUNK_BYTES},
     raft::{Snapshot, Types, Vote},
-    state_machine::{SnapshotSource, StateMachine, next_chunk},
+    state_machine::{SnapshotSource, StateMachine, next_rows},
     transfers::{Transfer, Transfers},
 };
 
@@ -39,8 +31,6 @@ pub(crate) enum SendError {
     Peer(#[from] tonic::Status),
     #[error("the peer's answer to a snapshot cannot be read: {0}")]
     Answer(#[from] Undecodable),
-    #[error("the snapshot made no progress for {0:?}")]
-    Stalled(Duration),
     #[error("there is no snapshot to send")]
     NotAnImage,
 }
@@ -52,14 +42,14 @@ pub(crate) struct Route<'a> {
     pub(crate) transfers: &'a Arc<Transfers>,
 }
 
-/// Sends the whole snapshot and waits until the peer has installed it. Fails when there is no
-/// progress for `stall`.
+/// Sends the whole snapshot and waits until the peer has installed it. There is no time limit, because
+/// installing a large state takes long. The peer gives up when chunks stop arriving, and the connection
+/// closes when the peer stops answering.
 pub(crate) async fn send(
     mut client: PeerClient,
     Route { own, to, transfers }: Route<'_>,
     vote: Vote,
     snapshot: Snapshot,
-    stall: Duration,
 ) -> Result<SnapshotResponse<Types>, SendError> {
     let SnapshotSource::Image(image, machine) = snapshot.snapshot else {
         return Err(SendError::NotAnImage);
@@ -87,28 +77,11 @@ pub(crate) async fn send(
         };
         run_blocking(read).await?
     });
-    let sent = Arc::new(AtomicU64::new(0));
-    let counted = sent.clone();
-    let chunks = ReceiverStream::new(receiver).inspect(move |_| {
-        counted.fetch_add(1, Ordering::Relaxed);
-    });
-    let call = client.install_snapshot(chunks);
-    tokio::pin!(call);
-    loop {
-        let before = sent.load(Ordering::Relaxed);
-        match tokio::time::timeout(stall, &mut call).await {
-            Ok(response) => {
-                // A failed reader has cut the stream short, and the peer's answer reports that.
-                log_failed_read(reading.await);
-                let response = response?.into_inner();
-                return Ok(SnapshotResponse::new(read_vote(response.vote)?));
-            }
-            Err(_) if sent.load(Ordering::Relaxed) == before => {
-                return Err(SendError::Stalled(stall));
-            }
-            Err(_) => {}
-        }
-    }
+    let response = client.install_snapshot(ReceiverStream::new(receiver)).await;
+    // A failed reader has cut the stream short, and the peer's answer reports that.
+    log_failed_read(reading.await);
+    let vote = read_vote(response?.into_inner().vote)?;
+    Ok(SnapshotResponse::new(vote))
 }
 
 /// Handles a read that ended early. Either the peer has disconnected, or this disk cannot supply
@@ -155,7 +128,7 @@ impl PartSender {
         self.send_part(header)?;
         let mut rows = image.rows()?;
         loop {
-            let next = next_chunk(&mut rows)?;
+            let next = next_rows(&mut rows, MAX_SENT_CHUNK_BYTES)?;
             if next.is_empty() {
                 break;
             }

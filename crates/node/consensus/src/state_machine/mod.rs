@@ -35,7 +35,7 @@ use crate::{
 
 pub(crate) use apply::history_entry;
 pub(crate) use load::{LoadError, Loaded, load};
-pub(crate) use snapshot::{Received, SnapshotSource, applied_of, next_chunk};
+pub(crate) use snapshot::{Received, SnapshotSource, applied_of, next_chunk, next_rows};
 
 /// The most entries of one batch: enough to share the write, few enough to be published soon.
 const MAX_BATCH: usize = 256;

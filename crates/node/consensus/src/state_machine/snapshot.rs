@@ -155,9 +155,17 @@ fn copy(store: &StateStore, checkpoint: &Checkpoint) -> io::Result<FinishedState
 pub(crate) fn next_chunk(
     rows: &mut chancery_storage::Rows,
 ) -> io::Result<Vec<chancery_storage::Row>> {
+    next_rows(rows, MAX_CHUNK_BYTES)
+}
+
+/// The next rows, of about `max_bytes` together; empty at the end.
+pub(crate) fn next_rows(
+    rows: &mut chancery_storage::Rows,
+    max_bytes: usize,
+) -> io::Result<Vec<chancery_storage::Row>> {
     let mut chunk = Vec::new();
     let mut bytes = 0;
-    while bytes < MAX_CHUNK_BYTES {
+    while bytes < max_bytes {
         let Some(row) = rows.next().transpose()? else {
             break;
         };

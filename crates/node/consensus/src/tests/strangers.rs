@@ -9,7 +9,8 @@ use tonic::{Code, Status};
 use super::cluster::{Cluster, TIMEOUT, eventually, new_peer_key, owner};
 use crate::{
     Clocks, Departure, MembershipChange, PeerMessage, SystemClocks, codec,
-    peer_service::listener::{HANDSHAKE_LIMIT, HANDSHAKES},
+    peer_service::listener::HANDSHAKES,
+    peers::limits::HANDSHAKE_LIMIT,
     peers::{
         dialer::{Dialer, Lane, PeerClient},
         limits::MAX_GROUP_COMMANDS,

@@ -19,12 +19,14 @@ use tonic::Status;
 
 use super::{FIRST_PAUSE, Network, Rpc, longer, undecodable, unreachable};
 use crate::{
-    codec::peer as codec, peers::dialer::Lane, raft::Types,
+    codec::peer as codec,
+    peers::{dialer::Lane, limits::BULK_ANSWER_LIMIT},
+    raft::Types,
     replication::reused_stream::ReusedStream,
 };
 
-/// How long a stream of entries may wait for an outstanding answer, before it is opened again. A
-/// slow disk answers within this time.
+/// How long a stream of empty appends may wait for an outstanding answer, before it is opened again.
+/// A slow disk answers within this time.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// The longest delay of a heartbeat to a learner. It keeps a learner well within the time after which
 /// it counts as silent.
@@ -98,7 +100,13 @@ impl Network {
             codec::append(own, request, awaited.is_awaited())
         });
         let call = client.append(requests);
-        let option = setup(option);
+        let limit = match self.lane {
+            Lane::Entries => BULK_ANSWER_LIMIT,
+            _ => ANSWER_LIMIT,
+        };
+        // Opening a stream can include connecting, for which a heartbeat's limit is too short.
+        // `Network::heartbeat` still enforces that limit.
+        let option = RPCOption::new(option.hard_ttl().max(limit));
         let opened = tokio::select! {
             biased;
             () = self.stopped() => Err(unreachable(&Status::unavailable("this node is stopping"))),
@@ -109,7 +117,7 @@ impl Network {
             Ok(answer) => codec::read_appended(answer).map_err(undecodable),
             Err(status) => Err(unreachable(&status)),
         });
-        let answers = within_limit(answers, outstanding);
+        let answers = within_limit(answers, outstanding, limit);
         // If the needed entries were purged, end the stream with an error, so that openraft
         // reconsiders what the peer needs.
         let end = futures::stream::once(async move {
@@ -193,17 +201,12 @@ fn late() -> RPCError<Types> {
     ))
 }
 
-/// The time limit for opening a stream. This can include connecting, for which a heartbeat's limit
-/// is too short. [`Network::heartbeat`] still enforces that limit.
-fn setup(option: &RPCOption) -> RPCOption {
-    RPCOption::new(option.hard_ttl().max(ANSWER_LIMIT))
-}
-
-/// Ends a stream when an answer is outstanding for too long. A stream on which nothing was sent may
-/// stay silent.
+/// Ends a stream when answers are outstanding, and none has arrived for `limit`. A stream on which
+/// nothing was sent may stay silent.
 fn within_limit<T: Send + 'static>(
     answers: impl Stream<Item = Rpc<T>> + Send + Unpin + 'static,
     outstanding: Arc<AtomicU64>,
+    limit: Duration,
 ) -> impl Stream<Item = Rpc<T>> + Send + 'static {
     futures::stream::unfold(Some(answers), move |answers| {
         let outstanding = outstanding.clone();
@@ -211,7 +214,7 @@ fn within_limit<T: Send + 'static>(
             let mut answers = answers?;
             loop {
                 let before = outstanding.load(Ordering::Relaxed);
-                match tokio::time::timeout(ANSWER_LIMIT, answers.next()).await {
+                match tokio::time::timeout(limit, answers.next()).await {
                     Ok(None) => return None,
                     Ok(Some(Err(error))) => return Some((Err(error), None)),
                     Ok(Some(Ok(answer))) => {
