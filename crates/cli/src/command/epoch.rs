@@ -224,7 +224,8 @@ async fn revoke(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
     output.record(&view, &REVOKE_COLUMNS)?;
     if let Some(node) = args.keys.node {
         output.note(&format!(
-            "\nnext: node {node} no longer signs or votes. Readmit it with new keys:\n  chancery \
+            "\nnext: node {node} is quarantined: it no longer signs, and it leads only if no other \
+             voter can. A voter keeps its vote. Readmit the node with new keys:\n  chancery \
              node readmit {node} --request FILE ...\n\
              or remove it permanently:\n  chancery node remove {node} --compromised"
         ));

@@ -379,7 +379,7 @@ async fn accepts_append(network: &mut Network, vote: Vote) -> Option<bool> {
 }
 
 /// Whether a majority of each configuration has accepted.
-fn is_quorum(configurations: &[BTreeSet<u64>], accepted_by: &BTreeSet<u64>) -> bool {
+pub(crate) fn is_quorum(configurations: &[BTreeSet<u64>], accepted_by: &BTreeSet<u64>) -> bool {
     configurations.iter().all(|configuration| {
         let accepted = configuration.intersection(accepted_by).count();
         accepted * 2 > configuration.len()

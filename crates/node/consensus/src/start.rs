@@ -148,7 +148,7 @@ impl Assembly {
             spawn_guarded(&task_ended, reporter.clone().run()),
             spawn_guarded(&task_ended, enforcement.clone().begin_each_term()),
             spawn_guarded(&task_ended, introduction.run()),
-            spawn_guarded(&task_ended, self.voter_connections().run()),
+            spawn_guarded(&task_ended, members.connections.clone().run()),
             spawn_guarded(&task_ended, members.clone().complete_joint_changes()),
             spawn_guarded(&task_ended, members.clone().step_down_when_unfit()),
             spawn_guarded(&task_ended, members.heartbeats.clone().run()),
@@ -283,6 +283,7 @@ impl Assembly {
             skew: self.skew.clone(),
             flushed: self.opened.log.flushed().clone(),
             heartbeats: Arc::new(heartbeats),
+            connections: self.voter_connections(),
         })
     }
 

@@ -12,7 +12,9 @@
 //! - `plan`: whether a change is allowed, and which step it takes; pure;
 //! - `requested`: whether a command asked for it; pure;
 //! - `joint`: completes changes that a previous leader began;
-//! - `stepping_down`: when a leader stops leading by itself;
+//! - `fitness`: whether a leader should hand over, and to whom;
+//! - `stepping_down`: how a leader stops leading by itself;
+//! - `warnings`: logs silent nodes and jumps of the clock;
 //! - `transfer`: makes another voter the leader;
 //! - `messages`: the requests and answers between nodes;
 //! - `change`: carries the step out;
@@ -20,12 +22,14 @@
 
 mod change;
 pub(crate) mod departure;
+mod fitness;
 mod joint;
 mod messages;
 mod plan;
 mod requested;
 mod stepping_down;
 mod transfer;
+mod warnings;
 
 use std::{sync::Arc, time::Duration};
 
@@ -42,6 +46,7 @@ use crate::{
     peers::{
         book::PeerBook,
         dialer::{Dialer, Lane},
+        voters::VoterConnections,
     },
     published::Published,
     raft::{Raft, Vote},
@@ -103,6 +108,7 @@ pub(crate) struct Members {
     /// The index through which this node's log is on its disk.
     pub(crate) flushed: Arc<FlushedIndex>,
     pub(crate) heartbeats: Arc<Heartbeats>,
+    pub(crate) connections: VoterConnections,
 }
 
 impl Members {

@@ -1,26 +1,30 @@
-//! When this node steps down as the leader: its wall clock is off, its entries are not being
-//! applied, or it is shut down.
+//! How this node stops leading by itself: when it is [unfit](super::fitness), or is shut down.
+//!
+//! An unfit leader transfers the leadership. A stalled one cannot, because its successor would need
+//! the entries that it fails to replicate. It pauses its heartbeats instead.
 //!
 //! Heartbeats and read leases are small and use separate connections. So a leader whose disk hangs,
-//! or whose large packets are lost, would lead forever, while nothing could be revoked. So a leader
-//! must also keep applying its entries.
+//! or whose large packets are lost, would otherwise lead forever, while nothing could be revoked.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use chancery_credential::NodeNumber;
+use chancery_revocation::BootTime;
 
-use super::Members;
+use super::{
+    ChangeError, Members,
+    fitness::{HEARD_WITHIN, Unfit},
+};
 use crate::{
     raft::Metrics,
-    skew::OwnClock,
     status::{lag_of, last_heard_from, metrics_of, voters_of},
 };
 
 /// How often a leader checks itself.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// A leader steps down after this many consecutive checks find its clock skewed. The delay allows
-/// for a quick correction.
-const CLOCK_CHECKS: u32 = 4;
+/// A leader hands over after this many consecutive checks find it unfit. The delay allows for a
+/// quick correction, and for a process that was paused to hear from its peers.
+const UNFIT_CHECKS: u32 = 4;
 /// A leader counts as stalled after this many consecutive checks (4.5 s) find pending entries and
 /// none applied. Syncs of 3.5 s are tolerated: if all disks are that slow, another leader would not
 /// help.
@@ -33,10 +37,33 @@ const SILENCE: Duration = Duration::from_secs(3);
 const BETWEEN_SILENCES: u32 = 3;
 /// How often a leader that steps down checks whether another node leads.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(50);
-/// How long a node may be silent before that is logged.
-const LOG_AFTER: Duration = Duration::from_secs(5);
-/// How recently the leader must have heard from its successor.
-const HEARD_WITHIN: Duration = Duration::from_secs(1);
+/// The pause after a failed transfer, which has interrupted writes. It doubles with each failure.
+const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(2);
+const LONGEST_RETRY_PAUSE: Duration = Duration::from_secs(300);
+
+/// Spaces out the attempts after transfers have failed. It outlasts a term, because a failed transfer
+/// can end with this node's re-election.
+#[derive(Default)]
+struct Retries {
+    pause: Duration,
+    not_before: Option<BootTime>,
+}
+
+impl Retries {
+    fn is_due(&self, now: BootTime) -> bool {
+        self.not_before <= Some(now)
+    }
+
+    fn record_failure(&mut self, now: BootTime) {
+        // A failure long after the last one has another cause.
+        let idle = self.not_before.and_then(|at| now.since(at));
+        self.pause = match idle {
+            Some(idle) if idle < LONGEST_RETRY_PAUSE => (self.pause * 2).min(LONGEST_RETRY_PAUSE),
+            _ => FIRST_RETRY_PAUSE,
+        };
+        self.not_before = Some(now.plus(self.pause));
+    }
+}
 
 /// Counts the checks in a row at which entries waited and none was applied.
 #[derive(Default)]
@@ -59,31 +86,81 @@ impl StallCounter {
 }
 
 impl Members {
-    /// Monitors this node while it leads, and steps down if its wall clock is skewed or it stops
-    /// applying entries. Runs until dropped.
+    /// Monitors this node while it leads, and steps down if it is unfit. Runs until dropped.
     pub(crate) async fn step_down_when_unfit(self: Arc<Self>) {
-        let (mut clock_checks, mut stall, mut silent_at) = (0, StallCounter::default(), None);
+        // Separate loops, so that a slow transfer does not delay the detection of a stall.
+        tokio::join!(self.pause_when_stalled(), self.transfer_when_unfit());
+    }
+
+    async fn transfer_when_unfit(&self) {
+        let (mut checks, mut retries, mut stays) = (0_u32, Retries::default(), None);
+        Unfit::export(stays);
+        loop {
+            tokio::time::sleep(CHECK_EVERY).await;
+            let metrics = metrics_of(&self.raft);
+            if metrics.current_leader.is_some_and(|it| it != self.own.0) {
+                retries = Retries::default();
+            }
+            let leads = metrics.current_leader == Some(self.own.0) && !self.is_leader_changing();
+            let unfit = leads.then(|| self.own_unfitness(&metrics)).flatten();
+            checks = unfit.map_or(0, |_| checks.saturating_add(1));
+            let mut unfit = unfit.filter(|_| checks >= UNFIT_CHECKS);
+            if let Some(cause) = unfit.filter(|it| *it != Unfit::Stalled)
+                && retries.is_due(self.clocks.boot())
+            {
+                match self.transfer_to_successor(cause, &metrics).await {
+                    Ok(()) => unfit = None,
+                    Err(ChangeError::Unknown(why)) => {
+                        tracing::warn!(%why, "the leadership could not be transferred");
+                        retries.record_failure(self.clocks.boot());
+                    }
+                    Err(why) if stays != unfit => {
+                        tracing::error!("{}, but it stays the leader: {why}", cause.description());
+                    }
+                    Err(_) => {}
+                }
+            }
+            if std::mem::replace(&mut stays, unfit) != unfit {
+                Unfit::export(stays);
+            }
+        }
+    }
+
+    async fn transfer_to_successor(
+        &self,
+        cause: Unfit,
+        metrics: &Metrics,
+    ) -> Result<(), ChangeError> {
+        let Some(next) = self.successor(metrics).await else {
+            let why = "no other voter is both fit to lead and connected with a majority";
+            return Err(ChangeError::Refused(why.to_owned()));
+        };
+        // An operator's request may have moved the leadership meanwhile.
+        let _turn = self.turn.lock().await;
+        let metrics = metrics_of(&self.raft);
+        let leads = metrics.current_leader == Some(self.own.0);
+        if !leads || self.own_unfitness(&metrics) != Some(cause) {
+            return Ok(());
+        }
+        self.hand_over(next).await?;
+        tracing::warn!(%next, "{}, so it has transferred the leadership", cause.description());
+        Ok(())
+    }
+
+    async fn pause_when_stalled(&self) {
+        let (mut stall, mut silent_at) = (StallCounter::default(), None);
         let (mut logged_step, mut silent_nodes) = (None, BTreeSet::new());
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             self.log_clock_step(&mut logged_step);
             let metrics = metrics_of(&self.raft);
             if metrics.current_leader != Some(self.own.0) {
-                (clock_checks, stall, silent_at) = (0, StallCounter::default(), None);
+                (stall, silent_at) = (StallCounter::default(), None);
                 self.leadership.set_stalled(false);
                 silent_nodes.clear();
                 continue;
             }
             self.log_silent_nodes(&metrics, &mut silent_nodes);
-            clock_checks = if self.is_off(self.own) {
-                clock_checks + 1
-            } else {
-                0
-            };
-            if clock_checks >= CLOCK_CHECKS {
-                clock_checks = 0;
-                self.step_down_on_clock_skew(&metrics).await;
-            }
             let now = self.clocks.boot();
             let last_log = metrics.last_log_index.unwrap_or(0);
             let checks = stall.check(last_log, self.published.revision().0);
@@ -165,41 +242,6 @@ impl Members {
         )
     }
 
-    /// Logs once for each node that it does not answer, and once that it does again.
-    fn log_silent_nodes(&self, metrics: &Metrics, silent_nodes: &mut BTreeSet<u64>) {
-        for (number, record) in metrics.membership_config.nodes() {
-            let node = NodeNumber(*number);
-            let Some(ago) = last_heard_from(metrics, node).filter(|_| node != self.own) else {
-                continue;
-            };
-            let (name, address) = (&record.name, &record.peer_address);
-            if ago >= LOG_AFTER && silent_nodes.insert(*number) {
-                tracing::warn!(%node, %name, %address, "a node is not responding to the leader");
-            } else if ago <= HEARD_WITHIN && silent_nodes.remove(number) {
-                tracing::info!(%node, %name, "the node is responding again");
-            }
-        }
-    }
-
-    /// Exports the size of a wall clock jump as a metric, and warns once about the jump. Jumps that
-    /// correct the clock are ignored.
-    fn log_clock_step(&self, logged: &mut Option<i64>) {
-        if self.clocks.step_ms().is_some() {
-            let calendar_ms = self.published.state.read().calendar_ms();
-            self.clocks.compare(calendar_ms);
-        }
-        let step_s = self.clocks.step_ms().map(|step_ms| step_ms / 1_000);
-        #[expect(clippy::cast_precision_loss, reason = "a gauge is a float")]
-        metrics::gauge!("chancery_clock_step_seconds").set(step_s.unwrap_or(0) as f64);
-        if let Some(step_s) = step_s.filter(|_| logged.is_none()) {
-            tracing::warn!(
-                "the wall clock of this machine jumped by {step_s} s; this node ignores the jump \
-                 until the clock has been stable for a minute"
-            );
-        }
-        *logged = step_s;
-    }
-
     /// Hands the leadership to another voter before this node stops, if this node leads and one
     /// can take it. Waits until that one leads.
     pub(crate) async fn hand_over_before_stopping(&self, within: Duration) {
@@ -213,7 +255,7 @@ impl Members {
                     return;
                 }
                 if metrics.current_leader.is_some() {
-                    let Some(next) = self.successor(&metrics) else {
+                    let Some(next) = self.candidates(&metrics).first().copied() else {
                         return;
                     };
                     if let Err(error) = self.start_transfer(next).await {
@@ -226,47 +268,6 @@ impl Members {
         };
         // If this takes too long, the others have to elect a leader.
         let _ = tokio::time::timeout(within, handing_over).await;
-    }
-
-    async fn step_down_on_clock_skew(&self, metrics: &Metrics) {
-        let Some(next) = self.successor(metrics) else {
-            tracing::error!(
-                "this node's clock differs from the clocks of most voters, and none of those \
-                 voters can take over as leader: correct this node's clock"
-            );
-            return;
-        };
-        tracing::error!(
-            %next,
-            "this node's clock differs from the clocks of most voters, so it is transferring the \
-             leadership: correct this node's clock"
-        );
-        if let Err(error) = self.start_transfer(next).await {
-            tracing::warn!(%error, "the leadership could not be transferred");
-        }
-    }
-
-    /// Picks the next leader: the other voter with the least lag that responds and has a correct
-    /// clock.
-    fn successor(&self, metrics: &Metrics) -> Option<NodeNumber> {
-        let fit = |node: &NodeNumber| {
-            *node != self.own
-                && last_heard_from(metrics, *node).is_some_and(|ago| ago <= HEARD_WITHIN)
-                && lag_of(metrics, *node).is_some()
-                && !self.is_off(*node)
-        };
-        let voters = metrics.membership_config.voter_ids().map(NodeNumber);
-        voters.filter(fit).min_by_key(|node| lag_of(metrics, *node))
-    }
-
-    /// Whether the clock of `node` differs from those of most voters.
-    pub(super) fn is_off(&self, node: NodeNumber) -> bool {
-        let own = OwnClock {
-            node: self.own,
-            wall_ms: self.clocks.wall_ms(),
-            boot: self.clocks.boot(),
-        };
-        self.skew.is_off(node, own, voters_of(&self.raft))
     }
 }
 
@@ -284,5 +285,20 @@ mod tests {
         assert_eq!(check(90, 10), 2);
         assert_eq!(check(90, 11), 0, "slowly, but it goes on");
         assert_eq!(check(90, 90), 0);
+    }
+
+    #[test]
+    fn the_pause_after_failed_transfers_doubles_until_they_stop() {
+        let (mut retries, mut now) = (Retries::default(), BootTime(1));
+        assert!(retries.is_due(now));
+        for seconds in [2, 4, 8, 16, 32, 64, 128, 256, 300, 300] {
+            retries.record_failure(now);
+            now = now.plus(Duration::from_secs(seconds - 1));
+            assert!(!retries.is_due(now));
+            now = now.plus(Duration::from_secs(1));
+            assert!(retries.is_due(now));
+        }
+        retries.record_failure(now.plus(LONGEST_RETRY_PAUSE));
+        assert_eq!(retries.pause, FIRST_RETRY_PAUSE);
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     freshness::{LeaseRefusal, ReadLeases},
     membership::{ChangeError, ChangeRequest, Members, answered},
     messaging::{PeerContext, PeerHandlers, PeerMessage},
-    peers::{book::PeerBook, limits::MAX_GROUP_COMMANDS},
+    peers::{book::PeerBook, dialer::Lane, limits::MAX_GROUP_COMMANDS},
     propose::{FORWARDING, Proposer},
     raft::{Raft, Vote},
     release::Hold,
@@ -574,6 +574,26 @@ impl PeerService for Peers {
         Ok(Response::new(pb::IntroduceResponse {
             membership: Some(raft_codec::stored_membership(&membership)),
         }))
+    }
+
+    async fn probe_voters(
+        &self,
+        request: Request<pb::ProbeVotersRequest>,
+    ) -> Result<Response<pb::ProbeVotersResponse>, Status> {
+        sender(&self.book, &request, request.get_ref().from)?;
+        let reaches_majority = self.members.connections.reaches_majority().await;
+        Ok(Response::new(pb::ProbeVotersResponse { reaches_majority }))
+    }
+
+    async fn call_back(
+        &self,
+        request: Request<pb::CallBackRequest>,
+    ) -> Result<Response<pb::CallBackResponse>, Status> {
+        let from = sender(&self.book, &request, request.get_ref().from)?;
+        if self.members.connections.call(from, Lane::Control).await {
+            return Ok(Response::new(pb::CallBackResponse {}));
+        }
+        Err(Status::unavailable(format!("node {from} is unreachable")))
     }
 }
 

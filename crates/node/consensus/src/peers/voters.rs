@@ -1,24 +1,38 @@
-//! Keeps the voters connected with each other. An election and the first entries of the next leader have a
-//! few hundred milliseconds, and opening a connection to a distant peer takes two round trips more.
+//! The connections between the voters: keeps them open, and tests them in both directions.
+//!
+//! An election and the first entries of the next leader have a few hundred milliseconds, and opening
+//! a connection to a distant peer takes two round trips more.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use chancery_credential::NodeNumber;
 use chancery_wire::peer as pb;
-use futures::future::join_all;
+use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use tokio::time::timeout;
+use tonic::Code;
 
 use super::{
     book::PeerBook,
-    dialer::{Dialer, Lane},
+    dialer::{Dialer, Lane, PeerClient},
 };
-use crate::{raft::Raft, status::voters_of};
+use crate::{
+    leadership::is_quorum,
+    raft::Raft,
+    status::{metrics_of, voters_of},
+};
 
 /// How often this node calls every other voter, to keep the connections open and to reconnect to
 /// voters that have restarted.
 const EVERY: Duration = Duration::from_secs(10);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
+/// How long a voter may take to call this node back. Voters that can form a majority are at most a
+/// few hundred milliseconds apart.
+const CALL_BACK_LIMIT: Duration = Duration::from_millis(1_500);
+/// How long a voter may take to probe the other voters.
+const PROBE_LIMIT: Duration = Duration::from_secs(2);
 
 /// The connections of this node to the other voters, while it has a vote.
+#[derive(Clone)]
 pub(crate) struct VoterConnections {
     pub(crate) own: NodeNumber,
     pub(crate) raft: Raft,
@@ -40,13 +54,58 @@ impl VoterConnections {
         }
     }
 
-    async fn call(&self, voter: NodeNumber, lane: Lane) {
-        let client = (self.book.record_of(voter))
-            .and_then(|record| self.dialer.client(voter, &record, lane).ok());
-        if let Some(mut client) = client {
-            // The answer does not matter: the connection is open then.
-            let calling = client.introduce(pb::IntroduceRequest { from: self.own.0 });
-            let _ = tokio::time::timeout(CALL_LIMIT, calling).await;
+    /// Calls `peer` over `lane`, and returns whether it answered.
+    pub(crate) async fn call(&self, peer: NodeNumber, lane: Lane) -> bool {
+        let Some(mut client) = self.client(peer, lane) else {
+            return false;
+        };
+        let calling = client.introduce(pb::IntroduceRequest { from: self.own.0 });
+        matches!(timeout(CALL_LIMIT, calling).await, Ok(Ok(_)))
+    }
+
+    /// Whether this node and a majority of the voters can call each other. A leader needs both
+    /// directions: it sends them entries, and they ask it for read leases.
+    pub(crate) async fn reaches_majority(&self) -> bool {
+        let membership = metrics_of(&self.raft).membership_config;
+        let others = voters_of(&self.raft).filter(|voter| *voter != self.own);
+        let mut probes: FuturesUnordered<_> = others.map(|it| self.is_called_back(it)).collect();
+        let mut connected = BTreeSet::from([self.own.0]);
+        while !is_quorum(membership.get_joint_config(), &connected) {
+            let Some(voter) = probes.next().await else {
+                return false;
+            };
+            connected.extend(voter.map(|voter| voter.0));
         }
+        true
+    }
+
+    /// Returns `voter` if it answers, and can call this node. A voter of a release that cannot call
+    /// back only has to answer.
+    async fn is_called_back(&self, voter: NodeNumber) -> Option<NodeNumber> {
+        let mut client = self.client(voter, Lane::Control)?;
+        let calling = client.call_back(pb::CallBackRequest { from: self.own.0 });
+        match timeout(CALL_BACK_LIMIT, calling).await.ok()? {
+            Ok(_) => Some(voter),
+            Err(status) => (status.code() == Code::Unimplemented).then_some(voter),
+        }
+    }
+
+    /// Asks `voter` whether it [reaches a majority](Self::reaches_majority). A voter of a release
+    /// that cannot tell is assumed to.
+    pub(crate) async fn ask_if_reaches_majority(&self, voter: NodeNumber) -> bool {
+        let Some(mut client) = self.client(voter, Lane::Control) else {
+            return false;
+        };
+        let asking = client.probe_voters(pb::ProbeVotersRequest { from: self.own.0 });
+        match timeout(PROBE_LIMIT, asking).await {
+            Ok(Ok(response)) => response.into_inner().reaches_majority,
+            Ok(Err(status)) => status.code() == Code::Unimplemented,
+            Err(_) => false,
+        }
+    }
+
+    fn client(&self, peer: NodeNumber, lane: Lane) -> Option<PeerClient> {
+        let record = self.book.record_of(peer)?;
+        self.dialer.client(peer, &record, lane).ok()
     }
 }

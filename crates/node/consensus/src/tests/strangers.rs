@@ -104,6 +104,8 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
         change: Some(pb::change_membership_request::Change::Promote(from)),
         look_only: false,
     };
+    let probe = pb::ProbeVotersRequest { from };
+    let call_back = pb::CallBackRequest { from };
     let append = match client.append(append).await {
         Ok(answers) => match answers.into_inner().message().await {
             Ok(answer) => panic!("an append was answered: {answer:?}"),
@@ -140,6 +142,8 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
             "ChangeMembership",
             client.change_membership(change).await.unwrap_err(),
         ),
+        ("ProbeVoters", client.probe_voters(probe).await.unwrap_err()),
+        ("CallBack", client.call_back(call_back).await.unwrap_err()),
         ("Redeem", refusal::<pb::RedeemRequest>(client, from).await),
         (
             "FindStatusList",
