@@ -132,6 +132,14 @@ mutations! {
     LeaseReused = "lease-reused",
     /// a new renewal interval takes effect only after the old one has passed
     TickKept = "tick-kept",
+    /// a leader that is unreachable, quarantined or leaving does not hand over
+    UnfitLeads = "unfit-leads",
+    /// an unfit leader hands over to a voter without asking whether that reaches a majority
+    SuccessorUnprobed = "successor-unprobed",
+    /// an append must be answered within three seconds, even on a slow link
+    BulkTimeout = "bulk-timeout",
+    /// a connection must be open within 750 ms, even to a distant peer
+    ConnectTimeout = "connect-timeout",
 }
 
 impl Mutation {
@@ -147,6 +155,9 @@ impl Mutation {
                 | Self::LearnerRefused
                 | Self::LeaseReused
                 | Self::TickKept
+                | Self::SuccessorUnprobed
+                | Self::BulkTimeout
+                | Self::ConnectTimeout
         )
     }
 }

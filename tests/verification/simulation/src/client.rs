@@ -38,6 +38,12 @@ const RETURNING_US: u64 = 800_000;
 /// The timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_secs(3);
 
+/// Whether a command was rejected only because it entered through a quarantined node.
+pub fn needs_another_node(outcome: &Outcome) -> bool {
+    let rejection = outcome.verdict.as_ref().err();
+    rejection.is_some_and(|it| it.reason() == Reason::ViaBarred)
+}
+
 impl Client {
     /// Another client, with random numbers of its own.
     pub fn another(&mut self) -> Self {
@@ -110,6 +116,7 @@ impl Client {
                 consensus.propose(sent, within).await
             });
             match tokio::time::timeout(ATTEMPT, asked).await {
+                Ok(Some(Ok(outcome))) if needs_another_node(&outcome) => {}
                 Ok(Some(Ok(outcome))) => {
                     self.check_refusal(&proposal.command, &outcome);
                     return Some(outcome);

@@ -162,7 +162,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
     println!(
         "seed {seed} pace {pace} simulated_us {simulated_us} faults {} writes {} unknown {} mints {} checks {} \
          accepted {} stale {} proofs {} enforced {} in_verifiers {} stops {} verifications {} verified {} redeemed {} \
-         budget_calls {} exhaustions {} refreshes {} approved_calls {} replaced {} leaderless_ms {} violations {} took_ms {} sum {sum:016x}",
+         budget_calls {} exhaustions {} refreshes {} approved_calls {} replaced {} leaderless_ms {} unserved_ms {} violations {} took_ms {} sum {sum:016x}",
         counts.faults,
         counts.writes,
         counts.unknown,
@@ -183,6 +183,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
         counts.approved_calls,
         counts.replaced,
         counts.leaderless_ms,
+        counts.unserved_ms,
         violations.len(),
         took.as_millis(),
     );

@@ -2,7 +2,10 @@
 
 use chancery_storage::simulated::{Crash, Moment};
 
-use crate::{machine::Stopped, network::Impairment};
+use crate::{
+    machine::Stopped,
+    network::{Impairment, OpenConnections},
+};
 
 /// A fault to inject. In most variants, the first number is the affected node and the last is the
 /// duration in microseconds.
@@ -47,6 +50,18 @@ pub enum Fault {
     /// Large packets from a node to some others are lost, and later data on the same connections
     /// does not arrive.
     Narrow(u64, Vec<u64>, u64),
+    /// A firewall drops new connections between a node and the other nodes.
+    Firewall(u64, Blocked, OpenConnections, u64),
+    /// `(node, kilobits a second, duration)`: the links to and from the node are slow.
+    Bandwidth(u64, u64, u64),
+}
+
+/// Which of a node's connections a firewall drops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Blocked {
+    Incoming,
+    Outgoing,
+    Both,
 }
 
 /// The speeds at which a simulated clock may run, in parts per million of true time: ±10%.
@@ -177,7 +192,8 @@ impl Fault {
     fn cut(random: &mut fastrand::Rng, one: u64, nodes: &[u64]) -> Self {
         let span = random.u64(100_000..6_000_000);
         let other = random.choice(nodes).copied().unwrap_or(one);
-        match random.u8(0..5) {
+        match random.u8(0..7) {
+            5 | 6 => Self::firewall(random, one),
             0 | 1 => Self::Isolate(one, span),
             2 => Self::CutOneWay(one, other, span),
             3 => {
@@ -197,10 +213,22 @@ impl Fault {
         }
     }
 
+    /// Chooses a firewall rule, which often lasts longer than a majority may take to serve again.
+    fn firewall(random: &mut fastrand::Rng, one: u64) -> Self {
+        let blocked = [Blocked::Incoming, Blocked::Outgoing, Blocked::Both][random.usize(0..3)];
+        let open = [
+            OpenConnections::Spared,
+            OpenConnections::Dropped,
+            OpenConnections::Reset,
+        ][random.usize(0..3)];
+        Self::Firewall(one, blocked, open, random.u64(1_000_000..25_000_000))
+    }
+
     fn slow(random: &mut fastrand::Rng, one: u64, nodes: &[u64]) -> Self {
         let span = random.u64(200_000..5_000_000);
         let other = random.choice(nodes).copied().unwrap_or(one);
-        match random.u8(0..8) {
+        match random.u8(0..9) {
+            8 => Self::Bandwidth(one, random.u64(100..4_000), span * 4),
             0 => Self::Reset(one, other),
             1 => Self::SlowDisk(one, random.u64(2_000..200_000), span),
             // Each sync takes between half and all of the drawn latency.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use chancery_authority::{CLUSTER_VERSION, Command, RequestId};
+use chancery_credential::NodeNumber;
 use chancery_machine::SystemClock;
 
 use crate::{
@@ -31,6 +32,9 @@ pub async fn work(mut client: Client, plan: Plan) {
     tokio::spawn(instances::work(client.another()));
     if plan.has_membership && !plan.replaces_all {
         tokio::spawn(membership::work(client.another()));
+    }
+    if plan.quarantines_leader {
+        tokio::spawn(quarantine_leader(client.another()));
     }
     if plan.is_upgraded && !plan.begins_upgraded {
         tokio::spawn(upgrade_later(client.another()));
@@ -83,6 +87,16 @@ async fn upgrade_later(mut client: Client) {
     client.rest(0..10_000).await;
     upgrade(&mut client).await;
     budgets::start(&mut client).await;
+}
+
+/// Quarantines the node that leads at some moment. It stays a voter, so it can be elected again.
+async fn quarantine_leader(mut client: Client) {
+    client.rest(0..20_000).await;
+    let leader = client.oracle.lock().leader();
+    if let Some(leader) = leader {
+        let command = Command::RevokeNode(NodeNumber(leader));
+        client.retry_until_applied(command).await;
+    }
 }
 
 pub async fn upgrade(client: &mut Client) {

@@ -198,6 +198,8 @@ pub struct Counts {
     pub approved_calls: u64,
     /// The longest time for which a healthy majority had no working leader.
     pub leaderless_ms: u64,
+    /// The longest time for which a healthy majority did not serve.
+    pub unserved_ms: u64,
     /// Nodes that were replaced, in a run that replaces all.
     pub replaced: u64,
 }

@@ -33,6 +33,8 @@ pub struct Plan {
     /// The max age (V) that each verifier asks for, milliseconds; none: the cluster's default.
     pub verifiers: Vec<Option<u64>>,
     pub has_membership: bool,
+    /// Whether an operator quarantines the leader at some moment.
+    pub quarantines_leader: bool,
     /// Whether the cluster version is raised at some moment.
     pub is_upgraded: bool,
     /// Whether the cluster version is raised before the faults begin, so that a short run has time
@@ -87,10 +89,12 @@ impl Plan {
             spares_a_majority: random.bool(),
             fault_rates: FaultRates::draw(&mut random),
             is_upgraded: random.bool(),
+            quarantines_leader: false,
             // Derived from the seed's value rather than randomly, so that any three consecutive
             // seeds include such a run.
             begins_upgraded: seed % 3 == 1,
         };
+        plan.quarantines_leader = voters >= 3 && !plan.has_membership && random.bool();
         if is_slow {
             plan.slow_sync_us = random.choice([200_000, 400_000, 700_000, 1_000_000, 1_000_000]);
             // Leaves time for elections between the faults.

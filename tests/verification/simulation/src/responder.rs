@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::{
     board::Phase,
-    client::Client,
+    client::{Client, needs_another_node},
     cluster::{STOPPED, agent_spec},
     service::subject,
 };
@@ -83,7 +83,9 @@ pub async fn ask_through(
         });
     }
     while let Some(answer) = asked.join_next().await {
-        if let Ok(Some(Ok(outcome))) = answer {
+        if let Ok(Some(Ok(outcome))) = answer
+            && !needs_another_node(&outcome)
+        {
             return Some(outcome);
         }
     }

@@ -21,7 +21,10 @@ use self::{
     stream::Stream,
     wires::{Listener, Wires},
 };
-pub use self::{stream::Wire, wires::Impairment};
+pub use self::{
+    stream::Wire,
+    wires::{Impairment, OpenConnections},
+};
 
 /// Which of a node's two listeners a connection is for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -51,6 +54,8 @@ impl Network {
             cut: BTreeSet::new(),
             impaired: BTreeMap::new(),
             narrow: BTreeSet::new(),
+            firewalls: BTreeMap::new(),
+            bandwidths: BTreeMap::new(),
             latency_us,
             unplugged: BTreeSet::new(),
             held: BTreeSet::new(),
@@ -109,11 +114,45 @@ impl Network {
         wires.widen();
     }
 
+    /// Keeps `from` from connecting to `to`. Connections in the other direction still work.
+    pub fn block(&self, from: u64, to: u64, open: OpenConnections) {
+        let mut wires = self.wires.lock();
+        wires.firewalls.insert((from, to), open);
+        if open == OpenConnections::Reset {
+            let pipes = wires.pipes.iter();
+            let opened = pipes.filter(|(_, pipe)| pipe.ends() == (from, to));
+            for id in Vec::from_iter(opened.map(|(id, _)| *id)) {
+                wires.close(id);
+            }
+        }
+        wires.resume();
+    }
+
+    pub fn unblock(&self, from: u64, to: u64) {
+        let mut wires = self.wires.lock();
+        wires.firewalls.remove(&(from, to));
+        wires.resume();
+    }
+
+    /// Limits each connection on one direction of a link to `kilobits` a second. Send buffers have
+    /// no limit, so a ping waits for everything that was written before it.
+    pub fn limit_bandwidth(&self, from: u64, to: u64, kilobits: u64) {
+        self.wires.lock().bandwidths.insert((from, to), kilobits);
+    }
+
+    pub fn restore_bandwidth(&self, from: u64, to: u64) {
+        self.wires.lock().speed_up((from, to));
+    }
+
     pub fn heal_all_links(&self) {
         let mut wires = self.wires.lock();
         wires.cut.clear();
         wires.impaired.clear();
         wires.narrow.clear();
+        wires.firewalls.clear();
+        for link in std::mem::take(&mut wires.bandwidths).into_keys() {
+            wires.speed_up(link);
+        }
         for node in std::mem::take(&mut wires.held) {
             wires.read_on(node);
         }
@@ -207,7 +246,8 @@ impl Network {
 
     fn round_trip(&self, from: u64, to: u64) -> Option<Duration> {
         let mut wires = self.wires.lock();
-        if wires.is_cut(from, to) || wires.is_cut(to, from) {
+        let is_blocked = wires.firewalls.contains_key(&(from, to));
+        if is_blocked || wires.is_cut(from, to) || wires.is_cut(to, from) {
             return None;
         }
         let us = wires.latency(from, to, false) + wires.latency(to, from, false);

@@ -31,6 +31,18 @@ pub struct Impairment {
     pub spares_a_path: bool,
 }
 
+/// What a firewall does to the connections that one machine has opened to another. It always drops
+/// new ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OpenConnections {
+    /// They keep working, as with a stateful firewall.
+    Spared,
+    /// Their segments are dropped.
+    Dropped,
+    /// They are closed.
+    Reset,
+}
+
 /// One direction of a connection.
 #[derive(Default)]
 pub(super) struct Pipe {
@@ -57,6 +69,17 @@ pub(super) struct Pipe {
     pub(super) still_passes: Option<usize>,
 }
 
+impl Pipe {
+    /// The machine that opened the connection, and the one that accepted it.
+    pub(super) const fn ends(&self) -> (u64, u64) {
+        if self.is_of_asker {
+            (self.to, self.from)
+        } else {
+            (self.from, self.to)
+        }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct Listener {
     pub(super) incoming: VecDeque<Stream>,
@@ -76,6 +99,10 @@ pub(super) struct Wires {
     pub(super) impaired: BTreeMap<(u64, u64), Impairment>,
     /// Links on which large packets are lost, as with a smaller MTU and no ICMP.
     pub(super) narrow: BTreeSet<(u64, u64)>,
+    /// The pairs of machines of which the first cannot connect to the second.
+    pub(super) firewalls: BTreeMap<(u64, u64), OpenConnections>,
+    /// The bandwidth of each connection on a slow link, in kilobits a second.
+    pub(super) bandwidths: BTreeMap<(u64, u64), u64>,
     pub(super) latency_us: Range<u64>,
     pub(super) unplugged: BTreeSet<u64>,
     /// Machines whose process is paused, so that incoming segments are held back.
@@ -87,6 +114,12 @@ impl Wires {
         self.cut.contains(&(from, to))
             || self.unplugged.contains(&from)
             || self.unplugged.contains(&to)
+    }
+
+    fn is_blocked(&self, pipe: &Pipe) -> bool {
+        self.is_cut(pipe.from, pipe.to)
+            || self.held.contains(&pipe.to)
+            || self.firewalls.get(&pipe.ends()) == Some(&OpenConnections::Dropped)
     }
 
     pub(super) fn latency(&mut self, from: u64, to: u64, is_second: bool) -> u64 {
@@ -115,13 +148,16 @@ impl Wires {
         let arrives = self.now_us + self.latency(from, to, is_second);
         let is_large = bytes.as_ref().is_some_and(|it| it.len() > NARROW_BYTES);
         let is_lost = is_large && self.narrow.contains(&(from, to));
+        let bits = bytes.as_ref().map_or(0, |it| it.len() as u64 * 8);
+        let kilobits = self.bandwidths.get(&(from, to));
+        let sending_us = kilobits.map_or(0, |kilobits| bits * 1_000 / kilobits);
         let Some(pipe) = self.pipes.get_mut(&id) else {
             return;
         };
         if is_lost && pipe.still_passes.is_none() {
             pipe.still_passes = Some(pipe.in_flight.len());
         }
-        let due = arrives.max(pipe.last_due);
+        let due = arrives.max(pipe.last_due) + sending_us;
         pipe.last_due = due;
         pipe.in_flight.push_back((due, bytes));
         self.sent += 1;
@@ -131,10 +167,10 @@ impl Wires {
     /// Delivers what is due on a pipe. Returns the waker of its reader.
     pub(super) fn arrive(&mut self, id: u64) -> Option<Waker> {
         let pipe = self.pipes.get(&id)?;
-        let is_cut = self.is_cut(pipe.from, pipe.to) || self.held.contains(&pipe.to);
+        let is_blocked = self.is_blocked(pipe);
         let now_us = self.now_us;
         let pipe = self.pipes.get_mut(&id)?;
-        if is_cut {
+        if is_blocked {
             pipe.waits = true;
             return None;
         }
@@ -164,8 +200,7 @@ impl Wires {
             .pipes
             .iter()
             .filter(|(_, pipe)| pipe.waits && pipe.still_passes != Some(0))
-            .filter(|(_, pipe)| !self.held.contains(&pipe.to))
-            .filter(|(_, pipe)| !self.is_cut(pipe.from, pipe.to))
+            .filter(|(_, pipe)| !self.is_blocked(pipe))
             .map(|(id, _)| *id)
             .collect();
         for id in healed {
@@ -186,6 +221,21 @@ impl Wires {
                 self.due.push(Reverse((*due, self.sent, id)));
                 pipe.last_due = pipe.last_due.max(*due);
             }
+        }
+    }
+
+    /// Removes the bandwidth limit of a link, and delivers the segments that it has queued.
+    pub(super) fn speed_up(&mut self, link: (u64, u64)) {
+        self.bandwidths.remove(&link);
+        let latest_us = self.now_us + self.latency_us.end;
+        let pipes = self.pipes.iter_mut();
+        for (id, pipe) in pipes.filter(|(_, pipe)| (pipe.from, pipe.to) == link) {
+            for (due, _) in &mut pipe.in_flight {
+                *due = latest_us.min(*due);
+            }
+            pipe.last_due = latest_us.min(pipe.last_due);
+            self.sent += 1;
+            self.due.push(Reverse((pipe.last_due, self.sent, *id)));
         }
     }
 

@@ -5,8 +5,10 @@ mod command;
 mod leases;
 mod operator;
 mod slow_disks;
+mod slow_links;
 mod stalled_leaders;
 mod two_regions;
+mod unfit_leaders;
 mod wrong_clocks;
 
 use std::time::Duration;
@@ -60,6 +62,18 @@ scenarios! {
         voters: 3, detects: StallUnseen;
     stalled_leaders::minting_stops_within_ten_seconds_of_a_suspension_request_on_very_slow_disks,
         voters: 3, detects: NoQuorum;
+    unfit_leaders::a_majority_serves_whichever_connections_of_the_leader_are_blocked,
+        voters: 3, detects: UnfitLeads;
+    unfit_leaders::a_majority_serves_although_the_leader_cannot_reach_all_of_it,
+        voters: 3, detects: UnfitLeads;
+    unfit_leaders::the_leader_stays_if_no_voter_is_reachable,
+        voters: 3, detects: SuccessorUnprobed;
+    unfit_leaders::a_quarantined_leader_hands_over_until_no_other_voter_is_fit,
+        voters: 3, detects: UnfitLeads;
+    slow_links::a_voter_catches_up_over_a_slow_link,
+        voters: 3, detects: BulkTimeout;
+    slow_links::a_distant_voter_rejoins_after_a_restart,
+        voters: 3, detects: ConnectTimeout;
     leases::voters_and_learners_obtain_read_leases,
         voters: 1, detects: LearnerRefused;
     leases::a_node_that_is_cut_off_goes_stale_and_is_fresh_again_when_healed,

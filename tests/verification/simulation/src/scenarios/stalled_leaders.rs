@@ -56,7 +56,7 @@ pub(super) fn minting_stops_within_ten_seconds_of_a_suspension_request_on_very_s
     script: &mut Script,
 ) -> Checked {
     let nodes = script.nodes();
-    script.slow_disks(&nodes, Duration::from_millis(3_500));
+    script.slow_disks(&nodes, Duration::from_secs(6));
     // The suspension has to wait for the sync of an earlier entry.
     drop(script.begin_enforcing(&nodes, Command::RevokeTokens(subject(0))));
     script.pass(Duration::from_millis(100));

@@ -37,9 +37,10 @@ impl Health {
     }
 
     /// Since when some fixed majority of voters has been running, with all links between them in
-    /// order.
-    fn majority_since(&self, voters: u64) -> u64 {
+    /// order. The nodes in `without` are not part of it.
+    pub(super) fn majority_since(&self, voters: u64, without: &[u64]) -> u64 {
         let sets = (0_u64..1 << voters).map(|set| set << 1);
+        let sets = sets.filter(|set| without.iter().all(|node| (set >> node) & 1 == 0));
         let sets = sets.filter(|set| u64::from(set.count_ones()) * 2 > voters);
         sets.map(|set| self.healthy_since(set))
             .min()
@@ -113,8 +114,8 @@ impl World {
         }
     }
 
-    /// Records outages of voters that are down or draining, checks that a leader was elected in
-    /// time, and tells the oracle since when a majority has been healthy.
+    /// Records outages of voters that are down or draining, checks that a majority elects a
+    /// leader and serves in time, and tells the oracle since when a majority has been healthy.
     pub(super) fn observe_health(&mut self) {
         let (up, voters) = (self.board.up(), self.plan.voters as u64);
         for node in 1..=voters {
@@ -126,9 +127,11 @@ impl World {
         let since_us = if self.plan.has_membership {
             u64::MAX
         } else {
-            self.health.majority_since(voters)
+            self.health.majority_since(voters, &[])
         };
         self.check_leader_elected(since_us);
+        self.check_majority_serves(since_us);
+        self.check_quarantined_leader();
         // The limit for suspensions assumes fast disks.
         let since_us = self.plan.slow_sync_us.map_or(since_us, |_| u64::MAX);
         self.oracle.lock().set_healthy_since(since_us);

@@ -3,7 +3,7 @@
 use chancery_storage::simulated::{self, Crash, Moment};
 
 use super::World;
-use crate::faults::Fault;
+use crate::faults::{Blocked, Fault};
 
 /// How long a node's links are impaired after it is back.
 const LIMPS_US: u64 = 2_000_000;
@@ -81,7 +81,7 @@ impl World {
         status.is_some_and(|status| status.last_log > status.committed)
     }
 
-    fn inflict(&mut self, fault: Fault) {
+    pub(super) fn inflict(&mut self, fault: Fault) {
         let (now_us, pace) = (self.now_us, self.plan.pace);
         let until = |span: u64| now_us + span * pace;
         let ends_us = match &fault {
@@ -163,6 +163,18 @@ impl World {
                 }
                 until(*span)
             }
+            Fault::Firewall(_, _, open, span) => {
+                for (from, to) in self.links(&fault) {
+                    self.network.block(from, to, *open);
+                }
+                until(*span)
+            }
+            Fault::Bandwidth(_, kilobits, span) => {
+                for (from, to) in self.links(&fault) {
+                    self.network.limit_bandwidth(from, to, *kilobits);
+                }
+                until(*span)
+            }
             Fault::Impair(from, to, impairment, span) => {
                 self.network.impair(*from, *to, impairment.clone());
                 until(*span)
@@ -190,13 +202,20 @@ impl World {
             pairs.flat_map(|(a, b)| [(a, b), (b, a)]).collect()
         };
         match fault {
-            Fault::Isolate(node, _) => {
+            Fault::Isolate(node, _)
+            | Fault::Bandwidth(node, ..)
+            | Fault::Firewall(node, Blocked::Both, ..) => {
                 let others: Vec<u64> = self.nodes().into_iter().filter(|n| n != node).collect();
                 between(&[*node], &others)
             }
-            Fault::RestartWithSlowLinks(node, ..) => {
+            Fault::RestartWithSlowLinks(node, ..)
+            | Fault::Firewall(node, Blocked::Incoming, ..) => {
                 let others = self.nodes().into_iter().filter(|other| other != node);
                 others.map(|other| (other, *node)).collect()
+            }
+            Fault::Firewall(node, Blocked::Outgoing, ..) => {
+                let others = self.nodes().into_iter().filter(|other| other != node);
+                others.map(|other| (*node, other)).collect()
             }
             Fault::CutOneWay(from, to, _) | Fault::Impair(from, to, ..) => vec![(*from, *to)],
             Fault::Narrow(node, others, _) => others.iter().map(|to| (*node, *to)).collect(),
@@ -217,6 +236,16 @@ impl World {
                 Fault::Narrow(..) => {
                     for (from, to) in self.links(&fault) {
                         self.network.widen(from, to);
+                    }
+                }
+                Fault::Firewall(..) => {
+                    for (from, to) in self.links(&fault) {
+                        self.network.unblock(from, to);
+                    }
+                }
+                Fault::Bandwidth(..) => {
+                    for (from, to) in self.links(&fault) {
+                        self.network.restore_bandwidth(from, to);
                     }
                 }
                 Fault::Impair(from, to, ..) => self.network.relieve(*from, *to),

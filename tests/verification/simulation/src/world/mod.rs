@@ -1,6 +1,7 @@
 //! The main loop: the network delivers, faults happen, each machine runs for a step, and the oracle
 //! checks the result.
 
+mod availability;
 mod elections;
 mod health;
 mod inflict;
@@ -20,7 +21,7 @@ use chancery_storage::simulated::{self, Crash, Moment};
 use parking_lot::Mutex;
 
 pub use self::script::{Checked, Script};
-use self::{elections::Elections, health::Health};
+use self::{availability::Availability, elections::Elections, health::Health};
 use crate::{
     board::{Board, Phase},
     client::Client,
@@ -92,6 +93,7 @@ pub struct World {
     ambushes: Vec<(u64, Moment, u64, u64)>,
     health: Health,
     elections: Elections,
+    availability: Availability,
     /// Whether a wall clock was stepped, by a [`Fault::Step`].
     has_stepped: bool,
 }
@@ -125,6 +127,7 @@ impl World {
             drains: BTreeMap::new(),
             health: Health::default(),
             elections: Elections::default(),
+            availability: Availability::default(),
             has_stepped: false,
             random,
             plan,

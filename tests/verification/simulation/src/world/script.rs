@@ -11,8 +11,8 @@ use tokio::task::JoinHandle;
 
 use super::{CLIENTS, World};
 use crate::{
-    client::Client, clock::MachineClock, machine::TRUE_RATE, network::Network, operators,
-    plan::Plan,
+    client::Client, clock::MachineClock, faults::Fault, machine::TRUE_RATE, network::Network,
+    operators, plan::Plan,
 };
 
 /// The result of a step of a scenario. The error says which expectation was not met.
@@ -229,6 +229,16 @@ impl Script {
                 self.network().heal_link(from, to);
             }
         }
+    }
+
+    /// Begins a fault, which the oracle takes into account as in a random run.
+    pub fn inflict(&mut self, fault: Fault) {
+        self.world.inflict(fault);
+    }
+
+    /// Starts the process of a node that was killed.
+    pub fn restart(&mut self, node: u64) {
+        self.world.start(node);
     }
 
     /// Kills the process of `node`, and does not start it again.

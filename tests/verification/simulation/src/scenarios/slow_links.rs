@@ -1,0 +1,56 @@
+//! Voters whose links are slow or long.
+
+use std::time::Duration;
+
+use chancery_authority::Command;
+
+use super::EVENTUALLY;
+use crate::{
+    cluster::{AGENTS, agent_spec},
+    faults::Fault,
+    network::Impairment,
+    world::{Checked, Script},
+};
+
+/// The bandwidth of the slow link, in kilobits a second.
+const KILOBITS: u64 = 256;
+/// The registrations that the voter misses. They take about ten seconds at that bandwidth.
+const BATCHES: usize = 10;
+const BATCH: usize = 200;
+/// The one-way latency of the long link, in microseconds.
+const FAR_US: u64 = 400_000;
+
+fn kill_a_follower(script: &mut Script) -> Checked<u64> {
+    let leader = script.leader(&script.nodes(), EVENTUALLY)?;
+    let follower = script.others(&[leader])[0];
+    script.kill(follower);
+    Ok(follower)
+}
+
+pub(super) fn a_voter_catches_up_over_a_slow_link(script: &mut Script) -> Checked {
+    let behind = kill_a_follower(script)?;
+    let running = script.nodes();
+    for first in (AGENTS..).step_by(BATCH).take(BATCHES) {
+        let agents = (first..first + BATCH).map(agent_spec).collect();
+        script.command(&running, Command::RegisterAgents(agents))?;
+    }
+    let lasts = EVENTUALLY + Duration::from_secs(1);
+    script.inflict(Fault::Bandwidth(behind, KILOBITS, lasts.as_micros() as u64));
+    script.restart(behind);
+    script.mint_at(&[behind], EVENTUALLY)
+}
+
+pub(super) fn a_distant_voter_rejoins_after_a_restart(script: &mut Script) -> Checked {
+    let far = kill_a_follower(script)?;
+    let distance = Impairment {
+        latency_us: FAR_US - 1_000..FAR_US,
+        lost: 0,
+        spares_a_path: false,
+    };
+    for other in script.nodes() {
+        script.network().impair(far, other, distance.clone());
+        script.network().impair(other, far, distance.clone());
+    }
+    script.restart(far);
+    script.mint_at(&[far], EVENTUALLY)
+}

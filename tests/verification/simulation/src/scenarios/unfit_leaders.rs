@@ -1,0 +1,110 @@
+//! Leaders that make progress, but should not lead: they hand over if a fit voter can win, and
+//! otherwise stay.
+
+use std::time::Duration;
+
+use chancery_authority::Command;
+use chancery_credential::NodeNumber;
+
+use super::{ENFORCED_WITHIN, EVENTUALLY, STALE_WITHIN, command::log, ensure};
+use crate::{
+    faults::{Blocked, Fault},
+    network::OpenConnections,
+    service::subject,
+    world::{Checked, Script},
+};
+
+/// How long each firewall rule lasts: longer than the oracle lets a majority go without serving.
+const RULE_LASTS: Duration = Duration::from_secs(12);
+/// How long a leader must keep its term to count as stable; longer than several hand-overs.
+const QUIET_PERIOD: Duration = Duration::from_secs(20);
+
+/// Checks that `majority` enforces a suspension and mints within ten seconds, counted from a fault
+/// that has just begun.
+fn expect_to_serve(script: &mut Script, majority: &[u64]) -> Checked {
+    let deadline = script.now() + ENFORCED_WITHIN;
+    script.suspend(majority, subject(0), ENFORCED_WITHIN)?;
+    // Tokens may still be minted on read leases from before the fault.
+    script.pass(STALE_WITHIN);
+    script.mint_at(majority, deadline.saturating_sub(script.now()))?;
+    script.command(majority, Command::Resume(subject(0)))?;
+    Ok(())
+}
+
+/// Checks that `leader` keeps its term and serves without a pause, and logs why.
+fn expect_to_stay(script: &mut Script, leader: u64) -> Checked {
+    let term = |script: &Script| script.status(leader).map(|status| status.term);
+    let before = term(script);
+    script.throughout("the leader stays and serves", QUIET_PERIOD, |script| {
+        term(script) == before && script.serves(leader)
+    })?;
+    ensure(log().contains("stays the leader"), "the leader logs why")
+}
+
+pub(super) fn a_majority_serves_whichever_connections_of_the_leader_are_blocked(
+    script: &mut Script,
+) -> Checked {
+    use OpenConnections::{Dropped, Reset, Spared};
+    let nodes = script.nodes();
+    for blocked in [Blocked::Incoming, Blocked::Outgoing, Blocked::Both] {
+        for open in [Spared, Dropped, Reset] {
+            let leader = script.leader(&nodes, EVENTUALLY)?;
+            let ends = script.now() + RULE_LASTS;
+            let lasts_us = RULE_LASTS.as_micros() as u64;
+            script.inflict(Fault::Firewall(leader, blocked, open, lasts_us));
+            let served = expect_to_serve(script, &script.others(&[leader]));
+            // If no majority serves, the oracle reports that too.
+            script.pass(ends.saturating_sub(script.now()));
+            served.map_err(|why| format!("{why} ({blocked:?}, {open:?})"))?;
+            script.mint_at(&nodes, EVENTUALLY)?;
+        }
+    }
+    Ok(())
+}
+
+/// The leader hears from only one other voter, and has a quorum with it.
+pub(super) fn a_majority_serves_although_the_leader_cannot_reach_all_of_it(
+    script: &mut Script,
+) -> Checked {
+    let leader = script.leader(&script.nodes(), EVENTUALLY)?;
+    let others = script.others(&[leader]);
+    for (from, to) in [
+        (others[0], leader),
+        (others[1], leader),
+        (leader, others[1]),
+    ] {
+        script.network().block(from, to, OpenConnections::Dropped);
+    }
+    expect_to_serve(script, &others)
+}
+
+/// Only the connections that the leader has opened work, so nobody else could lead.
+pub(super) fn the_leader_stays_if_no_voter_is_reachable(script: &mut Script) -> Checked {
+    let nodes = script.nodes();
+    let leader = script.leader(&nodes, EVENTUALLY)?;
+    let followers = script.others(&[leader]);
+    for follower in &followers {
+        let forever_us = EVENTUALLY.as_micros() as u64 * 100;
+        let (blocked, open) = (Blocked::Outgoing, OpenConnections::Dropped);
+        script.inflict(Fault::Firewall(*follower, blocked, open, forever_us));
+    }
+    expect_to_stay(script, leader)?;
+    // As soon as the followers can connect to each other, one of them takes over.
+    script.network().unblock(followers[0], followers[1]);
+    script.network().unblock(followers[1], followers[0]);
+    script.mint_at(&followers, ENFORCED_WITHIN)
+}
+
+pub(super) fn a_quarantined_leader_hands_over_until_no_other_voter_is_fit(
+    script: &mut Script,
+) -> Checked {
+    let mut fit = script.nodes();
+    loop {
+        let leader = script.leader(&fit, ENFORCED_WITHIN)?;
+        script.command(&fit, Command::RevokeNode(NodeNumber(leader)))?;
+        fit.retain(|node| *node != leader);
+        if fit.is_empty() {
+            return expect_to_stay(script, leader);
+        }
+    }
+}
