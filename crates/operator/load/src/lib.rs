@@ -6,8 +6,10 @@
 
 #![forbid(unsafe_code)]
 
+mod growth;
 mod offer;
 mod schedule;
 
+pub use growth::LowPoints;
 pub use offer::{Offered, Turn, offer};
 pub use schedule::Schedule;

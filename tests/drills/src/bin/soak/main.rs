@@ -13,6 +13,7 @@ mod regular_callers;
 mod rig;
 mod samples;
 mod tally;
+mod verdict;
 
 use std::{path::PathBuf, process::ExitCode, time::Duration};
 
@@ -104,7 +105,7 @@ async fn run(run: Run) -> bool {
         load::run(&rig, &run, length, &tally).await;
         let samples = sampler.end();
         plot::draw(&samples, length);
-        well &= plot::verdict(&samples, length);
+        well &= verdict::is_flat(&samples, length);
         tally.print();
         well &= tally.is_clean();
     }

@@ -5,7 +5,8 @@ use std::{collections::BTreeMap, fs};
 use chancery_tests::{http, node::Node};
 
 /// The sampled metrics. A name without labels stands for the sum over all its label values.
-pub const SAMPLED_METRICS: [&str; 17] = [
+pub const SAMPLED_METRICS: [&str; 18] = [
+    "chancery_heap_bytes",
     "chancery_agents",
     "chancery_issuers{state=\"open\"}",
     "chancery_issuers{state=\"retired\"}",
@@ -35,6 +36,10 @@ pub struct Process {
     pub files: usize,
     /// The CPU time that it has used, in milliseconds.
     pub cpu_ms: u64,
+    /// From the node's metrics, if it answered.
+    pub heap_bytes: Option<f64>,
+    /// The memtables and the block cache, which have fixed limits but take hours to fill.
+    pub rocksdb_bytes: Option<f64>,
 }
 
 /// What is needed to sample a node.
@@ -72,6 +77,7 @@ impl ObservedNode {
             threads: field("Threads:")?,
             files: files.map_or(0, Iterator::count),
             cpu_ms: self.cpu_ms()?,
+            ..Process::default()
         })
     }
 

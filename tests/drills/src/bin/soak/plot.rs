@@ -1,4 +1,4 @@
-//! Plots the memory of each node over time, in characters, and decides whether it stayed constant.
+//! Plots the memory of each node over time, in characters.
 
 use std::time::Duration;
 
@@ -7,12 +7,6 @@ use crate::samples::Sample;
 const COLUMNS: usize = 60;
 const ROWS: usize = 12;
 const BARS: [char; 8] = ['▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
-/// The memory growth allowed on top of 10 %, in KiB, between the second and the last sixth of the
-/// run. The first sixth is ignored, because caches, memtables and allocator arenas are still
-/// filling then.
-const BESIDES_KIB: f64 = 16.0 * 1024.0;
-const TENTH: f64 = 0.1;
-const SIXTHS: u32 = 6;
 
 /// RssAnon of one node, KiB, with the time of each sample.
 type Series = Vec<(Duration, f64)>;
@@ -107,28 +101,4 @@ fn bar(values: &[f64], top: f64) -> char {
     let height = (mean(values) / top * steps).round();
     let which = (0..BARS.len()).find(|bar| kib(*bar as u64) >= height);
     BARS[which.unwrap_or(BARS.len() - 1)]
-}
-
-/// Whether each node uses about as much memory at the end as after the warm-up.
-pub fn verdict(samples: &[Sample], length: Duration) -> bool {
-    println!("\nmean of the second sixth, and of the last:");
-    let mut flat = true;
-    let all = series(samples);
-    for (name, series) in &all {
-        let sixths = usize::try_from(SIXTHS).unwrap();
-        let early = mean(&part(series, length, 1, sixths));
-        let late = mean(&part(series, length, sixths - 1, sixths));
-        let bound = early * (1.0 + TENTH) + BESIDES_KIB;
-        // Without samples the values are NaN, and this check fails.
-        let is_flat = late <= bound;
-        println!(
-            "{name} {:.1} MiB, {:.1} MiB; at most {:.1} MiB (10 % and 16 MiB more): {}",
-            mib(early),
-            mib(late),
-            mib(bound),
-            if is_flat { "flat" } else { "NOT flat" }
-        );
-        flat &= is_flat;
-    }
-    flat && !all.is_empty()
 }

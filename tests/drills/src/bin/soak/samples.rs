@@ -105,11 +105,17 @@ fn sample(nodes: &[ObservedNode], began: Instant, csv: &mut impl Write) -> Sampl
     let after = began.elapsed();
     let mut seen = Vec::new();
     for node in nodes {
-        let Some(process) = node.process() else {
+        let Some(mut process) = node.process() else {
             println!("the process of {} has ended", node.name);
             continue;
         };
         let metrics = node.metrics();
+        let part = |part| metrics.get(&format!("chancery_memory_bytes{{part=\"{part}\"}}"));
+        process.heap_bytes = metrics.get("chancery_heap_bytes").copied();
+        process.rocksdb_bytes = ["log_memtables", "state_memtables", "block_cache"]
+            .map(part)
+            .into_iter()
+            .sum();
         let values: Vec<String> = SAMPLED_METRICS
             .iter()
             .map(|name| metric(&metrics, name).to_string())

@@ -15,6 +15,9 @@ const SUSPEND_EVERY: Duration = Duration::from_millis(500);
 const CHANGE_SET_EVERY: Duration = Duration::from_secs(2);
 /// The number of temporary agents at a time.
 const GUESTS: usize = 50;
+/// Their names are reused. Anomaly detection remembers up to 250,000 agents, removed ones too, so
+/// new names would make memory grow for 14 hours.
+const GUEST_NAMES: usize = 500;
 
 /// Keeps registering temporary agents that mint once. Removes the oldest when there are over fifty.
 pub async fn come_and_go(load: &Load<'_>) {
@@ -25,7 +28,7 @@ pub async fn come_and_go(load: &Load<'_>) {
         if load.is_over() {
             return;
         }
-        let agent = Agent::unregistered(&format!("guest/{number}"), OWNER);
+        let agent = Agent::unregistered(&format!("guest/{}", number % GUEST_NAMES), OWNER);
         let registering = register(&load.operator, agent.spec());
         let Some(registered) = load.ask("register", registering).await else {
             continue;
