@@ -207,3 +207,30 @@ async fn an_auditor_detects_a_rewritten_issuance_log() {
     assert!(home.join("seen/contradiction").exists());
     assert_eq!(follow("new").status.code(), Some(0));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_damaged_segment_is_reported_and_not_retried() {
+    let cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    let agent = Agent::register(&cluster, "billing").await;
+    let token = mint(&agent.at(&cluster, &[0])).await.unwrap().token_id;
+    prove(&home, &token, "whole");
+    for file in fs::read_dir(home.join("n1/records")).unwrap() {
+        let path = file.unwrap().path();
+        if path.extension().is_some_and(|it| it == "seg") {
+            let file = fs::File::options().write(true).open(path).unwrap();
+            std::os::unix::fs::FileExt::write_all_at(&file, b"damaged", 20).unwrap();
+        }
+    }
+    let refused = run(
+        &home,
+        &[&["prove", &token, "--out", "none"], &PROFILE[..]].concat(),
+    );
+    let said = String::from_utf8(refused.stderr).unwrap();
+    // An outage, which is reported only after all retries, has the code 4.
+    assert_eq!(refused.status.code(), Some(3), "{said}");
+    assert!(
+        said.contains("PROOF_UNREADABLE") && said.contains("has changed"),
+        "{said}"
+    );
+}

@@ -5,10 +5,18 @@ use chancery_admin::{
     stop::Stop,
     write::{CommittedView, RequestId, Stage, WaitOptions, WriteOptions, WriteRequest},
 };
-use clap::{Args, ValueEnum};
+use clap::{
+    Args, ValueEnum,
+    builder::{OsStringValueParser, TypedValueParser},
+};
 use serde::Serialize;
 
 use crate::output::{Column, Output};
+
+/// Replaces bytes that are not UTF-8, so that a terminal's encoding never prevents a suspension.
+fn any_encoding() -> impl TypedValueParser<Value = String> {
+    OsStringValueParser::new().map(|text| text.to_string_lossy().into_owned())
+}
 
 /// The options of commands that change something.
 #[derive(Debug, Clone, Args)]
@@ -19,7 +27,8 @@ pub struct WriteArgs {
         long,
         value_name = "TEXT",
         default_value = "",
-        hide_default_value = true
+        hide_default_value = true,
+        value_parser = any_encoding()
     )]
     reason: String,
     /// Retry an earlier command, using the request ID that it printed. The command is applied at
@@ -65,7 +74,8 @@ pub struct ReasonArgs {
         long,
         value_name = "TEXT",
         default_value = "",
-        hide_default_value = true
+        hide_default_value = true,
+        value_parser = any_encoding()
     )]
     reason: String,
 }
@@ -87,7 +97,7 @@ impl ReasonArgs {
 #[command(next_help_heading = "Audit log and retries")]
 pub struct StopWriteArgs {
     /// Reason to record in the audit log; only the first 512 bytes are kept
-    #[arg(long, value_name = "TEXT")]
+    #[arg(long, value_name = "TEXT", value_parser = any_encoding())]
     reason: String,
     /// Retry an earlier command, using the request ID that it printed. The command is applied at
     /// most once

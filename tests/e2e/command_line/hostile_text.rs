@@ -2,11 +2,18 @@
 //! refusals and log lines. None of it moves the cursor, changes a colour, reorders a line or begins
 //! a new one.
 
-use std::{fs, path::Path, process::Output};
+use std::{
+    ffi::OsStr,
+    fs,
+    os::unix::ffi::OsStrExt as _,
+    path::Path,
+    process::{Command, Output},
+};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use chancery_tests::{
-    chancery::{json, run, succeed},
+    agent::Agent,
+    chancery::{binary, json, run, succeed},
     cluster::{Cluster, TRUST_DOMAIN},
 };
 use serde_json::json as value;
@@ -130,4 +137,32 @@ fn a_hostile_token_or_profile_cannot_control_a_terminal() {
             assert!(!output.status.success());
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn text_in_latin_1_causes_no_panic_and_prevents_no_suspension() {
+    let cluster = Cluster::create(&[]).await;
+    Agent::register(&cluster, "billing").await;
+    let latin_1 = OsStr::from_bytes(b"caf\xe9");
+    let code = |line: &str, variable: &str| {
+        let words = line
+            .split(' ')
+            .map(|it| if it == "?" { latin_1 } else { it.as_ref() });
+        let mut command = Command::new(binary());
+        command.args(words).current_dir(cluster.path());
+        command
+            .env("CHANCERY_PROFILE", "profile")
+            .env(variable, latin_1);
+        command.output().unwrap().status.code()
+    };
+    assert_eq!(code("stop billing --reason ?", "UNRELATED"), Some(0));
+    assert_eq!(code("stop ?", "UNRELATED"), Some(2));
+    assert_eq!(code("? --output json", "UNRELATED"), Some(2));
+    assert_eq!(code("serve --config none", "CHANCERY_LOG"), Some(2));
+    assert_eq!(code("whoami", "CHANCERY_PROFILE"), Some(1));
+    let history = json(
+        &cluster.path(),
+        &["history", "--command", "SUSPEND", "--profile", "profile"],
+    );
+    assert_eq!(history[0]["reason"], "caf\u{fffd}");
 }

@@ -16,19 +16,25 @@ use super::shell::free_addresses;
 const WITH_DEFAULT_SIGHUP: [&str; 2] = ["env", "--default-signal=HUP"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_a_terminal_keeps_serving_after_sighup() {
+async fn a_node_without_a_terminal_keeps_serving_after_sighup_and_the_user_signals() {
     let settings = ["--jwks-max-age", "1s"];
     let mut cluster = Cluster::create_on(Network::loopback(), &settings, |node| {
         node.place().enter = WITH_DEFAULT_SIGHUP.map(str::to_owned).to_vec();
     })
     .await;
     let log = cluster.nodes[0].log();
-    cluster.nodes[0].signal(Signal::HUP);
-    until("the node had logged the signal", || {
-        let log = fs::read_to_string(&log).unwrap();
-        async move { log.contains("SIGHUP").then_some(()) }
-    })
-    .await;
+    for (signal, name) in [
+        (Signal::HUP, "SIGHUP"),
+        (Signal::USR1, "SIGUSR1"),
+        (Signal::USR2, "SIGUSR2"),
+    ] {
+        cluster.nodes[0].signal(signal);
+        until("the node had logged the signal", || {
+            let log = fs::read_to_string(&log).unwrap();
+            async move { log.contains(name).then_some(()) }
+        })
+        .await;
+    }
     cluster.serving(0).await;
     assert_eq!(cluster.nodes[0].ended(), None);
     assert_eq!(cluster.nodes[0].stop(), Some(0));

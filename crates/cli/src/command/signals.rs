@@ -9,7 +9,8 @@ use tracing::info;
 
 /// Resolves when this process has to drain: at SIGTERM and SIGINT, and at SIGHUP when it was
 /// started from a terminal, which was closed then. Without a terminal, SIGHUP asks a daemon to
-/// read its files again. A node does that by itself, so it ignores the signal.
+/// read its files again. A node does that by itself, so it ignores the signal. It also ignores
+/// SIGUSR1 and SIGUSR2, which log rotation sends to other daemons.
 ///
 /// # Errors
 /// The system refuses to install a handler.
@@ -25,6 +26,8 @@ pub fn until_stopped_with(
 ) -> io::Result<impl Future<Output = ()> + Send + 'static> {
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
+    let mut user1 = signal(SignalKind::user_defined1())?;
+    let mut user2 = signal(SignalKind::user_defined2())?;
     // `nohup` makes the process ignore SIGHUP, and it stays ignored.
     let mut hangup = match is_ignored(Signal::HUP) {
         true => None,
@@ -42,6 +45,8 @@ pub fn until_stopped_with(
             tokio::select! {
                 _ = terminate.recv() => return,
                 _ = interrupt.recv() => return,
+                _ = user1.recv() => info!("SIGUSR1 ignored"),
+                _ = user2.recv() => info!("SIGUSR2 ignored"),
                 _ = hung_up => {
                     if has_terminal {
                         return;

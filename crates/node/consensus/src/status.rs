@@ -2,7 +2,7 @@
 
 use std::{sync::atomic::Ordering, time::Duration};
 
-use chancery_authority::CLUSTER_VERSION;
+use chancery_authority::{CLUSTER_VERSION, entries_between};
 use chancery_credential::{NodeNumber, Revision};
 use openraft::{Instant as _, async_runtime::watch::WatchReceiver as _};
 
@@ -106,7 +106,10 @@ pub(crate) fn voters_of(raft: &Raft) -> impl Iterator<Item = NodeNumber> {
 pub(crate) fn lag_of(metrics: &Metrics, number: NodeNumber) -> Option<u64> {
     let matched = metrics.replication.as_ref()?.get(&number.0)?;
     let matched = matched.map_or(0, |id| id.index);
-    Some(metrics.last_log_index.unwrap_or(0).saturating_sub(matched))
+    Some(entries_between(
+        matched,
+        metrics.last_log_index.unwrap_or(0),
+    ))
 }
 
 /// How long ago the leader last heard from `number`.
@@ -174,7 +177,7 @@ pub(crate) fn status(node: NodeNumber, from: &Sources<'_>) -> Status {
         joint: membership.get_joint_config().len() > 1,
         quorum_confirmed: metrics.last_quorum_acked.map(|at| at.elapsed()),
         unproved: from.read_leases.last_failure.lock().clone(),
-        behind: known.saturating_sub(applied.0),
+        behind: entries_between(applied.0, known),
         receiving: from.transfers.receiving(),
     }
 }

@@ -212,8 +212,13 @@ impl ProofService for Proofs {
 }
 
 fn unreadable(error: &io::Error) -> Status {
+    // Clients retry an unavailable node, which does not help if its data is damaged.
+    let code = match error.kind() {
+        io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => Code::DataLoss,
+        _ => Code::Unavailable,
+    };
     refuse(
-        Code::Unavailable,
+        code,
         "PROOF_UNREADABLE",
         format!("this node cannot read the data for the proof: {error}"),
         "try another node, and ask an operator to check this node with `chancery records verify \
