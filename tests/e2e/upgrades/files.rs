@@ -58,6 +58,9 @@ const INHERITED: [(&str, FirstRelease); 7] = [
     ("calls/inherited/#/#.index", Ignores),
 ];
 
+/// The positions that a reverted node refuses. Every release ignores unknown files in `data`.
+const SERVICES_AHEAD: (&str, FirstRelease) = ("data/SERVICES_AHEAD", Ignores);
+
 /// The spending totals, which no node writes below cluster version 16.
 pub const SPENDING: (&str, FirstRelease) = ("calls/spending/#.totals", MustNotSee);
 
@@ -93,7 +96,7 @@ pub fn of_node(directory: &Path) -> BTreeMap<PathBuf, (&'static str, FirstReleas
         let known = KINDS
             .into_iter()
             .chain(INHERITED)
-            .chain([SPENDING])
+            .chain([SPENDING, SERVICES_AHEAD])
             .find(|(known, _)| *known == kind);
         let known = known.unwrap_or_else(|| panic!("no test rolls back a node with `{kind}`"));
         found.insert(path, known);

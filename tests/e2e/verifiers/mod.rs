@@ -3,4 +3,5 @@
 mod calls;
 mod examples;
 mod feed;
+mod reverted_node;
 mod sdk;

@@ -1,6 +1,7 @@
 //! `chancery doctor`: finds current and imminent problems in a cluster, and suggests remedies.
 
 use chancery_admin::{Failure, Kind};
+use chancery_devcluster::directory_of;
 use chancery_doctor::{Diagnosis, Finding, Severity, diagnose};
 use chancery_provision::discovery::Destination;
 use chancery_supervisor::check_isolation;
@@ -64,8 +65,15 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
         mut findings,
         nodes,
         outage,
+        lockout,
     } = diagnose(&args.cluster, args.published.as_ref(), output.notes()).await?;
     let profile = args.cluster.profile_of_endpoints();
+    let is_development = (profile.as_deref()).is_some_and(|it| directory_of(it).is_some());
+    let warn_of_lockout = || {
+        if let Some(advice) = lockout.as_ref().filter(|_| !is_development) {
+            output.note(&format!("warning: {advice}"));
+        }
+    };
     let stopped = profile.and_then(|it| chancery_devcluster::restart_advice(&it));
     if let Some(advice) = stopped.filter(|_| outage.is_some()) {
         findings
@@ -85,8 +93,10 @@ pub async fn run(args: &DoctorArgs, output: Output) -> Result<(), Failure> {
                 "`agent run --isolate` fails on this machine: see `chancery doctor --isolation`"
             }
         });
+        warn_of_lockout();
         return Ok(());
     }
+    warn_of_lockout();
     output.list(&findings, &COLUMNS)?;
     if let Some(outage) = outage {
         return Err(outage);

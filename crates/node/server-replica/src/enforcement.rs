@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use chancery_authority::{CallAnswer, Command};
 use chancery_consensus::{Enforcement, EnforcementState, Wait};
-use chancery_credential::Revision;
+use chancery_credential::{PrincipalName, Revision};
 use chancery_machine::SystemClock;
 use chancery_wire::api;
 use metrics::histogram;
@@ -55,7 +55,11 @@ impl Replica {
         let may_have_gateways = self.consensus.view().revision() < revision
             || (self.consensus)
                 .read_state(|state| state.has_gateways() || state.gateway_removed_at().is_some());
-        message(enforcement, may_have_gateways)
+        message(
+            enforcement,
+            may_have_gateways,
+            &self.consensus.services_ahead(),
+        )
     }
 }
 
@@ -179,7 +183,11 @@ const fn changes_existing(command: &Command) -> bool {
     }
 }
 
-fn message(enforcement: &Enforcement, may_have_gateways: bool) -> api::Enforcement {
+fn message(
+    enforcement: &Enforcement,
+    may_have_gateways: bool,
+    ahead: &[PrincipalName],
+) -> api::Enforcement {
     let state = match enforcement.state {
         EnforcementState::Unknown => api::EnforcementState::Unknown,
         EnforcementState::Committed => api::EnforcementState::Committed,
@@ -192,9 +200,10 @@ fn message(enforcement: &Enforcement, may_have_gateways: bool) -> api::Enforceme
         waited_out: numbers(&enforcement.waited_out),
         waiting_for: numbers(&enforcement.waiting_for),
         at_most: span(enforcement.at_most),
-        verifiers: enforcement.verifiers,
-        verifiers_at_most: span(enforcement.verifiers_at_most),
+        verifiers: enforcement.verifiers && ahead.is_empty(),
+        verifiers_at_most: span(enforcement.verifiers_at_most).filter(|_| ahead.is_empty()),
         may_have_gateways,
+        services_ahead: ahead.iter().map(ToString::to_string).collect(),
     }
 }
 

@@ -233,7 +233,7 @@ impl WriteRequest {
         let is_settled = match wait {
             api::Wait::Unspecified | api::Wait::Committed => true,
             api::Wait::Nodes => reported.state() == api::EnforcementState::Enforced,
-            api::Wait::Verifiers => reported.verifiers,
+            api::Wait::Verifiers => reported.verifiers || !reported.services_ahead.is_empty(),
         };
         let left = self.time_left();
         if let (false, false, Some(client)) = (is_settled, left.is_zero(), self.client.get()) {
@@ -245,12 +245,47 @@ impl WriteRequest {
                 Err(error) => return Err(error.into()),
             }
         }
+        if wait == api::Wait::Verifiers {
+            self.check_no_service_is_ahead(&committed).await?;
+        }
         let view = CommittedView::of(Some(committed))?.with_gateways(gateways);
         Ok(match wait {
             api::Wait::Verifiers => view.with_verifiers(),
             api::Wait::Nodes => view.with_nodes(),
             api::Wait::Unspecified | api::Wait::Committed => view,
         })
+    }
+
+    /// Fails if the change cannot reach all verifiers, because a service has seen another history.
+    async fn check_no_service_is_ahead(&self, committed: &api::Committed) -> Result<(), Failure> {
+        let mut reported = committed.enforcement.clone().unwrap_or_default();
+        // The SDK's released type, with which the command has waited, lacks the names.
+        if !reported.verifiers
+            && reported.services_ahead.is_empty()
+            && let Some(client) = self.client.get()
+        {
+            let asked = client.send(api::AwaitEnforcedRequest {
+                consistency_token: committed.consistency_token.clone(),
+                wait: api::Wait::Committed.into(),
+                wait_at_most: Duration::from_secs(1).try_into().ok(),
+            });
+            if let Ok(Ok(answer)) = tokio::time::timeout(Duration::from_secs(1), asked).await {
+                reported = answer.enforcement.unwrap_or_default();
+            }
+        }
+        if reported.services_ahead.is_empty() {
+            return Ok(());
+        }
+        Err(Failure::needs_attention(format_args!(
+            "the change is committed (consistency token {}), but it cannot reach these services, \
+             which have seen revisions that the cluster has lost: {}",
+            committed.consistency_token,
+            reported.services_ahead.join(", ")
+        ))
+        .next(
+            "the nodes were probably reverted to a snapshot: run `chancery doctor`, and then \
+             `chancery recover`",
+        ))
     }
 
     /// What to do when the outcome of the command is unknown.

@@ -3,6 +3,7 @@
 #![forbid(unsafe_code)]
 
 mod accounts;
+mod admin_keys;
 mod budgets;
 mod clients;
 mod connections;
@@ -15,6 +16,7 @@ mod members;
 mod provider_operations;
 mod providers;
 mod quorum;
+mod reverts;
 mod slow_disks;
 #[cfg(test)]
 mod tests;
@@ -49,6 +51,8 @@ pub struct Diagnosis {
     pub nodes: usize,
     /// Set if no node has answered.
     pub outage: Option<Failure>,
+    /// Set if one lost key would lock the operators out. It is no finding, because the cluster works.
+    pub lockout: Option<String>,
 }
 
 /// Checks every node, gateway and exporter. The discovery documents are read from `published`, or else
@@ -89,7 +93,10 @@ pub async fn diagnose(
     let only_reachable_by_peers = members::complete(&mut nodes, &clients, notes).await;
     let mut findings = examine(&nodes);
     findings.extend(only_reachable_by_peers);
+    findings.extend(nodes.iter().filter_map(reverts::finding));
+    let mut lockout = None;
     if let Some((_, client)) = serving {
+        lockout = admin_keys::advice(client, &nodes).await;
         findings.extend(exporters::check(reachable.into_iter(), &nodes).await);
         findings.extend(gateways::check(client, published, notes).await);
         findings.extend(discovery::check_key_count(client).await);
@@ -123,6 +130,7 @@ pub async fn diagnose(
     findings.sort_by_key(|finding| finding.severity);
     Ok(Diagnosis {
         findings,
+        lockout,
         nodes: nodes.len(),
         outage: cluster
             .answers

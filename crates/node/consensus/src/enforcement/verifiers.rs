@@ -1,9 +1,11 @@
 //! Tells enforcement which revision this node's subscribed verifiers and gateways have reached.
 
 use chancery_authority::Settings;
-use chancery_credential::Revision;
+use chancery_credential::{PrincipalName, Revision};
 use chancery_revocation::BootTime;
 use tokio::sync::watch;
+
+use crate::Consensus;
 
 /// The longest max age (V) that a gateway is granted, in milliseconds.
 pub const GATEWAY_MAX_AGE_MS: u64 = 5_000;
@@ -39,6 +41,24 @@ pub trait Verifiers: Send + Sync + 'static {
 
     /// Notifies when the lowest revision reported by all verifiers, or by the gateways, changes.
     fn changes(&self) -> watch::Receiver<()>;
+
+    /// The services and gateways that resumed from a revision that was never committed.
+    fn ahead(&self) -> Vec<PrincipalName> {
+        Vec::new()
+    }
+}
+
+impl Consensus {
+    /// The registered services and gateways that this node refuses to update, because they have seen
+    /// revisions that it lacks. No change is reported as enforced at all verifiers meanwhile.
+    #[must_use]
+    pub fn services_ahead(&self) -> Vec<PrincipalName> {
+        let mut names = self.inner.reporter.enforcement.verifiers.ahead();
+        names.retain(|name| {
+            self.read_state(|state| state.service(name).or(state.gateway(name)).is_some())
+        });
+        names
+    }
 }
 
 /// For a node that answers no verifiers, and never did.

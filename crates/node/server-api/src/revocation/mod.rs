@@ -149,6 +149,11 @@ impl RevocationService for Revocations {
             Some(unknown) => unknown,
             None => self.replica.wait_enforced(token.revision, wait, left).await,
         };
+        if wait == Wait::Verifiers && !self.replica.consensus.services_ahead().is_empty() {
+            // The stage cannot be reached, and a client would ask again at once.
+            let passed = SystemClock.now().boot.since(began).unwrap_or_default();
+            tokio::time::sleep(within.saturating_sub(passed)).await;
+        }
         Ok(Response::new(api::AwaitEnforcedResponse {
             consistency_token: message.consistency_token,
             enforcement: Some(

@@ -1,5 +1,6 @@
 //! The revocation feed: verifiers stream it (`Watch`) or poll it (`ListChanges`).
 
+pub mod ahead;
 pub mod polling;
 pub mod recent;
 mod snapshot;

@@ -63,18 +63,14 @@ impl RevocationFeed {
         let lineage = self.replica.consensus.view().lineage();
         match since {
             Since::Known(token) if token.lineage == lineage => {
-                self.replica
-                    .wait_for_revision("since", token.revision)
-                    .await?;
+                self.check_resumption(poller, token).await?;
                 match self.recent_changes(token.revision, weight)? {
                     Some(page) => Ok(page),
                     None => self.list_full_state(None, weight).await,
                 }
             }
             Since::Within(began, cursor) if began.lineage == lineage => {
-                self.replica
-                    .wait_for_revision("since", began.revision)
-                    .await?;
+                self.check_resumption(poller, began).await?;
                 self.list_full_state(Some((began, cursor)), weight).await
             }
             _ => self.list_full_state(None, weight).await,

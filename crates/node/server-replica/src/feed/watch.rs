@@ -33,7 +33,7 @@ impl RevocationFeed {
     ) -> Result<Responses, Status> {
         let first = first(&mut requests).await?;
         check_max_age(self, first.max_age_ms)?;
-        let since = since(self, &first.since).await?;
+        let since = since(self, watcher, &first.since).await?;
         responses(self.clone(), watcher, first.max_age_ms, since, requests)
     }
 }
@@ -67,7 +67,11 @@ fn check_max_age(context: &RevocationFeed, requested_ms: u64) -> Result<(), Stat
 
 /// The revision that a returning watcher has; `None` for one that begins, or whose state has
 /// another cluster ID.
-async fn since(context: &RevocationFeed, text: &str) -> Result<Option<Revision>, Status> {
+async fn since(
+    context: &RevocationFeed,
+    watcher: &Identity,
+    text: &str,
+) -> Result<Option<Revision>, Status> {
     if text.is_empty() {
         return Ok(None);
     }
@@ -75,10 +79,7 @@ async fn since(context: &RevocationFeed, text: &str) -> Result<Option<Revision>,
     if token.lineage != context.replica.consensus.view().lineage() {
         return Ok(None);
     }
-    context
-        .replica
-        .wait_for_revision("since", token.revision)
-        .await?;
+    context.check_resumption(watcher, token).await?;
     Ok(Some(token.revision))
 }
 

@@ -144,6 +144,13 @@ const REVOCATION: &[Metric] = &[
     ),
     metric(
         Gauge,
+        "chancery_service_ahead",
+        "1 for each service or gateway that resumed from a revision that the cluster had not \
+         committed. The node was probably reverted to a snapshot: run `chancery doctor`.",
+    )
+    .by("service", &[]),
+    metric(
+        Gauge,
         "chancery_subscribers",
         "Number of clients that are connected to this node and watching revocations.",
     ),

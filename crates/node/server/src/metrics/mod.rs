@@ -197,6 +197,11 @@ impl Gauges {
         if let Some(known) = self.subscriptions.known(now) {
             gauge!("chancery_verifiers_applied_revision").set(float(known.0));
         }
+        let registered = self.consensus.services_ahead();
+        for service in self.subscriptions.ahead.services() {
+            gauge!("chancery_service_ahead", "service" => service.to_string())
+                .set(u8::from(registered.contains(&service)));
+        }
         let verifiers = self.subscriptions.count(now);
         gauge!("chancery_verifiers").set(float(verifiers as u64));
         gauge!("chancery_memory_bytes", "part" => "recent_changes")

@@ -10,6 +10,7 @@
 pub(crate) mod peer_names;
 mod running;
 pub(crate) mod serve_error;
+mod services_ahead;
 pub(crate) mod start;
 
 use std::{future::Future, pin::Pin, sync::Arc};
@@ -131,6 +132,8 @@ async fn run(
         handover_requests: Arc::default(),
         previews: Arc::default(),
     };
+    let (data, lineage) = (installed.data_directory(), installed.admission().lineage);
+    services_ahead::persist(&followers.subscriptions.ahead, &data, lineage);
     let starting = start::consensus(config, &installed, process, &threads.raft, &followers);
     let consensus = starting.await?;
     let starting = Running::start(

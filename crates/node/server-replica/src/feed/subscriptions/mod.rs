@@ -25,7 +25,7 @@ use std::{
 
 use chancery_authority::{Event, Settings, State};
 use chancery_consensus::{Consumer, VerifierLevel, Verifiers};
-use chancery_credential::Revision;
+use chancery_credential::{PrincipalName, Revision};
 use chancery_revocation::{BootTime, View};
 use chancery_server_listener::caller::QuotaKey;
 use chancery_wire::api;
@@ -33,6 +33,8 @@ use gateways::Gateways;
 use parking_lot::Mutex;
 use table::{Entry, VerifierList};
 use tokio::sync::watch;
+
+use super::ahead::ServicesAhead;
 
 pub(crate) use table::RowId;
 pub use table::VerifierLimitReached;
@@ -44,6 +46,8 @@ const MAX_PER_PRINCIPAL: usize = MAX_ROWS / 4;
 
 /// The verifiers of this process.
 pub struct Subscriptions {
+    /// The services that cannot resume, because they have seen another history.
+    pub ahead: ServicesAhead,
     /// How long after startup verifiers may still hold leases from this node's previous process, in
     /// milliseconds. 0 until the settings are known.
     horizon_ms: AtomicU64,
@@ -96,6 +100,7 @@ struct Serving {
 impl Default for Subscriptions {
     fn default() -> Self {
         Self {
+            ahead: ServicesAhead::default(),
             horizon_ms: AtomicU64::new(0),
             gateway_horizon_ms: AtomicU64::new(0),
             throttles_at: AtomicU64::new(0),
@@ -270,6 +275,10 @@ impl Verifiers for Subscriptions {
 
     fn changes(&self) -> watch::Receiver<()> {
         Self::changes(self)
+    }
+
+    fn ahead(&self) -> Vec<PrincipalName> {
+        self.ahead.services()
     }
 }
 

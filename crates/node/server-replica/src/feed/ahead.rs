@@ -1,0 +1,197 @@
+//! Remembers the services and gateways that resumed from a revision that was never committed.
+//!
+//! That happens when the nodes were reverted to a snapshot while a service kept running. The log
+//! soon reaches the same revision again, with other changes. Resuming from there would join two
+//! histories in the service's view, so the position stays refused until the cluster gets a new ID.
+//!
+//! A service can invent a revision. Its word therefore affects only its own subscriptions, and what
+//! operators are told.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write as _,
+    sync::OnceLock,
+};
+
+use chancery_credential::{ConsistencyToken, Lineage, PrincipalName, Revision};
+use chancery_server_listener::caller::{Identity, refuse};
+use chancery_wire::reasons;
+use parking_lot::Mutex;
+use tonic::{Code, Status};
+
+use super::RevocationFeed;
+
+/// The most positions of one service, whose processes may each have another. A service that has
+/// reached this number cannot resume from any position.
+const MAX_POSITIONS: usize = 64;
+/// The most services that are remembered.
+const MAX_SERVICES: usize = 1_024;
+
+type Save = Box<dyn Fn(&str) + Send + Sync>;
+
+/// The positions that this node refuses, by service.
+#[derive(Default)]
+pub struct ServicesAhead {
+    positions: Mutex<BTreeMap<PrincipalName, BTreeSet<Revision>>>,
+    /// Locked while the positions are saved, so that an older list never replaces a newer one.
+    save: OnceLock<Mutex<Save>>,
+}
+
+impl ServicesAhead {
+    /// Loads the text that an earlier process gave to `save`, and calls `save` at each change from
+    /// now on. Lines of another cluster ID, and damaged lines, are ignored.
+    pub fn persist(&self, saved: &str, lineage: Lineage, save: Save) {
+        for (service, position) in saved.lines().filter_map(|line| line.split_once(' ')) {
+            if let (Ok(service), Ok(position)) =
+                (service.parse(), position.parse::<ConsistencyToken>())
+                && position.lineage == lineage
+            {
+                self.insert(&service, position.revision);
+            }
+        }
+        let _ = self.save.set(Mutex::new(save));
+    }
+
+    /// The services that have a refused position.
+    pub fn services(&self) -> Vec<PrincipalName> {
+        self.positions.lock().keys().cloned().collect()
+    }
+
+    fn is_refused(&self, service: &PrincipalName, revision: Revision) -> bool {
+        let positions = self.positions.lock();
+        (positions.get(service))
+            .is_some_and(|it| it.len() >= MAX_POSITIONS || it.contains(&revision))
+    }
+
+    /// Returns whether the position is new, and there was room for it.
+    fn insert(&self, service: &PrincipalName, revision: Revision) -> bool {
+        let mut positions = self.positions.lock();
+        if positions.len() >= MAX_SERVICES && !positions.contains_key(service) {
+            return false;
+        }
+        let own = positions.entry(service.clone()).or_default();
+        own.len() < MAX_POSITIONS && own.insert(revision)
+    }
+
+    fn remember(&self, service: &PrincipalName, position: ConsistencyToken) {
+        if !self.insert(service, position.revision) {
+            return;
+        }
+        tracing::error!(
+            %service, revision = %position.revision,
+            "a service has seen a revision that this cluster has not committed: if the node was \
+             reverted to a snapshot, stop it and run `chancery recover`"
+        );
+        let Some(save) = self.save.get().map(Mutex::lock) else {
+            return;
+        };
+        let mut text = String::new();
+        for (service, revisions) in &*self.positions.lock() {
+            for &revision in revisions {
+                let position = ConsistencyToken {
+                    revision,
+                    ..position
+                };
+                let _ = writeln!(text, "{service} {position}");
+            }
+        }
+        save(&text);
+    }
+}
+
+impl RevocationFeed {
+    /// Waits until this node has the state at `since`, which has the current cluster ID, and checks
+    /// that the caller may resume from there.
+    pub(super) async fn check_resumption(
+        &self,
+        caller: &Identity,
+        since: ConsistencyToken,
+    ) -> Result<(), Status> {
+        let reached = self.replica.wait_for_revision("since", since.revision);
+        let reached = reached.await;
+        let Identity::Service { name } = caller else {
+            return reached;
+        };
+        let ahead = &self.subscriptions.ahead;
+        match reached {
+            // Only a read lease that began after the call shows that the revision is unknown. A node
+            // that merely lags catches up, or answers `STALE`.
+            Err(status) if status.code() == Code::FailedPrecondition => ahead.remember(name, since),
+            Ok(()) if ahead.is_refused(name, since.revision) => {}
+            other => return other,
+        }
+        Err(refuse(
+            Code::FailedPrecondition,
+            reasons::REVISION_UNKNOWN,
+            "`since` names a revision that this cluster had not committed when this service first \
+             sent it, so the cluster may have been reverted to an earlier state",
+            "ask an operator to run `chancery doctor`; a running verifier follows the cluster again \
+             after `chancery recover`",
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use super::*;
+
+    const LINEAGE: Lineage = Lineage {
+        generation: 1,
+        random: 7,
+    };
+
+    fn at(revision: u64) -> ConsistencyToken {
+        ConsistencyToken {
+            lineage: LINEAGE,
+            revision: Revision(revision),
+        }
+    }
+
+    fn name(number: usize) -> PrincipalName {
+        format!("service-{number}").parse().unwrap()
+    }
+
+    /// A list that has loaded `text`, and each text that it saves.
+    fn loaded(text: &str, lineage: Lineage) -> (ServicesAhead, Arc<Mutex<Vec<String>>>) {
+        let (ahead, saved) = (ServicesAhead::default(), Arc::<Mutex<Vec<_>>>::default());
+        let texts = saved.clone();
+        let save = move |text: &str| texts.lock().push(text.to_owned());
+        ahead.persist(text, lineage, Box::new(save));
+        (ahead, saved)
+    }
+
+    #[test]
+    fn a_position_is_refused_for_its_service_only_until_the_cluster_id_changes() {
+        let (ahead, saved) = loaded("", LINEAGE);
+        ahead.remember(&name(1), at(90));
+        ahead.remember(&name(1), at(90));
+        assert_eq!(saved.lock().len(), 1, "a retry writes nothing");
+        let text = format!("damaged\nservice-3 line\n{}", saved.lock()[0]);
+        for ahead in [ahead, loaded(&text, LINEAGE).0] {
+            assert_eq!(ahead.services(), [name(1)]);
+            assert!(ahead.is_refused(&name(1), Revision(90)));
+            assert!(!ahead.is_refused(&name(1), Revision(91)));
+            assert!(!ahead.is_refused(&name(2), Revision(90)));
+        }
+        let recovered = Lineage {
+            generation: 2,
+            ..LINEAGE
+        };
+        assert_eq!(loaded(&text, recovered).0.services(), []);
+    }
+
+    #[test]
+    fn invented_positions_take_bounded_memory_and_displace_no_others() {
+        let (ahead, saved) = loaded("", LINEAGE);
+        ahead.remember(&name(0), at(90));
+        (100..1_000).for_each(|revision| ahead.remember(&name(1), at(revision)));
+        assert_eq!(saved.lock().len(), 1 + MAX_POSITIONS);
+        assert!(ahead.is_refused(&name(1), Revision(999)));
+        (2..2 * MAX_SERVICES).for_each(|it| _ = ahead.insert(&name(it), Revision(90)));
+        assert_eq!(ahead.services().len(), MAX_SERVICES);
+        assert!(ahead.is_refused(&name(0), Revision(90)));
+        assert!(!ahead.is_refused(&name(0), Revision(999)));
+    }
+}

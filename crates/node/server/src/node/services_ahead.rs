@@ -1,0 +1,28 @@
+//! Keeps the positions that the revocation feed refuses in a file, so that a restart forgets none.
+
+use std::path::Path;
+
+use chancery_credential::Lineage;
+use chancery_files::{durable::if_present, managed::replace_public};
+use chancery_server_replica::feed::ahead::ServicesAhead;
+use tracing::error;
+
+/// The file is in the data directory, which `recover` replaces. Earlier releases ignore it.
+const FILE: &str = "SERVICES_AHEAD";
+
+/// Loads the file, and writes it at each change. Neither a caller nor this file may stop the node,
+/// so errors are only logged.
+pub(super) fn persist(ahead: &ServicesAhead, data: &Path, lineage: Lineage) {
+    let path = data.join(FILE);
+    let saved = if_present(std::fs::read(&path)).unwrap_or_else(|error| {
+        error!(%error, path = %path.display(), "cannot read which services were ahead of this node");
+        None
+    });
+    let saved = saved.unwrap_or_default();
+    let save = move |text: &str| {
+        if let Err(error) = replace_public(&path, text.as_bytes()) {
+            error!(%error, "a restart will forget which services are ahead of this node");
+        }
+    };
+    ahead.persist(&String::from_utf8_lossy(&saved), lineage, Box::new(save));
+}
