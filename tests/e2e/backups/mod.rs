@@ -1,5 +1,7 @@
 //! Backing up a live cluster, and restoring new clusters from the backups.
 
+mod lost_keys;
+mod offline_commands;
 mod s3;
 
 use std::{

@@ -109,7 +109,8 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         endpoint: admission.api_address.clone(),
         previous: others.filter(|it| *it != admission.api_address).collect(),
     };
-    let previous_id = ClusterId(survivor.identity().lineage);
+    // After an interrupted recovery, the data has a newer ID, which no profile knows.
+    let previous_id = ClusterId(admission.lineage);
     let (restored, former) = recover(survivor, &data, lineage, &reason, &operators)?;
     let admission = admission.adopt_cluster_id(&args.dir, lineage)?;
     drop(node_user);

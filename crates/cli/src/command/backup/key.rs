@@ -17,7 +17,8 @@ The key files use the format of `age-keygen -pq`, so `age` 1.3 or later can also
 backups.
 
 Anyone who has the private key can read every backup, and no backup can be restored without that
-key. Store it with the root CA's private key.")]
+key. Together with the root CA's private key, it controls a restored cluster, so have different
+people keep the two.")]
 pub struct KeyArgs {
     /// New file for the private key. The public key is written next to it, with the extension
     /// `.pub`

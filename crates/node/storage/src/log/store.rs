@@ -18,8 +18,10 @@ use super::{
     read,
     writer::Writer,
 };
+#[cfg(doc)]
+use crate::Error;
 use crate::{
-    DataDirectory, Error, Footprint, Result,
+    DataDirectory, Footprint, Result,
     chain::Chain,
     database::{Database, Durability, WriteBatch},
 };
