@@ -10,7 +10,7 @@ use chancery_admin::{Failure, profile, shell::shell_word, time::Moment};
 use chancery_admission::{Admission, data_directory};
 use chancery_backup::{Survivor, complete_recovery, recover, surviving_data};
 use chancery_client::ClusterId;
-use chancery_files::spki_from_pem;
+use chancery_files::certificates;
 use chancery_provision::{bundle::load_root, cluster::next_cluster_id, node::CONFIG_FILE};
 use clap::Args;
 
@@ -61,7 +61,7 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     let node_user = act_as_owner(&args.dir);
     let admission = Admission::load(&args.dir)?;
     if let Some(root) = root {
-        check_is_root_of(&admission, root.certificate_pem(), &args.ca)?;
+        check_is_root_of(&admission, &root.trusted_pem(), &args.ca)?;
     }
     let data = data_directory(&args.dir);
     if args.yes {
@@ -131,10 +131,12 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks that the caller holds the root CA that this node's clients trust.
-fn check_is_root_of(admission: &Admission, root_pem: &str, ca: &Path) -> Result<(), Failure> {
-    let key = |pem: &str| spki_from_pem(pem).map_err(Failure::local);
-    if key(root_pem)? == key(&admission.root_certificate)? {
+/// Checks that the caller holds this node's newest root CA. During a root replacement, that may be
+/// either of the two in `held_pem`.
+fn check_is_root_of(admission: &Admission, held_pem: &str, ca: &Path) -> Result<(), Failure> {
+    let held = certificates(held_pem).map_err(Failure::local)?;
+    let trusted = certificates(&admission.root_certificate).map_err(Failure::local)?;
+    if trusted.first().is_some_and(|newest| held.contains(newest)) {
         return Ok(());
     }
     Err(Failure::usage(format_args!(

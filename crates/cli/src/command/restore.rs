@@ -224,7 +224,7 @@ impl RestoreArgs {
             head.revision
         );
         let mut line = ProgressLine::new();
-        let _node_user = act_as_owner(directory);
+        let node_user = act_as_owner(directory);
         let restored = restore(
             archive,
             &data_directory(directory),
@@ -234,8 +234,11 @@ impl RestoreArgs {
             &operators,
             |progress| line.show(progress),
         )?;
+        // The root CA's key may be in a token that only the caller can use.
+        drop(node_user);
         let names = names::complete(&root, &self.names, &restored.required_names, notes);
         admission.server_certificate_chain = root.sign(&request, &names, now)?;
+        let _node_user = act_as_owner(directory);
         admission.install(directory, &NodeKeys::load(directory)?, now)?;
         let successor = Successor {
             cluster_id: ClusterId(admission.lineage),
