@@ -131,8 +131,8 @@ async fn recover_replaces_an_admins_key_only_for_the_holder_of_the_root_ca() {
     let home = cluster.path();
     let agent = Agent::register(&cluster, "billing").await;
     // A replacement of the root has begun, and the node still has the previous one.
-    fs::copy(home.join("ca/root.pem"), home.join("root.pem")).unwrap();
     told(&home, 0, "root replace --ca ca --profile profile");
+    fs::copy(home.join("profile/root.pem"), home.join("root.pem")).unwrap();
     cluster.nodes[0].kill();
     fs::remove_dir_all(home.join("profile")).unwrap();
     new_profile(&home, "profile", &cluster.nodes[0].api(), ".");
