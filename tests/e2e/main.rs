@@ -60,6 +60,7 @@ mod reviews;
 mod revocation_commands;
 mod rotation;
 mod runaway_agent;
+mod server_names;
 mod sessions;
 mod sign_in_approvals;
 mod single_use;

@@ -9,7 +9,7 @@ use std::{
 use chancery_client::{Verifier, VerifierConfig};
 use chancery_tests::{
     agent::{Agent, mint},
-    chancery::succeed,
+    chancery::{json, run, succeed},
     cluster::{Cluster, short_retries},
     service::Service,
     until::until,
@@ -28,19 +28,37 @@ fn openssl_trusts(address: &str, roots: &Path) -> bool {
     connected.status.success()
 }
 
-const RENEW: [&str; 7] = [
-    "node",
-    "renew",
-    "--all",
-    "--ca",
-    "ca",
-    "--profile",
-    "profile",
-];
+fn step(command: &str) -> Vec<&str> {
+    let options = ["--ca", "ca", "--profile", "profile"];
+    command.split(' ').chain(options).collect()
+}
+
+/// What a command that must fail prints to standard error.
+fn refusal(home: &Path, arguments: &[&str]) -> String {
+    let output = run(home, arguments);
+    assert!(!output.status.success(), "{arguments:?}");
+    String::from_utf8(output.stderr).unwrap()
+}
+
+/// Runs the daily renewal, after making every certificate due by requiring another name.
+fn renew_with(home: &Path, name: &str) {
+    let set = [
+        "settings",
+        "set",
+        "--server-name",
+        name,
+        "--profile",
+        "profile",
+    ];
+    succeed(home, &set);
+    let renewed = json(home, &step("node renew --all"));
+    let mut nodes = renewed.as_array().unwrap().iter();
+    assert!(nodes.all(|it| it["state"] == "renewed"), "{renewed}");
+}
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
-    let cluster = Cluster::of(2).await;
+    let mut cluster = Cluster::of(2).await;
     let home = cluster.path();
     let apis: Vec<String> = cluster.nodes.iter().map(|node| node.api()).collect();
     let agent = Agent::register(&cluster, "billing").await;
@@ -66,26 +84,43 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
         }
     };
 
-    succeed(
-        &home,
-        &["root", "replace", "--ca", "ca", "--profile", "profile"],
-    );
+    let copied = Command::new("cp")
+        .args(["-a", "ca", "copy"])
+        .current_dir(&home)
+        .status();
+    assert!(copied.unwrap().success());
+    succeed(&home, &step("root replace"));
+    renew_with(&home, "first.test");
+    // A node that joins during the pause must not go ahead either.
+    let added = cluster.join().await;
+    assert!(!openssl_trusts(&cluster.nodes[added].api(), &new));
+    // This is where a script for release 0.11.0 stops.
+    let early = refusal(&home, &step("root retire"));
+    assert!(early.contains("chancery root switch"), "{early}");
     expect(
         "only the former root",
         [(&old, true), (&both, true), (&new, false)],
     )
     .await;
-    succeed(&home, &RENEW);
+    succeed(&home, &step("root switch"));
+    renew_with(&home, "second.test");
+    let stale = [
+        "node",
+        "renew",
+        "--all",
+        "--ca",
+        "copy",
+        "--profile",
+        "profile",
+    ];
+    let stale = refusal(&home, &stale);
+    assert!(stale.contains("copy it again"), "{stale}");
     expect("either root", [(&old, true), (&both, true), (&new, true)]).await;
     // Mint with a client that trusts only the previous root, and with one that trusts both.
     mint(&former).await.unwrap();
     mint(&agent.at(&cluster, &[1])).await.unwrap();
 
-    succeed(
-        &home,
-        &["root", "retire", "--ca", "ca", "--profile", "profile"],
-    );
-    succeed(&home, &RENEW);
+    succeed(&home, &step("root retire"));
     expect(
         "only the new root",
         [(&old, false), (&both, true), (&new, true)],
@@ -93,6 +128,34 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
     .await;
     // This client was created with the previous root, and connects only now.
     mint(&following).await.unwrap();
+    // The node's join bundle now lists both roots.
+    succeed(
+        &home,
+        &step("node renew n1/admission.json --admission renewed"),
+    );
+    succeed(&home, &["join", "--dir", "n1", "renewed"]);
+}
+
+/// `root retire` of release 0.11.0 deleted the previous root, and left the nodes to `node renew`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replacement_that_an_earlier_release_began_is_finished() {
+    let cluster = Cluster::of(1).await;
+    let (home, api) = (cluster.path(), cluster.nodes[0].api());
+    let old = home.join("old.pem");
+    fs::write(&old, cluster.root()).unwrap();
+    succeed(&home, &step("root replace"));
+    fs::remove_file(home.join("ca/root-former.key")).unwrap();
+    succeed(&home, &step("root switch"));
+    fs::remove_file(home.join("ca/root-former.pem")).unwrap();
+    let renewal = run(&home, &step("node renew --all"));
+    let said = String::from_utf8_lossy(&renewal.stderr);
+    assert!(said.contains("chancery root retire"), "{said}");
+    succeed(&home, &step("root retire"));
+    until("the previous root was no longer enough", || async {
+        (!openssl_trusts(&api, &old)).then_some(())
+    })
+    .await;
+    assert!(openssl_trusts(&api, &home.join("profile/root.pem")));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

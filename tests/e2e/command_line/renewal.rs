@@ -184,7 +184,7 @@ async fn renew_all_renews_only_certificates_that_are_due_and_refuses_a_foreign_c
     ];
     let refused = run(&home, &other);
     assert!(
-        stderr(&refused).contains("a different root"),
+        stderr(&refused).contains("did not sign"),
         "{}",
         stderr(&refused)
     );

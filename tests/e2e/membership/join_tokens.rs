@@ -95,6 +95,45 @@ fn members(home: &Path) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn hosts_whose_ipv6_is_absent_or_refuses_ipv4_join_and_get_the_clusters_names() {
+    let Some(network) = Namespaces::set_up() else {
+        return chancery_testing::skip("no network namespaces here: no hosts without IPv6");
+    };
+    let directories = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let home = directories[0].path();
+    let mut nodes = Vec::new();
+    for number in 1..=2 {
+        network.connect(number);
+        let host = format!("--name n{number} --host {}", network.address(number));
+        let mut place = LaunchOptions {
+            enter: network.enter(number),
+            ..LaunchOptions::default()
+        };
+        let line = if number == 1 {
+            let script = "echo 1 >/proc/sys/net/ipv6/bindv6only && exec \"$@\"";
+            (place.enter).extend(["sh", "-c", script, "sh"].map(str::to_owned));
+            format!(
+                "init {host} --trust-domain example.org --operator alice \
+                 --issuer-url https://id.test --profile profile"
+            )
+        } else {
+            let library = chancery_tests::preload::compile("no_ipv6", home);
+            place.environment.insert("LD_PRELOAD", library.into());
+            format!("node invite {host} --profile profile")
+        };
+        let (mut operator, token) = Running::inviting(home, &LaunchOptions::default(), &line);
+        let own = directories[usize::from(number)].path();
+        nodes.push(Running::joining(own, &place, "--dir node --serve", &token));
+        operator.ends(0, "has joined as node").await;
+        let names = crate::server_names::dns_names(&own.join("node"));
+        assert_eq!(names, ["id.test"]);
+    }
+    let second = format!("--profile profile --endpoint {}:7411", network.address(2));
+    let standings = column(home, &format!("node list {second}"), "standing");
+    assert_eq!(standings, ["voter"; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn three_hosts_become_three_voters_in_six_commands() {
     let Some(network) = Namespaces::set_up() else {
         return chancery_testing::skip("no network namespaces here: no join across hosts");

@@ -328,6 +328,31 @@ async fn an_older_client_cannot_drop_grant_conditions_that_it_does_not_know() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
+async fn older_nodes_get_the_issuers_name_and_a_new_root_but_no_other_names() {
+    let Some(released) = Release::V0_10_1.build() else {
+        return;
+    };
+    let cluster = Cluster::of_build(released, 1).await;
+    let home = cluster.path();
+    for step in [
+        "node renew --all",
+        "root replace",
+        "root switch",
+        "root retire",
+    ] {
+        let line = format!("{step} --ca ca --profile profile");
+        succeed(&home, &Vec::from_iter(line.split(' ')));
+    }
+    let names = crate::server_names::dns_names(&home.join("n1"));
+    assert_eq!(names, ["chancery.test.example"]);
+    let set = "settings set --server-name lb.test --ttl 4m --profile profile";
+    let refused = Build::this().run(&home, &Vec::from_iter(set.split(' ')));
+    let said = String::from_utf8_lossy(&refused.stderr);
+    assert!(said.contains("needs cluster version 23"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs a released binary: make test-extended"]
 async fn diff_and_apply_work_with_nodes_of_older_releases() {
     for released in [
         Release::BEFORE_GATEWAYS,

@@ -13,12 +13,14 @@
 
 use std::{
     fs,
+    os::unix::fs::{MetadataExt, chown},
     path::{Path, PathBuf},
     time::SystemTime,
 };
 
 use chancery_files::{
-    durable::rename, managed::read, managed::replace_private, managed::replace_public,
+    durable::{remove_if_present, rename},
+    managed::{read, replace_private, replace_public, write_new_private},
     spki_from_pem,
 };
 use chancery_keystore::{CertificateKey, KeyStorage, StoredKey};
@@ -117,6 +119,19 @@ pub(super) fn certificate_file(
     Ok(present)
 }
 
+/// Copies the root's key file, with its owner, who may be the user of the renewal timer.
+fn keep_previous_key(directory: &Path) -> Result<(), AdmissionError> {
+    let [key, copy] = [ROOT_KEY_FILE, FORMER_KEY_FILE].map(|name| directory.join(name));
+    let failed = |error| AdmissionError::write(&copy, &error);
+    remove_if_present(&copy).map_err(failed)?;
+    write_new_private(&copy, Zeroizing::new(read(&key)?).as_bytes())?;
+    let owner = fs::metadata(&key).map_err(failed)?.uid();
+    if fs::metadata(&copy).map_err(failed)?.uid() != owner {
+        chown(&copy, Some(owner), None).map_err(failed)?;
+    }
+    Ok(())
+}
+
 impl Root {
     /// Replaces the root CA in `directory`, storing the new key as `key_storage` specifies. Clients
     /// that trust only the previous root keep working until [`Self::retire_previous`].
@@ -151,8 +166,7 @@ impl Root {
 
         // Write the key last, so that the current root stays usable if this is interrupted.
         let former = format!("{link}{}", present.certificate);
-        let former_key = Zeroizing::new(read(&directory.join(ROOT_KEY_FILE))?);
-        replace_private(&directory.join(FORMER_KEY_FILE), former_key.as_bytes())?;
+        keep_previous_key(directory)?;
         replace_public(&directory.join(NEXT_FILE), new.root.certificate.as_bytes())?;
         replace_public(&directory.join(FORMER_FILE), former.as_bytes())?;
         replace_private(&directory.join(ROOT_KEY_FILE), new.key_file.as_bytes())?;
@@ -165,9 +179,7 @@ impl Root {
     /// [`AdmissionError::File`].
     pub fn retire_previous(directory: &Path) -> Result<(), AdmissionError> {
         for path in [FORMER_KEY_FILE, FORMER_FILE].map(|name| directory.join(name)) {
-            if path.exists() {
-                fs::remove_file(&path).map_err(|error| AdmissionError::write(&path, &error))?;
-            }
+            remove_if_present(&path).map_err(|error| AdmissionError::write(&path, &error))?;
         }
         Ok(())
     }

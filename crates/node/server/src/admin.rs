@@ -93,6 +93,7 @@ async fn metrics(State(admin): State<Admin>) -> Response {
     admin.gauges.read();
     let text = admin.prometheus.render()
         + &budgets::render(&admin.gauges.consensus)
-        + &crate::metrics::quotas::render(&admin.gauges.callers);
+        + &crate::metrics::quotas::render(&admin.gauges.callers)
+        + &crate::metrics::server_names::render(&admin.gauges);
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response()
 }

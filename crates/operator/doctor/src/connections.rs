@@ -8,6 +8,8 @@ use crate::{examination::NodeReport, finding::Finding};
 const SLOW_LOOKUP_S: f64 = 1.0;
 /// The share of a quota from which its use is reported.
 const NEARLY_FULL: f64 = 0.8;
+/// Below this limit on open files, a node lowers its quotas.
+const ENOUGH_OPEN_FILES: f64 = 23_024.0;
 const FIX_DNS: &str = "check that the first name server in that machine's /etc/resolv.conf answers";
 
 /// Reports slow lookups of the nodes' names on this machine.
@@ -25,11 +27,16 @@ pub(crate) fn findings(node: &NodeReport) -> Vec<Finding> {
         let what = format!("DNS is slow on the node: looking up a voter takes {seconds:.0} s");
         findings.push(Finding::warning(name, what, FIX_DNS));
     }
+    let open_files = node.metrics.get("chancery_open_files_limit");
+    let has_few_files = open_files.is_some_and(|limit| limit < ENOUGH_OPEN_FILES);
     for (caller, used) in node.metrics.by_label("chancery_quota_used_ratio") {
         let percent = (used * 100.0).floor();
         let what =
             format!("{percent} % of the quota of connections or streams is in use by {caller}");
         let next = match caller.split_once(':').map_or(caller, |(kind, _)| kind) {
+            "service" | "all callers" if has_few_files => {
+                "raise the node's limit on open files (`LimitNOFILE`) to at least 23,024, and restart it"
+            }
             "service" => {
                 "raise `service_share_percent` in the node's `node.toml` and restart it, or add read replicas"
             }

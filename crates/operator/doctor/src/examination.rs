@@ -99,6 +99,7 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
         by_metrics(node.name(), &node.metrics, &mut findings);
         findings.extend(super::slow_disks::finding(node, nodes));
         findings.extend(super::connections::findings(node));
+        findings.extend(super::serving::findings(node));
         check_persistent_key(node, status, &mut findings);
         let listed = node.providers.iter().cloned();
         findings.extend(listed.filter_map(|it| providers::finding(node.name(), it)));

@@ -17,6 +17,7 @@ mod provider_operations;
 mod providers;
 mod quorum;
 mod reverts;
+mod serving;
 mod slow_disks;
 #[cfg(test)]
 mod tests;
@@ -93,6 +94,9 @@ pub async fn diagnose(
     let only_reachable_by_peers = members::complete(&mut nodes, &clients, notes).await;
     let mut findings = examine(&nodes);
     findings.extend(only_reachable_by_peers);
+    for note in nodes.iter().filter_map(serving::readiness_note) {
+        notes.note(&note);
+    }
     findings.extend(nodes.iter().filter_map(reverts::finding));
     let mut lockout = None;
     if let Some((_, client)) = serving {

@@ -73,8 +73,18 @@ impl<'a> Cluster<'a> {
         if !self.has_quorum() {
             return Some(self.outage());
         }
-        if self.with_role(Standing::Voter).count() != 2 {
+        let voters = self.with_role(Standing::Voter).count();
+        if voters == 0 || voters % 2 == 1 {
             return None;
+        }
+        if voters > 2 {
+            let what = format!(
+                "the cluster has {voters} voters, which survive no more failures than {} would",
+                voters - 1
+            );
+            let next = "make one voter a learner with `chancery node demote NUMBER`, or add another \
+                        with `chancery node invite`";
+            return Some(Finding::warning(None, what, next));
         }
         let may_vote = |it: &&api::Node| {
             stays(it) && !it.check_only && self.answer_of(it).is_some_and(|it| it.fresh)

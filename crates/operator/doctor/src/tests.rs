@@ -67,6 +67,19 @@ fn with(line: &str) -> Metrics {
 }
 
 #[test]
+fn an_even_number_of_voters_is_reported() {
+    let mut nodes = cluster();
+    let members = &mut nodes[0].status.as_mut().unwrap().nodes;
+    members.push(Node {
+        number: 4,
+        ..members[0].clone()
+    });
+    let findings = examine(&nodes);
+    assert_eq!(findings.len(), 1, "{findings:?}");
+    assert!(findings[0].what.contains("4 voters"), "{findings:?}");
+}
+
+#[test]
 fn a_healthy_cluster_has_no_findings() {
     assert_eq!(examine(&cluster()), []);
 }

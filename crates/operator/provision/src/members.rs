@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use chancery_admin::{
-    ClusterAccess, Failure, Notes,
+    ClusterAccess, Failure, Notes, last_error,
     membership::{forwarder, is_from_older_release, is_member, status},
     time::DurationArg,
 };
 use chancery_admission::NodeCertificate;
-use chancery_client::{Client, api};
+use chancery_client::{Client, Error, api};
 use chancery_credential::PrincipalName;
 use futures::future::join_all;
 
@@ -114,7 +114,14 @@ async fn send(
             chain,
             ..Default::default()
         };
-        return Ok(client.send(request).await?);
+        return client.send(request).await.map_err(|error| match error {
+            // The client's own message speaks of all nodes, but it has asked only this one.
+            Error::Unavailable { .. } => Failure {
+                message: format!("the node is unreachable: {}", last_error(&error)),
+                ..error.into()
+            },
+            error => error.into(),
+        });
     };
     let request = api::RenewMemberCertificateRequest {
         number,

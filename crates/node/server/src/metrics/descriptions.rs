@@ -305,6 +305,12 @@ const LOG: &[Metric] = &[
     ),
     metric(
         Gauge,
+        "chancery_disk_free_inodes",
+        "How many more files the disk of the data directory can hold. Absent if the file system has \
+         no such limit.",
+    ),
+    metric(
+        Gauge,
         "chancery_disk_bytes",
         "Size of the disk that holds the data directory, in bytes; 0 if the file system has no \
          size limit.",
@@ -420,6 +426,12 @@ const CONNECTIONS: &[Metric] = &[
         "Number of client connections that were accepted after a TLS handshake.",
     ),
     metric(Gauge, quotas::USED.0, quotas::USED.1).by("caller", &[]),
+    metric(
+        Gauge,
+        "chancery_open_files_limit",
+        "The node's limit on open files, which bounds its connections.",
+    ),
+    metric(Gauge, super::server_names::MISSING.0, super::server_names::MISSING.1).by("name", &[]),
     metric(
         Gauge,
         "chancery_dns_lookup_seconds",

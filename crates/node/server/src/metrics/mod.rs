@@ -3,8 +3,10 @@
 
 pub(crate) mod budgets;
 mod descriptions;
+mod file_limits;
 pub(crate) mod quotas;
 mod roots;
+pub(crate) mod server_names;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -100,6 +102,7 @@ impl Gauges {
         self.read_registry();
         self.read_settings();
         roots::read(&self.consensus, &self.data_dir);
+        file_limits::read(&self.data_dir);
         self.read_trust_domains();
         self.read_databases(&status);
         let health = self.status.health();
