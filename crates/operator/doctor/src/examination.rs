@@ -98,6 +98,7 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
         by_status(node.name(), status, &mut findings);
         by_metrics(node.name(), &node.metrics, &mut findings);
         findings.extend(super::slow_disks::finding(node, nodes));
+        findings.extend(super::unfit_leader::finding(node));
         findings.extend(super::connections::findings(node));
         findings.extend(super::serving::findings(node));
         check_persistent_key(node, status, &mut findings);

@@ -21,6 +21,7 @@ mod serving;
 mod slow_disks;
 #[cfg(test)]
 mod tests;
+mod unfit_leader;
 mod upgrades;
 
 use std::time::Duration;

@@ -187,6 +187,14 @@ const CLUSTER: &[Metric] = &[
     ),
     metric(
         Gauge,
+        "chancery_leader_unfit",
+        "1 while this node is the leader although it should hand over, because no other voter can \
+         take over; otherwise 0. The `reason` label is `unreachable`, `quarantined`, `leaving`, \
+         `stalled` or `wrong_clock`.",
+    )
+    .by("reason", &[]),
+    metric(
+        Gauge,
         "chancery_members",
         "Number of nodes in the cluster. The `standing` label is their role: `voter` or `learner`.",
     )
