@@ -175,7 +175,7 @@ released-latest:
 	@tests/releases/build.sh "$$CHANCERY_RELEASED" $(lastword $(RELEASES))
 
 install-test-tools:
-	@tests/harness/scripts/need.sh curl:curl ip:iproute2 openssl:openssl sysctl:procps
+	@tests/harness/scripts/need.sh curl:curl ip:iproute2 nft:nftables openssl:openssl sysctl:procps
 	@tests/harness/scripts/tool.sh cargo-nextest || true
 
 install-oauth:

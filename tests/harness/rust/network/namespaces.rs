@@ -181,6 +181,14 @@ impl Namespaces {
         }
     }
 
+    /// Adds an nftables rule for the packets that a node receives, such as `tcp dport 7412 drop`.
+    pub fn filter_incoming(&self, number: u8, rule: &str) {
+        let chain = format!("chain input {{ type filter hook input priority 0; {rule}; }}");
+        let enter = format!("--net=/run/netns/{}", self.namespace(number));
+        let table = format!("table inet test {{ {chain}; }}");
+        must("nsenter", &[&enter, "nft", &table]);
+    }
+
     fn rule(&self, verb: &str, from: u8, to: u8) {
         let (from, to) = (self.address(from).to_string(), self.address(to).to_string());
         let rule = ["ip", "rule", verb, "from", &from, "to", &to, "blackhole"];

@@ -72,6 +72,8 @@ scenarios! {
         voters: 3, detects: UnfitLeads;
     slow_links::a_voter_catches_up_over_a_slow_link,
         voters: 3, detects: BulkTimeout;
+    slow_links::a_voter_that_the_quorum_needs_catches_up_over_a_slow_link,
+        voters: 3, detects: BulkTimeout;
     slow_links::a_distant_voter_rejoins_after_a_restart,
         voters: 3, detects: ConnectTimeout;
     leases::voters_and_learners_obtain_read_leases,

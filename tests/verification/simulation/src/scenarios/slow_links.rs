@@ -27,7 +27,8 @@ fn kill_a_follower(script: &mut Script) -> Checked<u64> {
     Ok(follower)
 }
 
-pub(super) fn a_voter_catches_up_over_a_slow_link(script: &mut Script) -> Checked {
+/// Kills a follower, makes it miss many registrations, and slows down its links.
+fn leave_behind(script: &mut Script) -> Checked<u64> {
     let behind = kill_a_follower(script)?;
     let running = script.nodes();
     for first in (AGENTS..).step_by(BATCH).take(BATCHES) {
@@ -36,6 +37,21 @@ pub(super) fn a_voter_catches_up_over_a_slow_link(script: &mut Script) -> Checke
     }
     let lasts = EVENTUALLY + Duration::from_secs(1);
     script.inflict(Fault::Bandwidth(behind, KILOBITS, lasts.as_micros() as u64));
+    Ok(behind)
+}
+
+pub(super) fn a_voter_catches_up_over_a_slow_link(script: &mut Script) -> Checked {
+    let behind = leave_behind(script)?;
+    script.restart(behind);
+    script.mint_at(&[behind], EVENTUALLY)
+}
+
+/// The leader commits nothing meanwhile, so it counts as stalled.
+pub(super) fn a_voter_that_the_quorum_needs_catches_up_over_a_slow_link(
+    script: &mut Script,
+) -> Checked {
+    let behind = leave_behind(script)?;
+    kill_a_follower(script)?;
     script.restart(behind);
     script.mint_at(&[behind], EVENTUALLY)
 }
