@@ -160,8 +160,12 @@ type Enforcement struct {
 	// Whether gateways may have to enforce the change too. If so, `GatewayService.AwaitGateways`
 	// waits for them.
 	MayHaveGateways bool `protobuf:"varint,7,opt,name=may_have_gateways,json=mayHaveGateways,proto3" json:"may_have_gateways,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// The services and gateways that resumed at the responding node from a revision that the cluster
+	// had not committed, as they do after the nodes were reverted to a snapshot. They cannot follow
+	// the cluster, so `verifiers` is false.
+	ServicesAhead []string `protobuf:"bytes,8,rep,name=services_ahead,json=servicesAhead,proto3" json:"services_ahead,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Enforcement) Reset() {
@@ -241,6 +245,13 @@ func (x *Enforcement) GetMayHaveGateways() bool {
 		return x.MayHaveGateways
 	}
 	return false
+}
+
+func (x *Enforcement) GetServicesAhead() []string {
+	if x != nil {
+		return x.ServicesAhead
+	}
+	return nil
 }
 
 // An idempotency key for a command. A retry with the same id returns the first outcome, and does
@@ -577,7 +588,7 @@ var File_chancery_v1_consistency_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_consistency_proto_rawDesc = "" +
 	"\n" +
-	"\x1dchancery/v1/consistency.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"\xc7\x02\n" +
+	"\x1dchancery/v1/consistency.proto\x12\vchancery.v1\x1a\x1egoogle/protobuf/duration.proto\"\xee\x02\n" +
 	"\vEnforcement\x123\n" +
 	"\x05state\x18\x01 \x01(\x0e2\x1d.chancery.v1.EnforcementStateR\x05state\x12\x1d\n" +
 	"\n" +
@@ -587,7 +598,8 @@ const file_chancery_v1_consistency_proto_rawDesc = "" +
 	"\aat_most\x18\x04 \x01(\v2\x19.google.protobuf.DurationR\x06atMost\x12\x1c\n" +
 	"\tverifiers\x18\x05 \x01(\bR\tverifiers\x12E\n" +
 	"\x11verifiers_at_most\x18\x06 \x01(\v2\x19.google.protobuf.DurationR\x0fverifiersAtMost\x12*\n" +
-	"\x11may_have_gateways\x18\a \x01(\bR\x0fmayHaveGateways\"<\n" +
+	"\x11may_have_gateways\x18\a \x01(\bR\x0fmayHaveGateways\x12%\n" +
+	"\x0eservices_ahead\x18\b \x03(\tR\rservicesAhead\"<\n" +
 	"\tRequestId\x12\x17\n" +
 	"\atime_ms\x18\x01 \x01(\x04R\x06timeMs\x12\x16\n" +
 	"\x06random\x18\x02 \x01(\fR\x06random\"\xc0\x01\n" +

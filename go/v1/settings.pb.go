@@ -133,7 +133,10 @@ type Settings struct {
 	// Whether people and operators may approve the calls of their own runs that are not isolated.
 	UnisolatedSelfApproval *bool `protobuf:"varint,22,opt,name=unisolated_self_approval,json=unisolatedSelfApproval,proto3,oneof" json:"unisolated_self_approval,omitempty"`
 	// How long after a person's last login their ID tokens are refused, in seconds. 0 disables this.
-	PersonLoginS  *uint64 `protobuf:"varint,23,opt,name=person_login_s,json=personLoginS,proto3,oneof" json:"person_login_s,omitempty"`
+	PersonLoginS *uint64 `protobuf:"varint,23,opt,name=person_login_s,json=personLoginS,proto3,oneof" json:"person_login_s,omitempty"`
+	// The DNS names and IP addresses that every node's server certificate needs, besides the host of
+	// `issuer_url`.
+	ServerNames   []string `protobuf:"bytes,24,rep,name=server_names,json=serverNames,proto3" json:"server_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -329,6 +332,13 @@ func (x *Settings) GetPersonLoginS() uint64 {
 	return 0
 }
 
+func (x *Settings) GetServerNames() []string {
+	if x != nil {
+		return x.ServerNames
+	}
+	return nil
+}
+
 // A list of audience patterns.
 type AudiencePatterns struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -431,7 +441,10 @@ type SettingsChange struct {
 	UnisolatedSelfApproval *bool `protobuf:"varint,22,opt,name=unisolated_self_approval,json=unisolatedSelfApproval,proto3,oneof" json:"unisolated_self_approval,omitempty"`
 	// How long after a person's last login their ID tokens are refused: at least 10 seconds, or 0 to
 	// disable this. Needs cluster version 22.
-	PersonLoginS  *uint64 `protobuf:"varint,23,opt,name=person_login_s,json=personLoginS,proto3,oneof" json:"person_login_s,omitempty"`
+	PersonLoginS *uint64 `protobuf:"varint,23,opt,name=person_login_s,json=personLoginS,proto3,oneof" json:"person_login_s,omitempty"`
+	// The complete new list of names for every node's server certificate, at most 32. Needs cluster
+	// version 23.
+	ServerNames   *ServerNames `protobuf:"bytes,24,opt,name=server_names,json=serverNames,proto3" json:"server_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -613,6 +626,59 @@ func (x *SettingsChange) GetPersonLoginS() uint64 {
 	return 0
 }
 
+func (x *SettingsChange) GetServerNames() *ServerNames {
+	if x != nil {
+		return x.ServerNames
+	}
+	return nil
+}
+
+// A list of names for the nodes' server certificates.
+type ServerNames struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// DNS names or IP addresses, without ports or wildcards.
+	Names         []string `protobuf:"bytes,1,rep,name=names,proto3" json:"names,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServerNames) Reset() {
+	*x = ServerNames{}
+	mi := &file_chancery_v1_settings_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServerNames) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServerNames) ProtoMessage() {}
+
+func (x *ServerNames) ProtoReflect() protoreflect.Message {
+	mi := &file_chancery_v1_settings_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServerNames.ProtoReflect.Descriptor instead.
+func (*ServerNames) Descriptor() ([]byte, []int) {
+	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *ServerNames) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 // A constraint that the settings must satisfy.
 type Rule struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -628,7 +694,7 @@ type Rule struct {
 
 func (x *Rule) Reset() {
 	*x = Rule{}
-	mi := &file_chancery_v1_settings_proto_msgTypes[3]
+	mi := &file_chancery_v1_settings_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -640,7 +706,7 @@ func (x *Rule) String() string {
 func (*Rule) ProtoMessage() {}
 
 func (x *Rule) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_settings_proto_msgTypes[3]
+	mi := &file_chancery_v1_settings_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -653,7 +719,7 @@ func (x *Rule) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Rule.ProtoReflect.Descriptor instead.
 func (*Rule) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{3}
+	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Rule) GetSetting() string {
@@ -694,7 +760,7 @@ type Spans struct {
 
 func (x *Spans) Reset() {
 	*x = Spans{}
-	mi := &file_chancery_v1_settings_proto_msgTypes[4]
+	mi := &file_chancery_v1_settings_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -706,7 +772,7 @@ func (x *Spans) String() string {
 func (*Spans) ProtoMessage() {}
 
 func (x *Spans) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_settings_proto_msgTypes[4]
+	mi := &file_chancery_v1_settings_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -719,7 +785,7 @@ func (x *Spans) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Spans.ProtoReflect.Descriptor instead.
 func (*Spans) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{4}
+	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Spans) GetWMs() uint64 {
@@ -754,7 +820,7 @@ type GetSettingsRequest struct {
 
 func (x *GetSettingsRequest) Reset() {
 	*x = GetSettingsRequest{}
-	mi := &file_chancery_v1_settings_proto_msgTypes[5]
+	mi := &file_chancery_v1_settings_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -766,7 +832,7 @@ func (x *GetSettingsRequest) String() string {
 func (*GetSettingsRequest) ProtoMessage() {}
 
 func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_settings_proto_msgTypes[5]
+	mi := &file_chancery_v1_settings_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -779,7 +845,7 @@ func (x *GetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*GetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{5}
+	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *GetSettingsRequest) GetMinRevision() string {
@@ -804,7 +870,7 @@ type GetSettingsResponse struct {
 
 func (x *GetSettingsResponse) Reset() {
 	*x = GetSettingsResponse{}
-	mi := &file_chancery_v1_settings_proto_msgTypes[6]
+	mi := &file_chancery_v1_settings_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -816,7 +882,7 @@ func (x *GetSettingsResponse) String() string {
 func (*GetSettingsResponse) ProtoMessage() {}
 
 func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_settings_proto_msgTypes[6]
+	mi := &file_chancery_v1_settings_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -829,7 +895,7 @@ func (x *GetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*GetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{6}
+	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GetSettingsResponse) GetConsistencyToken() string {
@@ -866,7 +932,7 @@ type ExplainSettingsRequest struct {
 
 func (x *ExplainSettingsRequest) Reset() {
 	*x = ExplainSettingsRequest{}
-	mi := &file_chancery_v1_settings_proto_msgTypes[7]
+	mi := &file_chancery_v1_settings_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -878,7 +944,7 @@ func (x *ExplainSettingsRequest) String() string {
 func (*ExplainSettingsRequest) ProtoMessage() {}
 
 func (x *ExplainSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_settings_proto_msgTypes[7]
+	mi := &file_chancery_v1_settings_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -891,7 +957,7 @@ func (x *ExplainSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainSettingsRequest.ProtoReflect.Descriptor instead.
 func (*ExplainSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{7}
+	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ExplainSettingsRequest) GetMinRevision() string {
@@ -925,7 +991,7 @@ type ExplainSettingsResponse struct {
 
 func (x *ExplainSettingsResponse) Reset() {
 	*x = ExplainSettingsResponse{}
-	mi := &file_chancery_v1_settings_proto_msgTypes[8]
+	mi := &file_chancery_v1_settings_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -937,7 +1003,7 @@ func (x *ExplainSettingsResponse) String() string {
 func (*ExplainSettingsResponse) ProtoMessage() {}
 
 func (x *ExplainSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_settings_proto_msgTypes[8]
+	mi := &file_chancery_v1_settings_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -950,7 +1016,7 @@ func (x *ExplainSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainSettingsResponse.ProtoReflect.Descriptor instead.
 func (*ExplainSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{8}
+	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ExplainSettingsResponse) GetConsistencyToken() string {
@@ -994,7 +1060,7 @@ type SetSettingsRequest struct {
 
 func (x *SetSettingsRequest) Reset() {
 	*x = SetSettingsRequest{}
-	mi := &file_chancery_v1_settings_proto_msgTypes[9]
+	mi := &file_chancery_v1_settings_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1006,7 +1072,7 @@ func (x *SetSettingsRequest) String() string {
 func (*SetSettingsRequest) ProtoMessage() {}
 
 func (x *SetSettingsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_settings_proto_msgTypes[9]
+	mi := &file_chancery_v1_settings_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1019,7 +1085,7 @@ func (x *SetSettingsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettingsRequest.ProtoReflect.Descriptor instead.
 func (*SetSettingsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{9}
+	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *SetSettingsRequest) GetMeta() *CommandMeta {
@@ -1051,7 +1117,7 @@ type SetSettingsResponse struct {
 
 func (x *SetSettingsResponse) Reset() {
 	*x = SetSettingsResponse{}
-	mi := &file_chancery_v1_settings_proto_msgTypes[10]
+	mi := &file_chancery_v1_settings_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1063,7 +1129,7 @@ func (x *SetSettingsResponse) String() string {
 func (*SetSettingsResponse) ProtoMessage() {}
 
 func (x *SetSettingsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_settings_proto_msgTypes[10]
+	mi := &file_chancery_v1_settings_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1076,7 +1142,7 @@ func (x *SetSettingsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SetSettingsResponse.ProtoReflect.Descriptor instead.
 func (*SetSettingsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{10}
+	return file_chancery_v1_settings_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *SetSettingsResponse) GetCommitted() *Committed {
@@ -1104,7 +1170,7 @@ var File_chancery_v1_settings_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\n" +
-	"\x1achancery/v1/settings.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\"\xa6\a\n" +
+	"\x1achancery/v1/settings.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\"\xc9\a\n" +
 	"\bSettings\x12!\n" +
 	"\ftrust_domain\x18\x01 \x01(\tR\vtrustDomain\x12\x1d\n" +
 	"\n" +
@@ -1132,12 +1198,14 @@ const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\x0ehold_idle_days\x18\x14 \x01(\x04R\fholdIdleDays\x12)\n" +
 	"\x0eperson_grace_s\x18\x15 \x01(\x04H\x00R\fpersonGraceS\x88\x01\x01\x12=\n" +
 	"\x18unisolated_self_approval\x18\x16 \x01(\bH\x01R\x16unisolatedSelfApproval\x88\x01\x01\x12)\n" +
-	"\x0eperson_login_s\x18\x17 \x01(\x04H\x02R\fpersonLoginS\x88\x01\x01B\x11\n" +
+	"\x0eperson_login_s\x18\x17 \x01(\x04H\x02R\fpersonLoginS\x88\x01\x01\x12!\n" +
+	"\fserver_names\x18\x18 \x03(\tR\vserverNamesB\x11\n" +
 	"\x0f_person_grace_sB\x1b\n" +
 	"\x19_unisolated_self_approvalB\x11\n" +
 	"\x0f_person_login_s\".\n" +
 	"\x10AudiencePatterns\x12\x1a\n" +
-	"\bpatterns\x18\x01 \x03(\tR\bpatterns\"\xfa\t\n" +
+	"\bpatterns\x18\x01 \x03(\tR\bpatterns\"\xb7\n" +
+	"\n" +
 	"\x0eSettingsChange\x12\"\n" +
 	"\n" +
 	"issuer_url\x18\x02 \x01(\tH\x00R\tissuerUrl\x88\x01\x01\x12&\n" +
@@ -1163,7 +1231,8 @@ const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\x0ehold_idle_days\x18\x14 \x01(\x04H\x10R\fholdIdleDays\x88\x01\x01\x12)\n" +
 	"\x0eperson_grace_s\x18\x15 \x01(\x04H\x11R\fpersonGraceS\x88\x01\x01\x12=\n" +
 	"\x18unisolated_self_approval\x18\x16 \x01(\bH\x12R\x16unisolatedSelfApproval\x88\x01\x01\x12)\n" +
-	"\x0eperson_login_s\x18\x17 \x01(\x04H\x13R\fpersonLoginS\x88\x01\x01B\r\n" +
+	"\x0eperson_login_s\x18\x17 \x01(\x04H\x13R\fpersonLoginS\x88\x01\x01\x12;\n" +
+	"\fserver_names\x18\x18 \x01(\v2\x18.chancery.v1.ServerNamesR\vserverNamesB\r\n" +
 	"\v_issuer_urlB\x0f\n" +
 	"\r_freshness_msB\n" +
 	"\n" +
@@ -1186,7 +1255,9 @@ const file_chancery_v1_settings_proto_rawDesc = "" +
 	"\x0f_hold_idle_daysB\x11\n" +
 	"\x0f_person_grace_sB\x1b\n" +
 	"\x19_unisolated_self_approvalB\x11\n" +
-	"\x0f_person_login_s\"V\n" +
+	"\x0f_person_login_s\"#\n" +
+	"\vServerNames\x12\x14\n" +
+	"\x05names\x18\x01 \x03(\tR\x05names\"V\n" +
 	"\x04Rule\x12\x18\n" +
 	"\asetting\x18\x01 \x01(\tR\asetting\x12\x1e\n" +
 	"\n" +
@@ -1241,49 +1312,51 @@ func file_chancery_v1_settings_proto_rawDescGZIP() []byte {
 }
 
 var file_chancery_v1_settings_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_chancery_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 11)
+var file_chancery_v1_settings_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
 var file_chancery_v1_settings_proto_goTypes = []any{
 	(RecordsWhenBehind)(0),          // 0: chancery.v1.RecordsWhenBehind
 	(*Settings)(nil),                // 1: chancery.v1.Settings
 	(*AudiencePatterns)(nil),        // 2: chancery.v1.AudiencePatterns
 	(*SettingsChange)(nil),          // 3: chancery.v1.SettingsChange
-	(*Rule)(nil),                    // 4: chancery.v1.Rule
-	(*Spans)(nil),                   // 5: chancery.v1.Spans
-	(*GetSettingsRequest)(nil),      // 6: chancery.v1.GetSettingsRequest
-	(*GetSettingsResponse)(nil),     // 7: chancery.v1.GetSettingsResponse
-	(*ExplainSettingsRequest)(nil),  // 8: chancery.v1.ExplainSettingsRequest
-	(*ExplainSettingsResponse)(nil), // 9: chancery.v1.ExplainSettingsResponse
-	(*SetSettingsRequest)(nil),      // 10: chancery.v1.SetSettingsRequest
-	(*SetSettingsResponse)(nil),     // 11: chancery.v1.SetSettingsResponse
-	(*CommandMeta)(nil),             // 12: chancery.v1.CommandMeta
-	(*Committed)(nil),               // 13: chancery.v1.Committed
+	(*ServerNames)(nil),             // 4: chancery.v1.ServerNames
+	(*Rule)(nil),                    // 5: chancery.v1.Rule
+	(*Spans)(nil),                   // 6: chancery.v1.Spans
+	(*GetSettingsRequest)(nil),      // 7: chancery.v1.GetSettingsRequest
+	(*GetSettingsResponse)(nil),     // 8: chancery.v1.GetSettingsResponse
+	(*ExplainSettingsRequest)(nil),  // 9: chancery.v1.ExplainSettingsRequest
+	(*ExplainSettingsResponse)(nil), // 10: chancery.v1.ExplainSettingsResponse
+	(*SetSettingsRequest)(nil),      // 11: chancery.v1.SetSettingsRequest
+	(*SetSettingsResponse)(nil),     // 12: chancery.v1.SetSettingsResponse
+	(*CommandMeta)(nil),             // 13: chancery.v1.CommandMeta
+	(*Committed)(nil),               // 14: chancery.v1.Committed
 }
 var file_chancery_v1_settings_proto_depIdxs = []int32{
 	0,  // 0: chancery.v1.Settings.records_when_behind:type_name -> chancery.v1.RecordsWhenBehind
 	0,  // 1: chancery.v1.SettingsChange.records_when_behind:type_name -> chancery.v1.RecordsWhenBehind
 	2,  // 2: chancery.v1.SettingsChange.sensitive:type_name -> chancery.v1.AudiencePatterns
-	1,  // 3: chancery.v1.GetSettingsResponse.settings:type_name -> chancery.v1.Settings
-	5,  // 4: chancery.v1.GetSettingsResponse.spans:type_name -> chancery.v1.Spans
-	3,  // 5: chancery.v1.ExplainSettingsRequest.change:type_name -> chancery.v1.SettingsChange
-	1,  // 6: chancery.v1.ExplainSettingsResponse.settings:type_name -> chancery.v1.Settings
-	5,  // 7: chancery.v1.ExplainSettingsResponse.spans:type_name -> chancery.v1.Spans
-	4,  // 8: chancery.v1.ExplainSettingsResponse.rules:type_name -> chancery.v1.Rule
-	12, // 9: chancery.v1.SetSettingsRequest.meta:type_name -> chancery.v1.CommandMeta
-	3,  // 10: chancery.v1.SetSettingsRequest.change:type_name -> chancery.v1.SettingsChange
-	13, // 11: chancery.v1.SetSettingsResponse.committed:type_name -> chancery.v1.Committed
-	1,  // 12: chancery.v1.SetSettingsResponse.settings:type_name -> chancery.v1.Settings
-	5,  // 13: chancery.v1.SetSettingsResponse.spans:type_name -> chancery.v1.Spans
-	6,  // 14: chancery.v1.SettingsService.Get:input_type -> chancery.v1.GetSettingsRequest
-	8,  // 15: chancery.v1.SettingsService.Explain:input_type -> chancery.v1.ExplainSettingsRequest
-	10, // 16: chancery.v1.SettingsService.Set:input_type -> chancery.v1.SetSettingsRequest
-	7,  // 17: chancery.v1.SettingsService.Get:output_type -> chancery.v1.GetSettingsResponse
-	9,  // 18: chancery.v1.SettingsService.Explain:output_type -> chancery.v1.ExplainSettingsResponse
-	11, // 19: chancery.v1.SettingsService.Set:output_type -> chancery.v1.SetSettingsResponse
-	17, // [17:20] is the sub-list for method output_type
-	14, // [14:17] is the sub-list for method input_type
-	14, // [14:14] is the sub-list for extension type_name
-	14, // [14:14] is the sub-list for extension extendee
-	0,  // [0:14] is the sub-list for field type_name
+	4,  // 3: chancery.v1.SettingsChange.server_names:type_name -> chancery.v1.ServerNames
+	1,  // 4: chancery.v1.GetSettingsResponse.settings:type_name -> chancery.v1.Settings
+	6,  // 5: chancery.v1.GetSettingsResponse.spans:type_name -> chancery.v1.Spans
+	3,  // 6: chancery.v1.ExplainSettingsRequest.change:type_name -> chancery.v1.SettingsChange
+	1,  // 7: chancery.v1.ExplainSettingsResponse.settings:type_name -> chancery.v1.Settings
+	6,  // 8: chancery.v1.ExplainSettingsResponse.spans:type_name -> chancery.v1.Spans
+	5,  // 9: chancery.v1.ExplainSettingsResponse.rules:type_name -> chancery.v1.Rule
+	13, // 10: chancery.v1.SetSettingsRequest.meta:type_name -> chancery.v1.CommandMeta
+	3,  // 11: chancery.v1.SetSettingsRequest.change:type_name -> chancery.v1.SettingsChange
+	14, // 12: chancery.v1.SetSettingsResponse.committed:type_name -> chancery.v1.Committed
+	1,  // 13: chancery.v1.SetSettingsResponse.settings:type_name -> chancery.v1.Settings
+	6,  // 14: chancery.v1.SetSettingsResponse.spans:type_name -> chancery.v1.Spans
+	7,  // 15: chancery.v1.SettingsService.Get:input_type -> chancery.v1.GetSettingsRequest
+	9,  // 16: chancery.v1.SettingsService.Explain:input_type -> chancery.v1.ExplainSettingsRequest
+	11, // 17: chancery.v1.SettingsService.Set:input_type -> chancery.v1.SetSettingsRequest
+	8,  // 18: chancery.v1.SettingsService.Get:output_type -> chancery.v1.GetSettingsResponse
+	10, // 19: chancery.v1.SettingsService.Explain:output_type -> chancery.v1.ExplainSettingsResponse
+	12, // 20: chancery.v1.SettingsService.Set:output_type -> chancery.v1.SetSettingsResponse
+	18, // [18:21] is the sub-list for method output_type
+	15, // [15:18] is the sub-list for method input_type
+	15, // [15:15] is the sub-list for extension type_name
+	15, // [15:15] is the sub-list for extension extendee
+	0,  // [0:15] is the sub-list for field type_name
 }
 
 func init() { file_chancery_v1_settings_proto_init() }
@@ -1300,7 +1373,7 @@ func file_chancery_v1_settings_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_settings_proto_rawDesc), len(file_chancery_v1_settings_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   11,
+			NumMessages:   12,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -107,6 +107,7 @@ class Enforcement(_message.Message):
     VERIFIERS_FIELD_NUMBER: _builtins.int
     VERIFIERS_AT_MOST_FIELD_NUMBER: _builtins.int
     MAY_HAVE_GATEWAYS_FIELD_NUMBER: _builtins.int
+    SERVICES_AHEAD_FIELD_NUMBER: _builtins.int
     state: Global___EnforcementState.ValueType
     """The state of enforcement on the nodes."""
     verifiers: _builtins.bool
@@ -138,6 +139,13 @@ class Enforcement(_message.Message):
         unknown.
         """
 
+    @_builtins.property
+    def services_ahead(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The services and gateways that resumed at the responding node from a revision that the cluster
+        had not committed, as they do after the nodes were reverted to a snapshot. They cannot follow
+        the cluster, so `verifiers` is false.
+        """
+
     def __init__(
         self,
         *,
@@ -148,10 +156,11 @@ class Enforcement(_message.Message):
         verifiers: _builtins.bool = ...,
         verifiers_at_most: _duration_pb2.Duration | None = ...,
         may_have_gateways: _builtins.bool = ...,
+        services_ahead: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["at_most", b"at_most", "verifiers_at_most", b"verifiers_at_most"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_most", b"at_most", "may_have_gateways", b"may_have_gateways", "state", b"state", "verifiers", b"verifiers", "verifiers_at_most", b"verifiers_at_most", "waited_out", b"waited_out", "waiting_for", b"waiting_for"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["at_most", b"at_most", "may_have_gateways", b"may_have_gateways", "services_ahead", b"services_ahead", "state", b"state", "verifiers", b"verifiers", "verifiers_at_most", b"verifiers_at_most", "waited_out", b"waited_out", "waiting_for", b"waiting_for"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -79,6 +79,7 @@ class Settings(_message.Message):
     PERSON_GRACE_S_FIELD_NUMBER: _builtins.int
     UNISOLATED_SELF_APPROVAL_FIELD_NUMBER: _builtins.int
     PERSON_LOGIN_S_FIELD_NUMBER: _builtins.int
+    SERVER_NAMES_FIELD_NUMBER: _builtins.int
     trust_domain: _builtins.str
     """The trust domain in every agent's SPIFFE ID. It is fixed when the cluster is created."""
     issuer_url: _builtins.str
@@ -145,6 +146,12 @@ class Settings(_message.Message):
         approval.
         """
 
+    @_builtins.property
+    def server_names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The DNS names and IP addresses that every node's server certificate needs, besides the host of
+        `issuer_url`.
+        """
+
     def __init__(
         self,
         *,
@@ -171,10 +178,11 @@ class Settings(_message.Message):
         person_grace_s: _builtins.int | None = ...,
         unisolated_self_approval: _builtins.bool | None = ...,
         person_login_s: _builtins.int | None = ...,
+        server_names: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_unisolated_self_approval", b"_unisolated_self_approval", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "unisolated_self_approval", b"unisolated_self_approval"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_unisolated_self_approval", b"_unisolated_self_approval", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "records_when_behind", b"records_when_behind", "rho_percent", b"rho_percent", "second_person", b"second_person", "sensitive", b"sensitive", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "trust_domain", b"trust_domain", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_unisolated_self_approval", b"_unisolated_self_approval", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "records_when_behind", b"records_when_behind", "rho_percent", b"rho_percent", "second_person", b"second_person", "sensitive", b"sensitive", "server_names", b"server_names", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "trust_domain", b"trust_domain", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__person_grace_s: _TypeAlias = _typing.Literal["person_grace_s"]  # noqa: Y015
     _WhichOneofArgType__person_grace_s: _TypeAlias = _typing.Literal["_person_grace_s", b"_person_grace_s"]  # noqa: Y015
@@ -244,6 +252,7 @@ class SettingsChange(_message.Message):
     PERSON_GRACE_S_FIELD_NUMBER: _builtins.int
     UNISOLATED_SELF_APPROVAL_FIELD_NUMBER: _builtins.int
     PERSON_LOGIN_S_FIELD_NUMBER: _builtins.int
+    SERVER_NAMES_FIELD_NUMBER: _builtins.int
     issuer_url: _builtins.str
     """The `iss` claim of every token. Tokens with a different issuer URL are rejected, even if they
     were minted before this value was set.
@@ -310,6 +319,12 @@ class SettingsChange(_message.Message):
     def sensitive(self) -> Global___AudiencePatterns:
         """The complete new list of sensitive audience patterns, at most 64. Needs cluster version 10."""
 
+    @_builtins.property
+    def server_names(self) -> Global___ServerNames:
+        """The complete new list of names for every node's server certificate, at most 32. Needs cluster
+        version 23.
+        """
+
     def __init__(
         self,
         *,
@@ -334,10 +349,11 @@ class SettingsChange(_message.Message):
         person_grace_s: _builtins.int | None = ...,
         unisolated_self_approval: _builtins.bool | None = ...,
         person_login_s: _builtins.int | None = ...,
+        server_names: Global___ServerNames | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_election_max_ms", b"_election_max_ms", "_election_min_ms", b"_election_min_ms", "_epoch_s", b"_epoch_s", "_freshness_ms", b"_freshness_ms", "_heartbeat_ms", b"_heartbeat_ms", "_hold_idle_days", b"_hold_idle_days", "_issuer_url", b"_issuer_url", "_jwks_max_age_s", b"_jwks_max_age_s", "_leeway_s", b"_leeway_s", "_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_records_when_behind", b"_records_when_behind", "_second_person", b"_second_person", "_slow_on_alert", b"_slow_on_alert", "_tick_ms", b"_tick_ms", "_ttl_cap_s", b"_ttl_cap_s", "_ttl_default_s", b"_ttl_default_s", "_unisolated_self_approval", b"_unisolated_self_approval", "_v_default_ms", b"_v_default_ms", "_v_max_ms", b"_v_max_ms", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "records_when_behind", b"records_when_behind", "second_person", b"second_person", "sensitive", b"sensitive", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_election_max_ms", b"_election_max_ms", "_election_min_ms", b"_election_min_ms", "_epoch_s", b"_epoch_s", "_freshness_ms", b"_freshness_ms", "_heartbeat_ms", b"_heartbeat_ms", "_hold_idle_days", b"_hold_idle_days", "_issuer_url", b"_issuer_url", "_jwks_max_age_s", b"_jwks_max_age_s", "_leeway_s", b"_leeway_s", "_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_records_when_behind", b"_records_when_behind", "_second_person", b"_second_person", "_slow_on_alert", b"_slow_on_alert", "_tick_ms", b"_tick_ms", "_ttl_cap_s", b"_ttl_cap_s", "_ttl_default_s", b"_ttl_default_s", "_unisolated_self_approval", b"_unisolated_self_approval", "_v_default_ms", b"_v_default_ms", "_v_max_ms", b"_v_max_ms", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "records_when_behind", b"records_when_behind", "second_person", b"second_person", "sensitive", b"sensitive", "server_names", b"server_names", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_election_max_ms", b"_election_max_ms", "_election_min_ms", b"_election_min_ms", "_epoch_s", b"_epoch_s", "_freshness_ms", b"_freshness_ms", "_heartbeat_ms", b"_heartbeat_ms", "_hold_idle_days", b"_hold_idle_days", "_issuer_url", b"_issuer_url", "_jwks_max_age_s", b"_jwks_max_age_s", "_leeway_s", b"_leeway_s", "_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_records_when_behind", b"_records_when_behind", "_second_person", b"_second_person", "_slow_on_alert", b"_slow_on_alert", "_tick_ms", b"_tick_ms", "_ttl_cap_s", b"_ttl_cap_s", "_ttl_default_s", b"_ttl_default_s", "_unisolated_self_approval", b"_unisolated_self_approval", "_v_default_ms", b"_v_default_ms", "_v_max_ms", b"_v_max_ms", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "records_when_behind", b"records_when_behind", "second_person", b"second_person", "sensitive", b"sensitive", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_election_max_ms", b"_election_max_ms", "_election_min_ms", b"_election_min_ms", "_epoch_s", b"_epoch_s", "_freshness_ms", b"_freshness_ms", "_heartbeat_ms", b"_heartbeat_ms", "_hold_idle_days", b"_hold_idle_days", "_issuer_url", b"_issuer_url", "_jwks_max_age_s", b"_jwks_max_age_s", "_leeway_s", b"_leeway_s", "_person_grace_s", b"_person_grace_s", "_person_login_s", b"_person_login_s", "_records_when_behind", b"_records_when_behind", "_second_person", b"_second_person", "_slow_on_alert", b"_slow_on_alert", "_tick_ms", b"_tick_ms", "_ttl_cap_s", b"_ttl_cap_s", "_ttl_default_s", b"_ttl_default_s", "_unisolated_self_approval", b"_unisolated_self_approval", "_v_default_ms", b"_v_default_ms", "_v_max_ms", b"_v_max_ms", "election_max_ms", b"election_max_ms", "election_min_ms", b"election_min_ms", "epoch_s", b"epoch_s", "freshness_ms", b"freshness_ms", "heartbeat_ms", b"heartbeat_ms", "hold_idle_days", b"hold_idle_days", "issuer_url", b"issuer_url", "jwks_max_age_s", b"jwks_max_age_s", "leeway_s", b"leeway_s", "person_grace_s", b"person_grace_s", "person_login_s", b"person_login_s", "records_when_behind", b"records_when_behind", "second_person", b"second_person", "sensitive", b"sensitive", "server_names", b"server_names", "slow_on_alert", b"slow_on_alert", "tick_ms", b"tick_ms", "ttl_cap_s", b"ttl_cap_s", "ttl_default_s", b"ttl_default_s", "unisolated_self_approval", b"unisolated_self_approval", "v_default_ms", b"v_default_ms", "v_max_ms", b"v_max_ms"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__election_max_ms: _TypeAlias = _typing.Literal["election_max_ms"]  # noqa: Y015
     _WhichOneofArgType__election_max_ms: _TypeAlias = _typing.Literal["_election_max_ms", b"_election_max_ms"]  # noqa: Y015
@@ -421,6 +437,30 @@ class SettingsChange(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__v_max_ms) -> _WhichOneofReturnType__v_max_ms | None: ...
 
 Global___SettingsChange: _TypeAlias = SettingsChange  # noqa: Y015
+
+@_typing.final
+class ServerNames(_message.Message):
+    """A list of names for the nodes' server certificates."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAMES_FIELD_NUMBER: _builtins.int
+    @_builtins.property
+    def names(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """DNS names or IP addresses, without ports or wildcards."""
+
+    def __init__(
+        self,
+        *,
+        names: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["names", b"names"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ServerNames: _TypeAlias = ServerNames  # noqa: Y015
 
 @_typing.final
 class Rule(_message.Message):
