@@ -94,9 +94,6 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
     // A node that joins during the pause must not go ahead either.
     let added = cluster.join().await;
     assert!(!openssl_trusts(&cluster.nodes[added].api(), &new));
-    // This is where a script for release 0.11.0 stops.
-    let early = refusal(&home, &step("root retire"));
-    assert!(early.contains("chancery root switch"), "{early}");
     expect(
         "only the former root",
         [(&old, true), (&both, true), (&new, false)],
@@ -134,6 +131,24 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
         &step("node renew n1/admission.json --admission renewed"),
     );
     succeed(&home, &["join", "--dir", "n1", "renewed"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_commands_of_release_0_11_0_still_replace_the_root() {
+    let cluster = Cluster::of(2).await;
+    let (home, renew) = (cluster.path(), "node renew --all");
+    let old = home.join("old.pem");
+    fs::write(&old, cluster.root()).unwrap();
+    for command in ["root replace", renew, "root retire", renew] {
+        succeed(&home, &step(command));
+    }
+    for node in &cluster.nodes {
+        until("the previous root was no longer enough", || async {
+            (!openssl_trusts(&node.api(), &old)).then_some(())
+        })
+        .await;
+        assert!(openssl_trusts(&node.api(), &home.join("profile/root.pem")));
+    }
 }
 
 /// `root retire` of release 0.11.0 deleted the previous root, and left the nodes to `node renew`.

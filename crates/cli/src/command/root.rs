@@ -27,7 +27,8 @@ pub enum RootCommand {
     Switch(StepArgs),
     /// Stop using the previous root CA, after `root switch`
     ///
-    /// Clients that trust only the previous root can then no longer connect.
+    /// Clients that trust only the previous root can then no longer connect. Nodes that still have a
+    /// certificate from the previous root are switched first.
     Retire(StepArgs),
 }
 
@@ -128,8 +129,15 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     let root = load_root(&args.ca)?;
     let members = members::ask_all(&args.cluster, output.notes()).await?;
     // Release 0.11.0 deleted the previous root first, and left the nodes to the next renewal.
-    if earliest_stage(args, &root, &members)? == ChainStage::Current && !root.has_previous() {
+    if earliest_stage(&root, &members)? == ChainStage::Current && !root.has_previous() {
         return Err(not_replaced(args));
+    }
+    // Scripts for release 0.11.0 have no `root switch`.
+    for member in members::answered(&members) {
+        let (node, now) = (member.certificate(), SystemTime::now());
+        if let Some(chain) = root.advance_chain(node, ChainStage::CrossSigned, now)? {
+            member.install(chain).await?;
+        }
     }
     // A node may not serve its new certificate yet, so connect as a client of the new root alone.
     let cluster = args.cluster.trusting(args.ca.join(ROOT_CERTIFICATE_FILE));
@@ -146,10 +154,9 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The stage of the node that is furthest behind. Fails unless every node has switched, because any
-/// other would become unreachable, even for renewal.
-fn earliest_stage(args: &StepArgs, root: &Root, members: &Members) -> Result<ChainStage, Failure> {
-    let switch = format!("chancery root switch --ca {}", args.ca.display());
+/// The stage of the node that is furthest behind. Fails unless every node has answered, because one
+/// that keeps its certificate would become unreachable, even for renewal.
+fn earliest_stage(root: &Root, members: &Members) -> Result<ChainStage, Failure> {
     let mut earliest = ChainStage::Current;
     for (endpoint, member) in members {
         let member = member.as_ref().map_err(|failure| match failure.kind {
@@ -157,22 +164,10 @@ fn earliest_stage(args: &StepArgs, root: &Root, members: &Members) -> Result<Cha
                 "`{endpoint}` did not answer, and may still need the previous root ({})",
                 failure.message
             ))
-            .next(format_args!(
-                "start or remove any node that is down, run `{switch}`, and run this command again"
-            )),
+            .next("start or remove any node that is down, and run this command again"),
             _ => failure.clone(),
         })?;
         earliest = earliest.min(root.stage_of(&member.chain)?);
-        if earliest == ChainStage::Previous {
-            return Err(Failure::refused(format_args!(
-                "{} still has a certificate from the previous root CA; `node renew` does not \
-                 change that",
-                member.name
-            ))
-            .next(format_args!(
-                "give all clients the new `root.pem`, run `{switch}`, and run this command again"
-            )));
-        }
     }
     Ok(earliest)
 }
