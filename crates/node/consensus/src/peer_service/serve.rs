@@ -9,7 +9,7 @@ use tonic::transport::Server;
 
 use super::{listener::incoming, service::Peers};
 use crate::peers::{
-    limits::{BULK_ANSWER_LIMIT, MAX_MESSAGE_BYTES, MAX_STREAMS, STREAM_WINDOW},
+    limits::{BULK_PING_LIMIT, MAX_MESSAGE_BYTES, MAX_STREAMS, STREAM_WINDOW},
     tls::PeerIdentity,
     transport::Transport,
 };
@@ -38,7 +38,7 @@ pub(crate) fn serve(
         .max_encoding_message_size(MAX_MESSAGE_BYTES);
     let router = Server::builder()
         .http2_keepalive_interval(Some(KEEPALIVE_INTERVAL))
-        .http2_keepalive_timeout(Some(BULK_ANSWER_LIMIT))
+        .http2_keepalive_timeout(Some(BULK_PING_LIMIT))
         .http2_max_header_list_size(MAX_HEADER_BYTES)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(STREAM_WINDOW)

@@ -21,7 +21,7 @@ use tonic::transport::{Channel, Endpoint, Uri};
 
 use super::{
     dismissal::{ObservedStream, RemovalReports},
-    limits::{BULK_ANSWER_LIMIT, HANDSHAKE_LIMIT, MAX_MESSAGE_BYTES, STREAM_WINDOW},
+    limits::{BULK_PING_LIMIT, HANDSHAKE_LIMIT, MAX_MESSAGE_BYTES, STREAM_WINDOW},
     tls::PeerIdentity,
     transport::Transport,
 };
@@ -60,7 +60,7 @@ pub(crate) enum Lane {
 impl Lane {
     const fn keepalive_limit(self) -> Duration {
         match self {
-            Self::Entries | Self::Snapshots => BULK_ANSWER_LIMIT,
+            Self::Entries | Self::Snapshots => BULK_PING_LIMIT,
             Self::Control | Self::Changes | Self::Enforcer | Self::Messages => KEEPALIVE_LIMIT,
         }
     }
@@ -92,7 +92,7 @@ struct Attempts {
 }
 
 impl Link {
-    /// Tries to connect in the background, unless that is in progress.
+    /// Starts a connection attempt in the background, unless one is already running.
     fn retry(&self) {
         if self.attempts.is_retrying.swap(true, Ordering::Relaxed) {
             return;
@@ -197,7 +197,8 @@ impl Dialer {
                     let connected = connector.connect(name.clone(), connection).await;
                     connected.inspect_err(|error| reports.observe(number, error))
                 };
-                // Set beforehand, because an attempt is suspended when its request is cancelled.
+                // Set before dialing: if the request is cancelled, this future is no longer polled,
+                // and cannot record a failure.
                 attempts.is_unconnected.store(true, Ordering::Relaxed);
                 let addresses = transport.resolve(&address, LOOKUP_LIMIT).await?;
                 let limit = CONNECT_LIMIT + HANDSHAKE_LIMIT;

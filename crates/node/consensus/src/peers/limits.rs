@@ -8,9 +8,9 @@ use std::time::Duration;
 /// TCP's backoff.
 pub(crate) const UNACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(5);
 
-/// How long a connection that carries bulk data may go without an answer, to an append or to a ping.
-/// It is long, because on a slow link both wait behind earlier data.
-pub(crate) const BULK_ANSWER_LIMIT: Duration = Duration::from_secs(120);
+/// How long a connection that carries bulk data may go without an answer to a ping. It is long,
+/// because on a slow link a ping waits behind earlier data.
+pub(crate) const BULK_PING_LIMIT: Duration = Duration::from_secs(120);
 
 /// How long a TLS handshake may take. It needs one round trip and one signature.
 pub(crate) const HANDSHAKE_LIMIT: Duration = Duration::from_secs(3);

@@ -16,10 +16,7 @@ use tokio::{
     sync::watch,
 };
 
-use crate::peers::{
-    limits::UNACKNOWLEDGED_LIMIT,
-    transport::{Connection, Later, Transport},
-};
+use crate::peers::transport::{Connection, Later, Transport};
 
 #[derive(Default)]
 struct Wiring {
@@ -270,12 +267,7 @@ impl AsyncWrite for Link {
         self.check(cx)?;
         std::task::ready!(self.poll_released(Direction::Forward, cx));
         let (from, to) = self.ends;
-        if !self.is_stuck && self.board.is_lost(from, to, bytes.len()) {
-            self.is_stuck = true;
-            // The kernel closes a connection whose data stays unacknowledged.
-            self.until_cut = Box::pin(tokio::time::sleep(UNACKNOWLEDGED_LIMIT));
-            self.check(cx)?;
-        }
+        self.is_stuck |= self.board.is_lost(from, to, bytes.len());
         if self.is_stuck {
             // The sender's buffer takes the data, but it never arrives.
             return Poll::Ready(Ok(bytes.len()));

@@ -1,9 +1,10 @@
 //! The streams that carry entries and heartbeats to a peer.
 
 use std::{
+    collections::VecDeque,
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering},
+        atomic::{AtomicBool, Ordering},
     },
     time::Duration,
 };
@@ -15,19 +16,24 @@ use openraft::{
     network::{RPCOption, RPCTypes},
     raft::{AppendEntriesRequest, AppendError, AppendResult},
 };
+use parking_lot::Mutex;
+use prost::Message as _;
 use tonic::Status;
 
 use super::{FIRST_PAUSE, Network, Rpc, longer, undecodable, unreachable};
 use crate::{
-    codec::peer as codec,
-    peers::{dialer::Lane, limits::BULK_ANSWER_LIMIT},
-    raft::Types,
+    codec::peer as codec, peers::dialer::Lane, raft::Types,
     replication::reused_stream::ReusedStream,
 };
 
-/// How long a stream of empty appends may wait for an outstanding answer, before it is opened again.
-/// A slow disk answers within this time.
+/// How long a stream may wait for the next answer, besides the time that sending the append takes. A
+/// slow disk answers within this time.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
+/// The lowest bandwidth that the time limits allow for, in bytes a second (128 kbit/s).
+const LOWEST_BANDWIDTH: u64 = 16_000;
+/// The time limit for opening a stream, which can include connecting to a distant peer. A request
+/// uses three quarters of it (`RPCOption::soft_ttl`).
+const OPEN_LIMIT: Duration = Duration::from_secs(5);
 /// The longest delay of a heartbeat to a learner. It keeps a learner well within the time after which
 /// it counts as silent.
 const LEARNER_DELAY: Duration = Duration::from_millis(250);
@@ -78,6 +84,17 @@ impl Network {
         }
     }
 
+    /// Returns a function that replaces the connection for entries, after a timeout. That connection
+    /// may be stuck behind a proxy, or still hold the data of the stream that timed out.
+    fn reconnect(&self) -> impl Fn() + Clone + Send + use<> {
+        let (dialer, target, lane) = (self.dialer.clone(), self.target, self.lane);
+        move || {
+            if lane == Lane::Entries {
+                dialer.disconnect(target, lane);
+            }
+        }
+    }
+
     /// Opens a stream of appends.
     pub(super) async fn open(
         &mut self,
@@ -90,34 +107,34 @@ impl Network {
             return self.paced(Err(unreachable(&silent))).await;
         }
         let mut client = self.client(self.lane)?;
-        let outstanding = Arc::new(AtomicU64::new(0));
+        let outstanding = Arc::<Outstanding>::default();
         let (own, counted, awaited) = (self.own.0, outstanding.clone(), self.awaited.clone());
         let is_lost = Arc::new(AtomicBool::new(false));
         let sendable = self.sendable(is_lost.clone());
         let input = input.take_while(move |request| std::future::ready(sendable(request)));
         let requests = input.map(move |request| {
-            counted.fetch_add(1, Ordering::Relaxed);
-            codec::append(own, request, awaited.is_awaited())
+            let request = codec::append(own, request, awaited.is_awaited());
+            counted.lock().push_back(request.encoded_len() as u64);
+            request
         });
         let call = client.append(requests);
-        let limit = match self.lane {
-            Lane::Entries => BULK_ANSWER_LIMIT,
-            _ => ANSWER_LIMIT,
-        };
-        // Opening a stream can include connecting, for which a heartbeat's limit is too short.
-        // `Network::heartbeat` still enforces that limit.
-        let option = RPCOption::new(option.hard_ttl().max(limit));
+        // `Network::heartbeat` still enforces a heartbeat's shorter limit.
+        let option = RPCOption::new(option.hard_ttl().max(OPEN_LIMIT));
         let opened = tokio::select! {
             biased;
             () = self.stopped() => Err(unreachable(&Status::unavailable("this node is stopping"))),
             opened = self.call(RPCTypes::AppendEntries, &option, call) => opened,
         };
+        let reconnect = self.reconnect();
+        if matches!(opened, Err(RPCError::Timeout(_))) {
+            reconnect();
+        }
         let answers = self.paced(opened).await?;
         let answers = answers.map(|answer| match answer {
             Ok(answer) => codec::read_appended(answer).map_err(undecodable),
             Err(status) => Err(unreachable(&status)),
         });
-        let answers = within_limit(answers, outstanding, limit);
+        let answers = within_limit(answers, outstanding, reconnect);
         // If the needed entries were purged, end the stream with an error, so that openraft
         // reconsiders what the peer needs.
         let end = futures::stream::once(async move {
@@ -201,35 +218,40 @@ fn late() -> RPCError<Types> {
     ))
 }
 
-/// Ends a stream when answers are outstanding, and none has arrived for `limit`. A stream on which
-/// nothing was sent may stay silent.
+/// The sizes in bytes of the appends that are not answered yet, the oldest first.
+type Outstanding = Mutex<VecDeque<u64>>;
+
+/// How long the answer to an append of this size may take after the answer before it.
+fn answer_limit(bytes: u64) -> Duration {
+    ANSWER_LIMIT + Duration::from_millis(bytes.saturating_mul(1_000) / LOWEST_BANDWIDTH)
+}
+
+/// Ends a stream, and calls `on_timeout`, when the next answer is late. A stream on which nothing was
+/// sent may stay silent.
 fn within_limit<T: Send + 'static>(
     answers: impl Stream<Item = Rpc<T>> + Send + Unpin + 'static,
-    outstanding: Arc<AtomicU64>,
-    limit: Duration,
+    outstanding: Arc<Outstanding>,
+    on_timeout: impl Fn() + Clone + Send + 'static,
 ) -> impl Stream<Item = Rpc<T>> + Send + 'static {
     futures::stream::unfold(Some(answers), move |answers| {
-        let outstanding = outstanding.clone();
+        let (outstanding, on_timeout) = (outstanding.clone(), on_timeout.clone());
         async move {
             let mut answers = answers?;
             loop {
-                let before = outstanding.load(Ordering::Relaxed);
+                let oldest = outstanding.lock().front().copied();
+                let limit = answer_limit(oldest.unwrap_or(0));
                 match tokio::time::timeout(limit, answers.next()).await {
                     Ok(None) => return None,
                     Ok(Some(Err(error))) => return Some((Err(error), None)),
                     Ok(Some(Ok(answer))) => {
-                        // An answer without a request would be the peer's fault; the
-                        // count only decides how long to wait.
-                        let answered = |outstanding: u64| outstanding.checked_sub(1);
-                        let _ = outstanding.fetch_update(
-                            Ordering::Relaxed,
-                            Ordering::Relaxed,
-                            answered,
-                        );
+                        outstanding.lock().pop_front();
                         return Some((Ok(answer), Some(answers)));
                     }
-                    Err(_) if before == 0 => {}
-                    Err(_) => return Some((Err(late()), None)),
+                    Err(_) if oldest.is_none() => {}
+                    Err(_) => {
+                        on_timeout();
+                        return Some((Err(late()), None));
+                    }
                 }
             }
         }
