@@ -33,7 +33,8 @@ pub(super) enum Unfit {
     Leaving,
     /// It would stamp commands with the wrong time, and serves nothing.
     WrongClock,
-    /// Its heartbeats prevent an election, but most voters cannot get read leases from it.
+    /// Most voters cannot connect to it to get read leases. They still receive its heartbeats, so
+    /// they elect no other leader.
     Unreachable,
 }
 
@@ -135,9 +136,11 @@ impl Members {
 
     /// The first candidate that can connect to a majority of the voters, and they to it. Only the
     /// candidate can find that out: the majority may include voters that this node cannot reach.
-    pub(super) async fn successor(&self, metrics: &Metrics) -> Option<NodeNumber> {
+    pub(super) async fn successor(&self, cause: Unfit, metrics: &Metrics) -> Option<NodeNumber> {
         let ask = async |node| {
-            let reaches_majority = self.connections.ask_if_reaches_majority(node).await;
+            let answer = self.connections.ask_if_reaches_majority(node).await;
+            // A voter of an earlier release cannot tell. It is trusted unless connections are failing.
+            let reaches_majority = answer.unwrap_or(cause != Unfit::Unreachable);
             reaches_majority.then_some(node)
         };
         let mut answers = FuturesOrdered::from_iter(self.candidates(metrics).into_iter().map(ask));

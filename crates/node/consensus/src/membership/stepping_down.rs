@@ -1,7 +1,8 @@
-//! How this node stops leading by itself: when it is [unfit](super::fitness), or is shut down.
+//! Makes this node give up the leadership when it is [unfit](super::fitness), or shuts down.
 //!
-//! An unfit leader transfers the leadership. A stalled one cannot, because its successor would need
-//! the entries that it fails to replicate. It pauses its heartbeats instead.
+//! An unfit leader hands over to another voter. A leader whose replication has stalled cannot,
+//! because the successor would lack entries. It pauses its heartbeats instead, so that the others
+//! hold an election.
 //!
 //! Heartbeats and read leases are small and use separate connections. So a leader whose disk hangs,
 //! or whose large packets are lost, would otherwise lead forever, while nothing could be revoked.
@@ -131,7 +132,7 @@ impl Members {
         cause: Unfit,
         metrics: &Metrics,
     ) -> Result<(), ChangeError> {
-        let Some(next) = self.successor(metrics).await else {
+        let Some(next) = self.successor(cause, metrics).await else {
             let why = "no other voter is both fit to lead and connected with a majority";
             return Err(ChangeError::Refused(why.to_owned()));
         };

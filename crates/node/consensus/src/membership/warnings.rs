@@ -11,7 +11,7 @@ use crate::{raft::Metrics, status::last_heard_from};
 const LOG_AFTER: Duration = Duration::from_secs(5);
 
 impl Members {
-    /// Logs once for each node that it does not answer, and once that it does again.
+    /// Logs one warning when a node stops responding, and one message when it responds again.
     pub(super) fn log_silent_nodes(&self, metrics: &Metrics, silent_nodes: &mut BTreeSet<u64>) {
         for (number, record) in metrics.membership_config.nodes() {
             let node = NodeNumber(*number);

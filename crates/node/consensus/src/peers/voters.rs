@@ -90,17 +90,17 @@ impl VoterConnections {
         }
     }
 
-    /// Asks `voter` whether it [reaches a majority](Self::reaches_majority). A voter of a release
-    /// that cannot tell is assumed to.
-    pub(crate) async fn ask_if_reaches_majority(&self, voter: NodeNumber) -> bool {
+    /// Asks `voter` whether it [reaches a majority](Self::reaches_majority). `None` if its release
+    /// cannot tell.
+    pub(crate) async fn ask_if_reaches_majority(&self, voter: NodeNumber) -> Option<bool> {
         let Some(mut client) = self.client(voter, Lane::Control) else {
-            return false;
+            return Some(false);
         };
         let asking = client.probe_voters(pb::ProbeVotersRequest { from: self.own.0 });
         match timeout(PROBE_LIMIT, asking).await {
-            Ok(Ok(response)) => response.into_inner().reaches_majority,
-            Ok(Err(status)) => status.code() == Code::Unimplemented,
-            Err(_) => false,
+            Ok(Ok(response)) => Some(response.into_inner().reaches_majority),
+            Ok(Err(status)) if status.code() == Code::Unimplemented => None,
+            _ => Some(false),
         }
     }
 
