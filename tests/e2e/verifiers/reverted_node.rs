@@ -114,6 +114,32 @@ async fn a_service_never_joins_the_two_histories_of_a_reverted_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_that_starts_later_refuses_the_positions_that_its_peers_refuse() {
+    let mut cluster = Cluster::of(3).await;
+    let service = Service::register(&cluster, "ledger").await;
+    let leader = cluster.leader(&[0, 1, 2]).await;
+    let (witness, late) = ((leader + 1) % 3, (leader + 2) % 3);
+    cluster.nodes[late].kill();
+    let client = service.at(&cluster, &[witness]);
+    let mut position: ConsistencyToken = poll(&client, "").await.unwrap().parse().unwrap();
+    position.revision.0 += 150;
+    let position = position.to_string();
+    poll(&client, &position).await.unwrap_err();
+
+    change_much(&cluster, "new").await;
+    until("the leader knew the position", async || {
+        let alarms = cluster.nodes[leader].metrics();
+        (alarms.sum("chancery_service_ahead") == 1.0).then_some(())
+    })
+    .await;
+    cluster.start(late).await;
+    for node in [late, leader] {
+        let refused = poll(&service.at(&cluster, &[node]), &position).await;
+        assert_eq!(refused.unwrap_err().reason(), Some("REVISION_UNKNOWN"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_lagging_node_raises_no_alarm_and_an_invented_revision_stops_nothing() {
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;

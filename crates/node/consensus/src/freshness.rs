@@ -116,6 +116,8 @@ pub(crate) struct ReadLeases {
     /// The greatest read index that a leader has answered: the log has at least that many
     /// entries.
     pub(crate) greatest_read_index: AtomicU64,
+    /// The digest of the refused positions that the leader reported last.
+    pub(crate) leaders_refused: AtomicU64,
     /// Whether this node has stopped requesting leases permanently.
     pub(crate) withdrawn: AtomicBool,
 }
@@ -269,7 +271,9 @@ impl ReadLeases {
             .dialer
             .client(leader, &record, Lane::Control)
             .map_err(|error| not_now(error.to_string()))?;
+        let (verifiers, known) = (&self.enforcement.verifiers, &self.leaders_refused);
         let request = pb::ProveFreshRequest {
+            refused: verifiers.refused_positions(known.load(Ordering::Relaxed)),
             from: self.own.0,
             report: Some(self.enforcement.own_report().wire()),
             wall_ms: self.clocks.wall_ms(),
@@ -286,6 +290,8 @@ impl ReadLeases {
             }
         })?;
         let response = response.into_inner();
+        let digest = self.adopt_refused(response.refused.as_ref());
+        known.store(digest, Ordering::Relaxed);
         (self.versions).record_report(leader, response.knows_version, self.clocks.boot());
         let read_index = required(response.read_index, "prove_fresh.read_index")
             .and_then(read_log_id)
@@ -294,6 +300,15 @@ impl ReadLeases {
             read_index,
             freshness_ms: response.freshness_ms,
             compare_at: response.compare_at.map(Revision),
+        })
+    }
+
+    /// Refuses the feed positions that a peer refuses, and returns the digest that it reported.
+    pub(crate) fn adopt_refused(&self, refused: Option<&pb::RefusedPositions>) -> u64 {
+        refused.map_or(0, |refused| {
+            let lineage = self.published.view.lineage();
+            (self.enforcement.verifiers).refuse_positions(refused, lineage);
+            refused.digest
         })
     }
 

@@ -230,6 +230,7 @@ impl Assembly {
             awaited: Arc::default(),
             last_failure: Mutex::new(None),
             greatest_read_index: AtomicU64::new(0),
+            leaders_refused: AtomicU64::new(0),
             withdrawn: AtomicBool::new(false),
         })
     }

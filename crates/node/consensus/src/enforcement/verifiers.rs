@@ -1,8 +1,9 @@
 //! Tells enforcement which revision this node's subscribed verifiers and gateways have reached.
 
 use chancery_authority::Settings;
-use chancery_credential::{PrincipalName, Revision};
+use chancery_credential::{Lineage, PrincipalName, Revision};
 use chancery_revocation::BootTime;
+use chancery_wire::peer::RefusedPositions;
 use tokio::sync::watch;
 
 use crate::Consensus;
@@ -46,6 +47,14 @@ pub trait Verifiers: Send + Sync + 'static {
     fn ahead(&self) -> Vec<PrincipalName> {
         Vec::new()
     }
+
+    /// The positions of those services, for a peer whose own positions have the digest `known`.
+    fn refused_positions(&self, _known: u64) -> Option<RefusedPositions> {
+        None
+    }
+
+    /// Also refuses the positions that a peer refuses.
+    fn refuse_positions(&self, _: &RefusedPositions, _: Lineage) {}
 }
 
 impl Consensus {

@@ -334,6 +334,7 @@ impl PeerService for Peers {
             self.read_leases.clocks.boot(),
         );
         self.proposer.versions.record_report(from, knows, now);
+        let known = (self.read_leases).adopt_refused(request.get_ref().refused.as_ref());
         let heartbeat_wait = Duration::from_millis(request.get_ref().heartbeat_wait_ms.into());
         let answer = self
             .read_leases
@@ -344,6 +345,7 @@ impl PeerService for Peers {
                 freshness_ms: answer.freshness_ms,
                 compare_at: answer.compare_at.map(|at| at.0),
                 knows_version: CLUSTER_VERSION,
+                refused: self.enforcement.verifiers.refused_positions(known),
             })),
             Err(refused @ LeaseRefusal::NotNow(_)) => Err(Status::unavailable(refused.to_string())),
             Err(refused @ LeaseRefusal::NotThisNode(_)) => {

@@ -42,6 +42,7 @@ fn question(from: u64) -> pb::ProveFreshRequest {
         disk_full: false,
         knows_version: 0,
         heartbeat_wait_ms: 0,
+        refused: None,
     }
 }
 

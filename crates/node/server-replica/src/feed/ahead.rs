@@ -3,6 +3,7 @@
 //! That happens when the nodes were reverted to a snapshot while a service kept running. The log
 //! soon reaches the same revision again, with other changes. Resuming from there would join two
 //! histories in the service's view, so the position stays refused until the cluster gets a new ID.
+//! Nodes share the positions, because a node that starts later cannot tell them from valid ones.
 //!
 //! A service can invent a revision. Its word therefore affects only its own subscriptions, and what
 //! operators are told.
@@ -10,12 +11,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
+    hash::{DefaultHasher, Hash as _, Hasher as _},
     sync::OnceLock,
 };
 
 use chancery_credential::{ConsistencyToken, Lineage, PrincipalName, Revision};
 use chancery_server_listener::caller::{Identity, refuse};
-use chancery_wire::reasons;
+use chancery_wire::{peer::RefusedPositions, reasons};
 use parking_lot::Mutex;
 use tonic::{Code, Status};
 
@@ -33,26 +35,49 @@ type Save = Box<dyn Fn(&str) + Send + Sync>;
 #[derive(Default)]
 pub struct ServicesAhead {
     positions: Mutex<BTreeMap<PrincipalName, BTreeSet<Revision>>>,
-    /// Locked while the positions are saved, so that an older list never replaces a newer one.
-    save: OnceLock<Mutex<Save>>,
+    /// The positions as text, as of the last change.
+    shared: Mutex<Option<RefusedPositions>>,
+    save: OnceLock<Save>,
+    /// Held while a change is published, so that an older list never replaces a newer one.
+    publishing: Mutex<()>,
 }
 
 impl ServicesAhead {
     /// Loads the text that an earlier process gave to `save`, and calls `save` at each change from
-    /// now on. Lines of another cluster ID, and damaged lines, are ignored.
+    /// now on.
     pub fn persist(&self, saved: &str, lineage: Lineage, save: Save) {
-        for (service, position) in saved.lines().filter_map(|line| line.split_once(' ')) {
+        self.merge(saved, lineage);
+        let _ = self.save.set(save);
+    }
+
+    /// Adds the positions in `lines`. Lines of another cluster ID, and damaged lines, are ignored.
+    pub(super) fn merge(&self, lines: &str, lineage: Lineage) {
+        let mut has_changed = false;
+        for (service, position) in lines.lines().filter_map(|line| line.split_once(' ')) {
             if let (Ok(service), Ok(position)) =
                 (service.parse(), position.parse::<ConsistencyToken>())
                 && position.lineage == lineage
             {
-                self.insert(&service, position.revision);
+                has_changed |= self.insert(&service, position.revision);
             }
         }
-        let _ = self.save.set(Mutex::new(save));
+        if has_changed {
+            self.publish(lineage);
+        }
     }
 
-    /// The services that have a refused position.
+    /// The positions, for a peer whose own positions have the digest `known`.
+    pub(super) fn for_peer(&self, known: u64) -> Option<RefusedPositions> {
+        let shared = self.shared.lock();
+        let RefusedPositions { digest, lines } = shared.as_ref()?;
+        let lines = (*digest != known).then(|| lines.clone());
+        Some(RefusedPositions {
+            digest: *digest,
+            lines: lines.unwrap_or_default(),
+        })
+    }
+
+    /// The services that resumed from a revision that the cluster had not committed.
     pub fn services(&self) -> Vec<PrincipalName> {
         self.positions.lock().keys().cloned().collect()
     }
@@ -82,20 +107,29 @@ impl ServicesAhead {
             "a service has seen a revision that this cluster has not committed: if the node was \
              reverted to a snapshot, stop it and run `chancery recover`"
         );
-        let Some(save) = self.save.get().map(Mutex::lock) else {
-            return;
-        };
-        let mut text = String::new();
+        self.publish(position.lineage);
+    }
+
+    /// Offers the positions to peers, and saves them.
+    fn publish(&self, lineage: Lineage) {
+        let _publishing = self.publishing.lock();
+        let (mut lines, mut digest) = (String::new(), DefaultHasher::new());
         for (service, revisions) in &*self.positions.lock() {
+            // All full lists refuse the same, although nodes fill them with different positions.
+            let listed = (revisions.len() < MAX_POSITIONS).then_some(revisions);
+            (service, listed).hash(&mut digest);
             for &revision in revisions {
-                let position = ConsistencyToken {
-                    revision,
-                    ..position
-                };
-                let _ = writeln!(text, "{service} {position}");
+                let position = ConsistencyToken { lineage, revision };
+                let _ = writeln!(lines, "{service} {position}");
             }
         }
-        save(&text);
+        *self.shared.lock() = Some(RefusedPositions {
+            digest: digest.finish(),
+            lines: lines.clone(),
+        });
+        if let Some(save) = self.save.get() {
+            save(&lines);
+        }
     }
 }
 
@@ -180,6 +214,19 @@ mod tests {
             ..LINEAGE
         };
         assert_eq!(loaded(&text, recovered).0.services(), []);
+    }
+
+    #[test]
+    fn peers_stop_sending_their_positions_once_they_refuse_the_same() {
+        let [one, other] = [(), ()].map(|()| ServicesAhead::default());
+        assert_eq!(one.for_peer(0), None);
+        one.remember(&name(0), at(90));
+        (100..200).for_each(|revision| one.remember(&name(1), at(revision)));
+        (200..300).for_each(|revision| other.remember(&name(1), at(revision)));
+        other.merge(&one.for_peer(0).unwrap().lines, LINEAGE);
+        assert!(other.is_refused(&name(0), Revision(90)));
+        let known = other.for_peer(0).unwrap().digest;
+        assert_eq!(one.for_peer(known).unwrap().lines, "");
     }
 
     #[test]

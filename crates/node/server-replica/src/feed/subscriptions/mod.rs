@@ -25,10 +25,10 @@ use std::{
 
 use chancery_authority::{Event, Settings, State};
 use chancery_consensus::{Consumer, VerifierLevel, Verifiers};
-use chancery_credential::{PrincipalName, Revision};
+use chancery_credential::{Lineage, PrincipalName, Revision};
 use chancery_revocation::{BootTime, View};
 use chancery_server_listener::caller::QuotaKey;
-use chancery_wire::api;
+use chancery_wire::{api, peer::RefusedPositions};
 use gateways::Gateways;
 use parking_lot::Mutex;
 use table::{Entry, VerifierList};
@@ -279,6 +279,14 @@ impl Verifiers for Subscriptions {
 
     fn ahead(&self) -> Vec<PrincipalName> {
         self.ahead.services()
+    }
+
+    fn refused_positions(&self, known: u64) -> Option<RefusedPositions> {
+        self.ahead.for_peer(known)
+    }
+
+    fn refuse_positions(&self, refused: &RefusedPositions, lineage: Lineage) {
+        self.ahead.merge(&refused.lines, lineage);
     }
 }
 
