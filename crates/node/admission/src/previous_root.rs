@@ -31,6 +31,7 @@ use zeroize::Zeroizing;
 use super::{
     admitted::Admission,
     error::AdmissionError,
+    renewal::is_signed_by,
     root::{
         BACKDATED, NewRoot, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, crypto, der_of, params_for,
     },
@@ -73,13 +74,16 @@ impl PreviousRoot {
         let [link, certificate] = &certificates[..] else {
             return Err(malformed());
         };
+        let certificate = pem::encode(certificate);
+        let (_, parsed) = parse_x509_certificate(link.contents()).map_err(|_| malformed())?;
+        let is_signed = is_signed_by(&parsed, &certificate)?;
         let link = pem::encode(link);
         // An interrupted `Root::replace` can leave a cross-certificate for a key that was never
         // installed.
         let is_linked =
             spki_from_pem(&link).is_ok_and(|spki| spki == key.subject_public_key_info());
-        Ok(is_linked.then(|| Self {
-            certificate: pem::encode(certificate),
+        Ok((is_linked && is_signed).then(|| Self {
+            certificate,
             link,
             key_file: directory.join(FORMER_KEY_FILE),
         }))

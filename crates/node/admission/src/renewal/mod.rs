@@ -229,7 +229,10 @@ fn tail_of(chain: &str) -> Result<String, AdmissionError> {
 }
 
 /// Whether the key of the first certificate in `pem` signed `certificate`.
-fn is_signed_by(certificate: &X509Certificate<'_>, pem: &str) -> Result<bool, AdmissionError> {
+pub(super) fn is_signed_by(
+    certificate: &X509Certificate<'_>,
+    pem: &str,
+) -> Result<bool, AdmissionError> {
     let issuer = der_of(pem)?;
     let (_, issuer) = parse_x509_certificate(&issuer).map_err(crypto)?;
     let signed = certificate.verify_signature(Some(issuer.public_key()));

@@ -116,3 +116,11 @@ fn a_root_with_name_constraints_permits_only_its_names() {
     assert!(root.permits(&inside));
     assert!(!root.permits(&outside));
 }
+
+#[test]
+fn a_public_certificate_does_not_make_a_root_the_previous_one() {
+    let (theirs, own) = (Scene::new(), Scene::new());
+    let forged = [own.root.certificate_pem(), theirs.root.certificate_pem()].concat();
+    fs::write(own.ca.join("root-former.pem"), forged).unwrap();
+    assert!(!Root::load(&own.ca).unwrap().has_previous());
+}
