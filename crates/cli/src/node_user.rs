@@ -1,8 +1,7 @@
 //! Lets root work in a node's directory as the node's user.
 //!
 //! The files that a command creates under `sudo` then belong to that user, and a link that the user
-//! has planted leads root nowhere that the user could not go. A command reads its other inputs,
-//! such as a backup or the root CA's key, before it switches.
+//! has planted makes root write nowhere that the user could not.
 
 use std::{
     fs,
@@ -37,16 +36,14 @@ pub struct ActingUser {
     _not_send: PhantomData<*const ()>,
 }
 
-/// Acts as the owner of a node's directory or of a profile, with only that user's permissions.
+/// Acts as the owner of a node's directory or of a profile, and writes only where that user may.
 pub fn act_as_owner(directory: &Path) -> ActingUser {
-    let user = untrusted_link_owner(directory).unwrap_or_else(|| owner(directory));
-    let acting = ActingUser::switch_to(user);
-    // The user of a container cannot reach its volume by the path on the host.
-    let is_unreachable = (directory.metadata())
-        .is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied);
-    if is_unreachable && untrusted_link_owner(directory).is_none() {
-        acting.keep(CapabilitySet::DAC_READ_SEARCH);
+    if let Some(user) = untrusted_link_owner(directory) {
+        return ActingUser::switch_to(user);
     }
+    let acting = ActingUser::switch_to(owner(directory));
+    // A passphrase file may be root's alone, and so may the path to a container's volume.
+    acting.keep(CapabilitySet::DAC_READ_SEARCH);
     acting
 }
 

@@ -9,7 +9,7 @@ use std::{
 
 use chancery_tests::{
     agent::add_owner,
-    chancery::{run, succeed},
+    chancery::{Build, run, succeed, write_secret},
     cluster::Cluster,
 };
 
@@ -135,6 +135,12 @@ async fn root_leaves_only_files_of_the_nodes_user() {
     ] {
         succeed(&home, &Vec::from_iter(line.split(' ')));
     }
+    // Only root can read the passphrase.
+    let passphrase = home.join("passphrase");
+    write_secret(&passphrase, "a long enough passphrase");
+    let line = format!("node request {node}/encrypted --key-passphrase");
+    let build = Build::this().with("CHANCERY_PASSPHRASE_FILE", passphrase);
+    build.succeed(&home, &Vec::from_iter(line.split(' ')));
     assert_belongs_to(&parent, NODE_USER);
 }
 
