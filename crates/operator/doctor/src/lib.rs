@@ -122,6 +122,9 @@ pub async fn diagnose(
     findings.extend(others.iter().map(of_other_cluster).chain(slow_dns));
     let cluster = quorum::Cluster::of(&nodes);
     if let Some(leader) = cluster.leader() {
+        if let Some(note) = cluster.spare_voter_note() {
+            notes.note(&note);
+        }
         // Not a finding, because an operator may wait so that a rollback stays possible.
         if let Some(note) = upgrade_note(leader.cluster_version, &leader.nodes) {
             notes.note(&note);

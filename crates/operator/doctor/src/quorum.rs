@@ -73,18 +73,8 @@ impl<'a> Cluster<'a> {
         if !self.has_quorum() {
             return Some(self.outage());
         }
-        let voters = self.with_role(Standing::Voter).count();
-        if voters == 0 || voters % 2 == 1 {
+        if self.with_role(Standing::Voter).count() != 2 {
             return None;
-        }
-        if voters > 2 {
-            let what = format!(
-                "the cluster has {voters} voters, which survive no more failures than {} would",
-                voters - 1
-            );
-            let next = "make one voter a learner with `chancery node demote NUMBER`, or add another \
-                        with `chancery node invite`";
-            return Some(Finding::warning(None, what, next));
         }
         let may_vote = |it: &&api::Node| {
             stays(it) && !it.check_only && self.answer_of(it).is_some_and(|it| it.fresh)
@@ -96,6 +86,18 @@ impl<'a> Cluster<'a> {
         let what =
             "the cluster has only two voters, so it becomes unavailable if either voter fails";
         Some(Finding::warning(None, what, next))
+    }
+
+    /// Advice on an even number of voters above two. It is no finding, because nothing is at risk.
+    pub fn spare_voter_note(&self) -> Option<String> {
+        let voters = self.with_role(Standing::Voter).count();
+        (voters > 2 && voters.is_multiple_of(2)).then(|| {
+            format!(
+                "the cluster has {voters} voters, which survive no more failures than {} would: \
+                 demote one with `chancery node demote NUMBER`, or add another",
+                voters - 1
+            )
+        })
     }
 
     fn outage(&self) -> Finding {

@@ -5,8 +5,8 @@ use chancery_client::api::StatusResponse;
 
 use crate::{examination::NodeReport, finding::Finding};
 
-/// The numbers of free inodes below which a disk is reported. A backup needs one for each file of
-/// the database.
+/// A disk gets a warning below the first number of free inodes, and a fault below the second. A
+/// backup needs one inode for each database file.
 const FEW_INODES: f64 = 2_000.0;
 const TOO_FEW_INODES: f64 = 200.0;
 
@@ -38,7 +38,7 @@ fn inodes(node: &NodeReport) -> Option<Finding> {
     }
 }
 
-/// The status of a node that is not ready, unless another check reports the reason.
+/// Returns the node's status if it is not ready, and no other check explains why.
 fn unready(node: &NodeReport) -> Option<&StatusResponse> {
     let status = node.status.as_ref()?;
     let own = status.nodes.iter().find(|it| it.number == status.node)?;

@@ -67,16 +67,17 @@ fn with(line: &str) -> Metrics {
 }
 
 #[test]
-fn an_even_number_of_voters_is_reported() {
+fn a_fourth_voter_gets_a_note_but_no_finding() {
     let mut nodes = cluster();
     let members = &mut nodes[0].status.as_mut().unwrap().nodes;
     members.push(Node {
         number: 4,
         ..members[0].clone()
     });
-    let findings = examine(&nodes);
-    assert_eq!(findings.len(), 1, "{findings:?}");
-    assert!(findings[0].what.contains("4 voters"), "{findings:?}");
+    let note = |nodes: &[NodeReport]| crate::quorum::Cluster::of(nodes).spare_voter_note();
+    assert!(note(&nodes).unwrap().contains("4 voters"));
+    assert_eq!(note(&cluster()), None);
+    assert_eq!(examine(&nodes), []);
 }
 
 #[test]
