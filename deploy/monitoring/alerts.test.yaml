@@ -106,6 +106,20 @@ tests:
                 Check the leader's machine for a slow disk, high CPU load, a wrong clock or packet loss. The node's
                 log says why it stepped down. To make another voter the leader, run `chancery node transfer`.
 
+  - name: one unfit leader hands over, and another cannot
+    interval: 30s
+    input_series:
+      - { series: 'chancery_leader_unfit{job="chancery", instance="n1", reason="unreachable"}', values: '0x7 1 0x10' }
+      - { series: 'chancery_leader_unfit{job="chancery", instance="n2", reason="quarantined"}', values: '1x18' }
+    alert_rule_test:
+      - eval_time: 4m
+        alertname: ChanceryLeaderUnfit
+        exp_alerts:
+          - exp_labels: { severity: critical, job: chancery, instance: n2, reason: quarantined }
+            exp_annotations:
+              summary: The leader n2 of chancery should hand over (quarantined), but no other voter can take over.
+              action: Run `chancery doctor`, which gives the remedy.
+
   - name: a sync of the log takes a millisecond on one disk, and longer than an election allows on the other
     interval: 30s
     input_series:

@@ -64,6 +64,17 @@ groups:
             Check the leader's machine for a slow disk, high CPU load, a wrong clock or packet loss. The node's log
             says why it stepped down. To make another voter the leader, run `chancery node transfer`.
 
+      - alert: ChanceryLeaderUnfit
+        expr: chancery_leader_unfit == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: >-
+            The leader {{ $labels.instance }} of {{ $labels.job }} should hand over ({{ $labels.reason }}), but no
+            other voter can take over.
+          action: Run `chancery doctor`, which gives the remedy.
+
       - alert: ChanceryDiskSlow
         expr: |
           histogram_quantile(0.99, sum by (job, instance, le) (rate(chancery_log_sync_seconds_bucket[10m]))) > 0.15
