@@ -34,7 +34,7 @@ impl OperatorArgs {
         !self.replacements.is_empty()
     }
 
-    /// Reads the keys.
+    /// Reads the public keys given with `--replace-admin-key`, and the profile's key.
     pub fn read(&self) -> Result<Operators, Failure> {
         let mut admin_keys: Vec<(PrincipalName, KeyThumbprint)> = Vec::new();
         for (name, file) in &self.replacements {

@@ -139,7 +139,7 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
             member.install(chain).await?;
         }
     }
-    // A node may not serve its new certificate yet, so connect as a client of the new root alone.
+    // Trust only the new root, so that connecting succeeds only once a node serves its new certificate.
     let cluster = args.cluster.trusting(args.ca.join(ROOT_CERTIFICATE_FILE));
     let members = members::ask_all(&cluster, output.notes()).await?;
     advance(&root, members, ChainStage::Current, output).await?;

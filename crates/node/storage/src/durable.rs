@@ -104,8 +104,8 @@ pub(crate) fn open_file(path: &Path) -> Result<File> {
         .map_err(Error::io(path, "open"))
 }
 
-/// Opens a file in order to lock it; `None` if it does not exist. NFS locks only a file that is open
-/// for writing, which a read-only mount refuses.
+/// Opens a file for locking, or returns `None` if it does not exist. Tries read-write first, which
+/// NFS needs for a lock, and then read-only, for a read-only mount.
 pub(crate) fn open_existing(path: &Path) -> Result<Option<File>> {
     let writable = OpenOptions::new().read(true).write(true).open(path);
     let opened = if_present(writable.or_else(|_| fs::File::open(path)));

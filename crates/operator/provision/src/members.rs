@@ -115,7 +115,7 @@ async fn send(
             ..Default::default()
         };
         return client.send(request).await.map_err(|error| match error {
-            // The client's own message speaks of all nodes, but it has asked only this one.
+            // The client's error says that no node answered, although only this node was asked.
             Error::Unavailable { .. } => Failure {
                 message: format!("the node is unreachable: {}", last_error(&error)),
                 ..error.into()

@@ -53,7 +53,8 @@ impl Template {
         let names = complete(root, given, &ask(client).await?, notes);
         let member_chain = match client.send(api::RenewCertificateRequest::default()).await {
             Ok(member) => Some(member.chain),
-            // If the operator lacks the role, adding the node is refused too.
+            // An operator who may not read the chain may not add a node either, and gets that
+            // error later.
             Err(Error::Refused(_)) => None,
             Err(error) => return Err(error.into()),
         };
