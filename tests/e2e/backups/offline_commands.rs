@@ -60,7 +60,11 @@ fn assert_belongs_to(directory: &Path, user: u32) {
 
 /// Only root can create files for other users.
 fn is_root() -> bool {
-    rustix::process::geteuid().is_root()
+    let is_root = rustix::process::geteuid().is_root();
+    if !is_root {
+        chancery_testing::skip("only root can create files for other users");
+    }
+    is_root
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
