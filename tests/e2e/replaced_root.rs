@@ -151,6 +151,27 @@ async fn the_commands_of_release_0_11_0_still_replace_the_root() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replacing_the_workload_root_warns_if_the_previous_key_is_reused() {
+    let cluster = Cluster::of(1).await;
+    let home = cluster.path();
+    let warns = || {
+        let output = run(&home, &step("workload-root renew --replace"));
+        assert!(output.status.success(), "{output:?}");
+        String::from_utf8_lossy(&output.stderr).contains("no new key is created")
+    };
+    let root = || fs::read(home.join("ca/workload-root.pem")).unwrap();
+    succeed(&home, &step("workload-root renew"));
+    let stolen = root();
+    assert!(warns());
+    assert_eq!(root(), stolen);
+    for file in ["workload-root.key", "workload-root.pem"] {
+        fs::rename(home.join("ca").join(file), home.join(file)).unwrap();
+    }
+    assert!(!warns());
+    assert_ne!(root(), stolen);
+}
+
 /// `root retire` of release 0.11.0 deleted the previous root, and left the nodes to `node renew`.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replacement_that_an_earlier_release_began_is_finished() {

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use chancery_admin::{Failure, membership::members};
-use chancery_admission::{ISSUING_CA_DAYS, WORKLOAD_ROOT_CERTIFICATE_FILE};
+use chancery_admission::{ISSUING_CA_DAYS, WORKLOAD_ROOT_CERTIFICATE_FILE, WORKLOAD_ROOT_KEY_FILE};
 use chancery_provision::workload_root::{certify_nodes, is_due};
 use clap::{Args, Subcommand};
 
@@ -68,6 +68,13 @@ async fn renew(args: &RenewArgs, output: Output) -> Result<(), Failure> {
     if args.if_due && !is_due(&client, &ca).await? {
         let view = serde_json::json!({ "renewal_due": false });
         return output.record(&view, &[("renewal due", "/renewal_due")]);
+    }
+    if args.replace && ca.join(WORKLOAD_ROOT_KEY_FILE).exists() {
+        output.note_always(&format!(
+            "warning: `{}` already has a workload root, so no new key is created. If that key was \
+             stolen, move `workload-root.*` out of the directory, and run this command again",
+            ca.display()
+        ));
     }
     let (certified, committed) = certify_nodes(&client, &ca, args.replace, &write).await?;
     output.committed("workload root", write.committed(committed).await?)?;
