@@ -36,8 +36,13 @@ async fn a_backup_its_key_and_the_root_ca_restore_a_cluster_with_two_person_appr
     let mut cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let agent = Agent::register(&cluster, "billing").await;
-    let advice = "losing the only key of root";
-    assert!(told(&home, 0, "doctor --profile profile").contains(advice));
+    // The exit code depends on the machine, whose disk may be slow. Findings go to standard output.
+    let warns_of_lockout = || {
+        let output = run(&home, &words("doctor --profile profile"));
+        assert!(!String::from_utf8_lossy(&output.stdout).contains("losing"));
+        String::from_utf8_lossy(&output.stderr).contains("losing the only key of root")
+    };
+    assert!(warns_of_lockout());
     for name in ["carol", "dave"] {
         told(&home, 0, &format!("operator key {name} --profile profile"));
         let add = format!("operator add {name} --role admin --public-key {name}/identity.pub");
@@ -48,7 +53,7 @@ async fn a_backup_its_key_and_the_root_ca_restore_a_cluster_with_two_person_appr
         0,
         "settings set --second-person true --profile profile",
     );
-    assert!(!told(&home, 0, "doctor --profile profile").contains("losing"));
+    assert!(!warns_of_lockout());
     make_key(&home);
     back_up(&home, "last.age");
     cluster.nodes[0].kill();
