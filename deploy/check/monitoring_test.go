@@ -18,6 +18,14 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
+// Metrics that only a node with a fault reports, or one that has no shared key yet.
+var absentWhenHealthy = map[string]bool{
+	"chancery_leader_unfit":                    true,
+	"chancery_sealing_key_keepers":             true,
+	"chancery_server_certificate_missing_name": true,
+	"chancery_service_ahead":                   true,
+}
+
 // The alerts and the dashboard use only metrics and labels that a node or a gateway exports. A real
 // Prometheus, with this repository's configuration, must find a series for each selector and data for each
 // panel.
@@ -37,7 +45,7 @@ func TestAlertsAndDashboardUseOnlyExportedMetrics(t *testing.T) {
 	}
 	for _, metric := range listed(t) {
 		// A histogram has no series under its own name, so also try its `_count` series.
-		if !prometheus.answers(t, metric) && !prometheus.answers(t, metric+"_count") {
+		if !absentWhenHealthy[metric] && !prometheus.answers(t, metric) && !prometheus.answers(t, metric+"_count") {
 			t.Errorf("docs/reference/metrics.md: no node reports %s", metric)
 		}
 	}
@@ -204,6 +212,7 @@ func startPrometheus(t *testing.T, cluster *cluster) *prometheus {
 		"targets: [127.0.0.1:7411, 127.0.0.1:7421, 127.0.0.1:7431]")
 	here = regexp.MustCompile(`targets: .gateway.*`).ReplaceAllString(here, "targets: [127.0.0.1:7444]")
 	here = regexp.MustCompile(`targets: .export.*`).ReplaceAllString(here, "targets: [127.0.0.1:7445]")
+	here = regexp.MustCompile(`dns_sd_configs:\n.*`).ReplaceAllString(here, "static_configs: []")
 	here = strings.ReplaceAll(here, "/etc/prometheus/chancery", keys)
 	configuration := filepath.Join(directory, "prometheus.yaml")
 	write(t, configuration, []byte(here+"\nglobal: { scrape_interval: 1s }\n"))
@@ -260,7 +269,7 @@ var selector = regexp.MustCompile(`\b(?:up|chancery_\w+)\b(?:\{[^}]*\})?`)
 func (p *prometheus) findsEachSelector(t *testing.T, where, query string) {
 	t.Helper()
 	for _, found := range selector.FindAllString(query, -1) {
-		if !p.answers(t, found) {
+		if !absentWhenHealthy[found] && !p.answers(t, found) {
 			t.Errorf("%s: no node reports %s", where, found)
 		}
 	}

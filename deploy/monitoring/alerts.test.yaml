@@ -87,6 +87,27 @@ tests:
                 The node n5 of chancery-five is down or not ready for requests.
               action: *see_readyz
 
+  - name: replicas of a pool start, stop and die, and do not hide a voter that is down
+    interval: 1m
+    input_series:
+      - { series: 'up{job="chancery", instance="n1"}', values: '1x30' }
+      - { series: 'up{job="chancery", instance="n2"}', values: '1x30' }
+      - { series: 'up{job="chancery", instance="n3"}', values: '1x20 0x10' }
+      - { series: 'chancery_ready{job="chancery", instance="n1"}', values: '1x30' }
+      - { series: 'chancery_members{job="chancery", instance="n1", standing="voter"}', values: '3x30' }
+      - { series: 'up{job="pool-chancery", instance="dies"}', values: '1x2 0x28' }
+      - { series: 'chancery_ready{job="pool-chancery", instance="dies"}', values: '0x2 stale' }
+      - { series: 'up{job="pool-chancery", instance="stops"}', values: '_x2 1x3 stale' }
+      - { series: 'chancery_ready{job="pool-chancery", instance="stops"}', values: '_x2 0x3 stale' }
+      - { series: 'up{job="pool-chancery", instance="stays"}', values: '_x5 1x25' }
+      - { series: 'chancery_ready{job="pool-chancery", instance="stays"}', values: '_x5 0 0 1x23' }
+      - { series: 'chancery_members{job="pool-chancery", instance="stays", standing="voter"}', values: '_x5 3x25' }
+    promql_expr_test:
+      - { eval_time: 20m, expr: 'count_over_time(ALERTS{alertstate="firing"}[20m])' }
+      - eval_time: 30m
+        expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        exp_samples: [{ labels: '{alertname="ChanceryNoSpareNode", job="chancery"}', value: 1 }]
+
   - name: a rolling restart elects three leaders, a slow disk more
     interval: 30s
     input_series:
@@ -580,4 +601,4 @@ tests:
             exp_annotations:
               summary: The exporter e1 found that records may be missing.
               action: >-
-                The exported table `gaps` has the time and the cause.
+                The exported table `gaps` has the time and the cause. A pool's replica that dies leaves a gap.

@@ -1,12 +1,13 @@
 # Prometheus alerting rules. Use one scrape job for each cluster, with a name that begins with `chancery`;
 # prometheus.yaml in this directory is an example. Alerts with severity `critical` should page someone.
+# Scrape a pool's replicas in a separate job, whose name begins with `pool-`. They may start, stop and die at any time.
 groups:
   - name: chancery
     rules:
       - alert: ChanceryNotServing
         expr: |
           (
-            sum by (job) (chancery_ready)
+            sum by (job) (chancery_ready{job!~"pool-.*"})
             or sum by (job) (up{job=~"chancery.*"}) * 0
           ) == 0
         for: 2m
@@ -231,7 +232,7 @@ groups:
             `chancery epoch rotate --emergency`, then revoke the old keys with `chancery epoch revoke`.
 
       - alert: ChanceryEverythingSuspended
-        expr: max by (job) (chancery_everything_suspended) > 0
+        expr: max by (job) (chancery_everything_suspended{job!~"pool-.*"}) > 0
         for: 5m
         labels:
           severity: critical
@@ -390,4 +391,4 @@ groups:
         annotations:
           summary: The exporter {{ $labels.instance }} found that records may be missing.
           action: >-
-            The exported table `gaps` has the time and the cause.
+            The exported table `gaps` has the time and the cause. A pool's replica that dies leaves a gap.

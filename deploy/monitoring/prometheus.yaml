@@ -23,6 +23,18 @@ scrape_configs:
     static_configs:
       - targets: [gateway-1.example.org:7444, gateway-2.example.org:7444]
 
+  # The replicas of a pool. Remove this job if you have none. In the job `chancery`, they would hide a voter that is down.
+  - job_name: pool-chancery
+    scheme: https
+    tls_config:
+      ca_file: /etc/prometheus/chancery/root.pem
+      cert_file: /etc/prometheus/chancery/identity.pem
+      key_file: /etc/prometheus/chancery/identity.key
+      # The pool's certificate has the issuer URL's host, but not the replicas' addresses.
+      server_name: chancery.example.org
+    dns_sd_configs:
+      - { names: [pool.example.org], type: A, port: 7411 }
+
   # The `--health-listen` address of `chancery export`. Remove this job if you run no exporter.
   - job_name: export-chancery
     static_configs:
