@@ -30,6 +30,8 @@ conforms() {
 "$tools/helm" lint --quiet --kube-version 1.30.0 ../helm/chancery --set gateway.enabled=true
 "$tools/helm" template chancery ../helm/chancery --kube-version 1.30.0 --namespace chancery \
     --set 'gateway.enabled=true,gateway.upstreamCaConfigMap=roots,gateway.env[0].name=NO_PROXY,export.volumeClaim=history' | conforms
+"$tools/helm" template chancery ../helm/chancery --kube-version 1.30.0 --namespace chancery \
+    --set 'admit.enabled=true,pool.enabled=true,pool.networks={10.244.0.0/16}' | conforms
 ok "Kubernetes knows each field"
 
 if command -v systemd-analyze >/dev/null 2>&1; then

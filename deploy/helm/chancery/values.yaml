@@ -44,6 +44,26 @@ admit:
   # Space-separated names by which clients outside Kubernetes reach the nodes.
   names: ""
 
+# A replica pool: nodes without a volume or a vote, which the clients' Service also selects. They use `sharedAddresses`,
+# `settings` and `pod` too. Enabling it restarts the nodes, with `connection_max_age_seconds = 300` unless `settings`
+# has that key. With `admit.enabled=false`, run `chancery kubernetes pool` yourself to create or resize the pool.
+pool:
+  enabled: false
+  # The networks of the pods' IP addresses, such as `[10.244.0.0/16]`. Required. No replica can join from elsewhere.
+  networks: []
+  # At most 64. The pool's --max-size is three times as much, up to 128, because terminating and dead pods count too.
+  maxReplicas: 10
+  # How long a silent replica stays a member, from 5s to 1h.
+  removeAfter: 5m
+  # A HorizontalPodAutoscaler, which needs the metrics API. With false, scale the Deployment `chancery-pool` yourself or
+  # with another autoscaler: the chart never sets its `replicas`.
+  autoscaler: true
+  minReplicas: 1
+  # The autoscaler's target, in percent of the CPU request.
+  targetCpuPercent: 60
+  # If empty, those of the nodes.
+  resources: {}
+
 # A CronJob that backs up the cluster, with the auditor's profile in the Secret `chancery-backup`.
 backup:
   # The contents of `backup.pub`, from `chancery backup key`. Setting it enables the CronJob.

@@ -3,23 +3,26 @@ kind: NetworkPolicy
 metadata:
   name: chancery
 spec:
-  podSelector:
-    matchLabels:
-      app.kubernetes.io/name: chancery
+  podSelector: &nodes
+    matchExpressions:
+      - key: app.kubernetes.io/name
+        operator: In
+        values: [chancery, chancery-pool]
   policyTypes: [Ingress, Egress]
   ingress:
     # Clients may connect from anywhere, because they authenticate with their keys.
     - ports:
         - port: api
-    - from: &nodes
-        - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: chancery
+    - from:
+        - podSelector: *nodes
       ports:
         - port: peer
   egress:
-    - to: *nodes
+    # A pool's replica asks to join at the API port.
+    - to:
+        - podSelector: *nodes
       ports:
+        - port: api
         - port: peer
     - ports:
         - port: 53

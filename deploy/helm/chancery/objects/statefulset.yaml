@@ -14,6 +14,8 @@ spec:
     metadata:
       labels:
         app.kubernetes.io/name: chancery
+        # A pool's replicas have this label too.
+        app.kubernetes.io/component: chancery-node
     spec:
       serviceAccountName: chancery
       securityContext:

@@ -42,3 +42,10 @@ resources:
 {{- with $pod.affinity }}{{ $_ := unset . "podAntiAffinity" }}{{ end }}
 {{- toYaml $pod }}
 {{- end }}
+
+{{- /* The line of node.toml that moves clients to a pool's new replicas, unless the value `settings` has that key. */ -}}
+{{- define "chancery.connectionMaxAge" }}
+{{- if and (.Values.pool).enabled (not (regexMatch `(?m)^\s*connection_max_age_seconds\b` .Values.settings)) -}}
+connection_max_age_seconds = 300
+{{ end }}
+{{- end }}

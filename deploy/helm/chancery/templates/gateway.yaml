@@ -181,8 +181,10 @@ spec:
   egress:
     - to:
         - podSelector:
-            matchLabels:
-              app.kubernetes.io/name: chancery
+            matchExpressions:
+              - key: app.kubernetes.io/name
+                operator: In
+                values: [chancery, chancery-pool]
       ports:
         - port: api
     - ports:
