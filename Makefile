@@ -98,8 +98,8 @@ full-clients:
 		beside:agents-quick daily-quick isolation
 
 full-rest:
-	@$(RUN_STEPS) beside:install-test-tools,install-conformance binary released wait sim-smoke export-quick go-extended \
-		conformance test-scale
+	@POOLS=quick $(RUN_STEPS) beside:install-test-tools,install-conformance binary released wait sim-smoke export-quick \
+		drill-pools go-extended conformance test-scale
 
 # There are three stages, so that two cores are enough: drills with tight deadlines, one at a time; suites that
 # mostly wait, and that fail if they get too little CPU time; and suites that keep the cores busy.
@@ -109,7 +109,7 @@ release-check: rocksdb ## Run the drills, and the suites that are too slow for `
 		beside:install-test-tools,install-deploy,interop-tools,install-github,install-agents,install-console \
 		binary released wait \
 		idle:upstream,check-sdk-rust deploy-check attacks nemesis powercut drill-replace drill-records drill-approvals \
-		drill-surroundings wait \
+		drill-pools drill-surroundings wait \
 		beside:kubernetes beside:drill-people,drill-refresh-kills,drill-keycloak beside:differential \
 		drill-expiry drill-go accounts providers logins wait \
 		beside:agents-isolated,llama beside:daily,story \
@@ -235,6 +235,10 @@ drill-oauth: binary released-latest interop-tools install-oauth ## Upgrade, chan
 	@for balancer in haproxy nginx; do \
 		PATH="$$PATH:/usr/sbin" $(WITH_BINARY) "$(TARGET)/debug/drill-oauth" $$balancer "$(TARGET)/clients/oauth/spring-introspection/target/ledger.jar" || exit; \
 	done
+
+# POOLS=quick is one round with six replicas. PART=startup measures how soon a replica mints, with 100,000 agents.
+drill-pools: binary ## Grow a pool to 30 replicas and back three times behind HAProxy, and kill a third: POOLS=quick; PART=startup
+	@$(WITH_BINARY) tests/drills/pools/run.sh "$(TARGET)/pools" $(or $(PART),churn) $(if $(filter quick,$(POOLS)),1 6)
 
 drill-records: rocksdb ## Kill gateways and nodes during 10,000 writes, and check that each has a record
 	@$(BUILD_OPTIMIZED) --bin chancery --bin drill-records

@@ -1,0 +1,293 @@
+"""A pool grows from nothing and shrinks again behind HAProxy, under load: churn.py [ROUNDS [REPLICAS]].
+
+In each round a third of the replicas are killed, and the others are stopped. The leader is killed once.
+"""
+
+import json
+import re
+import signal
+import statistics
+import sys
+import threading
+import time
+from collections import Counter, defaultdict
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import deployment
+from clients import CALL_SECONDS, GrpcClient, Load, MintError
+from deployment import VOTERS, Replica, read
+from harness.cluster import chancery
+from harness.processes import TIMEOUT, eventually, run, serve, servers, until
+
+SETTINGS = "connection_max_age_seconds = 10"
+REMOVE_AFTER_SECONDS = 20
+ENFORCED_WITHIN_SECONDS = 10
+
+
+def spread(seconds: list[float]) -> str:
+    return f"{len(seconds)} times, median {statistics.median(seconds):.2f} s, longest {max(seconds):.2f} s"
+
+
+def doctor() -> set[tuple[str, str]]:
+    """The node and the text, without figures, of each problem."""
+    problems = json.loads(run("chancery doctor --output json || [ $? -eq 6 ]"))
+    problems = [problem for problem in problems if problem.get("severity") != "note"]
+    return {(problem.get("node"), re.sub(r"\d+", "N", problem["what"])) for problem in problems}
+
+
+def exported(table: str) -> list[dict[str, Any]]:
+    files = Path("history", table).glob("*/*.jsonl")
+    return [json.loads(line) for file in files for line in file.read_text().splitlines()]
+
+
+def covers(gap: dict[str, Any], issued: int) -> bool:
+    """Whether a gap's period has the second in which a token was issued."""
+    since, end = (datetime.fromisoformat(gap.get(field, "1970-01-01T00:00Z")) for field in ("since", "time"))
+    return int(since.timestamp()) <= issued <= end.timestamp()
+
+
+class Drill:
+    def __init__(self, size: int) -> None:
+        self.size = size
+        self.began = time.monotonic()
+        self.replicas: list[Replica] = []
+        self.load = Load()
+        self.durations: dict[str, list[float]] = defaultdict(list)
+        self.failures: list[str] = []
+        # When nodes were killed or frozen.
+        self.crashes: list[float] = []
+        # For the `minter` of each killed node, the `origin` of that node's gaps.
+        self.origins: dict[str, str] = {}
+        # The answers of nodes that were asked for a suspended agent's token.
+        self.refusals: Counter[str] = Counter()
+        self.suspending = threading.Lock()
+
+        deployment.start_voters(SETTINGS)
+        deployment.start_balancer()
+        # `doctor` warns about a full pool.
+        deployment.create_pool(f"--max-size {size + 1} --remove-after {REMOVE_AFTER_SECONDS}s")
+        Path("replica.toml").write_text(SETTINGS)
+        for agent in ("billing", "victim"):
+            deployment.register(agent)
+        self.probes = {address: GrpcClient("victim", address) for address in VOTERS.values()}
+        chancery("backup key")
+        serve("export", "chancery export history --format jsonl --interval 5s", "")
+        # Such as a disk that is nearly full.
+        self.known_problems = doctor()
+
+    def say(self, text: str) -> None:
+        print(f"{time.strftime('%T')} {time.monotonic() - self.began:4.0f} s  {text}")
+
+    def expect(self, holds: object, failure: str) -> None:
+        if not holds:
+            self.failures.append(failure)
+            self.say(f"FAILED: {failure}")
+
+    def suspend(self, thaw: Replica | None = None) -> None:
+        """Suspends an agent, asks every node for a token, and resumes the agent."""
+
+        def ask(address: str) -> str:
+            try:
+                self.probes[address].mint()
+            except MintError as error:
+                return error.reason
+            self.expect(False, f"{address} minted for a suspended agent")
+            return "minted"
+
+        with self.suspending, ThreadPoolExecutor(8) as threads:
+            began = time.monotonic()
+            state = read("suspend agent victim --reason drill")["committed"]["state"]
+            took = time.monotonic() - began
+            if thaw:
+                thaw.process.send_signal(signal.SIGCONT)
+                self.refusals[f"{ask(thaw.address)} (just thawed)"] += 1
+            self.refusals.update(threads.map(ask, list(self.probes)))
+            self.durations["suspension"].append(took)
+            is_in_time = state == "enforced" and took < ENFORCED_WITHIN_SECONDS
+            self.expect(is_in_time, f"a suspension was {state} after {took:.1f} s")
+            chancery("resume agent victim --reason drill")
+
+    def operate(self, when: str) -> None:
+        """Runs the routine operations, all at once."""
+
+        def timed(command: str) -> None:
+            began = time.monotonic()
+            try:
+                if command == "doctor":
+                    problems = doctor() - self.known_problems
+                    assert not problems, f"doctor found {problems}"
+                else:
+                    chancery(command)
+            except AssertionError as error:
+                self.expect(False, f"while {when}: {error}")
+            self.durations[" ".join(command.split()[:2])].append(time.monotonic() - began)
+
+        backup = f"backup create backup-{time.time_ns()}.age --for backup.pub"
+        with ThreadPoolExecutor() as threads:
+            list(threads.map(timed, ["doctor", "node renew --all", backup]))
+
+    def mint_at(self, address: str) -> str:
+        """Mints at one node as soon as it can, and returns the token's `minter`."""
+        client, tokens = GrpcClient("billing", address), []
+
+        def has_minted() -> bool:
+            with suppress(MintError):
+                tokens.append(client.mint())
+            return bool(tokens)
+
+        until(f"{address} minted", has_minted)
+        client.close()
+        self.load.tokens += tokens
+        return tokens[0].minter
+
+    def grow(self) -> list[Replica]:
+        replicas = [Replica(len(self.replicas) + 1 + index) for index in range(self.size)]
+        self.replicas += replicas
+        began = time.monotonic()
+        for replica in replicas:
+            replica.start("--config replica.toml")
+            self.probes[replica.address] = GrpcClient("victim", replica.address)
+        self.operate("replicas joined")
+        for replica in replicas:
+            replica.minter = self.mint_at(replica.address)
+        self.durations["all replicas mint"].append(time.monotonic() - began)
+        numbers = {node["peer_address"]: node["number"] for node in read("node list")}
+        for replica in replicas:
+            replica.node = numbers[f"{replica.address}:7412"]
+
+        seen = len(self.load.tokens)
+
+        def all_have_load() -> bool:
+            minters = {token.minter for token in self.load.tokens[seen:]}
+            return all(replica.minter in minters for replica in replicas)
+
+        until("each replica had served a client of the balancer", all_have_load)
+        self.durations["all replicas have load"].append(time.monotonic() - began)
+        self.say(f"{self.size} replicas serve clients of the balancer")
+        return replicas
+
+    def kill_the_leader(self) -> None:
+        leader, number = next((node["name"], node["number"]) for node in read("node list") if node["leads"])
+        # Any node that crashes reports that its last records may be missing.
+        self.origins[self.mint_at(VOTERS[leader])] = f"node:{number}"
+        self.crashes.append(time.monotonic())
+        servers[leader].kill()
+        servers[leader].wait(TIMEOUT)
+        self.suspend()
+        deployment.restart_voter(leader)
+        self.say(f"killed the leader {leader}, and restarted it")
+
+    def kill(self, replicas: list[Replica]) -> None:
+        """Freezes two replicas first. One of them resumes just after a suspension that it has missed."""
+        # Each replica then has a mint that is not exported yet.
+        for replica in replicas:
+            self.origins[self.mint_at(replica.address)] = f"node:{replica.node}"
+            self.crashes.append(time.monotonic())
+            replica.is_killed = True
+            replica.process.send_signal(signal.SIGSTOP if replica in replicas[:2] else signal.SIGKILL)
+        self.suspend(thaw=replicas[0])
+        self.crashes.append(time.monotonic())
+        replicas[0].process.kill()
+        self.say(f"killed {len(replicas)} replicas, of which one is only frozen so far")
+
+    def shrink(self, replicas: list[Replica], *, kills_the_leader: bool) -> None:
+        killed, stopped = replicas[: self.size // 3], replicas[self.size // 3 :]
+        self.kill(killed)
+        self.operate("dead replicas were members")
+        # A broken connection must be attributable either to a crash or to a stop.
+        time.sleep(max(0, self.crashes[-1] + CALL_SECONDS - time.monotonic()))
+        began = time.monotonic()
+        for replica in stopped:
+            replica.process.terminate()
+        if kills_the_leader:
+            self.kill_the_leader()
+        self.operate("replicas left")
+        for replica in stopped:
+            replica.discard()
+        self.durations["stopped replicas exit"].append(time.monotonic() - began)
+        until("only the voters were members", deployment.only_voters_are_members)
+        self.durations["only voters are members"].append(time.monotonic() - began)
+        for replica in killed:
+            replica.process.kill()
+            replica.discard()
+        with self.suspending:
+            for replica in replicas:
+                self.probes.pop(replica.address).close()
+        self.say(f"stopped {len(stopped)} replicas, and only the voters are members")
+
+    def check_clients(self) -> None:
+        load = self.load
+        for kind, calls in load.calls.items():
+            retries = Counter(retry.error.reason for retry in load.retries if retry.client == kind)
+            detail = f", retries: {dict(retries)}" if retries else ""
+            print(f"{kind}: {calls} mints, slowest {load.slowest[kind]:.2f} s{detail}")
+        self.expect(len(load.calls) == 3, "a kind of client made no call")
+        self.expect(not load.lost, f"{len(load.lost)} calls or suspensions were lost: {load.lost[:5]}")
+        broken = [
+            f"at {retry.at - self.began:.0f} s: {retry.error}"
+            for retry in load.retries
+            if retry.error.reason == "broken connection"
+            and not any(0 <= retry.at - crash < CALL_SECONDS for crash in self.crashes)
+        ]
+        self.expect(not broken, f"{len(broken)} OAuth connections broke without a crash: {broken[:2]}")
+        by_minter = Counter(token.minter for token in load.tokens)
+        served = [by_minter[replica.minter] for replica in self.replicas]
+        print(f"replicas minted {sum(served)} of {len(load.tokens)} tokens, each at least {min(served)}")
+        print(f"answers for a suspended agent: {dict(self.refusals)}")
+
+    def check_export(self) -> None:
+        origins = self.origins
+        missing, gaps = [], []
+
+        def unexplained() -> list[str]:
+            nonlocal missing, gaps
+            assert servers["export"].poll() is None, "the exporter has exited"
+            ids = {row["id"] for row in exported("mints")}
+            missing, gaps = [token for token in self.load.tokens if token.id not in ids], exported("gaps")
+            return [
+                f"{token.id} of {origins.get(token.minter, token.minter)}"
+                for token in missing
+                if not any(
+                    gap["log"] == "mints"
+                    and gap["origin"] == origins.get(token.minter)
+                    and covers(gap, token.issued)
+                    for gap in gaps
+                )
+            ]
+
+        eventually(lambda: not unexplained())
+        lost = unexplained()
+        self.expect(not lost, f"{len(lost)} mints are neither exported nor in a gap: {lost[:5]}")
+        others = [gap for gap in gaps if gap.get("origin") not in origins.values()]
+        self.expect(not others, f"{len(others)} gaps are not of a killed node: {others[:5]}")
+        ids = [row["id"] for row in exported("mints")]
+        self.expect(len(ids) == len(set(ids)), "a mint was exported twice")
+        received, killed = len(self.load.tokens), len(set(origins.values()))
+        print(
+            f"of {received} received mints, {received - len(missing)} are exported, "
+            f"and {len(missing) - len(lost)} are in {len(gaps)} gaps; {killed} nodes were killed"
+        )
+
+
+def main(rounds: int = 3, size: int = 30) -> None:
+    drill = Drill(size)
+    drill.load.start("billing", clients_of_each_kind=8)
+    drill.load.repeat(drill.suspend, 3)
+    for number in range(rounds):
+        drill.say(f"round {number + 1}")
+        drill.shrink(drill.grow(), kills_the_leader=number == rounds // 2)
+    drill.load.stop()
+    drill.operate("the pool was empty")
+    drill.check_clients()
+    drill.check_export()
+    for what, seconds in drill.durations.items():
+        print(f"{what}: {spread(seconds)}")
+    sys.exit(f"{len(drill.failures)} checks failed" if drill.failures else 0)
+
+
+if __name__ == "__main__":
+    main(*map(int, sys.argv[1:]))
