@@ -304,7 +304,7 @@ async fn every_record_is_exported_once_although_restores_reuse_revisions_and_nod
     );
     assert_eq!(count_once(&out.join("calls"), "id"), 300);
     assert!(count_once(&out.join("mints"), "id") >= 4);
-    assert!(column(&out.join("gaps"), "origin").contains(&"node:103".to_owned()));
+    assert!(column(&out.join("gaps"), "origin").contains(&"node:100003".to_owned()));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -2,7 +2,7 @@
 
 /// The newest cluster version that this build knows (`docs/operations/upgrade.md`). A new kind of
 /// command or row, and another outcome of an old command, needs a new one.
-pub const CLUSTER_VERSION: u32 = 25;
+pub const CLUSTER_VERSION: u32 = 26;
 /// Longest reason of a command, in bytes.
 pub const MAX_REASON_BYTES: usize = 512;
 /// Longest description, in bytes.
@@ -29,8 +29,8 @@ pub const MAX_AUDIENCES: usize = 64;
 pub const MAX_FIRST_OPERATORS: usize = 16;
 /// Maximum number of operators. It bounds the scan that checks that an admin remains.
 pub const MAX_OPERATORS: usize = 4_096;
-/// Maximum number of node records, including removed nodes. When the table is full, the earliest
-/// removed node is evicted.
+/// Maximum number of records of nodes outside pools, including removed nodes. At this limit, the
+/// earliest removed node is evicted.
 pub const MAX_NODES: usize = 256;
 /// Maximum number of unexpired signing keys per node.
 pub const MAX_NODE_ISSUERS: usize = 32;

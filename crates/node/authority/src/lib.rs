@@ -31,7 +31,7 @@
 //! | Credentials | `signing_key`, `audience`, `workload_ca`, `trust_domain` |
 //! | Safeguards | `suspension`, `revocation`, `finding`, `pending_change`, `held_call` |
 //! | Outside APIs | `connection`, `budget` |
-//! | Cluster | `cluster`, `node`, `settings` |
+//! | Cluster | `cluster`, `node`, `pool`, `settings` |
 //!
 //! # Names
 //!
@@ -68,6 +68,7 @@ mod introspection;
 mod node;
 mod pending_change;
 mod person;
+mod pool;
 mod principal;
 mod public_key;
 mod revocation;
@@ -150,6 +151,10 @@ pub use person::{
     LogIn, LoginRecord, MAX_CONFIRMED_AT_ONCE, MAX_LOGINS, MAX_OPERATOR_RUNS, MAX_PERSON_RUNS,
     Naming, Origin, PERSON_ACCOUNTS_SINCE, Person, PersonName, PersonRecord, RUNS_FOR_PEOPLE_SINCE,
     RunStart,
+};
+pub use pool::{
+    MAX_POOLED_REPLICAS, MAX_REPLICA_RECORDS, POOLS_SINCE, PoolChange, PoolJoin, PoolRecord,
+    PoolSecret, Pooled, SecretChange,
 };
 pub use principal::keys::KeyChange;
 pub use principal::operator::{MAX_OPERATOR_OWNERS, OperatorChange, OperatorRecord, OperatorSpec};

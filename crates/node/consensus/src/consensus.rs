@@ -26,7 +26,7 @@ use crate::{
     raft::Raft,
     release::{Hold, Released},
     spans,
-    status::{Sources, Status, status, voters_of},
+    status::{Sources, Status, leader_of, status, voters_of},
     transfers::Transfers,
     transparency_log::TransparencyLog,
 };
@@ -113,6 +113,16 @@ impl Consensus {
     /// This node's number.
     pub fn node(&self) -> NodeNumber {
         self.inner.node
+    }
+
+    /// Whether this node believes that it leads. If it is wrong, its proposals fail.
+    pub fn leads(&self) -> bool {
+        leader_of(&self.inner.raft) == Some(self.inner.node)
+    }
+
+    /// Whether this node is a pool replica. False until it has received its own record.
+    pub fn is_pooled(&self) -> bool {
+        self.read_state(|state| state.is_pooled(self.inner.node))
     }
 
     /// The directory of callers, agents, owners and settings, which each request and each mint
@@ -226,11 +236,16 @@ impl Consensus {
     }
 
     /// The cluster version that the cluster can be upgraded to now. `None` unless this node leads
-    /// and every member has reported that it knows a newer version.
+    /// and every member has reported that it knows a newer version. It never exceeds the version
+    /// of a pool's last replica, whose machine image could otherwise no longer join.
     pub fn next_version(&self) -> Option<u32> {
         let present = self.read_state(State::version);
-        let next = self.inner.proposer.common_version(present + 1);
-        next.ok()
+        let next = self.inner.proposer.common_version(present + 1).ok()?;
+        let next = self.read_state(|state| {
+            let joined = state.pools().map(|pool| pool.joined_version);
+            joined.filter(|version| *version != 0).fold(next, u32::min)
+        });
+        (next > present).then_some(next)
     }
 
     /// A new request id. Its time is that of this machine's clock, limited to what the log

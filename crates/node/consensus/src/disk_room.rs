@@ -72,6 +72,11 @@ impl DiskMonitor {
         self.full.lock().insert(from, is_full);
     }
 
+    /// Drops the reports of other nodes than those to `keep`.
+    pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
+        self.full.lock().retain(|node, _| keep(node));
+    }
+
     /// Whether no majority of `voters` has space for non-urgent changes. `own` is this node, which
     /// may be one of them.
     pub(crate) fn is_short(

@@ -55,6 +55,11 @@ impl Skew {
         self.readings.lock().insert(from, Reading { theirs_ms, at });
     }
 
+    /// Drops the readings of other nodes than those to `keep`.
+    pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
+        self.readings.lock().retain(|node, _| keep(node));
+    }
+
     /// Whether `from` has asked for a lease within `span` before `now`.
     pub(crate) fn heard_within(&self, from: NodeNumber, span: Duration, now: BootTime) -> bool {
         let readings = self.readings.lock();

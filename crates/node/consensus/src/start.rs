@@ -151,6 +151,10 @@ impl Assembly {
             spawn_guarded(&task_ended, members.connections.clone().run()),
             spawn_guarded(&task_ended, members.clone().complete_joint_changes()),
             spawn_guarded(&task_ended, members.clone().step_down_when_unfit()),
+            spawn_guarded(
+                &task_ended,
+                members.clone().forget_departed(read_leases.clone()),
+            ),
             spawn_guarded(&task_ended, members.heartbeats.clone().run()),
             spawn_guarded(&task_ended, self.room.watch()),
             spawn_guarded(&task_ended, recording),
@@ -513,11 +517,13 @@ fn replicated(settings: &Settings) -> Timing {
     }
 }
 
-/// The other members, as the applied state has them.
+/// The other permanent members, as the applied state has them.
 fn known_peers(published: &Published, own: NodeNumber) -> Vec<(NodeNumber, PeerRecord)> {
-    let position = published.position.read();
-    let nodes = position.membership.nodes();
-    let others = nodes.filter(|(number, _)| **number != own.0);
+    let membership = published.position.read().membership.clone();
+    let state = published.state.read();
+    let others = membership
+        .nodes()
+        .filter(|(number, _)| **number != own.0 && !state.is_pooled(NodeNumber(**number)));
     others
         .map(|(number, record)| (NodeNumber(*number), record.clone()))
         .collect()

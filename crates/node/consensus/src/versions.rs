@@ -38,6 +38,11 @@ impl Versions {
             .insert(node, ReportedVersion { knows, at });
     }
 
+    /// Drops the reports of other nodes than those to `keep`.
+    pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
+        self.reported.lock().retain(|node, _| keep(node));
+    }
+
     /// Forgets a node's version when its process exits, because the next process may be a different
     /// build.
     pub(crate) fn forget(&self, node: NodeNumber) {

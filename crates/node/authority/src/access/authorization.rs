@@ -54,7 +54,13 @@ impl State {
         actor: &Actor,
         roles: Roles,
     ) -> Result<(), Rejection> {
-        let operation = self.operation_of(command);
+        let is_removal = matches!(command, Command::RetireNode(_) | Command::RemoveNode { .. });
+        let operation = match actor {
+            Actor::Node(_) if is_removal && self.version() >= crate::POOLS_SINCE => {
+                Operation::Maintain
+            }
+            _ => self.operation_of(command),
+        };
         command.check_permission_for(operation, actor, roles)?;
         self.check_team(actor, operation, command, Self::owner_limit)
     }
@@ -140,7 +146,7 @@ impl State {
         // A node that never registered a signing key may never have started, so it is no
         // alternative.
         let stands = |node: &Arc<NodeRecord>| node.stands() && node.newest_issuer.is_some();
-        if via.barred && self.nodes().any(stands) {
+        if via.barred && self.permanent_nodes().any(stands) {
             return Err(Rejection::new(Reason::ViaBarred, meta.via));
         }
         Ok(())

@@ -28,6 +28,7 @@ use crate::identity_provider::{PlatformEnrolment, PlatformKeys, PlatformSpec};
 use crate::instance::EnrolmentSpec;
 use crate::introspection::{Checks, Introspection};
 use crate::node::NodeSpec;
+use crate::pool::{PoolChange, SecretChange};
 use crate::principal::keys::KeyChange;
 use crate::principal::operator::{OperatorChange, OperatorSpec};
 use crate::principal::service::{ServiceChange, ServiceSpec};
@@ -82,6 +83,8 @@ pub enum Grantee {
     Prices(ConnectionName),
     /// A node, by its name or number. A node is trusted to say who called it.
     Node(String),
+    /// A replica pool. Whoever has its secret and an address in its networks can run a node.
+    Pool(PrincipalName),
     /// The cluster's settings or its workload root.
     Cluster,
 }
@@ -251,7 +254,8 @@ impl State {
                 let gains = vec![Gain::Key(peer_key.thumbprint())];
                 one(Grantee::Node(node.to_string()), gains)
             }
-            Command::CertifyIssuingCas(certification) => {
+            Command::PutPool(change) => self.of_pool(change),
+Command::CertifyIssuingCas(certification) => {
                 let root = &certification.root;
                 let replaced = self.workload_root().filter(|it| it.certificate != *root);
                 let hash = KeyThumbprint::of_spki(root);
@@ -275,6 +279,7 @@ impl State {
             | Command::ClaimCall { .. }
             | Command::ReportCall { .. }
             | Command::NotePeople(_)
+            | Command::JoinPool(_)
             | Command::RenewInstances(_)
             | Command::LeaseBudgets(_)
             | Command::UpdateAccount(_)
@@ -296,6 +301,7 @@ impl State {
             | Command::RevokeNode(_)
             | Command::RetireNode(_)
             | Command::RemoveNode { .. }
+            | Command::RemovePool { .. }
             | Command::RemoveAgent(_)
             | Command::RemoveGrantSet(_)
             | Command::RemoveOperator(_)
@@ -455,6 +461,30 @@ impl State {
         gains.extend(changed.cloned().map(Gain::Rule));
         let grantee = Grantee::Platform(spec.name.clone());
         Effect { grantee, gains }
+    }
+
+    fn of_pool(&self, change: &PoolChange) -> Option<Effect> {
+        let PoolChange {
+            name,
+            create,
+            max_size,
+            networks,
+            secret,
+            remove_after_s: _,
+        } = change;
+        let before = self.pool(name);
+        let mut gains = Vec::from_iter(create.then_some(Gain::Registration));
+        let larger = max_size.filter(|size| before.is_none_or(|pool| *size > pool.max_size));
+        gains.extend(larger.map(|size| setting("max-size", size)));
+        let known = before.map_or(&[][..], |pool| &pool.networks);
+        let wider =
+            (networks.iter().flatten()).filter(|new| !known.iter().any(|old| old.contains(*new)));
+        gains.extend(wider.map(|network| setting("network", network)));
+        if let Some(SecretChange::Add(secret)) = secret {
+            gains.push(Gain::Key(secret.key));
+        }
+        let grantee = Grantee::Pool(name.clone());
+        (!gains.is_empty()).then_some(Effect { grantee, gains })
     }
 
     fn of_gateway(&self, spec: &GatewaySpec) -> Effect {
@@ -740,6 +770,7 @@ impl fmt::Display for Grantee {
             Self::Connection(name) | Self::Prices(name) => write!(f, "connection:{name}"),
             Self::Budget(key) => write!(f, "{}", key.subject),
             Self::Node(name) => write!(f, "node:{name}"),
+            Self::Pool(name) => write!(f, "pool:{name}"),
             Self::Cluster => f.write_str("cluster"),
         }
     }

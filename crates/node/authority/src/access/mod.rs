@@ -82,7 +82,10 @@ impl Command {
             | Self::RetireNode(_)
             | Self::ReadmitNode { .. }
             | Self::SeatNode { .. }
-            | Self::RemoveNode { .. } => Operation::ManageNodes,
+            | Self::RemoveNode { .. }
+            | Self::PutPool(_)
+            | Self::RemovePool { .. } => Operation::ManageNodes,
+            Self::JoinPool(_) => Operation::AdmitReplicas,
             Self::OfferIssuingCa { .. } => Operation::OfferIssuingCa,
             Self::NoteRecords(_) | Self::NoteCalls(_) => Operation::NoteRecords,
             Self::CloseFinding { .. } | Self::SlowAgent { .. } => Operation::SlowAgents,
@@ -171,7 +174,10 @@ impl Command {
             }
             (
                 Actor::Node(_),
-                Self::RenewInstances(_) | Self::ConfirmPeople(_) | Self::NotePeople(_),
+                Self::RenewInstances(_)
+                | Self::ConfirmPeople(_)
+                | Self::NotePeople(_)
+                | Self::JoinPool(_),
             ) => who.has(Who::NODE),
             // Which node leads is not part of the state, so here every node may send the leader's
             // commands. The leader refuses them from others (`propose/forwarded.rs`).

@@ -80,7 +80,9 @@ operations! {
     RevokeTokenId: "Revoke a token by its id", Who::RESPONDER, KEY;
     RotateKeys: "Rotate the signing keys by starting a new epoch", Who::ADMIN.or(Who::LEADER), KEY;
     RevokeKeys: "Revoke signing keys, and replace them immediately", Who::ADMIN, KEY;
-    ManageNodes: "Add, promote, demote, revoke, readmit and remove nodes", Who::ADMIN, KEY;
+    ManageNodes: "Add, promote, demote, revoke, readmit and remove nodes, and manage replica pools", Who::ADMIN, KEY;
+    JoinPool: "Join a replica pool", Who::ANYONE, &[EvidenceKind::PoolSecret];
+    AdmitReplicas: "Add a replica that has proved its pool's secret", Who::NODE, KEY;
     ChangeSettings: "Change the cluster settings", Who::ADMIN, KEY;
     RaiseVersion: "Raise the cluster version", Who::ADMIN.or(Who::LEADER), KEY;
     OpenIssuer: "Register the node's own signing keys (a voter also registers shared keys)", Who::NODE, KEY;
@@ -95,7 +97,7 @@ operations! {
     ManageBudgets: "Set and remove budgets and prices (a team's operators can only create and lower the budgets of that team's agents and owners)", Who::REGISTRAR, KEY;
     LeaseBudgets: "Lease parts of budgets in advance (only gateways)", Who::SERVICE, KEY;
     UpdateAccounts: "Refresh, reseal and revoke the tokens of OAuth accounts (only gateways)", Who::SERVICE, KEY;
-    Maintain: "Advance log time, delete expired entries, and refresh the bundles of federated trust domains", Who::LEADER, KEY;
+    Maintain: "Advance log time, delete expired entries, retire pool replicas (each may also retire itself), finish removals of nodes, and refresh the bundles of federated trust domains", Who::LEADER, KEY;
     Bootstrap: "Create the cluster", Who::BOOTSTRAP, NOTHING;
 }
 

@@ -45,7 +45,7 @@ impl Transition<'_> {
         })));
         self.emit(Event::SettingsChanged);
         self.put_epoch(EpochNumber(1), false);
-        let number = self.put_node(&bootstrap.node, true)?;
+        let number = self.put_node(&bootstrap.node, |node| node.votes = true)?;
         for operator in &bootstrap.operators {
             self.put_operator(operator);
         }

@@ -18,6 +18,7 @@ use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
 use crate::instance::InstanceRecord;
+use crate::node::transitions::check_permanent;
 use crate::node::{NodeRecord, NodeSpec};
 use crate::principal::keys::KeyChange;
 use crate::principal::operator::{OperatorChange, OperatorRecord};
@@ -34,7 +35,7 @@ use crate::workload_ca::IssuingCaRecord;
 const REVISIONS: u64 = 1 << 32;
 const ISSUERS: u32 = 1 << 20;
 const EPOCHS: u64 = 1 << 20;
-const NODES: u64 = 100;
+const NODES: u64 = 100_000;
 /// Maximum number of the previous cluster's nodes, newest first, that stay on record so that their
 /// issuing CAs are revoked. The rest of the table is left for new nodes.
 const MAX_PREVIOUS_NODES: usize = MAX_NODES / 2;
@@ -100,14 +101,18 @@ impl State {
         if let Some(number) = survivor {
             let node = self.node(number);
             let node = node.ok_or_else(|| Rejection::new(Reason::NodeUnknown, number))?;
+            check_permanent(node)?;
             if !node.stands() {
                 return Err(Rejection::new(Reason::NodeLeaving, number));
             }
         }
-        let foreign: Vec<RowKey> = (self.rows())
-            .map(|row| row.key())
-            .filter(|key| !key.table().is_inherited())
-            .collect();
+        let is_foreign = |row: &Row| match row {
+            Row::Node(node) => node.is_pooled(),
+            // Like every change from before a restore, it must not be approved.
+            Row::Pending(pending) => pending.meta.via == crate::NO_NODE,
+            _ => !row.key().table().is_inherited(),
+        };
+        let foreign = Vec::from_iter(self.rows().filter(is_foreign).map(|row| row.key()));
         for key in foreign {
             self.erase(key);
         }

@@ -69,6 +69,7 @@ about_kinds! {
     Epoch(u64) = "epoch", "NUMBER";
     // A node is added by name, and identified by number afterwards. Both are valid names.
     Node(PrincipalName) = "node", "NUMBER";
+    Pool(PrincipalName) = "pool", "NAME";
     Finding(u64) = "finding", "NUMBER";
     Pending(u64) = "pending", "NUMBER";
     Call(u64) = "call", "NUMBER";

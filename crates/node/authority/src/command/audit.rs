@@ -119,6 +119,9 @@ impl Command {
         Self::NotePeople(_) => "NOTE_PEOPLE",
         Self::ReleaseNames { .. } => "RELEASE_NAMES",
         Self::ExposeKey(_) => "EXPOSE_KEY",
+        Self::PutPool(_) => "PUT_POOL",
+        Self::RemovePool { .. } => "REMOVE_POOL",
+        Self::JoinPool(_) => "JOIN_POOL",
     }
 
     /// The subjects of the command: `everything`, or `kind:name` with an [`AboutKind`].
@@ -181,6 +184,9 @@ impl Command {
                 nodes.map(|it| AboutKind::Node.subject(it.node)).collect()
             }
             Self::AdmitNode(spec) => one(AboutKind::Node, &spec.name),
+            Self::PutPool(change) => one(AboutKind::Pool, &change.name),
+            Self::RemovePool { name, .. } => one(AboutKind::Pool, name),
+            Self::JoinPool(join) => one(AboutKind::Pool, &join.pool.name),
             Self::SlowAgent { agent, .. } => one(AboutKind::Agent, agent),
             Self::RaiseFinding(spec) => {
                 let agent = spec.agent.iter();
@@ -304,6 +310,9 @@ impl Command {
                 details.flag("shared", request.shared);
             }
             Self::AdmitNode(spec) => spec.describe(&mut details),
+            Self::PutPool(change) => change.describe(&mut details),
+            Self::RemovePool { compromised, .. } => details.flag("compromised", *compromised),
+            Self::JoinPool(join) => join.describe(&mut details),
             Self::ReadmitNode { peer_key, .. } => details.field("key", peer_key.thumbprint()),
             Self::SeatNode { seat, .. } => details.field("seat", seat.as_str()),
             Self::RaiseFloor(revision) => details.field("floor", revision),

@@ -41,6 +41,7 @@ use crate::node::NodeSpec;
 use crate::node::issuance_log_head::{ISSUANCE_LOG_HEADS_SINCE, RecordsHead};
 use crate::pending_change::APPROVALS_SINCE;
 use crate::person::{LogIn, Naming, PERSON_ACCOUNTS_SINCE, Person, RUNS_FOR_PEOPLE_SINCE};
+use crate::pool::{POOLS_SINCE, PoolChange, PoolJoin};
 use crate::principal::operator::{OperatorChange, OperatorSpec};
 use crate::principal::service::{ServiceChange, ServiceSpec};
 use crate::public_key::PUBLIC_KEYS_SINCE;
@@ -426,6 +427,17 @@ pub enum Command {
     },
     /// Records that an instance's program can read the actor's key.
     ExposeKey(InstanceNumber),
+    /// Creates or changes a replica pool.
+    PutPool(Box<PoolChange>),
+    /// Removes a replica pool, and begins the removal of its replicas.
+    RemovePool {
+        /// The pool.
+        name: PrincipalName,
+        /// Also quarantines its replicas, and revokes the signing keys that they could have held.
+        compromised: bool,
+    },
+    /// Adds a replica to a pool. The node that received the request sends it.
+    JoinPool(Box<PoolJoin>),
 }
 
 impl Command {
@@ -532,6 +544,7 @@ impl Command {
     pub fn needs_version(&self) -> u32 {
         match self {
             _ if self.needs_tenants() => crate::TENANTS_SINCE,
+            Self::PutPool(_) | Self::RemovePool { .. } | Self::JoinPool(_) => POOLS_SINCE,
             Self::PutAudience { agent: Some(_), .. } => crate::INTROSPECTION_SINCE,
             Self::AddService(ServiceSpec { introspection, .. })
             | Self::UpdateService(ServiceChange { introspection, .. })

@@ -631,6 +631,48 @@ reasons! {
     NodeCheckOnly "NODE_CHECK_ONLY" FailedPrecondition
         "node {} is check-only, so it cannot register a signing key"
         "mint tokens on another node"
+    PoolUnknown "POOL_UNKNOWN" NotFound
+        "replica pool {} does not exist, or was removed"
+        "check the name with `chancery pool list`; a replica needs the secret file of an existing pool"
+    PoolExists "POOL_EXISTS" AlreadyExists
+        "replica pool {} already exists"
+        "change it with `chancery pool update` or `chancery pool replace-secret`, or choose another name"
+    PoolInvalid "POOL_INVALID" InvalidArgument
+        "the replica pool is invalid, because {}"
+        "correct the value, and send the command again"
+    PoolTooEarly "POOL_TOO_EARLY" FailedPrecondition
+        "replica pool {} cannot be created, because the nodes do not share an ES256 signing key yet"
+        "wait until three hours after `chancery cluster upgrade`"
+    PoolSecretWrong "POOL_SECRET_WRONG" PermissionDenied
+        "the key is not that of a secret of replica pool {}"
+        "use the file that `chancery pool create` or `chancery pool replace-secret` wrote; if that command is pending, have it approved"
+    PoolSecretReplaced "POOL_SECRET_REPLACED" PermissionDenied
+        "this secret of replica pool {} was retired, and cannot be used again"
+        "give replicas the pool's newest secret file; to register a secret, name a new file (on Kubernetes, delete the Secret chancery-pool)"
+    PoolSecretExposed "POOL_SECRET_EXPOSED" PermissionDenied
+        "a replica that had this secret of pool {} was quarantined, so no replica can join with it"
+        "ask an admin to create another secret with `chancery pool replace-secret`"
+    PoolSecretsFull "POOL_SECRETS_FULL" FailedPrecondition
+        "replica pool {} already has two secrets"
+        "retire the previous one first, with `chancery pool retire-secret`"
+    PoolNetwork "POOL_NETWORK" PermissionDenied
+        "the address {} is outside the replica pool's networks"
+        "give the replica an address in a network that `chancery pool list` shows (--address), or add a network with `chancery pool update`"
+    PoolFull "POOL_FULL" FailedPrecondition
+        "replica pool {}"
+        "stop another replica, or raise the size with `chancery pool update`; a killed replica counts until the leader has removed it"
+    PoolRecordsFull "POOL_RECORDS_FULL" ResourceExhausted
+        "{} pool replicas are members or have left with unexpired signing keys, which is the limit"
+        "wait until the keys of earlier replicas expire, and find out why so many have left"
+    PoolReleaseTooOld "POOL_RELEASE_TOO_OLD" FailedPrecondition
+        "the replica's release does not support cluster version {}"
+        "upgrade the replica to the release that the other nodes run"
+    PoolSuspended "POOL_SUSPENDED" FailedPrecondition
+        "no replica can join pool {} while everything is suspended"
+        "ask a responder to run `chancery resume everything`"
+    PoolReplica "POOL_REPLICA" FailedPrecondition
+        "node {} is a pool replica, and cannot take the role of a permanent node"
+        "choose a permanent node, or add one with `chancery node invite`"
     AddressInvalid "ADDRESS_INVALID" InvalidArgument
         "{} is not a valid address"
         "use the form host:port, with at most 256 visible characters"

@@ -14,7 +14,7 @@ impl State {
     /// The core nodes, oldest first. None of them is revoked or being removed.
     #[must_use]
     pub fn core_nodes(&self) -> Vec<NodeNumber> {
-        let members = || self.nodes().filter(|node| node.stands());
+        let members = || self.permanent_nodes().filter(|node| node.stands());
         let is_everyone = self.version() < CORE_NODES_SINCE;
         let voters = members().filter(|node| node.votes).count();
         let replicas = members().filter(|node| !node.votes && !node.check_only);

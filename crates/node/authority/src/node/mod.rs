@@ -2,19 +2,20 @@
 
 pub(crate) mod core_nodes;
 pub(crate) mod issuance_log_head;
-mod transitions;
+pub(crate) mod transitions;
 
 use std::ops::{Deref, DerefMut};
 
 use chancery_credential::{IssuerNumber, NodeNumber, PeerPublicKey, Revision};
 
 use crate::command::details::Details;
+use crate::pool::Pooled;
 use crate::state::encoding::Canonical;
 
 /// What a node is admitted with.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NodeSpec {
-    /// The node's name, unique among nodes that are not removed. At most 128 bytes.
+    /// The node's name, unique among permanent nodes that are not removed.
     pub name: String,
     /// `host:port` where clients reach it. At most 256 bytes.
     pub api_address: String,
@@ -51,6 +52,8 @@ pub struct NodeRecord {
     /// The revision at which it was removed from the cluster permanently; such a node is retiring
     /// or quarantined too. Its name is free for another node; its number and its key are not.
     pub removed_at: Option<Revision>,
+    /// Set for a pool replica, which never votes, is never a core node and has no issuing CA.
+    pub pool: Option<Pooled>,
 }
 
 impl Deref for NodeRecord {
@@ -97,6 +100,7 @@ impl NodeRecord {
             newest_issuer: None,
             admitted_at,
             removed_at: None,
+            pool: None,
         }
     }
 
@@ -104,6 +108,12 @@ impl NodeRecord {
     #[must_use]
     pub const fn stands(&self) -> bool {
         !self.barred && !self.retiring && self.removed_at.is_none()
+    }
+
+    /// Whether it is a replica of a pool, as opposed to a permanent node.
+    #[must_use]
+    pub const fn is_pooled(&self) -> bool {
+        self.pool.is_some()
     }
 
     /// Whether it is a full member that may register signing keys.
@@ -131,6 +141,7 @@ impl NodeRecord {
             newest_issuer,
             admitted_at,
             removed_at,
+            pool,
         } = self;
         out.u64(number.0);
         out.text(name);
@@ -149,5 +160,10 @@ impl NodeRecord {
         out.u64(admitted_at.0);
         out.flag(removed_at.is_some());
         out.u64(removed_at.map_or(0, |at| at.0));
+        // Omitted when absent, so that the digest matches older builds.
+        if let Some(Pooled { name, secret }) = pool {
+            out.text(name.as_str());
+            out.keys(&[*secret]);
+        }
     }
 }

@@ -8,6 +8,7 @@ use crate::bounds::MAX_NODES;
 use crate::command::Seat;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
+use crate::command::stamped::Actor;
 use crate::node::{NodeRecord, NodeSpec};
 use crate::state::row::{Row, RowKey};
 use crate::transition::Transition;
@@ -16,15 +17,15 @@ impl Transition<'_> {
     pub(crate) fn admit_node(&mut self, spec: &NodeSpec) -> Result<Answer, Rejection> {
         self.check_node(spec)?;
         let named = |node: &Arc<NodeRecord>| node.name == spec.name && node.removed_at.is_none();
-        if self.state.nodes().any(named) {
+        if self.state.permanent_nodes().any(named) {
             return Err(Rejection::new(Reason::NodeExists, &spec.name));
         }
-        let count = self.state.nodes().count();
+        let count = self.state.permanent_nodes().count();
         let replaced = self.removed_first();
         if count >= MAX_NODES && replaced.is_none() {
             return Err(Rejection::new(Reason::NodesFull, count));
         }
-        let number = self.put_node(spec, false)?;
+        let number = self.put_node(spec, |_| {})?;
         if let Some(former) = replaced.filter(|_| count >= MAX_NODES) {
             self.erase(RowKey::Node(former.number));
             self.erase(RowKey::IssuingCa(former.number));
@@ -37,7 +38,7 @@ impl Transition<'_> {
     /// The earliest removed node that has no unexpired signing key. Its record is evicted when the
     /// table is full. Its number is not reused, and the cluster no longer recognizes its key.
     fn removed_first(&self) -> Option<Arc<NodeRecord>> {
-        let removed = self.state.nodes().filter(|node| {
+        let removed = self.state.permanent_nodes().filter(|node| {
             node.removed_at.is_some() && self.state.issuers_of(node.number).next().is_none()
         });
         removed.min_by_key(|node| node.removed_at).cloned()
@@ -51,6 +52,7 @@ impl Transition<'_> {
         seat: Seat,
     ) -> Result<Answer, Rejection> {
         let node = self.current_node(number)?;
+        check_permanent(&node)?;
         if seat != Seat::Learner {
             if !node.stands() {
                 return Err(Rejection::new(Reason::NodeLeaving, number));
@@ -84,6 +86,10 @@ impl Transition<'_> {
         if node.removed_at.is_none() {
             let removed_at = Some(self.revision);
             self.change_node(&node, |node| node.removed_at = removed_at);
+            if node.is_pooled() && !node.barred {
+                self.detach_changes_from(number);
+            }
+            self.forget_if_departed(number);
         }
         Ok(Answer::Nothing)
     }
@@ -91,7 +97,7 @@ impl Transition<'_> {
     pub(crate) fn put_node(
         &mut self,
         spec: &NodeSpec,
-        votes: bool,
+        adjust: impl FnOnce(&mut NodeRecord),
     ) -> Result<NodeNumber, Rejection> {
         let next = self.state.tables.meta.map(|meta| meta.next_node);
         let number = match next {
@@ -99,10 +105,9 @@ impl Transition<'_> {
             _ => return Err(Rejection::new(Reason::NumbersExhausted, "node")),
         };
         self.change_meta(|meta| meta.next_node = number.0.saturating_add(1));
-        self.put(Row::Node(Arc::new(NodeRecord {
-            votes,
-            ..NodeRecord::new(number, spec.clone(), self.revision)
-        })));
+        let mut node = NodeRecord::new(number, spec.clone(), self.revision);
+        adjust(&mut node);
+        self.put(Row::Node(Arc::new(node)));
         self.keys_changed(&[spec.peer_key.thumbprint()]);
         self.record_standby_holders();
         self.emit(Event::NodeChanged(number));
@@ -117,12 +122,24 @@ impl Transition<'_> {
             self.revoke_where(|issuer| issuer.node == number || issuer.was_available_to(&node));
         self.change_node(&node, |node| node.barred = true);
         self.drop_bundles_of(number);
+        if let Some(pooled) = &node.pool {
+            self.expose_secret(pooled);
+        }
         Ok(answer)
     }
 
     pub(crate) fn retire_node(&mut self, number: NodeNumber) -> Result<Answer, Rejection> {
         let node = self.current_node(number)?;
-        let open: Vec<_> = (self.state.issuers_of(number))
+        // Only an admin can begin the removal of a permanent node.
+        if matches!(self.actor, Actor::Node(_)) && !node.is_pooled() {
+            return Err(Rejection::new(Reason::RoleMissing, self.actor));
+        }
+        Ok(self.begin_removal(&node))
+    }
+
+    /// Marks a node as retiring, and retires its active signing keys.
+    pub(crate) fn begin_removal(&mut self, node: &NodeRecord) -> Answer {
+        let open: Vec<_> = (self.state.issuers_of(node.number))
             .filter(|issuer| issuer.standing == crate::signing_key::SigningKeyStatus::Open)
             .cloned()
             .collect();
@@ -130,13 +147,11 @@ impl Transition<'_> {
             self.retire(issuer);
         }
         // A readmitted node must be promoted again before it votes.
-        self.change_node(&node, |node| {
+        self.change_node(node, |node| {
             node.retiring = true;
             node.votes = false;
         });
-        Ok(Answer::Issuers(
-            open.iter().map(|issuer| issuer.number).collect(),
-        ))
+        Answer::Issuers(open.iter().map(|issuer| issuer.number).collect())
     }
 
     /// Readmits a node with a new peer key. Any in-flight request to register a signing key that
@@ -147,6 +162,7 @@ impl Transition<'_> {
         peer_key: &PeerPublicKey,
     ) -> Result<Answer, Rejection> {
         let node = self.current_node(number)?;
+        check_permanent(&node)?;
         if node.stands() {
             return Err(Rejection::new(Reason::NodeStands, number));
         }
@@ -173,12 +189,20 @@ impl Transition<'_> {
         Ok(node)
     }
 
-    fn change_node(&mut self, node: &NodeRecord, change: impl FnOnce(&mut NodeRecord)) {
+    pub(crate) fn change_node(&mut self, node: &NodeRecord, change: impl FnOnce(&mut NodeRecord)) {
         let mut next = node.clone();
         change(&mut next);
         let number = next.number;
         self.put(Row::Node(Arc::new(next)));
         self.record_standby_holders();
         self.emit(Event::NodeChanged(number));
+    }
+}
+
+/// Rejects a pool replica, for a role that only permanent nodes can have.
+pub(crate) fn check_permanent(node: &NodeRecord) -> Result<(), Rejection> {
+    match node.is_pooled() {
+        true => Err(Rejection::new(Reason::PoolReplica, node.number)),
+        false => Ok(()),
     }
 }

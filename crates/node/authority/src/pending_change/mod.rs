@@ -132,6 +132,7 @@ impl State {
             | Grantee::Gateway(_)
             | Grantee::Connection(_)
             | Grantee::Node(_)
+            | Grantee::Pool(_)
             | Grantee::Cluster => true,
         };
         self.gains(actor, command).iter().any(waits) || self.changes_other_admin(stamped, now_ms)
@@ -202,7 +203,9 @@ impl State {
                 .try_for_each(|operator| self.check_leaves_approvers(operator, pending))?;
         }
         // The target of a removal could otherwise void it by revoking the node that it came through.
-        if !(has_effects && self.is_removal(&pending.meta.actor, &pending.command)) {
+        let is_removal = has_effects && self.is_removal(&pending.meta.actor, &pending.command);
+        // A change whose pool replica has left names no node.
+        if !is_removal && pending.meta.via != crate::NO_NODE {
             self.check_entry_node(&pending.meta).map_err(|rejection| {
                 match has_effects && rejection.reason() == Reason::ViaUnknown {
                     true => Rejection::new(Reason::PendingNodeGone, number),
@@ -379,6 +382,8 @@ fn changed_by(command: &Command) -> Vec<String> {
         | Command::RetireNode(_)
         | Command::RevokeNode(_)
         | Command::RemoveNode { .. } => about("node:"),
+        Command::PutPool(change) if !change.is_renewal() => about("pool:"),
+        Command::RemovePool { .. } => about("pool:"),
         Command::CertifyIssuingCas(_) => vec!["workload-root".to_owned()],
         Command::SetSettings(_) => vec!["settings".to_owned()],
         _ => Vec::new(),

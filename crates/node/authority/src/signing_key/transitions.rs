@@ -45,6 +45,7 @@ impl Transition<'_> {
         }
         self.erase(RowKey::Issuer(number));
         self.emit(Event::View(Change::IssuerExpired(number)));
+        self.forget_if_departed(issuer.node);
         Ok(Answer::Nothing)
     }
 

@@ -111,6 +111,7 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
         Row::Login(login) => login.encode(&mut out),
         Row::HeldCall(call) => call.encode(&mut out),
         Row::Person(person) => person.encode(&mut out),
+        Row::Pool(pool) => pool.encode(&mut out),
         Row::Prices(list) => list.encode(&mut out),
     }
     out.0

@@ -439,6 +439,17 @@ impl State {
         self.tables.nodes.values()
     }
 
+    /// Like [`nodes`](Self::nodes), without pool replicas.
+    pub fn permanent_nodes(&self) -> impl DoubleEndedIterator<Item = &Arc<NodeRecord>> {
+        self.nodes().filter(|node| !node.is_pooled())
+    }
+
+    /// Whether the node is on record as a pool replica.
+    #[must_use]
+    pub fn is_pooled(&self, number: NodeNumber) -> bool {
+        self.node(number).is_some_and(|node| node.is_pooled())
+    }
+
     /// The node that an admin last asked to lead, and the revision of that request. Only the leader
     /// of that time acts on it.
     #[must_use]

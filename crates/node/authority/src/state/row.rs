@@ -22,6 +22,7 @@ use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::node::NodeRecord;
 use crate::pending_change::PendingRecord;
 use crate::person::{LoginRecord, PersonRecord};
+use crate::pool::PoolRecord;
 use crate::principal::operator::OperatorRecord;
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
@@ -111,11 +112,13 @@ pub enum Table {
     HeldCall = 36,
     /// People's accounts, from cluster version 22 on.
     Person = 37,
+    /// Replica pools, from cluster version 26 on.
+    Pool = 38,
 }
 
 impl Table {
     /// All of them, in order.
-    pub const ALL: [Self; 37] = [
+    pub const ALL: [Self; 38] = [
         Self::Clock,
         Self::Meta,
         Self::Settings,
@@ -153,6 +156,7 @@ impl Table {
         Self::PersonBudget,
         Self::HeldCall,
         Self::Person,
+        Self::Pool,
     ];
 
     /// Whether builds of cluster version 1 know the table. The others are empty until the version
@@ -239,6 +243,8 @@ pub enum RowKey {
     HeldCall(Revision),
     /// A row of [`Table::Person`].
     Person(SecretHash),
+    /// A row of [`Table::Pool`].
+    Pool(PrincipalName),
 }
 
 impl RowKey {
@@ -283,6 +289,7 @@ impl RowKey {
             Self::PersonBudget(_) => Table::PersonBudget,
             Self::HeldCall(_) => Table::HeldCall,
             Self::Person(_) => Table::Person,
+            Self::Pool(_) => Table::Pool,
         }
     }
 }
@@ -364,6 +371,8 @@ pub enum Row {
     HeldCall(Arc<HeldCallRecord>),
     /// A row of [`Table::Person`].
     Person(Arc<PersonRecord>),
+    /// A row of [`Table::Pool`].
+    Pool(Arc<PoolRecord>),
 }
 
 impl Row {
@@ -408,6 +417,7 @@ impl Row {
             Self::PersonBudget(record) => RowKey::PersonBudget(Box::new(record.person_key())),
             Self::HeldCall(record) => RowKey::HeldCall(record.number),
             Self::Person(record) => RowKey::Person(record.account),
+            Self::Pool(record) => RowKey::Pool(record.name.clone()),
         }
     }
 }

@@ -26,6 +26,7 @@ use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::node::NodeRecord;
 use crate::pending_change::PendingRecord;
 use crate::person::{LoginRecord, PersonRecord};
+use crate::pool::PoolRecord;
 use crate::principal::operator::OperatorRecord;
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::ServiceRecord;
@@ -81,6 +82,7 @@ pub(crate) struct Tables {
     pub(crate) person_budgets: BTreeMap<(Revision, BudgetSubject), Arc<BudgetRecord>>,
     pub(crate) held_calls: BTreeMap<Revision, Arc<HeldCallRecord>>,
     pub(crate) people: BTreeMap<SecretHash, Arc<PersonRecord>>,
+    pub(crate) pools: BTreeMap<PrincipalName, Arc<PoolRecord>>,
     /// Index: the account of each person's name.
     pub(crate) name_accounts: BTreeMap<SpiffeId, SecretHash>,
     /// Index: maps the hash of an account's stable claim, such as `oid`, to the key of its record.
@@ -237,6 +239,7 @@ impl Tables {
             }
             RowKey::HeldCall(number) => self.held_calls.get(number).cloned().map(Row::HeldCall),
             RowKey::Person(account) => self.people.get(account).cloned().map(Row::Person),
+            RowKey::Pool(name) => self.pools.get(name).cloned().map(Row::Pool),
             RowKey::WorkloadRoot => self.workload_root.clone().map(Row::WorkloadRoot),
             RowKey::PublicKey(key) => self.public_keys.get(key).cloned().map(Row::PublicKey),
             RowKey::TrustDomain(name) => {
@@ -299,6 +302,7 @@ impl Tables {
             .chain(self.person_budgets.values().cloned().map(Row::PersonBudget))
             .chain(self.held_calls.values().cloned().map(Row::HeldCall))
             .chain(self.people.values().cloned().map(Row::Person))
+            .chain(self.pools.values().cloned().map(Row::Pool))
     }
 
     pub(crate) fn row_count(&self) -> usize {
@@ -343,6 +347,7 @@ impl Tables {
             + self.person_budgets.len()
             + self.held_calls.len()
             + self.people.len()
+            + self.pools.len()
     }
 
     pub(crate) fn is_revoked(&self, token: &TokenId) -> bool {
@@ -493,6 +498,9 @@ impl Tables {
             Row::Person(record) => {
                 self.people.insert(record.account, record);
             }
+            Row::Pool(record) => {
+                self.pools.insert(record.name.clone(), record);
+            }
             Row::Prices(list) => {
                 self.prices.insert(list.connection.clone(), list);
             }
@@ -594,6 +602,9 @@ impl Tables {
             }
             RowKey::Person(account) => {
                 self.people.remove(account);
+            }
+            RowKey::Pool(name) => {
+                self.pools.remove(name);
             }
             RowKey::Prices(name) => {
                 self.prices.remove(name);

@@ -116,6 +116,12 @@ impl State {
         for list in tables.prices.values() {
             list.validate(self)?;
         }
+        for pool in self.pools() {
+            ensure(
+                pool.check().is_ok(),
+                format_args!("the stored record of pool {} is invalid", pool.name),
+            )?;
+        }
         self.validate_links()?;
         self.validate_principals()?;
         self.validate_keys()?;
@@ -330,7 +336,8 @@ impl State {
             ),
         )?;
         let seated = node.lead_asked_at.is_none_or(|at| self.past(at))
-            && !(node.check_only && node.votes && number != NodeNumber(1));
+            && !(node.check_only && node.votes && number != NodeNumber(1))
+            && !(node.is_pooled() && node.votes);
         ensure(
             seated,
             format!("node {number} has an invalid membership role"),
@@ -387,7 +394,10 @@ impl State {
 
     fn validate_names_of_nodes(&self) -> Result<(), Broken> {
         let mut names = BTreeMap::new();
-        for node in self.nodes().filter(|node| node.removed_at.is_none()) {
+        for node in self
+            .permanent_nodes()
+            .filter(|node| node.removed_at.is_none())
+        {
             let other = names.insert(&node.name, node.number);
             ensure(
                 other.is_none(),
@@ -395,7 +405,8 @@ impl State {
             )?;
         }
         ensure(
-            self.nodes().count() <= MAX_NODES,
+            self.permanent_nodes().count() <= MAX_NODES
+                && self.nodes().count() <= MAX_NODES + crate::MAX_REPLICA_RECORDS,
             "the state has more nodes than the limit allows",
         )
     }

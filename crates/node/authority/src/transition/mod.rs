@@ -304,6 +304,9 @@ impl<'a> Transition<'a> {
             Command::NotePeople(namings) => self.note_people(namings),
             Command::ReleaseNames { platform, people } => self.release_names(platform, people),
             Command::ExposeKey(number) => self.expose_key(*number),
+            Command::PutPool(change) => self.put_pool(change),
+            Command::RemovePool { name, compromised } => self.remove_pool(name, *compromised),
+            Command::JoinPool(join) => self.join_pool(join),
         }
     }
 

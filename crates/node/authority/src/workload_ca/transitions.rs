@@ -7,6 +7,7 @@ use chancery_credential::{NodeNumber, PeerPublicKey};
 use crate::bounds::MAX_CA_SERIALS;
 use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
+use crate::node::transitions::check_permanent;
 use crate::state::row::Row;
 use crate::transition::Transition;
 use crate::workload_ca::{IssuingCaRecord, WorkloadCertification, WorkloadRootRecord};
@@ -20,7 +21,7 @@ impl Transition<'_> {
         number: NodeNumber,
         key: &PeerPublicKey,
     ) -> Result<Answer, Rejection> {
-        self.known_node(number)?;
+        check_permanent(&*self.known_node(number)?)?;
         let revoked = match self.state.issuing_ca(number) {
             Some(ca) if ca.key == *key && ca.is_void => {
                 return Err(Rejection::new(Reason::IssuingCaChanged, number));

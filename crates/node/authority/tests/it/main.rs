@@ -25,6 +25,7 @@ mod people;
 mod permissions;
 mod persistent_keys;
 mod person_accounts;
+mod pools;
 mod prices;
 mod principals;
 mod providers;

@@ -284,6 +284,9 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (people::log_in(people::stranger(), "a new one"), &[]),
         (Command::ConfirmPeople(Vec::new()), nodes),
         (Command::NotePeople(Vec::new()), nodes),
+        (crate::pools::create(), admins),
+        (crate::pools::removal(true), admins),
+        (crate::pools::joining(9, "first", "10.0.0.1"), nodes),
         (
             Command::ReleaseNames {
                 platform: principal("staff"),

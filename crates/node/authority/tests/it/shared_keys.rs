@@ -55,13 +55,13 @@ fn cluster() -> World {
 }
 
 /// [`cluster`], with a released key and a standby.
-fn with_keys() -> (World, u32, u32) {
+pub fn with_keys() -> (World, u32, u32) {
     let mut world = cluster();
     let (signing, standby) = (register(&mut world, 1, true), register(&mut world, 1, true));
     (world, signing, standby)
 }
 
-fn keys_for(world: &World, node: u64) -> Vec<u32> {
+pub fn keys_for(world: &World, node: u64) -> Vec<u32> {
     let keys = world.state.shared_keys_for(NodeNumber(node));
     keys.iter().map(|key| key.number.0).collect()
 }

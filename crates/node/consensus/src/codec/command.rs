@@ -24,7 +24,7 @@ use super::{
         platform_enrolment, platform_spec, read_platform_enrolment, read_platform_spec,
         read_sign_in, sign_in,
     },
-    price,
+    pool, price,
     principal::{
         operator_change, operator_spec, read_operator_change, read_operator_spec,
         read_service_change, read_service_spec, service_change, service_spec,
@@ -276,6 +276,12 @@ pub(super) fn command(command: &Command) -> pb::Command {
             people: texts(people),
         }),
         Command::ExposeKey(number) => Kind::ExposeKey(number.0),
+        Command::PutPool(it) => Kind::PutPool(pool::change(it)),
+        Command::RemovePool { name, compromised } => Kind::RemovePool(pb::RemovePool {
+            name: text(name),
+            compromised: *compromised,
+        }),
+        Command::JoinPool(it) => Kind::JoinPool(pool::join(it)),
         Command::PutPrices(list) => Kind::PutPrices(price::list(list)),
         Command::PutProviderPolicy {
             connection,
@@ -481,6 +487,12 @@ pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Und
                 people: parse_all("a person's id", &it.people)?,
             },
             Kind::ExposeKey(number) => Command::ExposeKey(InstanceNumber(*number)),
+            Kind::PutPool(it) => Command::PutPool(Box::new(pool::read_change(it)?)),
+            Kind::RemovePool(it) => Command::RemovePool {
+                name: parse("a pool's name", &it.name)?,
+                compromised: it.compromised,
+            },
+            Kind::JoinPool(it) => Command::JoinPool(Box::new(pool::read_join(it)?)),
             Kind::ClaimCall(it) => Command::ClaimCall {
                 number: Revision(it.number),
                 holder: it.holder,

@@ -26,6 +26,7 @@ pub(crate) mod peer;
 mod pending;
 mod person;
 mod platform;
+mod pool;
 mod price;
 mod principal;
 pub(crate) mod raft;

@@ -14,6 +14,7 @@ use super::{
     answer::{read_verdict, verdict},
     grant::{grants, read_grants},
     meta::{actor, read_actor, read_request_id, request_id},
+    pool::{pooled, read_pooled},
     scalar::{
         array, bytes, parse, parse_all, read_issuer_key, read_p256_key, read_peer_key, text, texts,
     },
@@ -143,6 +144,7 @@ pub(super) fn node(record: &NodeRecord) -> pb::Node {
         newest_issuer,
         admitted_at,
         removed_at,
+        pool,
     } = record;
     pb::Node {
         number: number.0,
@@ -158,6 +160,7 @@ pub(super) fn node(record: &NodeRecord) -> pb::Node {
         removed_at: removed_at.map(|revision| revision.0),
         votes: *votes,
         lead_asked_at: lead_asked_at.map(|revision| revision.0),
+        pool: pool.as_ref().map(pooled),
     }
 }
 
@@ -178,6 +181,7 @@ pub(super) fn read_node(row: &pb::Node) -> Result<NodeRecord, Undecodable> {
         newest_issuer: row.newest_issuer.map(IssuerNumber),
         admitted_at: Revision(row.admitted_at),
         removed_at: row.removed_at.map(Revision),
+        pool: row.pool.as_ref().map(read_pooled).transpose()?,
     })
 }
 

@@ -11,7 +11,7 @@ use prost::Message;
 use super::{
     Undecodable, VERSION, agent, audience, budget, check_version, finding, gateway,
     grant::{read_subject, subject},
-    held_call, instance, pending, person, platform, price, principal,
+    held_call, instance, pending, person, platform, pool, price, principal,
     raft::required,
     record,
     scalar::{bytes, read_token_id},
@@ -33,7 +33,9 @@ pub(crate) fn encode_key(key: &RowKey) -> Bytes {
         RowKey::Agent(id) => bytes(id.as_str().as_bytes()),
         RowKey::Owner(name) => bytes(name.as_str().as_bytes()),
         RowKey::GrantSet(name) => bytes(name.as_str().as_bytes()),
-        RowKey::Operator(name) | RowKey::Service(name) => bytes(name.as_str().as_bytes()),
+        RowKey::Operator(name) | RowKey::Service(name) | RowKey::Pool(name) => {
+            bytes(name.as_str().as_bytes())
+        }
         RowKey::Node(number) | RowKey::IssuingCa(number) => bytes(&number.0.to_be_bytes()),
         RowKey::Issuer(number) => bytes(&number.0.to_be_bytes()),
         RowKey::Instance(number) => bytes(&number.0.to_be_bytes()),
@@ -116,6 +118,7 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
         Row::PersonBudget(it) => Kind::PersonBudget(budget::row(it)),
         Row::HeldCall(it) => Kind::HeldCall(held_call::row(it)),
         Row::Person(it) => Kind::Person(person::account(it)),
+        Row::Pool(it) => Kind::Pool(pool::row(it)),
     };
     pb::Row {
         version: VERSION,
@@ -186,6 +189,7 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
             Kind::PersonBudget(it) => Row::PersonBudget(Arc::new(budget::read_row(&it)?)),
             Kind::HeldCall(it) => Row::HeldCall(Arc::new(held_call::read_row(&it)?)),
             Kind::Person(it) => Row::Person(Arc::new(person::read_account(&it)?)),
+            Kind::Pool(it) => Row::Pool(Arc::new(pool::read_row(&it)?)),
             Kind::PlatformToken(it) => {
                 Row::PlatformToken(Arc::new(platform::read_platform_token(&it)?))
             }

@@ -7,7 +7,7 @@ use chancery_credential::{Ed25519PublicKey, KeyThumbprint, P256PublicKey, PeerPu
 
 use super::Undecodable;
 
-fn invalid(what: &'static str, reason: impl fmt::Display) -> Undecodable {
+pub(super) fn invalid(what: &'static str, reason: impl fmt::Display) -> Undecodable {
     Undecodable::Invalid {
         what,
         reason: reason.to_string(),

@@ -215,6 +215,26 @@ impl LeaseLedger {
         }
     }
 
+    /// Drops the rows of nodes that are not `is_on_record`, once their last answer is older than
+    /// `verifiers_outlive`.
+    pub(crate) fn retain(
+        &mut self,
+        is_on_record: impl Fn(&NodeNumber) -> bool,
+        now: BootTime,
+        verifiers_outlive: Duration,
+    ) {
+        self.rows.retain(|node, row| {
+            is_on_record(node)
+                || row
+                    .answered_without(Revision(u64::MAX))
+                    .plus(verifiers_outlive)
+                    > now
+        });
+        let is_kept = |node: &NodeNumber| is_on_record(node) || self.rows.contains_key(node);
+        self.reports.retain(|node, _| is_kept(node));
+        self.keys.retain(|node, _| is_kept(node));
+    }
+
     /// Records that the process may serve on a lease. Call this before the read index of the lease
     /// is taken.
     ///

@@ -158,6 +158,17 @@ impl Enforcer {
         is_ended
     }
 
+    /// Drops what is known about nodes that are no longer on record, once no verifier can rely on
+    /// their answers.
+    pub(crate) fn retain(&self, is_on_record: impl Fn(&NodeNumber) -> bool) {
+        if let Some(settings) = self.published.directory.settings() {
+            let outlive = outlive(&settings).verifiers;
+            self.ledger
+                .lock()
+                .retain(is_on_record, self.clocks.boot(), outlive);
+        }
+    }
+
     /// Begins the ledger of each term that this node leads as soon as it can, until dropped.
     pub(crate) async fn begin_each_term(self: Arc<Self>) {
         let mut applied = self.published.applied();
@@ -301,7 +312,12 @@ impl Enforcer {
             ledger.set_key(node.number, node.peer_key.thumbprint());
             serving.push((node.number, node.removed_at.is_none()));
         }
-        let forgotten = forgotten(serving.len());
+        // The records of departed pool replicas are erased too.
+        let forgotten = forgotten(if state.has_forgotten_nodes() {
+            MAX_NODES
+        } else {
+            serving.len()
+        });
         ledger.begin(&beginning, serving.into_iter().chain(forgotten));
         true
     }

@@ -208,6 +208,7 @@ impl Members {
                 .collect(),
             retiring: those(|node| node.retiring),
             barred: those(|node| node.barred),
+            pooled: those(NodeRecord::is_pooled),
             off: voters
                 .iter()
                 .copied()

@@ -66,6 +66,11 @@ impl Departures {
         now.since(*first.get_or_insert(now)).unwrap_or_default()
     }
 
+    /// Forgets other nodes than those to `keep`.
+    pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
+        self.seen.lock().retain(|node, _| keep(node));
+    }
+
     /// Forgets a node that is a member again, or was permanently removed.
     pub(crate) fn forget(&self, node: NodeNumber) {
         self.seen.lock().remove(&node);

@@ -6,8 +6,8 @@
 //!                                                   └─ asked for by a command? ─► one step of Raft
 //! ```
 //!
-//! Any holder of a peer key can send a request. The leader carries it out only if an admin's
-//! command, which is part of the applied state, asked for the change.
+//! Any holder of a peer key can send a request. The leader carries it out only if a command,
+//! which is part of the applied state, asked for the change.
 //!
 //! - `plan`: whether a change is allowed, and which step it takes; pure;
 //! - `requested`: whether a command asked for it; pure;
@@ -18,11 +18,13 @@
 //! - `transfer`: makes another voter the leader;
 //! - `messages`: the requests and answers between nodes;
 //! - `change`: carries the step out;
-//! - `departure`: how long a node that leaves may still serve.
+//! - `departure`: how long a node that leaves may still serve;
+//! - `forgetting`: frees what is held for departed nodes.
 
 mod change;
 pub(crate) mod departure;
 mod fitness;
+mod forgetting;
 mod joint;
 mod messages;
 mod plan;

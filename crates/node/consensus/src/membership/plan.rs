@@ -64,6 +64,9 @@ pub(crate) struct MembershipState {
     pub(crate) renewed: BTreeSet<NodeNumber>,
     /// Voters whose wall clocks are skewed. As leaders they would serve nothing and step down.
     pub(crate) off: BTreeSet<NodeNumber>,
+    /// Pool replicas. Their removals neither wait for others nor delay them, and do not need the
+    /// replica to answer.
+    pub(crate) pooled: BTreeSet<NodeNumber>,
 }
 
 /// The Raft operation that the leader performs next for a requested membership change.
@@ -346,6 +349,7 @@ impl MembershipState {
         }
         let answers = self.answering.contains(&node);
         match how {
+            Departure::Graceful if self.pooled.contains(&node) => {}
             Departure::Graceful => {
                 self.no_other_leaves(node)?;
                 if !answers {
@@ -408,7 +412,7 @@ impl MembershipState {
     /// number may proceed, so that they do not block each other forever.
     fn no_other_leaves(&self, node: NodeNumber) -> Result<(), Refusal> {
         let goes_first = |leaving: &&NodeNumber| **leaving != node;
-        let other = self.retiring.iter().find(goes_first);
+        let other = self.retiring.difference(&self.pooled).find(goes_first);
         match other {
             Some(other) if !self.retiring.contains(&node) || *other < node => {
                 Err(Refusal::AnotherLeaves(*other))

@@ -102,6 +102,11 @@ impl PeerBook {
         })
     }
 
+    /// Whether the applied state lists the node as a pool replica.
+    pub(crate) fn is_pooled(&self, number: NodeNumber) -> bool {
+        (self.published.get()).is_some_and(|it| it.state.read().is_pooled(number))
+    }
+
     /// Makes the peer book follow Raft's live membership instead of the one loaded at startup.
     pub(crate) fn follow(&self, metrics: WatchReceiverOf<Types, Metrics>) {
         // A second call would pass the same receiver.

@@ -135,6 +135,11 @@ impl Dialer {
         self.open.lock().remove(&(number, lane));
     }
 
+    /// Drops the connections to other nodes than those to `keep`.
+    pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
+        self.open.lock().retain(|(node, _), _| keep(node));
+    }
+
     /// The connection to `number` over `lane`; a new one if the peer's record has changed.
     ///
     /// # Errors

@@ -45,10 +45,12 @@ impl Introduction {
     }
 
     /// Asks all known peers for the membership, concurrently and members first, so that falsely
-    /// reported peers cannot delay the real ones.
+    /// reported peers cannot delay the real ones. Pool replicas are not asked, or an election would
+    /// make each of them connect to all others.
     async fn ask_all(&self) {
         let others = self.book.all().into_iter();
-        let others = others.filter(|(number, _)| *number != self.own);
+        let others =
+            others.filter(|(number, _)| *number != self.own && !self.book.is_pooled(*number));
         let asking = others.map(|(number, record)| async move {
             let asking = self.ask(number, &record);
             let answer = tokio::time::timeout(ANSWER_LIMIT, asking).await;

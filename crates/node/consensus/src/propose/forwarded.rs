@@ -100,6 +100,8 @@ impl Proposer {
             }
             // `apply` accepts it only from a node that manages the shared keys.
             (Actor::Node(_), Command::ReleaseIssuer(_)) => Ok(()),
+            // `apply` accepts it only from a pool replica.
+            (Actor::Node(_), Command::RetireNode(node)) if *node == from => Ok(()),
             (Actor::Node(_), _) if who.has(Who::NODE) => Ok(()),
             (Actor::Node(_), _) => leader_only(),
             _ if who == Who::LEADER => leader_only(),

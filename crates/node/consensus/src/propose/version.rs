@@ -15,7 +15,8 @@ const LEASE_WAIT: Duration = Duration::from_secs(1);
 impl Proposer {
     /// The newest cluster version that every member knows, if it is at least `wanted`; otherwise a
     /// member that does not know `wanted`, and the version that this member knows. Learners count,
-    /// too: they apply the same entries. Valid only while this node leads.
+    /// too, because they apply the same entries; absent pool replicas do not. Valid only while this
+    /// node leads.
     pub(crate) fn common_version(&self, wanted: u32) -> Result<u32, (NodeNumber, Option<u32>)> {
         let metrics = metrics_of(&self.raft);
         let members = metrics.membership_config.nodes();
@@ -27,7 +28,11 @@ impl Proposer {
             };
             (node, knows)
         });
-        common(known, wanted)
+        let known = Vec::from_iter(known);
+        let state = self.published.state.read();
+        let counts =
+            |(node, knows): &(NodeNumber, Option<u32>)| knows.is_some() || !state.is_pooled(*node);
+        common(known.into_iter().filter(counts), wanted)
     }
 
     /// Answers a `RaiseVersion` command without appending it: success if the version is already in

@@ -78,10 +78,11 @@ impl Survivor {
         voting.map(|node| node.number).collect()
     }
 
-    /// The number and peer address of each other active node in the survivor's cluster.
+    /// The number and peer address of each other active permanent node in the survivor's cluster.
     pub fn others(&self) -> impl Iterator<Item = (NodeNumber, &str)> {
         let own = self.identity.node;
-        let others = (self.state.nodes()).filter(move |it| it.number != own && it.stands());
+        let others =
+            (self.state.permanent_nodes()).filter(move |it| it.number != own && it.stands());
         others.map(|node| (node.number, node.peer_address.as_str()))
     }
 

@@ -113,6 +113,9 @@ fn opened_by(command: &Command) -> Option<Way> {
         | ExpireRegistrations
         | ForgetFormer(_)
         | HoldCall(_)
+        | JoinPool(_)
+        | PutPool(_)
+        | RemovePool { .. }
         | LeaseBudgets(_)
         | UpdateAccount(_)
         | NoteRecords(_)

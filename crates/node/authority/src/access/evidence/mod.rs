@@ -22,6 +22,8 @@ pub enum EvidenceKind {
     /// A statement that a registered key signed, for one request to an OAuth endpoint (RFC 7523). The log names
     /// the key, as if a handshake had proved it, when the request revokes a token.
     Assertion,
+    /// The key in a replica pool's secret file, which the TLS handshake proved.
+    PoolSecret,
 }
 
 impl fmt::Display for EvidenceKind {
@@ -32,6 +34,7 @@ impl fmt::Display for EvidenceKind {
             Self::PlatformToken => "identity provider token",
             Self::Certificate => "certificate",
             Self::Assertion => "signed assertion",
+            Self::PoolSecret => "pool secret",
         })
     }
 }

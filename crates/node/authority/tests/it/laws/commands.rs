@@ -121,6 +121,9 @@ pub const fn has_generator(command: &Command) -> bool {
         | Command::ReadmitNode { .. }
         | Command::SeatNode { .. }
         | Command::RemoveNode { .. }
+        | Command::PutPool(_)
+        | Command::RemovePool { .. }
+        | Command::JoinPool(_)
         | Command::RaiseFloor(_)
         | Command::ForgetFormer(_)
         | Command::CompareState { .. }

@@ -335,6 +335,15 @@ pub(crate) fn commands() -> Vec<BoxedStrategy<Command>> {
             .prop_map(|it| Command::ExposeKey(InstanceNumber(it)))
             .boxed(),
         issuer_number().prop_map(Command::ReleaseIssuer).boxed(),
+        crate::codec::pool::samples::change()
+            .prop_map(|it| Command::PutPool(Box::new(it)))
+            .boxed(),
+        (principal_name(), any::<bool>())
+            .prop_map(|(name, compromised)| Command::RemovePool { name, compromised })
+            .boxed(),
+        crate::codec::pool::samples::join()
+            .prop_map(|it| Command::JoinPool(Box::new(it)))
+            .boxed(),
     ]
 }
 
@@ -436,5 +445,8 @@ pub(in crate::codec) fn command_kind(command: &Command) -> usize {
         Command::ReleaseNames { .. } => 83,
         Command::ExposeKey(_) => 84,
         Command::ReleaseIssuer(_) => 85,
+        Command::PutPool(_) => 86,
+        Command::RemovePool { .. } => 87,
+        Command::JoinPool(_) => 88,
     }
 }

@@ -20,6 +20,7 @@ use crate::codec::{
     instance::samples::{enrolment_record, instance_record},
     person::samples::{person, person_record},
     platform::samples::{claims, platform_record, platform_token_record},
+    pool,
     price::samples::price_list,
     suspension::samples::{link_row, suspension_row},
     trust_domain::samples::trust_domain_record,
@@ -41,8 +42,14 @@ fn node_record() -> impl Strategy<Value = NodeRecord> {
         revision(),
         option::of(revision()),
     );
-    (node_number(), node_spec(), flags, seat).prop_map(
-        |(number, spec, flags, (votes, lead_asked_at))| {
+    (
+        node_number(),
+        node_spec(),
+        flags,
+        seat,
+        option::of(pool::samples::pooled()),
+    )
+        .prop_map(|(number, spec, flags, (votes, lead_asked_at), pool)| {
             let (barred, retiring, newest_issuer, admitted_at, removed_at) = flags;
             NodeRecord {
                 number,
@@ -54,9 +61,9 @@ fn node_record() -> impl Strategy<Value = NodeRecord> {
                 newest_issuer,
                 admitted_at,
                 removed_at,
+                pool,
             }
-        },
-    )
+        })
 }
 
 fn issuer_record() -> impl Strategy<Value = IssuerRecord> {
@@ -366,6 +373,9 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
             .boxed(),
         person_record()
             .prop_map(|record| Row::Person(Arc::new(record)))
+            .boxed(),
+        pool::samples::record()
+            .prop_map(|record| Row::Pool(Arc::new(record)))
             .boxed(),
     ]);
     rows

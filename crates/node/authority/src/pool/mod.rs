@@ -1,0 +1,350 @@
+//! Replica pools: read replicas that join with a shared secret and leave without an operator
+//! (decision 0091). As in [`agent`](crate::agent), each function destructures all fields.
+
+mod transitions;
+
+use std::net::SocketAddr;
+use std::ops::RangeInclusive;
+use std::sync::Arc;
+
+use chancery_credential::{KeyThumbprint, NodeNumber, PeerPublicKey, PrincipalName, Subject};
+use ipnet::IpNet;
+
+use crate::command::details::{Details, hash_of};
+use crate::command::rejection::{Reason, Rejection};
+use crate::node::NodeRecord;
+use crate::state::State;
+use crate::state::encoding::Canonical;
+use crate::transition::{refuse, shortened};
+
+/// The first cluster version with replica pools, and in which the leader finishes removals.
+pub const POOLS_SINCE: u32 = 26;
+
+/// Maximum sum of the sizes of all pools.
+pub const MAX_POOLED_REPLICAS: u32 = 128;
+
+/// Maximum number of records of pool replicas. That of a departed replica stays until its signing
+/// keys have expired.
+pub const MAX_REPLICA_RECORDS: usize = 1_024;
+
+const MAX_POOLS: usize = 16;
+const MAX_NETWORKS: usize = 16;
+const MAX_CHAIN_BYTES: usize = 32 * 1_024;
+const MAX_RETIRED_KEYS: usize = 32;
+const REMOVE_AFTER_S: RangeInclusive<u32> = 5..=3_600;
+const DEFAULT_REMOVE_AFTER_S: u32 = 300;
+
+/// A replica pool.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PoolRecord {
+    /// The primary key.
+    pub name: PrincipalName,
+    /// Maximum number of replicas that are not leaving. Lowering it removes none.
+    pub max_size: u32,
+    /// The networks that contain the replicas' addresses; at least one.
+    pub networks: Vec<IpNet>,
+    /// How long a replica may be silent before the leader removes it, in seconds.
+    pub remove_after_s: u32,
+    /// One secret, or two while the first is being replaced. The newest is last. A removed pool has
+    /// none, and stays on record only for its `retired_keys`.
+    pub secrets: Vec<PoolSecret>,
+    /// The keys of the most recently retired secrets, which cannot be registered again.
+    pub retired_keys: Vec<KeyThumbprint>,
+    /// The newest cluster version that the last replica to join supports; 0 before the first.
+    pub joined_version: u32,
+}
+
+/// The public parts of a pool's secret file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PoolSecret {
+    /// The key that authenticates joins, and that the replicas serve clients with.
+    pub key: KeyThumbprint,
+    /// The key's current server certificate and its chain, in PEM.
+    pub chain: String,
+    /// The SHA-256 hash of the newest root certificate in the file.
+    pub root: KeyThumbprint,
+    /// Whether a replica that had the secret was quarantined. No replica can join with it then.
+    pub is_exposed: bool,
+}
+
+/// The pool that a node is a replica of.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Pooled {
+    /// The pool, which may have been removed since.
+    pub name: PrincipalName,
+    /// The key of the secret with which the replica joined.
+    pub secret: KeyThumbprint,
+}
+
+/// Creates or changes a pool. `None` keeps a value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PoolChange {
+    /// The pool.
+    pub name: PrincipalName,
+    /// Whether the pool is new. It then needs a size, networks and a secret.
+    pub create: bool,
+    /// See [`PoolRecord::max_size`].
+    pub max_size: Option<u32>,
+    /// The complete list of networks. Replicas outside it must leave.
+    pub networks: Option<Vec<IpNet>>,
+    /// See [`PoolRecord::remove_after_s`].
+    pub remove_after_s: Option<u32>,
+    /// A change to the pool's secrets.
+    pub secret: Option<SecretChange>,
+}
+
+/// A change to a pool's secrets.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum SecretChange {
+    /// Adds a secret. The previous one stays valid.
+    Add(PoolSecret),
+    /// Replaces the certificate of an existing secret.
+    Renew {
+        /// The secret's key.
+        key: KeyThumbprint,
+        /// The new certificate and its chain, in PEM.
+        chain: String,
+    },
+    /// Retires all secrets but the newest. Replicas that joined with them must leave.
+    RetirePrevious,
+}
+
+/// A new replica. The node that sends this has seen it prove the secret's key, and has connected
+/// to its peer key at its peer address.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PoolJoin {
+    /// The pool and the secret.
+    pub pool: Pooled,
+    /// The replica's address for its peers.
+    pub peer_address: SocketAddr,
+    /// The port at which it serves clients.
+    pub api_port: u16,
+    /// Its new peer key.
+    pub peer_key: PeerPublicKey,
+    /// The newest cluster version that it supports.
+    pub version: u32,
+}
+
+impl PoolChange {
+    pub(crate) fn describe(&self, details: &mut Details) {
+        let Self {
+            name: _,
+            create,
+            max_size,
+            networks,
+            remove_after_s,
+            secret,
+        } = self;
+        details.flag("create", *create);
+        if let Some(size) = max_size {
+            details.field("max-size", size);
+        }
+        for network in networks.iter().flatten() {
+            details.field("network", network);
+        }
+        if let Some(seconds) = remove_after_s {
+            details.field("remove-after-s", seconds);
+        }
+        match secret {
+            Some(SecretChange::Add(secret)) => details.field("key", secret.key),
+            Some(SecretChange::Renew { chain, .. }) => {
+                details.field("chain-sha256", hash_of(chain))
+            }
+            Some(SecretChange::RetirePrevious) => details.flag("retire-previous-secret", true),
+            None => {}
+        }
+    }
+
+    pub(crate) const fn is_renewal(&self) -> bool {
+        matches!(self.secret, Some(SecretChange::Renew { .. }))
+            && self.max_size.is_none()
+            && self.networks.is_none()
+    }
+}
+
+impl PoolJoin {
+    pub(crate) fn describe(&self, details: &mut Details) {
+        details.field("peer", self.peer_address);
+        details.field("key", self.peer_key.thumbprint());
+        details.field("secret-key", self.pool.secret);
+        details.field("version", self.version);
+    }
+}
+
+impl PoolRecord {
+    /// The secret with this key, unless it was retired.
+    #[must_use]
+    pub fn secret(&self, key: &KeyThumbprint) -> Option<&PoolSecret> {
+        self.secrets.iter().find(|secret| secret.key == *key)
+    }
+
+    const fn is_removed(&self) -> bool {
+        self.secrets.is_empty()
+    }
+
+    /// Retires all secrets but the newest `kept`.
+    fn retire_secrets(&mut self, kept: usize) {
+        let retired = self
+            .secrets
+            .drain(..self.secrets.len().saturating_sub(kept));
+        self.retired_keys.extend(retired.map(|secret| secret.key));
+        (self.retired_keys).drain(..self.retired_keys.len().saturating_sub(MAX_RETIRED_KEYS));
+    }
+
+    fn contains(&self, address: SocketAddr) -> bool {
+        let ip = address.ip().to_canonical();
+        self.networks.iter().any(|network| network.contains(&ip))
+    }
+
+    fn known_secret(&self, key: &KeyThumbprint) -> Result<&PoolSecret, Rejection> {
+        match self.secret(key) {
+            Some(secret) => Ok(secret),
+            None if self.retired_keys.contains(key) => {
+                refuse(Reason::PoolSecretReplaced, &self.name)
+            }
+            None => refuse(Reason::PoolSecretWrong, &self.name),
+        }
+    }
+
+    /// Checks the limits that do not depend on other pools.
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
+        let why = if !(1..=MAX_NETWORKS).contains(&self.networks.len()) {
+            "a pool must have 1 to 16 networks"
+        } else if !REMOVE_AFTER_S.contains(&self.remove_after_s) {
+            "silent replicas must be removed after 5 s to 1 h"
+        } else if self.secrets.is_empty() {
+            "a pool needs a secret"
+        } else if self
+            .secrets
+            .iter()
+            .any(|it| it.chain.len() > MAX_CHAIN_BYTES)
+        {
+            "the certificate chain is longer than 32 KiB"
+        } else {
+            return Ok(());
+        };
+        refuse(Reason::PoolInvalid, why)
+    }
+
+    pub(crate) fn encode(&self, out: &mut Canonical) {
+        let Self {
+            name,
+            max_size,
+            networks,
+            remove_after_s,
+            secrets,
+            retired_keys,
+            joined_version,
+        } = self;
+        out.text(name.as_str());
+        out.u32(*max_size);
+        out.list(networks, |out, network| out.display(network));
+        out.u32(*remove_after_s);
+        out.list(secrets, |out, secret| {
+            let PoolSecret {
+                key,
+                chain,
+                root,
+                is_exposed,
+            } = secret;
+            out.keys(&[*key, *root]);
+            out.text(chain);
+            out.flag(*is_exposed);
+        });
+        out.keys(retired_keys);
+        out.u32(*joined_version);
+    }
+}
+
+impl State {
+    /// A replica pool.
+    #[must_use]
+    pub fn pool(&self, name: &PrincipalName) -> Option<&Arc<PoolRecord>> {
+        self.tables
+            .pools
+            .get(name)
+            .filter(|pool| !pool.is_removed())
+    }
+
+    /// Every replica pool, in order.
+    pub fn pools(&self) -> impl Iterator<Item = &Arc<PoolRecord>> {
+        self.tables.pools.values().filter(|pool| !pool.is_removed())
+    }
+
+    /// The records of a pool's replicas, including those that are leaving or have recently left.
+    pub fn replicas_of<'a>(
+        &'a self,
+        pool: &'a PrincipalName,
+    ) -> impl Iterator<Item = &'a Arc<NodeRecord>> {
+        (self.nodes()).filter(move |node| node.pool.as_ref().is_some_and(|it| it.name == *pool))
+    }
+
+    /// Whether the node had a record that was erased, as that of a departed pool replica is.
+    #[must_use]
+    pub fn is_forgotten(&self, node: NodeNumber) -> bool {
+        self.version() >= POOLS_SINCE
+            && (1..self.next_node()).contains(&node.0)
+            && self.node(node).is_none()
+    }
+
+    /// Whether any node [`is_forgotten`](Self::is_forgotten).
+    #[must_use]
+    pub fn has_forgotten_nodes(&self) -> bool {
+        self.version() >= POOLS_SINCE && self.tables.nodes.len() as u64 + 1 < self.next_node()
+    }
+
+    /// How long a pool replica may be silent before the leader removes it, in seconds.
+    #[must_use]
+    pub fn remove_after_s(&self, pooled: &Pooled) -> u32 {
+        (self.pool(&pooled.name)).map_or(*REMOVE_AFTER_S.start(), |pool| pool.remove_after_s)
+    }
+
+    /// The pool that has this secret.
+    ///
+    /// # Errors
+    /// Why replicas cannot join with the secret.
+    pub fn pool_for(&self, pooled: &Pooled) -> Result<&Arc<PoolRecord>, Rejection> {
+        let pool = self.known_pool(&pooled.name)?;
+        match pool.known_secret(&pooled.secret)?.is_exposed {
+            true => refuse(Reason::PoolSecretExposed, &pool.name),
+            false => Ok(pool),
+        }
+    }
+
+    /// Checks that a replica may join. A node does so before it connects to the replica's address.
+    ///
+    /// # Errors
+    /// The cause of the refusal.
+    pub fn check_join(&self, join: &PoolJoin) -> Result<(), Rejection> {
+        let pool = self.pool_for(&join.pool)?;
+        if !pool.contains(join.peer_address) {
+            return refuse(Reason::PoolNetwork, join.peer_address.ip());
+        }
+        if join.version < self.version() {
+            return refuse(Reason::PoolReleaseTooOld, self.version());
+        }
+        // A restore suspends everything, and its backup may have a secret that was retired since.
+        if self.is_suspended(&Subject::Everything) {
+            return refuse(Reason::PoolSuspended, &pool.name);
+        }
+        let address = join.peer_address.to_string();
+        let others = self.replicas_of(&pool.name);
+        let others = others.filter(|node| node.stands() && node.peer_address != address);
+        if others.count() >= pool.max_size as usize {
+            let about = format_args!(
+                "{} has reached its maximum size of {}",
+                pool.name, pool.max_size
+            );
+            return refuse(Reason::PoolFull, about);
+        }
+        if self.nodes().filter(|node| node.is_pooled()).count() >= MAX_REPLICA_RECORDS {
+            return refuse(Reason::PoolRecordsFull, MAX_REPLICA_RECORDS);
+        }
+        Ok(())
+    }
+
+    fn known_pool(&self, name: &PrincipalName) -> Result<&Arc<PoolRecord>, Rejection> {
+        let unknown = || Rejection::new(Reason::PoolUnknown, shortened(name.as_str()));
+        self.pool(name).ok_or_else(unknown)
+    }
+}
