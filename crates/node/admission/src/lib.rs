@@ -30,6 +30,7 @@ mod installed;
 mod issuing_ca_key;
 mod join;
 mod node_keys;
+mod pool_secret;
 mod previous_root;
 mod public_key;
 mod renewal;
@@ -52,7 +53,8 @@ pub use join::{
     JOIN_TOKEN_PREFIX, JoinAnswer, JoinConnection, JoinToken, JoinTokenError, contact_joining_node,
 };
 pub use node_keys::{NodeKeys, PEER_KEY_FILE, SERVER_KEY_FILE};
-pub use renewal::{ChainStage, NodeCertificate};
+pub use pool_secret::{PoolSecretFile, nominal_address};
+pub use renewal::{ChainStage, Leaf, NodeCertificate};
 pub use request::NodeRequest;
 pub use root::{NewRoot, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, SERVER_CERTIFICATE_DAYS};
 pub use server_names::{SubjectName, host_of, missing_names};

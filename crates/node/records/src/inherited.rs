@@ -31,6 +31,9 @@ pub struct Receipt {
     pub time_ms: u64,
     /// The thumbprint of the node's peer key. If it has changed, the node was readmitted since.
     pub peer_key: String,
+    /// Whether the node was a pool replica, which has no call log.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_pooled: bool,
 }
 
 /// A file of an issuance log.
@@ -123,6 +126,14 @@ impl InheritedLog {
         Ok(all)
     }
 
+    /// The receipt, if the handover has ended.
+    ///
+    /// # Errors
+    /// The receipt cannot be read.
+    pub fn receipt(&self) -> io::Result<Option<Receipt>> {
+        receipt(&self.directory)
+    }
+
     /// Writes the receipt, atomically and durably.
     ///
     /// # Errors
@@ -203,6 +214,7 @@ fn receipt(directory: &Path) -> io::Result<Option<Receipt>> {
             complete: false,
             time_ms: 0,
             peer_key: String::new(),
+            is_pooled: false,
         })
     }))
 }

@@ -108,7 +108,8 @@ impl AgentsActivity {
                 // All core nodes may be new, so the former ones are asked too.
                 let (mut work, core) = (CoreWork::default(), consensus.other_core_nodes());
                 for member in consensus.status().members {
-                    if member.number != consensus.node() {
+                    let is_pooled = consensus.read_state(|state| state.is_pooled(member.number));
+                    if member.number != consensus.node() && !is_pooled {
                         let is_fetched = self.fetch(consensus, member.number, &core).await;
                         work.is_whole |= is_fetched && core.contains(&member.number);
                     }
@@ -203,6 +204,9 @@ impl AgentsActivity {
         work.idle.hold(consensus, self, now_s).await;
         self.deliver(consensus).await;
         self.fetch_missing(work, consensus).await;
+        let on_record =
+            consensus.read_state(|state| Vec::from_iter(state.nodes().map(|it| it.number)));
+        (self.heard.lock()).retain(|node, _| on_record.binary_search(node).is_ok());
         self.table.write().make_room(now_s);
         let now = SystemClock::boot();
         if is_past(*work.saved.get_or_insert(now), now, SAVE_EVERY) {

@@ -43,7 +43,7 @@ pub struct Components {
     pub handover: Arc<Handover>,
     pub previews: Arc<Previews>,
     pub records_heads: Arc<LogHeads>,
-    pub checkpoint_key: CheckpointKey,
+    pub checkpoint_key: Arc<CheckpointKey>,
     pub forwarded: Arc<ForwardedRequests>,
     /// The API's runtime, on which forwarded requests run too.
     pub runtime: Handle,

@@ -7,7 +7,7 @@
 //! | `oauth` | the OAuth endpoints |
 //! | `registry` | agents, instances, grant sets, audiences, principals, pending changes, dry runs |
 //! | `federation` | identity providers, sign-in, people, trust domains, the SPIFFE bundle |
-//! | `cluster` | membership, settings, signing keys and the JWKS, backups |
+//! | `cluster` | membership, replica pools, settings, signing keys and the JWKS, backups |
 //! | `handover` | copies the logs of removed nodes between members; `ExportService` |
 //! | `audit` | the audit log, proofs, activity, findings |
 //! | `calls` | `CallService` |

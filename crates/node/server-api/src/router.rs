@@ -18,9 +18,9 @@ use chancery_wire::api::{
     held_call_service_server::HeldCallServiceServer, history_service_server::HistoryServiceServer,
     instance_service_server::InstanceServiceServer, key_service_server::KeyServiceServer,
     membership_service_server::MembershipServiceServer,
-    platform_service_server::PlatformServiceServer, price_service_server::PriceServiceServer,
-    principal_service_server::PrincipalServiceServer, proof_service_server::ProofServiceServer,
-    registry_service_server::RegistryServiceServer,
+    platform_service_server::PlatformServiceServer, pool_service_server::PoolServiceServer,
+    price_service_server::PriceServiceServer, principal_service_server::PrincipalServiceServer,
+    proof_service_server::ProofServiceServer, registry_service_server::RegistryServiceServer,
     revocation_service_server::RevocationServiceServer,
     settings_service_server::SettingsServiceServer, token_service_server::TokenServiceServer,
     trust_domain_service_server::TrustDomainServiceServer,
@@ -40,7 +40,7 @@ use crate::{
     budgets::{Budgets, LEASE_REQUEST_BYTES, PRICES_REQUEST_BYTES},
     cluster::{
         Clusters, backups::Backups, clients::Members, core_queries::CoreQueries, jwks, keys::Keys,
-        member_list::MemberLists, membership::Membership, settings::SettingsHandler,
+        member_list::MemberLists, membership::Membership, pools::Pools, settings::SettingsHandler,
         this_node::ThisNode,
     },
     dispatch::{Dispatcher, GrpcServices},
@@ -130,7 +130,7 @@ pub fn router(
     let (reporter, health) = health::grpc::server();
     grpc.add_service(health);
     let replica = node.replica.clone();
-    add_audit(&mut grpc, node);
+    add_audit(&mut grpc, &node);
     let consensus = &replica.consensus;
     let http = Routes::default()
         .into_axum_router()
@@ -313,7 +313,18 @@ fn add_federation(grpc: &mut GrpcServices, node: &Components) {
 
 fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberLists>, admin: Router) {
     let replica = &node.replica;
+    let proofs = Arc::new(Proofs::new(
+        replica.clone(),
+        node.status.records.clone(),
+        node.records_heads.clone(),
+        node.checkpoint_key.clone(),
+    ));
+    grpc.add_service(accepting!(
+        ProofServiceServer::from_arc(proofs.clone()),
+        MESSAGE_BYTES
+    ));
     let this_node = Arc::new(ThisNode {
+        proofs,
         core_queries: CoreQueries {
             activities: Activities::of(node),
             calls: node.calls.clone(),
@@ -343,6 +354,9 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberList
             },
             this_node
         }),
+        PoolServiceServer(Pools {
+            replica: replica.clone()
+        }),
         SettingsServiceServer(SettingsHandler {
             replica: replica.clone()
         }),
@@ -353,13 +367,13 @@ fn add_cluster(grpc: &mut GrpcServices, node: &Components, lists: Arc<MemberList
     );
 }
 
-fn add_audit(grpc: &mut GrpcServices, node: Components) {
+fn add_audit(grpc: &mut GrpcServices, node: &Components) {
     let Components {
         replica,
         scheduler,
         activity,
         ..
-    } = &node;
+    } = node;
     let calls = CallServiceServer::from_arc(node.calls.clone());
     let calls = accepting!(calls, MESSAGE_BYTES);
     grpc.add_service(calls.clone()).add_on(
@@ -370,7 +384,7 @@ fn add_audit(grpc: &mut GrpcServices, node: Components) {
     grpc.add_on(node.reports_runtime.clone(), RECORD_CALLS, calls);
     add_services!(
         grpc,
-        ActivityServiceServer(Activities::of(&node)),
+        ActivityServiceServer(Activities::of(node)),
         ExportServiceServer(Exports {
             handover: node.handover.clone(),
             readers: Readers::new(),
@@ -381,12 +395,6 @@ fn add_audit(grpc: &mut GrpcServices, node: Components) {
             activity: activity.clone()
         }),
         HistoryServiceServer(Histories::new(replica.clone(), scheduler.clone())),
-        ProofServiceServer(Proofs::new(
-            node.replica,
-            node.status.records,
-            node.records_heads,
-            node.checkpoint_key
-        )),
     );
 }
 

@@ -208,7 +208,8 @@ pub fn rejected(rejection: &Rejection) -> Status {
     )
 }
 
-fn not_proposed(error: &ProposeError) -> Status {
+/// Converts the failure of a proposal to a gRPC status.
+pub fn not_proposed(error: &ProposeError) -> Status {
     match error {
         ProposeError::Unknown(_) => refuse(
             Code::Unavailable,

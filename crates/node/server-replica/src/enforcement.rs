@@ -108,6 +108,8 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::RevokeNode(_)
         | Command::RetireNode(_)
         | Command::RemoveNode { .. }
+        | Command::PutPool(_)
+        | Command::RemovePool { .. }
         | Command::EndInstance(_)
         | Command::PutAudience { .. }
         | Command::RemoveAudience(_)
@@ -150,6 +152,7 @@ const fn changes_existing(command: &Command) -> bool {
         | Command::RetireIssuer(_)
         | Command::ExpireIssuer(_)
         | Command::AdmitNode(_)
+        | Command::JoinPool(_)
         | Command::ReadmitNode { .. }
         | Command::ExpireRegistrations
         | Command::SeatNode { .. }

@@ -3,7 +3,7 @@
 //! - [`Replica`]: reads that are fresh and consistent with what a caller has seen, and commands that are proposed in a
 //!   caller's name.
 //! - [`feed`]: the revocation feed that verifiers follow.
-//! - [`maintenance`], [`instance_renewal`]: commands that a node proposes by itself.
+//! - [`maintenance`], [`removals`], [`instance_renewal`]: commands that a node proposes by itself.
 //! - [`parse`]: fields of API messages, parsed into the model's types.
 //!
 //! The simulator runs this crate unchanged, so it reads time only from `chancery_machine::SystemClock` and Tokio.
@@ -21,6 +21,7 @@ mod lookup;
 pub mod maintenance;
 pub mod parse;
 pub mod reason;
+pub mod removals;
 #[cfg(any(test, feature = "test-support"))]
 pub mod test_support;
 

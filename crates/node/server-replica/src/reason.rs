@@ -46,6 +46,7 @@ const fn takes_any_reason(command: &Command) -> bool {
                 | Command::RemoveOperator(_)
                 | Command::RemoveService(_)
                 | Command::RetireNode(_)
+                | Command::RemovePool { .. }
                 | Command::RemoveNode { .. }
         )
 }

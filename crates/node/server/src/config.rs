@@ -28,6 +28,17 @@ const MAX_BYTES: usize = 1 << 20;
 /// have it, so it is part of their format and must not be reworded.
 const MADE_IN: &str = "# Made in ";
 
+const REPLICA_DEFAULTS: &str = r#"
+data_dir = ""
+api_listen = "[::]:7411"
+peer_listen = "[::]:7412"
+admin_listen = "127.0.0.1:7413"
+connection_max_age_seconds = 300
+"#;
+
+/// A pool replica's issuance log must be small enough to be handed over while it stops.
+const REPLICA_KEEP_BYTES: u64 = 256 << 20;
+
 /// Why a configuration cannot be used. The operator has to correct it.
 #[derive(Debug, Error)]
 #[non_exhaustive]
@@ -155,6 +166,13 @@ pub struct Config {
     /// How long a stopping node lets calls in progress finish, in seconds, up to 300.
     #[serde(default = "default_drain_seconds")]
     pub drain_seconds: u64,
+    /// After about this many seconds, a client is asked to open a new connection, so that a load
+    /// balancer can use new nodes: 10 to 86,400, or 0 for never.
+    #[serde(default)]
+    pub connection_max_age_seconds: u64,
+    /// Whether the node is a pool replica, which leaves the cluster when it stops.
+    #[serde(skip)]
+    pub is_pooled: bool,
     /// The share of this node's connections that the replicas of one service may use, 1 to 80.
     #[serde(default = "default_service_share_percent")]
     pub service_share_percent: u32,
@@ -275,11 +293,40 @@ impl Config {
         Ok(config)
     }
 
+    /// The configuration of a pool replica: the optional `file`, and the defaults for replicas. Its
+    /// `data_dir`, `sealing_key` and `bundle_listen` are ignored, so a permanent node's file works.
+    ///
+    /// # Errors
+    /// Every [`ConfigError`] but [`ConfigError::Moved`].
+    pub fn for_pool_replica(file: Option<&Path>, data_dir: PathBuf) -> Result<Self, ConfigError> {
+        let text = file.map(read_text).transpose()?.unwrap_or_default();
+        let invalid = |error: toml::de::Error| ConfigError::Parse {
+            path: file.map(Path::to_owned).unwrap_or_default(),
+            why: describe(&error, &text),
+        };
+        let mut table: toml::Table = text.parse().map_err(invalid)?;
+        let has_keep_bytes = table
+            .get("records")
+            .is_some_and(|it| it.get("keep_bytes").is_some());
+        for (key, value) in REPLICA_DEFAULTS.parse::<toml::Table>().map_err(invalid)? {
+            table.entry(key).or_insert(value);
+        }
+        let mut config = Self {
+            data_dir,
+            is_pooled: true,
+            sealing_key: PathBuf::new(),
+            bundle_listen: None,
+            ..table.try_into().map_err(invalid)?
+        };
+        if !has_keep_bytes {
+            config.records.keep_bytes = REPLICA_KEEP_BYTES;
+        }
+        config.validate()?;
+        Ok(config)
+    }
+
     fn read(path: &Path) -> Result<(Self, String), ConfigError> {
-        let text = chancery_files::read(path, MAX_BYTES).map_err(|error| match error {
-            FileError::Read { path, source } => ConfigError::Read { path, source },
-            error => ConfigError::Unusable(error),
-        })?;
+        let text = read_text(path)?;
         let config = Self::parse(&text).map_err(|error| ConfigError::Parse {
             path: path.to_owned(),
             why: describe(&error, &text),
@@ -335,6 +382,15 @@ impl Config {
         within("history_mib", self.history_mib, 1, 65_536, "1 to 65536")?;
         within("history_days", self.history_days, 1, 3_660, "1 to 3660")?;
         within("drain_seconds", self.drain_seconds, 0, 300, "at most 300")?;
+        if self.connection_max_age_seconds != 0 {
+            within(
+                "connection_max_age_seconds",
+                self.connection_max_age_seconds,
+                10,
+                86_400,
+                "10 to 86400, or 0",
+            )?;
+        }
         // The table of verifiers holds 16,384 of one principal.
         within(
             "service_share_percent",
@@ -380,6 +436,13 @@ pub fn made_in(directory: &Path) -> String {
 fn original_directory(text: &str) -> Option<&Path> {
     let place = text.lines().find_map(|line| line.strip_prefix(MADE_IN))?;
     Some(Path::new(place.trim_end()))
+}
+
+fn read_text(path: &Path) -> Result<String, ConfigError> {
+    chancery_files::read(path, MAX_BYTES).map_err(|error| match error {
+        FileError::Read { path, source } => ConfigError::Read { path, source },
+        error => ConfigError::Unusable(error),
+    })
 }
 
 fn directory_of(file: &Path) -> PathBuf {

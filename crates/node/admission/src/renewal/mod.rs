@@ -158,7 +158,7 @@ impl Root {
 
     /// The chain and the root certificates for a join bundle. Without the previous root's key, the
     /// node goes ahead of the others, because it would otherwise have no certificate at all.
-    fn for_bundle(
+    pub(crate) fn for_bundle(
         &self,
         node: NodeCertificate<'_>,
         key: &PeerPublicKey,
@@ -202,16 +202,23 @@ impl NodeCertificate<'_> {
     }
 }
 
-/// What a renewal needs from a node's certificate.
-struct Leaf {
-    key: PeerPublicKey,
-    names: Vec<SubjectName>,
-    /// In seconds since 1970.
-    not_after: i64,
+/// The parts of a server certificate that a renewal needs.
+#[derive(Debug)]
+pub struct Leaf {
+    /// The certified key.
+    pub key: PeerPublicKey,
+    /// The DNS names and IP addresses.
+    pub names: Vec<SubjectName>,
+    /// The expiry, in seconds since 1970.
+    pub not_after: i64,
 }
 
 impl Leaf {
-    fn of(chain: &str) -> Result<Self, AdmissionError> {
+    /// Reads the first certificate in `chain`.
+    ///
+    /// # Errors
+    /// The certificate is malformed.
+    pub fn of(chain: &str) -> Result<Self, AdmissionError> {
         let der = der_of(chain)?;
         let (_, leaf) = parse_x509_certificate(&der).map_err(crypto)?;
         Ok(Self {

@@ -212,6 +212,7 @@ fn missing_segments_of_an_inherited_log_are_damage_only_after_a_complete_handove
             complete,
             time_ms: 1,
             peer_key: String::new(),
+            is_pooled: false,
         };
         log.write_receipt(&receipt).unwrap();
         let file = crate::LogFile::Compressed(2);

@@ -185,7 +185,7 @@ impl Activities {
         let own = self.replica.consensus.node();
         let members = self.replica.consensus.read_state(|state| {
             let members = state
-                .nodes()
+                .permanent_nodes()
                 .filter(|node| node.stands() && node.number != own);
             members.cloned().collect::<Vec<_>>()
         });

@@ -3,7 +3,7 @@
 use std::{io, path::Path, sync::Arc, time::Duration};
 
 use chancery_authority::{ISSUANCE_LOG_HEADS_SINCE, State};
-use chancery_credential::TokenId;
+use chancery_credential::{NodeNumber, TokenId};
 use chancery_records::{InheritedLog, Recorder};
 use chancery_server_listener::caller::{Refusal, refuse};
 use chancery_server_minting::{
@@ -14,18 +14,26 @@ use chancery_server_replica::{Replica, parse};
 use chancery_transparency::{
     Checkpoint, Hash, TreeHead, consistency_path, inclusion_path, origin, root,
 };
-use chancery_wire::api::{self, proof_service_server::ProofService};
+use chancery_wire::{
+    api::{self, proof_service_server::ProofService},
+    peer::forward_request::Call,
+};
+use prost::Message as _;
 use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
 
+use crate::cluster::{core_queries::ask_core, forwarding::forward};
+
 const RETRY_AFTER: Duration = Duration::from_secs(1);
+/// How long another member may take to search its issuance log.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The `ProofService` of a node.
 pub(crate) struct Proofs {
     replica: Replica,
     records: Arc<Recorder>,
     records_heads: Arc<LogHeads>,
-    checkpoint_key: CheckpointKey,
+    checkpoint_key: Arc<CheckpointKey>,
     /// Allows one mint proof at a time, because each holds a log segment's Merkle tree in memory.
     one_at_a_time: Semaphore,
 }
@@ -35,7 +43,7 @@ impl Proofs {
         replica: Replica,
         records: Arc<Recorder>,
         records_heads: Arc<LogHeads>,
-        checkpoint_key: CheckpointKey,
+        checkpoint_key: Arc<CheckpointKey>,
     ) -> Self {
         Self {
             replica,
@@ -60,7 +68,47 @@ impl ProofService for Proofs {
         &self,
         request: Request<api::GetCheckpointRequest>,
     ) -> Result<Response<api::GetCheckpointResponse>, Status> {
-        let message = request.into_inner();
+        let request = request.into_inner();
+        // Auditors keep the keys of permanent nodes only.
+        let signed = match self.replica.consensus.is_pooled() {
+            true => {
+                ask_core(
+                    &self.replica,
+                    Call::GetCheckpoint(request.encode_to_vec().into()),
+                )
+                .await
+            }
+            false => self.checkpoint_here(request).await,
+        };
+        signed.map(Response::new)
+    }
+
+    async fn prove_mint(
+        &self,
+        request: Request<api::ProveMintRequest>,
+    ) -> Result<Response<api::ProveMintResponse>, Status> {
+        let api::ProveMintRequest { token_id, node } = request.into_inner();
+        let proved = match node == 0 || node == self.replica.consensus.node().0 {
+            true => self.prove_here(&token_id).await,
+            false => {
+                forward(
+                    &self.replica,
+                    NodeNumber(node),
+                    Call::ProveMint(token_id),
+                    SEARCH_TIMEOUT,
+                )
+                .await
+            }
+        };
+        proved.map(Response::new)
+    }
+}
+
+impl Proofs {
+    pub(crate) async fn checkpoint_here(
+        &self,
+        message: api::GetCheckpointRequest,
+    ) -> Result<api::GetCheckpointResponse, Status> {
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
@@ -115,20 +163,20 @@ impl ProofService for Proofs {
             refuse(Code::Unimplemented, "LOG_UNNAMED", why, remedy)
         })?;
         let path = |path: Vec<Hash>| path.into_iter().map(|hash| hash.to_vec()).collect();
-        Ok(Response::new(api::GetCheckpointResponse {
+        Ok(api::GetCheckpointResponse {
             consistency_token: self.replica.token_for(current.revision),
             checkpoint: note.to_string(),
             key: key.to_string(),
             consistency: path(tree.consistency),
             inclusion: path(tree.inclusion),
-        }))
+        })
     }
 
-    async fn prove_mint(
+    pub(crate) async fn prove_here(
         &self,
-        request: Request<api::ProveMintRequest>,
-    ) -> Result<Response<api::ProveMintResponse>, Status> {
-        let token: TokenId = parse::field("token_id", &request.into_inner().token_id)?;
+        token_id: &str,
+    ) -> Result<api::ProveMintResponse, Status> {
+        let token: TokenId = parse::field("token_id", token_id)?;
         self.replica.read(|| ())?;
         if self.replica.consensus.read_state(State::version) < ISSUANCE_LOG_HEADS_SINCE {
             return Err(refuse(
@@ -203,11 +251,11 @@ impl ProofService for Proofs {
             )
         })?;
         let ((), current) = self.replica.read(|| ())?;
-        Ok(Response::new(api::ProveMintResponse {
+        Ok(api::ProveMintResponse {
             consistency_token: self.replica.token_for(current.revision),
             head,
             proof: serde_json::to_string(&proof).map_err(|error| unreadable(&error.into()))?,
-        }))
+        })
     }
 }
 

@@ -33,12 +33,16 @@ impl Calls {
         let ((granted, registered), _) = self.replica.read_state(read).await?;
         let mut response = api::ListCoverageResponse::default();
         let mut uses = BTreeMap::<String, Vec<api::VerifierUse>>::new();
-        let members = self.peers.members();
+        let members = self.peers.all_members();
         let answers = join_all(members.iter().map(|member| self.uses_at(member))).await;
         for (member, answer) in members.into_iter().zip(answers) {
+            let is_pooled = self
+                .replica
+                .consensus
+                .read_state(|state| state.is_pooled(member.number));
             response
                 .unanswered_nodes
-                .extend(answer.is_none().then_some(member.name));
+                .extend((answer.is_none() && !is_pooled).then_some(member.name));
             for seen in answer.unwrap_or_default().verifiers {
                 uses.entry(seen.principal.clone()).or_default().push(seen);
             }

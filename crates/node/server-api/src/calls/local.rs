@@ -235,7 +235,7 @@ impl Opened {
             .copies
             .receipts()
             .into_iter()
-            .filter(|(_, it)| !it.complete && it.time_ms >= from_ms);
+            .filter(|(_, it)| !it.complete && !it.is_pooled && it.time_ms >= from_ms);
         lost.map(|(node, receipt)| api::CallGap {
             id: format!("removed-{}", node.0),
             time_ms: receipt.time_ms,

@@ -43,16 +43,19 @@ impl Peers {
         }
     }
 
-    /// This node, and the other members that are not revoked.
+    /// The members that store calls, which pool replicas do not.
     pub(super) fn members(&self) -> Vec<Member> {
+        let mut members = self.all_members();
+        (self.consensus).read_state(|state| members.retain(|it| !state.is_pooled(it.number)));
+        members
+    }
+
+    /// This node, and the other members that are not revoked.
+    pub(super) fn all_members(&self) -> Vec<Member> {
         let own = self.consensus.node();
         let mut members = self.consensus.status().members;
         self.consensus.read_state(|state| {
-            let is_revoked = |number| {
-                state
-                    .nodes()
-                    .any(|node| node.number == number && node.barred)
-            };
+            let is_revoked = |number| state.node(number).is_some_and(|node| node.barred);
             members.retain(|member| member.number == own || !is_revoked(member.number));
             // A node that is being removed stores no more calls.
             for member in &mut members {
@@ -74,7 +77,7 @@ impl Peers {
         let mut voters = self.members();
         voters.retain(|it| it.is_voter);
         let is_voter = voters.iter().any(|it| it.number == self.consensus.node());
-        copies as usize > voters.len() / 2 + usize::from(!is_voter)
+        copies as usize > voters.len() / 2 + usize::from(!is_voter && !self.consensus.is_pooled())
     }
 
     fn is_slow(&self, peer: NodeNumber) -> bool {

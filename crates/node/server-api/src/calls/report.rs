@@ -191,6 +191,10 @@ impl Calls {
     pub(super) async fn store(&self, batch: Bytes) -> Result<u32, Status> {
         let mut here = Err(AppendError::Busy);
         let store_here = async {
+            // A pool replica's disk disappears with it, and searches do not ask it.
+            if self.replica.consensus.is_pooled() {
+                return false;
+            }
             let appending = tokio::time::timeout(STORE_TIMEOUT, self.local.append(batch.clone()));
             here = appending.await.unwrap_or(Err(AppendError::Busy));
             here.is_ok()

@@ -59,7 +59,9 @@ impl Calls {
                 }
             } else {
                 (*self.local.ledger.lock(), save_at) = (None, Instant::now());
-                if mirror_at.is_none_or(|at| save_at >= at) && self.replica.read(|| ()).is_ok() {
+                let is_due = mirror_at.is_none_or(|at| save_at >= at);
+                if is_due && self.replica.read(|| ()).is_ok() && !self.replica.consensus.is_pooled()
+                {
                     let mirrored = self.mirror_ledger(&mut source).await;
                     if let Err(error) = &mirrored {
                         warn!(%error, "cannot copy the spending totals to this read replica");

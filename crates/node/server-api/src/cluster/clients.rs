@@ -143,7 +143,7 @@ impl OtherMembers {
                 .filter(|node| node.api_address == member.api_address);
             at_its_address.map(|node| node.admitted_at).min()
         };
-        let own = state.node(own)?;
+        let own = state.node(own).filter(|it| !it.is_pooled())?;
         Some(Self {
             own_address: own.api_address.clone(),
             not_yet_joined: known_since(own)?

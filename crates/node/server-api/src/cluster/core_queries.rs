@@ -44,7 +44,7 @@ impl CoreQueries {
     }
 }
 
-fn decode<T: Message + Default>(bytes: &[u8]) -> Result<T, Status> {
+pub(super) fn decode<T: Message + Default>(bytes: &[u8]) -> Result<T, Status> {
     T::decode(bytes).map_err(|error| Status::internal(error.to_string()))
 }
 
@@ -66,7 +66,9 @@ pub(crate) async fn ask_core<T: Message + Default>(
         };
         match consensus.send(node, request, TIMEOUT).await {
             Ok(answer) => return decode(&answer.response),
-            Err(SendError::Status(status)) if status.code() == Code::InvalidArgument => {
+            Err(SendError::Status(status))
+                if matches!(status.code(), Code::InvalidArgument | Code::OutOfRange) =>
+            {
                 return Err(status);
             }
             Err(error) => failures.push(format!("node {node}: {error}")),

@@ -10,6 +10,7 @@ use std::{
 use chancery_consensus::{PeerContext, PeerHandler, SendError};
 use chancery_credential::NodeNumber;
 use chancery_server_listener::caller::refuse;
+use chancery_server_replica::Replica;
 use chancery_wire::{
     api,
     peer::{ForwardRequest, ForwardResponse, forward_request::Call},
@@ -19,7 +20,7 @@ use prost::Message;
 use tokio::runtime::Handle;
 use tonic::{Code, Status};
 
-use super::this_node::ThisNode;
+use super::{core_queries::decode, this_node::ThisNode};
 
 pub(super) const TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -61,6 +62,12 @@ impl PeerHandler<ForwardRequest> for ForwardedRequests {
                 Call::DrainOauth(_) => {
                     Ok((node.callers.oauth_drain().request().as_millis() as u64).encode_to_vec())
                 }
+                Call::ProveMint(token) => Ok(node.proofs.prove_here(&token).await?.encode_to_vec()),
+                Call::GetCheckpoint(request) => Ok(node
+                    .proofs
+                    .checkpoint_here(decode(&request)?)
+                    .await?
+                    .encode_to_vec()),
                 Call::ListDependentClients(_) => Ok(node.dependent_clients().encode_to_vec()),
                 Call::RenewCertificate(chain) => {
                     let renewed = node.renew_certificate(chain).await;
@@ -80,7 +87,7 @@ impl ThisNode {
         number: u64,
     ) -> Result<api::InspectNodeResponse, Status> {
         match self.other_member(number) {
-            Some(node) => self.forward(node, Call::Inspect(true)).await,
+            Some(node) => forward(&self.replica, node, Call::Inspect(true), TIMEOUT).await,
             None => self.inspect().await,
         }
     }
@@ -91,7 +98,15 @@ impl ThisNode {
         number: u64,
     ) -> Result<api::ListDependentClientsResponse, Status> {
         match self.other_member(number) {
-            Some(node) => self.forward(node, Call::ListDependentClients(true)).await,
+            Some(node) => {
+                forward(
+                    &self.replica,
+                    node,
+                    Call::ListDependentClients(true),
+                    TIMEOUT,
+                )
+                .await
+            }
             None => Ok(self.dependent_clients()),
         }
     }
@@ -103,7 +118,9 @@ impl ThisNode {
         chain: String,
     ) -> Result<api::RenewCertificateResponse, Status> {
         match self.other_member(number) {
-            Some(node) => self.forward(node, Call::RenewCertificate(chain)).await,
+            Some(node) => {
+                forward(&self.replica, node, Call::RenewCertificate(chain), TIMEOUT).await
+            }
             None => self.renew_certificate(chain).await,
         }
     }
@@ -111,37 +128,40 @@ impl ThisNode {
     fn other_member(&self, number: u64) -> Option<NodeNumber> {
         (number != 0 && number != self.replica.consensus.node().0).then_some(NodeNumber(number))
     }
+}
 
-    async fn forward<T: Message + Default>(
-        &self,
-        node: NodeNumber,
-        call: Call,
-    ) -> Result<T, Status> {
-        let request = ForwardRequest {
-            from: 0,
-            call: Some(call),
-        };
-        let own = self.replica.consensus.node();
-        let (reason, why, remedy) = match self.replica.consensus.send(node, request, TIMEOUT).await
+/// Sends a call to another member, and decodes its response.
+pub(crate) async fn forward<T: Message + Default>(
+    replica: &Replica,
+    node: NodeNumber,
+    call: Call,
+    timeout: Duration,
+) -> Result<T, Status> {
+    let request = ForwardRequest {
+        from: 0,
+        call: Some(call),
+    };
+    let own = replica.consensus.node();
+    let (reason, why, remedy) = match replica.consensus.send(node, request, timeout).await {
+        Ok(ForwardResponse { response }) => {
+            return T::decode(&*response).map_err(|error| Status::internal(error.to_string()));
+        }
+        Err(SendError::Status(status))
+            if matches!(status.code(), Code::InvalidArgument | Code::NotFound) =>
         {
-            Ok(ForwardResponse { response }) => {
-                return T::decode(&*response).map_err(|error| Status::internal(error.to_string()));
-            }
-            Err(SendError::Status(status)) if status.code() == Code::InvalidArgument => {
-                return Err(status);
-            }
-            Err(SendError::Status(status)) if status.code() == Code::Unimplemented => (
-                reasons::FORWARDING_UNSUPPORTED,
-                "that node runs an older release".to_owned(),
-                "upgrade that node, or call it directly with --endpoint",
-            ),
-            Err(error) => (
-                "MEMBER_UNREACHABLE",
-                error.to_string(),
-                "check that the node is running, and that its peer address is reachable",
-            ),
-        };
-        let message = format!("node {own} cannot forward the request to node {node}: {why}");
-        Err(refuse(Code::FailedPrecondition, reason, message, remedy))
-    }
+            return Err(status);
+        }
+        Err(SendError::Status(status)) if status.code() == Code::Unimplemented => (
+            reasons::FORWARDING_UNSUPPORTED,
+            "that node runs an older release".to_owned(),
+            "upgrade that node, or call it directly with --endpoint",
+        ),
+        Err(error) => (
+            "MEMBER_UNREACHABLE",
+            error.to_string(),
+            "check that the node is running, and that its peer address is reachable",
+        ),
+    };
+    let message = format!("node {own} cannot forward the request to node {node}: {why}");
+    Err(refuse(Code::FailedPrecondition, reason, message, remedy))
 }

@@ -29,8 +29,10 @@ const READING_LIFETIME: Duration = Duration::from_millis(200);
 const SPREAD_PER_CLIENT: Duration = Duration::from_millis(1);
 const MAX_SPREAD: Duration = Duration::from_secs(10);
 
+/// Whether clients connect to the node's own address. They reach a pool replica only through a load
+/// balancer.
 pub(super) const fn takes_clients(node: &NodeRecord) -> bool {
-    !node.barred && !node.retiring && node.removed_at.is_none()
+    node.stands() && !node.is_pooled()
 }
 
 /// The members that take clients, and the addresses that were given up.
@@ -49,7 +51,7 @@ impl MemberList {
             voter: node.votes,
             check_only: node.check_only,
         };
-        let nodes = Vec::from_iter(state.nodes());
+        let nodes = Vec::from_iter(state.permanent_nodes());
         let members = nodes.iter().filter(|node| takes_clients(node));
         let members = Vec::from_iter(members.map(|node| (node.number, endpoint(node))));
         let removed = nodes.iter().rev().filter(|node| node.removed_at.is_some());

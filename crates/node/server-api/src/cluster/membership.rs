@@ -8,7 +8,11 @@ use chancery_authority::{Command, NodeRecord, Reason, Rejection, Seat};
 use chancery_consensus::{ChangeError, Departure, MembershipChange, Progress};
 use chancery_credential::NodeNumber;
 use chancery_server_listener::caller::{Caller, reason_of, refuse};
-use chancery_server_replica::{Replica, command::rejected};
+use chancery_server_replica::{
+    Replica,
+    command::rejected,
+    removals::{Blocked, advance},
+};
 use chancery_wire::{
     api,
     peer::{ForwardRequest, forward_request::Call},
@@ -17,7 +21,7 @@ use chancery_wire::{
 use prost::Message as _;
 use tonic::{Code, Status};
 
-use crate::handover::{self, Handover};
+use crate::handover::Handover;
 
 /// How long to wait for a membership change.
 const MEMBERSHIP_WAIT: Duration = Duration::from_secs(10);
@@ -129,6 +133,14 @@ impl Membership {
             meta,
             not_done,
         } = request;
+        if self
+            .replica
+            .consensus
+            .read_state(|state| state.is_forgotten(node))
+            && how != Departure::Compromised
+        {
+            return Ok(Progress::Done);
+        }
         let record = self.node_record(node).await?;
         let change = MembershipChange::Remove(node, how);
         let bars = how == Departure::Compromised && !record.barred;
@@ -185,24 +197,29 @@ impl Membership {
                     .await?;
             }
         }
-        if how == Departure::Graceful {
-            let may_leave = self.handover.may_leave(&record).await;
-            if may_leave != Ok(true) {
-                // The node may have stopped during its handover.
-                self.may_change(change, not_done).await?;
-                may_leave.map_err(|why| handover_failed(node, &why))?;
-                return Ok(Progress::Waits(handover::POLL));
-            }
-        }
-        match self.change(change, not_done).await? {
-            Progress::Done => {
-                self.handover.note_departure(&record).await;
+        let waits_for_logs = how == Departure::Graceful;
+        let consensus = &self.replica.consensus;
+        match advance(consensus, &*self.handover, &record, how, waits_for_logs).await {
+            Ok(Progress::Done) => {
                 let key = record.peer_key.thumbprint();
-                let command = Command::RemoveNode { node, key };
-                self.replica.command(caller, next_meta(), command).await?;
-                Ok(Progress::Done)
+                let removed = self
+                    .replica
+                    .command(caller, next_meta(), Command::RemoveNode { node, key })
+                    .await;
+                // The leader finishes removals too.
+                match consensus.read_state(|state| state.is_forgotten(node)) {
+                    true => Ok(Progress::Done),
+                    false => removed.map(|_| Progress::Done),
+                }
             }
-            unfinished => Ok(unfinished),
+            Err(Blocked::Membership(error)) => Err(change_refused(not_done, &error)),
+            waiting => {
+                // The node may have stopped during its handover.
+                if waits_for_logs && !record.is_pooled() {
+                    self.may_change(change, not_done).await?;
+                }
+                waiting.map_err(|why| handover_failed(node, &why.to_string()))
+            }
         }
     }
 
@@ -246,6 +263,9 @@ impl Membership {
         let refused = |reason| Err(rejected(&Rejection::new(reason, node)));
         if record.removed_at.is_some() {
             return refused(Reason::NodeRemoved);
+        }
+        if record.is_pooled() {
+            return refused(Reason::PoolReplica);
         }
         if record.check_only && seat != Seat::Learner {
             return refused(Reason::CheckOnlyVoter);

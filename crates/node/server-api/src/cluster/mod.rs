@@ -9,6 +9,7 @@ pub(crate) mod jwks;
 pub(crate) mod keys;
 pub(crate) mod member_list;
 pub(crate) mod membership;
+pub(crate) mod pools;
 pub(crate) mod settings;
 pub(crate) mod this_node;
 
@@ -120,7 +121,7 @@ impl ClusterService for Clusters {
         let not_done = "the node is registered in the cluster, but is not a Raft learner yet";
         self.membership.enrol(number, not_done).await?;
         let committed = self.committed_now().await?;
-        Ok(Response::new(self.admitted(number, committed)))
+        Ok(Response::new(admitted(&self.replica, number, committed)))
     }
 
     async fn promote(
@@ -271,7 +272,7 @@ impl ClusterService for Clusters {
         self.membership.enrol(number, not_done).await?;
         let committed = self.committed_now().await?;
         Ok(Response::new(api::ReadmitNodeResponse {
-            admitted: Some(self.admitted(number, committed)),
+            admitted: Some(admitted(&self.replica, number, committed)),
         }))
     }
 }
@@ -318,7 +319,7 @@ impl Clusters {
         self.replica.consensus.read_state(|state| {
             let named =
                 |node: &&Arc<NodeRecord>| node.name == spec.name && node.removed_at.is_none();
-            let Some(node) = state.nodes().find(named) else {
+            let Some(node) = state.permanent_nodes().find(named) else {
                 return Ok(None);
             };
             if node.peer_key != spec.peer_key {
@@ -369,36 +370,37 @@ impl Clusters {
             reason_cut: false,
         }
     }
+}
 
-    /// Builds the response for a joining node: its number, peers, cluster ID and trust domain.
-    fn admitted(&self, number: NodeNumber, committed: api::Committed) -> api::AddNodeResponse {
-        let lineage = self.replica.consensus.view().lineage();
-        let settings = self.replica.settings();
-        api::AddNodeResponse {
-            committed: Some(committed),
-            number: number.0,
-            peers: self.peers(number),
-            lineage_generation: lineage.generation,
-            lineage_random: lineage.random,
-            trust_domain: settings
-                .map(|settings| settings.trust_domain.to_string())
-                .unwrap_or_default(),
-        }
-    }
-
-    /// All other nodes but those that are revoked or being removed: their keys must not be trusted.
-    fn peers(&self, except: NodeNumber) -> Vec<api::Peer> {
-        self.replica.consensus.read_state(|state| {
-            state
-                .nodes()
-                .filter(|record| record.number != except && record.stands())
-                .map(|record| api::Peer {
-                    number: record.number.0,
-                    peer_address: record.peer_address.to_string(),
-                    peer_public_key: record.peer_key.spki().to_vec(),
-                })
-                .collect()
-        })
+/// Builds the response for a joining node: its number, peers, cluster ID and trust domain.
+fn admitted(
+    replica: &Replica,
+    number: NodeNumber,
+    committed: api::Committed,
+) -> api::AddNodeResponse {
+    let lineage = replica.consensus.view().lineage();
+    // The keys of nodes that are revoked or being removed must not be trusted.
+    let peers = replica.consensus.read_state(|state| {
+        let peers = state
+            .permanent_nodes()
+            .filter(|it| it.number != number && it.stands());
+        let peer = |record: &Arc<NodeRecord>| api::Peer {
+            number: record.number.0,
+            peer_address: record.peer_address.to_string(),
+            peer_public_key: record.peer_key.spki().to_vec(),
+        };
+        peers.map(peer).collect()
+    });
+    api::AddNodeResponse {
+        committed: Some(committed),
+        number: number.0,
+        peers,
+        lineage_generation: lineage.generation,
+        lineage_random: lineage.random,
+        trust_domain: replica
+            .settings()
+            .map(|settings| settings.trust_domain.to_string())
+            .unwrap_or_default(),
     }
 }
 

@@ -3,6 +3,7 @@
 
 use std::{
     path::{Path, PathBuf},
+    sync::Arc,
     time::{Duration, SystemTime},
 };
 
@@ -11,17 +12,17 @@ use axum::{
     body::{Body, to_bytes},
 };
 use chancery_admission::{Admission, AdmissionError, NodeKeys};
-use chancery_authority::NodeRecord;
+use chancery_authority::{NodeRecord, Reason, Rejection};
 use chancery_consensus::SnapshotProgress;
 use chancery_machine::{cpu_time, resident_bytes};
 use chancery_server_listener::caller::{Callers, refuse, route::METRICS_PATH};
-use chancery_server_replica::Replica;
+use chancery_server_replica::{Replica, command::rejected};
 use chancery_wire::api::{self, platform_service_server::PlatformService as _};
 use tonic::{Code, Request, Status};
 use tower::ServiceExt as _;
 
 use super::core_queries::CoreQueries;
-use crate::{federation::identity_providers::Platforms, health::NodeStatus};
+use crate::{audit::proofs::Proofs, federation::identity_providers::Platforms, health::NodeStatus};
 
 /// The size limit for a node's metrics, well above their real size.
 const METRICS_BYTES: usize = 1 << 20;
@@ -35,6 +36,7 @@ pub(crate) struct ThisNode {
     pub(crate) directory: PathBuf,
     pub(crate) platforms: Platforms,
     pub(crate) core_queries: CoreQueries,
+    pub(crate) proofs: Arc<Proofs>,
     /// The routes of probes and metrics.
     pub(crate) admin: Router,
 }
@@ -126,6 +128,12 @@ impl ThisNode {
         &self,
         chain: String,
     ) -> Result<api::RenewCertificateResponse, Status> {
+        if self.replica.consensus.is_pooled() && !chain.is_empty() {
+            return Err(rejected(&Rejection::new(
+                Reason::PoolReplica,
+                self.replica.consensus.node(),
+            )));
+        }
         let directory = self.directory.clone();
         let renewing = tokio::task::spawn_blocking(move || renew(&directory, chain));
         let admission = renewing
@@ -184,6 +192,11 @@ fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> api::Node {
         peer_public_key: record.peer_key.spki().to_vec(),
         retiring: record.retiring,
         check_only: record.check_only,
+        pool: record
+            .pool
+            .as_ref()
+            .map(|it| it.name.to_string())
+            .unwrap_or_default(),
         lag: member.and_then(|member| member.lag),
         heard_ms: heard.map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
         sending: member.and_then(|member| member.sending).map(progress),

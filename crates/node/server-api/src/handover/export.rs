@@ -1,7 +1,7 @@
 //! `ExportService`: serves every node's issuance log, with the peer messages of a handover, and
 //! the audit log (decision 0074).
 
-use std::{collections::BTreeSet, fmt::Display, io, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use chancery_authority::State;
 use chancery_credential::{NodeNumber, Revision};
@@ -59,11 +59,28 @@ impl ExportService for Exports {
     ) -> Result<Response<api::ListLogWritersResponse>, Status> {
         let replica = &self.handover.replica;
         replica.read(|| ())?;
-        let mut nodes = BTreeSet::from_iter(self.handover.store.receipts().into_keys());
-        replica.consensus.read_state(|state| {
+        let (mut nodes, has_forgotten, now_ms) = replica.consensus.read_state(|state| {
             let writers = state.nodes().filter(|record| has_logs(state, record));
-            nodes.extend(writers.map(|record| record.number));
+            let writers = BTreeSet::from_iter(writers.map(|record| record.number));
+            (writers, state.has_forgotten_nodes(), state.calendar_ms())
         });
+        let mut receipts = self.handover.status(None).receipts;
+        if has_forgotten {
+            let held = self.handover.receipts_at_voters(None).await;
+            let held = held.map_err(|why| {
+                refuse(
+                    Code::Unavailable,
+                    "MEMBER_UNREACHABLE",
+                    why.to_string(),
+                    "try another node",
+                )
+            })?;
+            receipts.extend(held.into_iter().map(|(_, receipt)| receipt));
+            // The segments of these nodes have expired.
+            let keep_ms = self.handover.store.record_limits.keep_seconds * 1_000;
+            receipts.retain(|it| now_ms.saturating_sub(it.time_ms) <= keep_ms);
+        }
+        nodes.extend(receipts.iter().map(|it| NodeNumber(it.node)));
         let lineage = replica
             .consensus
             .read_state(State::lineage)
@@ -84,8 +101,12 @@ impl ExportService for Exports {
         let (caller, request) = split(request)?;
         let (handover, node) = (&self.handover, NodeNumber(request.node));
         handover.replica.read(|| ())?;
-        let (holder, state) = in_time(&caller, node, handover.holder_of(node)).await?;
-        let mut files = in_time(&caller, node, handover.list_at(holder, node)).await?;
+        let (holder, state) = handover
+            .in_time(&caller, node, handover.holder_of(node))
+            .await?;
+        let mut files = handover
+            .in_time(&caller, node, handover.list_at(holder, node))
+            .await?;
         files.retain(|file| matches!(file.kind(), Kind::Segment | Kind::Compressed));
         let mut response = api::ListLogSegmentsResponse {
             newest: files.last().map_or(0, |file| file.number),
@@ -122,7 +143,7 @@ impl ExportService for Exports {
         let (holder, node) = (NodeNumber(request.holder), NodeNumber(request.node));
         let reading = self.handover.read_at(holder, node, file, request.offset);
         let response = api::ReadLogSegmentResponse {
-            chunk: in_time(&caller, node, reading).await?,
+            chunk: self.handover.in_time(&caller, node, reading).await?,
             ..Default::default()
         };
         Ok(Response::new(response))
@@ -165,31 +186,61 @@ impl Handover {
         if node.0 >= consensus.read_state(State::next_node) {
             return Err(io::Error::other("there is no such node"));
         }
-        // A restore drops the records of some nodes. They get no receipt.
+        // The record may have been erased. A node that a restore dropped gets no receipt.
         let key = record.as_deref().map(key_of);
         let is_current = |peer_key: &String| key.as_ref().is_none_or(|key| key == peer_key);
         let state_of = |complete| match complete {
             true => LogState::HandedOver,
             false => LogState::Lost,
         };
-        let own = self.store.receipts().remove(&node);
+        let own = self.store.receipt(node);
         if let Some(own) = own.filter(|it| is_current(&it.peer_key)) {
             return Ok((self.store.own, state_of(own.complete)));
         }
-        let mut answers = FuturesUnordered::new();
-        for voter in self.nodes().voters {
-            answers.push(async move { (voter, self.status_of(voter).await) });
-        }
-        while let Some((voter, status)) = answers.next().await {
-            for receipt in status.ok().flatten().unwrap_or_default().receipts {
-                if receipt.node == node.0 && is_current(&receipt.peer_key) {
-                    return Ok((voter, state_of(receipt.complete)));
-                }
-            }
+        let held = self.receipts_at_voters(Some(node)).await?.into_iter();
+        let held = held.filter(|(_, it)| it.node == node.0 && is_current(&it.peer_key));
+        if let Some((voter, receipt)) = held.max_by_key(|(_, it)| it.complete) {
+            return Ok((voter, state_of(receipt.complete)));
         }
         match record.is_some_and(|it| consensus.read_state(|state| has_logs(state, &it))) {
             true => Err(io::Error::other("no voter has its logs yet")),
             false => Ok((self.store.own, LogState::Lost)),
+        }
+    }
+
+    /// The receipts of the first majority of voters to answer, which includes every complete one. If
+    /// that majority lacks the receipt of `node`, the other voters are awaited too.
+    async fn receipts_at_voters(
+        &self,
+        node: Option<NodeNumber>,
+    ) -> io::Result<Vec<(NodeNumber, peer::HandoverReceipt)>> {
+        let voters = self.nodes().voters;
+        let mut answers = FuturesUnordered::new();
+        for &voter in &voters {
+            answers.push(async move { (voter, self.status_of(voter, node).await) });
+        }
+        let (mut held, mut answered) = (Vec::<(_, peer::HandoverReceipt)>::new(), 0);
+        while let Some((voter, status)) = answers.next().await {
+            let Ok(status) = status else { continue };
+            answered += 1;
+            held.extend(
+                status
+                    .unwrap_or_default()
+                    .receipts
+                    .into_iter()
+                    .map(|it| (voter, it)),
+            );
+            if answered * 2 > voters.len()
+                && node.is_none_or(|node| held.iter().any(|(_, it)| it.node == node.0))
+            {
+                break;
+            }
+        }
+        match answered * 2 > voters.len() {
+            true => Ok(held),
+            false => Err(io::Error::other(
+                "most voters did not say which logs they hold",
+            )),
         }
     }
 
@@ -225,28 +276,38 @@ impl Handover {
         };
         Ok(self.ask(holder, request).await?.chunk.into())
     }
-}
 
-/// Fails before the caller's deadline, so that the caller does not take this node for the one that
-/// hangs.
-async fn in_time<T>(
-    caller: &Caller,
-    node: NodeNumber,
-    work: impl Future<Output = io::Result<T>>,
-) -> Result<T, Status> {
-    let left = caller.answer_by.since(SystemClock::boot());
-    match tokio::time::timeout(TIMEOUT.min(left.unwrap_or_default() * 3 / 4), work).await {
-        Ok(result) => result.map_err(|error| unavailable(node, error)),
-        Err(_) => Err(unavailable(node, "the request timed out")),
+    /// Fails before the caller's deadline, so that the caller does not take this node for the one that
+    /// hangs. The code is not `UNAVAILABLE`, because a retry at another node would fail too.
+    async fn in_time<T>(
+        &self,
+        caller: &Caller,
+        node: NodeNumber,
+        work: impl Future<Output = io::Result<T>>,
+    ) -> Result<T, Status> {
+        let left = caller.answer_by.since(SystemClock::boot());
+        let why =
+            match tokio::time::timeout(TIMEOUT.min(left.unwrap_or_default() * 3 / 4), work).await {
+                Ok(Ok(done)) => return Ok(done),
+                Ok(Err(error)) => error.to_string(),
+                Err(_) => "the request timed out".to_owned(),
+            };
+        let is_replica = |state: &State| {
+            state
+                .node(node)
+                .is_some_and(|it| it.is_pooled() && it.removed_at.is_none())
+        };
+        let (reason, remedy) = match self.replica.consensus.read_state(is_replica) {
+            true => (
+                "REPLICA_ABSENT",
+                "try again later, when the pool replica has returned or the leader has removed it",
+            ),
+            false => (
+                "LOG_UNAVAILABLE",
+                "check that the node runs and has been upgraded, or remove it if it is lost",
+            ),
+        };
+        let message = format!("cannot read the logs of node {node}: {why}");
+        Err(refuse(Code::FailedPrecondition, reason, message, remedy))
     }
-}
-
-/// The code is not `UNAVAILABLE`, because a retry at another node would fail too.
-fn unavailable(node: NodeNumber, why: impl Display) -> Status {
-    refuse(
-        Code::FailedPrecondition,
-        "LOG_UNAVAILABLE",
-        format!("cannot read the logs of node {node}: {why}"),
-        "check that the node runs and has been upgraded, or remove it if it is lost",
-    )
 }

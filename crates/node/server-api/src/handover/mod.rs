@@ -6,7 +6,7 @@
 //! - `store`: the files on this node;
 //! - `serve`: answers other members;
 //! - `pull`: copies what this node lacks;
-//! - `removal`: what `RemoveNode` waits for;
+//! - `removal`: what a removal waits for;
 //! - `export`: serves the same files to `chancery export`;
 //! - `exporters`: their progress, for `chancery doctor`;
 //! - `retention`: deletes old copies.
@@ -45,8 +45,8 @@ pub(crate) use self::{export::Exports, exporters::Exporters};
 pub use self::{serve::HandoverRequests, store::LogStore};
 use crate::LocalCalls;
 
-/// How often a node checks whether the membership has changed, and a handover is polled.
-pub(crate) const POLL: Duration = Duration::from_millis(250);
+/// How often a node checks whether the membership has changed.
+const POLL: Duration = Duration::from_millis(250);
 /// How long a step may keep failing before the failure is reported.
 const FAILURE_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -173,7 +173,7 @@ impl Handover {
     }
 
     fn receipt_of(&self, record: &NodeRecord) -> Option<Receipt> {
-        let receipt = self.store.receipts().remove(&record.number);
+        let receipt = self.store.receipt(record.number);
         receipt.filter(|receipt| receipt.peer_key == key_of(record))
     }
 }
@@ -183,6 +183,7 @@ fn receipt_for(record: &NodeRecord, complete: bool) -> Receipt {
         complete,
         time_ms: SystemClock::wall_ms(),
         peer_key: key_of(record),
+        is_pooled: record.is_pooled(),
     }
 }
 

@@ -12,6 +12,7 @@ use chancery_credential::NodeNumber;
 use chancery_machine::Disk;
 use chancery_records::Receipt;
 use chancery_wire::peer::{self, LogFile, log_file::Kind};
+use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 use tonic::Code;
 use tracing::{debug, info, warn};
@@ -23,6 +24,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause between successful rounds of copying the logs of removed nodes.
 const PASS_EVERY: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
+/// A round looks at every receipt, and a pool can leave hundreds each day. This pause keeps the rounds
+/// from delaying the replicas that are leaving.
+const PAUSE_PER_RECEIPT: Duration = Duration::from_millis(5);
 /// A download is synced each time this many bytes arrive, so that it never stalls the Raft log.
 const SYNC_BYTES: u64 = 16 << 20;
 
@@ -34,6 +38,8 @@ pub(super) struct Nodes {
     /// The voters that are neither revoked nor being removed.
     pub voters: Vec<NodeNumber>,
     removed: Vec<Arc<NodeRecord>>,
+    /// Whether nodes have left whose records were erased.
+    has_forgotten: bool,
 }
 
 impl Nodes {
@@ -47,6 +53,7 @@ impl Handover {
         let members = self.replica.consensus.status().members;
         let mut nodes = Nodes::default();
         self.replica.consensus.read_state(|state| {
+            nodes.has_forgotten = state.has_forgotten_nodes();
             for record in state.nodes() {
                 let member = members.iter().find(|member| member.number == record.number);
                 if record.removed_at.is_some() {
@@ -64,7 +71,8 @@ impl Handover {
     /// Copies missing logs of departing and removed nodes and deletes old copies, periodically and
     /// after membership changes. Never returns.
     pub(super) async fn keep_copies(&self) {
-        let (mut previous, mut due) = (Nodes::default(), Instant::now());
+        let (mut previous, mut due, mut earliest) =
+            (Nodes::default(), Instant::now(), Instant::now());
         loop {
             sleep(POLL).await;
             let nodes = self.nodes();
@@ -72,10 +80,9 @@ impl Handover {
             let leaving = nodes
                 .leaving()
                 .filter(|member| is_voter && self.receipt_of(member).is_none());
-            let leaving = Vec::from_iter(leaving.map(|record| record.number));
-            self.copy_from_leaving(&leaving).await;
+            self.copy_from_leaving(&Vec::from_iter(leaving)).await;
             let is_same = nodes.voters == previous.voters && nodes.removed == previous.removed;
-            if is_same && Instant::now() < due {
+            if is_same && Instant::now() < due || Instant::now() < earliest {
                 continue;
             }
             let is_done = !is_voter || self.copy_from_members(&nodes).await;
@@ -83,6 +90,8 @@ impl Handover {
                 warn!(%error, "cannot apply retention to the logs of removed nodes");
             }
             due = Instant::now() + if is_done { PASS_EVERY } else { RETRY_AFTER };
+            let receipts = self.store.receipts().len().try_into().unwrap_or(u32::MAX);
+            earliest = Instant::now() + PAUSE_PER_RECEIPT * receipts;
             previous = nodes;
         }
     }
@@ -101,8 +110,22 @@ impl Handover {
             }
         }
         let now_ms = self.now_ms();
+        for (node, receipt) in receipts {
+            if self.is_obsolete(node, receipt.time_ms) {
+                self.on_disk(move |store| store.forget(node)).await?;
+            }
+        }
         self.on_disk(move |store| store.apply_retention(now_ms, Disk::of(&store.records)?))
             .await
+    }
+
+    /// Whether neither a record of the node nor any file of its logs remains.
+    fn is_obsolete(&self, node: NodeNumber, receipt_ms: u64) -> bool {
+        self.store.has_expired(receipt_ms, self.now_ms())
+            && self
+                .replica
+                .consensus
+                .read_state(|state| state.is_forgotten(node))
     }
 
     /// The cluster's wall clock: one node's wrong clock must not make copies expire.
@@ -110,20 +133,30 @@ impl Handover {
         self.replica.consensus.read_state(State::calendar_ms)
     }
 
-    async fn copy_from_leaving(&self, leaving: &[NodeNumber]) {
+    async fn copy_from_leaving(&self, leaving: &[&Arc<NodeRecord>]) {
+        // Dead pool replicas must neither delay the others nor count as this node's failure.
+        let is_present = async |node: &NodeRecord| {
+            !node.is_pooled() || self.status_of(node.number, None).await.is_ok()
+        };
+        let present = join_all(Vec::from_iter(leaving.iter().map(|node| is_present(node)))).await;
         let mut failed = None;
-        for node in leaving {
-            failed = failed.or(self.copy_from(*node).await.err());
+        for (node, is_present) in leaving.iter().zip(present) {
+            if is_present {
+                failed = failed.or(self.copy_from(node.number).await.err());
+            }
         }
         let mut failure = self.failure.lock();
         let since = failure.take().map_or_else(Instant::now, |(since, _)| since);
         *failure = failed.map(|error| (since, error));
     }
 
-    /// Copies the logs of removed nodes from all other members. Returns whether all responded.
+    /// Copies the logs of removed nodes from all other permanent members. Returns whether all responded.
     async fn copy_from_members(&self, nodes: &Nodes) -> bool {
         let mut others = nodes.members.clone();
-        others.retain(|member| member.number != self.store.own && !nodes.removed.is_empty());
+        let has_departures = nodes.has_forgotten || !nodes.removed.is_empty();
+        others.retain(|member| {
+            member.number != self.store.own && !member.is_pooled() && has_departures
+        });
         let mut answered = Vec::new();
         for member in &others {
             match self.copy_from(member.number).await {
@@ -150,7 +183,7 @@ impl Handover {
     /// Copies the missing logs for which `source` has handover receipts. Returns `false` if
     /// `source` runs a release without handover.
     async fn copy_from(&self, source: NodeNumber) -> io::Result<bool> {
-        let Some(mut status) = self.status_of(source).await? else {
+        let Some(mut status) = self.status_of(source, None).await? else {
             return Ok(false);
         };
         // Copy the source's own logs last. Their receipt lets it leave, so the logs that it
@@ -172,6 +205,7 @@ impl Handover {
                 complete: offered.complete,
                 time_ms: offered.time_ms,
                 peer_key: offered.peer_key,
+                is_pooled: offered.pooled,
             };
             self.on_disk(move |store| store.add_receipt(node, receipt))
                 .await?;
@@ -192,13 +226,14 @@ impl Handover {
                     key_of(record) == offered.peer_key
                         && (record.removed_at.is_some() || (record.retiring && node == source))
                 }
-                // A restore drops the records of some nodes.
+                // The record was erased, or a restore dropped it.
                 None => node.0 < state.next_node(),
             });
-        let own = self.store.receipts().remove(&node);
-        let is_complete =
-            own.is_some_and(|receipt| receipt.complete && receipt.peer_key == offered.peer_key);
-        has_left && !is_complete && node != self.store.own
+        // Copies of a lost node's calls may still appear, but a pool replica stores no calls.
+        let has_it = self.store.receipt(node).is_some_and(|own| {
+            own.peer_key == offered.peer_key && (own.complete || own.is_pooled && !offered.complete)
+        });
+        has_left && !has_it && node != self.store.own && !self.is_obsolete(node, offered.time_ms)
     }
 
     /// Copies a member's own call log up to the last loss of a node, since the member may have the
@@ -206,7 +241,7 @@ impl Handover {
     async fn restore_call_copies(&self, member: &NodeRecord, nodes: &Nodes) -> io::Result<()> {
         let keep_ms = self.store.call_limits.keep_seconds * 1_000;
         let lost_ms = (nodes.removed.iter())
-            .filter(|removed| removed.removed_at > Some(member.admitted_at))
+            .filter(|removed| !removed.is_pooled() && removed.removed_at > Some(member.admitted_at))
             .filter_map(|removed| self.receipt_of(removed).filter(|receipt| !receipt.complete))
             .map(|gap| gap.time_ms)
             .max();
@@ -308,15 +343,19 @@ impl Handover {
         sending.await.map_err(io::Error::other)
     }
 
-    /// A member's receipts; `None` if its release has no handover.
+    /// A member's receipts, or only that of `node`; `None` if its release has no handover.
     pub(super) async fn status_of(
         &self,
         member: NodeNumber,
+        node: Option<NodeNumber>,
     ) -> io::Result<Option<peer::GetHandoversResponse>> {
         if member == self.store.own {
-            return Ok(Some(self.status()));
+            return Ok(Some(self.status(node)));
         }
-        let request = peer::GetHandoversRequest { from: 0 };
+        let request = peer::GetHandoversRequest {
+            from: 0,
+            node: node.map(|it| it.0),
+        };
         match self
             .replica
             .consensus

@@ -1,7 +1,9 @@
 //! Decides whether a node that is being removed may leave the membership.
 
 use chancery_authority::NodeRecord;
-use futures::future::join_all;
+use chancery_server_replica::removals::Handovers;
+use chancery_wire::peer::HandoverReceipt;
+use futures::future::{BoxFuture, join_all};
 
 use super::{Handover, key_of};
 
@@ -15,27 +17,57 @@ pub(super) enum Voter {
     OlderRelease,
 }
 
+impl Handovers for Handover {
+    fn may_leave<'a>(&'a self, record: &'a NodeRecord) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(self.is_copied(record))
+    }
+
+    fn note_departure<'a>(&'a self, record: &'a NodeRecord) -> BoxFuture<'a, ()> {
+        Box::pin(self.record_gap_unless_copied(record))
+    }
+}
+
 impl Handover {
     /// Whether a departing node may leave: enough voters have copied its logs, or they cannot be
     /// copied because it is revoked, is no longer a member, or runs an older release.
     ///
     /// # Errors
     /// Why too few voters can store a copy.
-    pub(crate) async fn may_leave(&self, record: &NodeRecord) -> Result<bool, String> {
+    async fn is_copied(&self, record: &NodeRecord) -> Result<bool, String> {
         let nodes = self.nodes();
         // The files of a revoked node are not trusted.
         let is_source = nodes
             .members
             .iter()
             .any(|member| member.number == record.number);
-        if !is_source || matches!(self.status_of(record.number).await, Ok(None)) {
+        if !is_source
+            || matches!(
+                self.status_of(record.number, Some(record.number)).await,
+                Ok(None)
+            )
+        {
             return Ok(true);
         }
         let key = key_of(record);
-        let asking = Vec::from_iter(nodes.voters.iter().map(|voter| self.status_of(*voter)));
+        // A replica deletes its logs next, so the receipt with which it was given up does not count.
+        let own_ms = self.own_receipt.lock().as_ref().map(|it| it.time_ms);
+        let is_copy = |it: &HandoverReceipt| {
+            it.peer_key == key
+                && (record.number != self.store.own
+                    || !record.is_pooled()
+                    || own_ms == Some(it.time_ms))
+        };
+        let asking = Vec::from_iter(
+            nodes
+                .voters
+                .iter()
+                .map(|voter| self.status_of(*voter, Some(record.number))),
+        );
         let statuses = join_all(asking).await.into_iter().zip(&nodes.voters);
         let voters = statuses.map(|(status, voter)| match status {
-            Ok(Some(it)) if it.receipts.iter().any(|it| it.peer_key == key) => Voter::Done,
+            Ok(Some(it)) if it.receipts.iter().any(is_copy) => Voter::Done,
+            // A voter that cannot reach a pool replica gets the logs from the other voters.
+            Ok(Some(it)) if it.failure.is_empty() && record.is_pooled() => Voter::Unreachable,
             Ok(Some(it)) if it.failure.is_empty() => Voter::Copying,
             Ok(Some(it)) => Voter::Failed(format!("node {voter}: {}", it.failure)),
             Ok(None) => Voter::OlderRelease,
@@ -46,12 +78,16 @@ impl Handover {
 
     /// Records that a departed node's logs are missing, unless this node or a reachable voter has
     /// its handover receipt.
-    pub(crate) async fn note_departure(&self, record: &NodeRecord) {
+    async fn record_gap_unless_copied(&self, record: &NodeRecord) {
         if self.receipt_of(record).is_some() {
             return;
         }
         let (key, voters) = (key_of(record), self.nodes().voters);
-        let asking = Vec::from_iter(voters.iter().map(|voter| self.status_of(*voter)));
+        let asking = Vec::from_iter(
+            voters
+                .iter()
+                .map(|voter| self.status_of(*voter, Some(record.number))),
+        );
         let statuses = join_all(asking).await;
         let has_receipt = (statuses.iter().flatten().flatten()).any(|status| {
             status

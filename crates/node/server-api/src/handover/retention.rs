@@ -33,6 +33,15 @@ impl LogStore {
         now_ms.saturating_sub(file.modified_ms) > keep_ms
     }
 
+    /// Whether all files that a receipt covers have expired, including the hourly sums.
+    pub(super) fn has_expired(&self, receipt_ms: u64, now_ms: u64) -> bool {
+        let keep_s = self
+            .record_limits
+            .keep_seconds
+            .max(self.call_limits.keep_seconds);
+        now_ms.saturating_sub(receipt_ms) > ROLLUPS_KEEP_MS.max(keep_s * 1_000)
+    }
+
     /// Deletes expired copies of other nodes' logs. If the disk is nearly full, also deletes the
     /// oldest copies beyond each log's size limit.
     pub(super) fn apply_retention(&self, now_ms: u64, disk: Disk) -> io::Result<()> {

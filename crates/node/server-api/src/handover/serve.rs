@@ -35,8 +35,17 @@ impl HandoverRequests {
 }
 
 impl Handover {
-    pub(super) fn status(&self) -> peer::GetHandoversResponse {
-        let mut receipts = self.store.receipts();
+    /// This node's receipts: only that of `node`, or else all.
+    pub(super) fn status(&self, node: Option<NodeNumber>) -> peer::GetHandoversResponse {
+        let mut receipts = match node {
+            Some(node) => self
+                .store
+                .receipt(node)
+                .map(|it| (node, it))
+                .into_iter()
+                .collect(),
+            None => self.store.receipts(),
+        };
         receipts.extend(
             self.own_receipt
                 .lock()
@@ -50,6 +59,7 @@ impl Handover {
                 complete: it.complete,
                 time_ms: it.time_ms,
                 peer_key: it.peer_key,
+                pooled: it.is_pooled,
             });
         let failure = self.failure.lock();
         let failure = failure.as_ref().filter(|(since, error)| {
@@ -67,9 +77,11 @@ impl PeerHandler<peer::GetHandoversRequest> for HandoverRequests {
     async fn handle(
         &self,
         context: PeerContext<'_>,
-        _: peer::GetHandoversRequest,
+        request: peer::GetHandoversRequest,
     ) -> Result<peer::GetHandoversResponse, Status> {
-        Ok(self.authorize(context)?.status())
+        Ok(self
+            .authorize(context)?
+            .status(request.node.map(NodeNumber)))
     }
 }
 

@@ -71,6 +71,10 @@ impl LogStore {
         self.receipts.lock().clone()
     }
 
+    pub(super) fn receipt(&self, node: NodeNumber) -> Option<Receipt> {
+        self.receipts.lock().get(&node).cloned()
+    }
+
     pub(crate) fn call_logs(&self) -> BTreeMap<NodeNumber, Arc<LogCopy>> {
         self.call_logs.lock().clone()
     }
@@ -88,7 +92,7 @@ impl LogStore {
     /// same removal.
     pub(super) fn add_receipt(&self, node: NodeNumber, receipt: Receipt) -> io::Result<()> {
         let _writing = self.writing.lock();
-        let earlier = self.receipts().remove(&node);
+        let earlier = self.receipt(node);
         if receipt.complete || earlier.is_none_or(|earlier| earlier.peer_key != receipt.peer_key) {
             let log = InheritedLog::of(&self.records, node);
             create_directory(&log.directory)?;
@@ -105,6 +109,13 @@ impl LogStore {
         if_present(fs::remove_dir_all(inherited_directory(&self.records, node)))?;
         self.receipts.lock().remove(&node);
         Ok(())
+    }
+
+    /// Deletes what is left of a departed node's logs after they have expired, and its receipt.
+    pub(super) fn forget(&self, node: NodeNumber) -> io::Result<()> {
+        self.call_logs.lock().remove(&node);
+        if_present(fs::remove_dir_all(inherited_directory(&self.calls, node)))?;
+        self.discard(node)
     }
 
     fn directory(&self, log: &Path, node: NodeNumber) -> PathBuf {

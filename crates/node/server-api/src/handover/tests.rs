@@ -89,6 +89,7 @@ fn an_incomplete_receipt_replaces_a_complete_one_only_for_a_new_peer_key() {
             complete,
             time_ms: 1,
             peer_key: key.to_owned(),
+            is_pooled: false,
         };
         open(directory.path())
             .add_receipt(REMOVED, receipt)

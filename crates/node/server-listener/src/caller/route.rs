@@ -174,11 +174,11 @@ pub const METRICS_PATH: &str = "/metrics";
 use Operation::{
     AnswerCalls, Approve, BackUp, BeginRun, Certify, CertifyIssuingCas, ChangeSettings,
     CheckTokens, ConfirmPerson, EndInstance, Enrol, ExposeKey, FindSignIns, HoldCalls, Introduce,
-    LeaseBudgets, ListConnections, ManageBudgets, ManageGateways, ManageNodes, ManageTrustDomains,
-    Mint, Probe, RaiseVersion, ReadHistory, ReadMetrics, ReadOwnCalls, ReadOwnRuns, ReadPrincipals,
-    ReadRegistry, RegisterAgents, RegisterOperators, RegisterServices, ReleaseNames, Resume,
-    RevokeKeys, RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut, SlowAgents, StartRun,
-    Suspend, UpdateAccounts, UseOauth, WatchConnections,
+    JoinPool, LeaseBudgets, ListConnections, ManageBudgets, ManageGateways, ManageNodes,
+    ManageTrustDomains, Mint, Probe, RaiseVersion, ReadHistory, ReadMetrics, ReadOwnCalls,
+    ReadOwnRuns, ReadPrincipals, ReadRegistry, RegisterAgents, RegisterOperators, RegisterServices,
+    ReleaseNames, Resume, RevokeKeys, RevokeToken, RevokeTokenId, RotateKeys, SignIn, SignOut,
+    SlowAgents, StartRun, Suspend, UpdateAccounts, UseOauth, WatchConnections,
 };
 use Shape::{Batches, Connections, Form, Http, HttpPages, Pages, Policy, Streaming, Unary, Urgent};
 
@@ -566,6 +566,11 @@ pub const ROUTES: &[Route] = &[
         &[RegisterAgents, RegisterOperators],
         Urgent,
     ),
+    route("/chancery.v1.PoolService/GetReplica", &[JoinPool], Unary),
+    route("/chancery.v1.PoolService/Join", &[JoinPool], Unary),
+    route("/chancery.v1.PoolService/List", &[ReadRegistry], Urgent),
+    route("/chancery.v1.PoolService/Put", &[ManageNodes], Urgent),
+    route("/chancery.v1.PoolService/Remove", &[ManageNodes], Urgent),
     route(
         "/chancery.v1.PriceService/GetPrices",
         &[ReadRegistry],

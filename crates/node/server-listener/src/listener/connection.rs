@@ -1,6 +1,7 @@
 //! One connection: its handshake, and the requests on it.
 
 use std::convert::Infallible;
+use std::hash::{BuildHasher as _, RandomState};
 use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, atomic::Ordering};
@@ -310,11 +311,19 @@ async fn run(
             () = leaving => {}
         }
     });
-    tokio::select! {
-        // A request that has arrived is read before the connection is closed.
-        biased;
-        ended = connection.as_mut() => return ended,
-        _ = closing.next() => {}
+    let lifetime = context.limits.max_age.map(with_jitter);
+    let mut ageing = FuturesUnordered::from_iter(lifetime.map(tokio::time::sleep));
+    loop {
+        tokio::select! {
+            // A request that has arrived is read before the connection is closed.
+            biased;
+            ended = connection.as_mut() => return ended,
+            _ = closing.next() => break,
+            Some(()) = ageing.next(), if !ageing.is_empty() => match is_h2 {
+                true => connection.as_mut().close(),
+                false => activity.refuse_keep_alive(),
+            },
+        }
     }
     connection.as_mut().close();
     // During shutdown, the drain timeout applies instead of the linger timeout.
@@ -330,6 +339,12 @@ async fn run(
         () = admitted.cut_off() => Ok(()),
         () = context.cut.cancelled() => Ok(()),
     }
+}
+
+/// Varies `age` by up to a tenth, so that clients which connected together do not reconnect together.
+fn with_jitter(age: Duration) -> Duration {
+    let [random, ..] = RandomState::new().hash_one(()).to_le_bytes();
+    age.mul_f64(0.9 + 0.2 * f64::from(random) / 255.0)
 }
 
 /// A connection that can be told to finish its requests and take no new ones.

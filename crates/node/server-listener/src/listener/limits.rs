@@ -19,6 +19,9 @@ pub struct Limits {
     /// The idle timeout of an unauthenticated connection. It must be longer than a load balancer's,
     /// or the balancer may send a request just as the node closes the connection.
     pub unauthenticated_idle: Duration,
+    /// After about this time, a client is asked to open a new connection, which a load balancer can
+    /// send to another node. Requests and streams in progress continue.
+    pub max_age: Option<Duration>,
     /// How long a part of a response may wait for its client to read; the connection is closed
     /// after one to two times as long.
     pub send_time: Duration,
@@ -80,6 +83,7 @@ impl Default for Limits {
             idle: Duration::from_secs(15 * 60),
             // Most load balancers wait for 60 seconds, and Google Cloud's for 600.
             unauthenticated_idle: Duration::from_secs(620),
+            max_age: None,
             send_time: Duration::from_secs(30),
             linger: Duration::from_secs(5),
             drain: Duration::from_secs(10),

@@ -7,7 +7,7 @@ use chancery_server_listener::listener::Limits;
 use tokio::net::TcpStream;
 use tonic::Code;
 
-use crate::support::{Client, Credentials, Http1, Node, ServiceEvent, Settings, call};
+use crate::support::{Client, Credentials, Http1, Node, ServiceEvent, Settings, call, soon};
 
 const JWKS: &str = "/.well-known/jwks.json";
 const HEALTH: &str = "/grpc.health.v1.Health/Check";
@@ -293,4 +293,33 @@ async fn a_stopping_node_answers_one_more_request_on_each_http1_connection() {
         client.closed().await;
     }
     assert_eq!(node.drained().await.cut, 0);
+}
+
+#[tokio::test]
+async fn an_old_connection_takes_no_new_requests_but_keeps_its_stream() {
+    let limits = Limits {
+        max_age: Some(Duration::from_millis(500)),
+        linger: Duration::ZERO,
+        ..Limits::default()
+    };
+    let node = Node::with(Settings {
+        limits,
+        ..Settings::default()
+    })
+    .await;
+    let client = node.connect(&node.registry.register_agent("a")).await;
+    let mut call = client.begin("/chancery.v1.TokenService/MintStream");
+    let mut stream = call.answer().await;
+    let mut plain = Http1::connect(&node).await;
+
+    soon("Connection: close", async {
+        while !plain.get(JWKS).await.contains(CLOSE) {}
+    })
+    .await;
+    soon("GOAWAY", async {
+        while client.send(http::Request::post(HEALTH)).await.is_ok() {}
+    })
+    .await;
+    call.send_message(b"still open");
+    stream.next().await.unwrap();
 }

@@ -123,6 +123,9 @@ impl IssuingCa {
         let mut warned_at = 0;
         loop {
             tokio::time::sleep(POLL_INTERVAL).await;
+            if consensus.is_pooled() {
+                continue;
+            }
             let read = |state: &State| {
                 let ca = state.issuing_ca(node).cloned();
                 let root = state.workload_root().cloned();

@@ -55,11 +55,11 @@ impl InheritedTokens {
     /// to this node has not ended.
     pub(super) async fn of(&self, departed: &Departed) -> Option<Tokens> {
         let (node, now_s) = (departed.record.number, departed.now_s);
-        let records = self.records.get()?.clone();
-        let listing = tokio::task::spawn_blocking(move || InheritedLog::list(&records));
+        let log = InheritedLog::of(self.records.get()?, node);
+        let reading = tokio::task::spawn_blocking(move || (log.receipt(), log));
         let peer_key = departed.record.peer_key.thumbprint().to_string();
-        let (log, receipt) = (listing.await.ok()?.ok()?.into_iter())
-            .find(|(log, receipt)| log.node == node && receipt.peer_key == peer_key)?;
+        let (receipt, log) = reading.await.ok()?;
+        let receipt = receipt.ok()?.filter(|it| it.peer_key == peer_key)?;
         let read = move || {
             let tokens = Tokens::default();
             if let Err(why) = recall(&tokens, &log.directory, now_s) {

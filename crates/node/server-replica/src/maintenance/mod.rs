@@ -53,7 +53,7 @@ pub async fn run(consensus: Consensus) {
                 // Sample on followers too, so that their timers are already running if they are
                 // elected.
                 consensus.read_state(|state| times.sample(state, SystemClock::boot()));
-                let leads = leads(&consensus);
+                let leads = consensus.leads();
                 let next = consensus.next_version().filter(|_| leads);
                 let raise = next_version.update(next, SystemClock::boot()).map(Command::RaiseVersion);
                 if leads && !run_once(&consensus, &times, raise, &mut comparing).await {
@@ -66,12 +66,6 @@ pub async fn run(consensus: Consensus) {
 
 fn catch_up(consensus: &Consensus, times: &mut StepTimes) {
     consensus.read_state(|state| times.catch_up(state, SystemClock::boot()));
-}
-
-/// Whether this node believes that it leads. If it is wrong, its proposals fail.
-fn leads(consensus: &Consensus) -> bool {
-    let status = consensus.status();
-    status.leader == Some(status.node)
 }
 
 /// The cluster version after the current one, and since when every member has supported it.

@@ -141,6 +141,13 @@ impl Gauges {
         // Only the current leader knows these values, so other nodes report NaN.
         let unknown = f64::NAN;
         for member in &status.members {
+            // A series cannot be deleted, so pool replicas get none.
+            if self
+                .consensus
+                .read_state(|state| state.node(member.number).is_none_or(|it| it.is_pooled()))
+            {
+                continue;
+            }
             let node = member.number.to_string();
             let ahead = member
                 .clock_ahead_ms

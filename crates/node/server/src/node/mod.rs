@@ -8,6 +8,7 @@
 //! ```
 
 pub(crate) mod peer_names;
+mod pool;
 mod running;
 pub(crate) mod serve_error;
 mod services_ahead;
@@ -29,8 +30,8 @@ use tracing::{error, info};
 use self::{running::Running, serve_error::ServeError, start::Followers};
 use crate::config::Config;
 
-/// Runs a node until `shutdown` resolves, then drains it. The seeds of its signing keys are
-/// drawn from the system's entropy.
+/// Runs a node until `shutdown` resolves, then drains it. A pool replica also returns once the
+/// cluster removes it. The seeds of signing keys are drawn from the system's entropy.
 ///
 /// # Errors
 /// Every [`ServeError`]. After [`ServeError::Fatal`] the process has to end.
@@ -152,6 +153,10 @@ async fn run(
             info!("stopping");
             None
         }
+        () = pool::retired(&consensus), if config.is_pooled => {
+            info!("stopping, because the cluster is removing this replica");
+            None
+        }
         removed = consensus.removed() => {
             error!(%removed, "the node is stopping permanently: it was removed from the cluster");
             Some(removed)
@@ -165,11 +170,14 @@ async fn run(
             return Err(ServeError::Fatal("an essential background task has exited".to_owned()));
         }
     };
-    running.drain().await;
-    consensus.release_leadership_and_leases().await;
+    let drained = running.drain(config.is_pooled && removed.is_none()).await;
+    // A pool replica has released its leases before its handover.
+    if !config.is_pooled {
+        consensus.release_leadership_and_leases().await;
+    }
     consensus.shutdown().await;
     info!("stopped");
-    removed.map_or(Ok(()), |removed| Err(ServeError::Removed(removed)))
+    removed.map_or(drained, |removed| Err(ServeError::Removed(removed)))
 }
 
 #[cfg(test)]

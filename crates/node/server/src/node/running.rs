@@ -23,7 +23,7 @@ use chancery_server_federation::{
     trust_domains::{EndpointIdentity, refresh_bundles},
 };
 use chancery_server_listener::{
-    caller::{Callers, Quotas},
+    caller::{Callers, OauthDrain, Quotas},
     listener::{Limits, Listener},
     rate_limit::Rates,
     scheduler::FairScheduler,
@@ -38,7 +38,7 @@ use chancery_server_minting::{
     signing_keys::{IssuerCommands, IssuerManager, Sealing, SeedSource, Signer},
     tokens::{Minter, SingleUse, throttle::Throttles},
 };
-use chancery_server_replica::{Replica, instance_renewal, maintenance};
+use chancery_server_replica::{Replica, instance_renewal, maintenance, removals};
 use tokio::{net::TcpListener, runtime::Runtime};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tracing::{error, info, warn};
@@ -47,7 +47,7 @@ use crate::{
     admin::{self, Admin},
     config::Config,
     metrics::{self, Gauges},
-    node::{Threads, peer_names, serve_error::ServeError, start::Followers},
+    node::{Threads, peer_names, pool, serve_error::ServeError, start::Followers},
     process::open_files,
     registry::{self, Principals},
     traces,
@@ -78,6 +78,9 @@ pub(crate) struct Running {
     calls: Arc<Calls>,
     records_directory: PathBuf,
     single_use: Arc<SingleUse<SystemClock>>,
+    handover: Arc<Handover>,
+
+    oauth_drain: Arc<OauthDrain>,
 }
 
 /// What the steps of [`Running::start`] share.
@@ -91,7 +94,6 @@ struct Startup<'a> {
 
 /// The components whose tasks start after the router has taken the rest.
 struct Background {
-    handover: Arc<Handover>,
     provider_keys: Arc<ProviderKeys>,
     certificates: Arc<Certificates>,
     federated_clusters: Arc<FederatedClusters>,
@@ -100,7 +102,6 @@ struct Background {
 impl Background {
     fn of(components: &Components) -> Self {
         Self {
-            handover: components.handover.clone(),
             provider_keys: components.provider_keys.clone(),
             certificates: components.certificates.clone(),
             federated_clusters: components.federated_clusters.clone(),
@@ -127,11 +128,12 @@ impl Running {
         };
         let api = &threads.api;
         let scheduler = FairScheduler::new(config.api_threads);
-        let (running, handover) = Self::open_logs(&startup, consensus, &scheduler)?;
+        let mut running = Self::open_logs(&startup, consensus, &scheduler)?;
         let identity = tls::ServerIdentity::load(installed.server_identity_files())?;
         let (limits, bounds) = open_files::bounds(config.service_share_percent);
         let public = bind_public(config, &identity, limits).await?;
-        let components = running.components(&startup, scheduler, handover, bounds)?;
+        let components = running.components(&startup, scheduler, bounds)?;
+        running.oauth_drain = components.status.oauth_drain.clone();
         let admin = running.start_telemetry(&startup, &components)?;
         let (callers, status) = (components.callers.clone(), components.status.clone());
         running
@@ -161,7 +163,7 @@ impl Running {
         startup: &Startup<'_>,
         consensus: &Consensus,
         scheduler: &FairScheduler,
-    ) -> Result<(Self, Arc<Handover>), ServeError> {
+    ) -> Result<Self, ServeError> {
         let (config, followers) = (startup.config, &startup.followers);
         let Threads { api, reports, .. } = startup.threads;
         let task_ended = CancellationToken::new();
@@ -215,8 +217,10 @@ impl Running {
             calls: Arc::new(calls),
             records_directory: config.data_dir.join(RECORDS_DIRECTORY),
             single_use: followers.single_use.clone(),
+            handover,
+            oauth_drain: Arc::default(),
         };
-        Ok((running, handover))
+        Ok(running)
     }
 
     /// Builds the parts that the API's handlers use.
@@ -224,7 +228,6 @@ impl Running {
         &self,
         startup: &Startup<'_>,
         scheduler: FairScheduler,
-        handover: Arc<Handover>,
         bounds: Quotas,
     ) -> Result<Components, ServeError> {
         let (config, followers, consensus) = (startup.config, &startup.followers, &self.consensus);
@@ -284,10 +287,10 @@ impl Running {
             directory: config.data_dir.clone(),
             activity: followers.activity.clone(),
             calls: self.calls.clone(),
-            handover,
+            handover: self.handover.clone(),
             previews: followers.previews.clone(),
             records_heads: self.records_heads.clone(),
-            checkpoint_key: CheckpointKey::load(&config.data_dir)?,
+            checkpoint_key: Arc::new(CheckpointKey::load(&config.data_dir)?),
             forwarded: followers.forwarded.clone(),
             runtime: startup.threads.api.handle().clone(),
             reports_runtime: startup.threads.reports.handle().clone(),
@@ -381,6 +384,16 @@ impl Running {
         let local_calls = startup.followers.calls.clone();
         let status_lists = startup.followers.status_lists.clone();
         self.spawn(raft, maintenance::run(consensus.clone()));
+        self.spawn(
+            raft,
+            removals::run(consensus.clone(), self.handover.clone()),
+        );
+        if startup.config.is_pooled {
+            self.spawn(
+                api,
+                pool::follow_certificate(consensus.clone(), startup.config.data_dir.clone()),
+            );
+        }
         self.spawn(api, instance_renewal::run(consensus.clone()));
         self.spawn(api, self.records_heads.clone().run());
         self.spawn(api, self.calls.clone().run());
@@ -388,7 +401,9 @@ impl Running {
         let heads = self.records_heads.clone();
         self.spawn(
             api,
-            parts.handover.run(recorder.clone(), heads, local_calls),
+            self.handover
+                .clone()
+                .run(recorder.clone(), heads, local_calls),
         );
         self.spawn(api, follow_cluster_version(consensus.clone(), recorder));
         let following = self.activity.clone().run(
@@ -518,9 +533,13 @@ impl Running {
     }
 
     /// Stops in an order in which nothing is lost: new callers go elsewhere, calls in progress
-    /// finish and their records are written, then the key is wiped.
-    pub(crate) async fn drain(self) {
+    /// finish and their records are written, then the key is wiped. With `leaves`, the node also
+    /// leaves its pool.
+    pub(crate) async fn drain(self, leaves: bool) -> Result<(), ServeError> {
         self.draining.begin();
+        if leaves {
+            tokio::time::sleep(self.oauth_drain.request()).await;
+        }
         // Wait for outstanding single-use tokens, which live at most 30 seconds and are invalid
         // once this process exits.
         self.single_use.settled().await;
@@ -528,26 +547,40 @@ impl Running {
         self.listener.close();
         self.listener.wait().await;
         let recorder = self.records.recorder().clone();
-        let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.records.close()).await;
-        let noting =
-            tokio::time::timeout(RECORDS_TIMEOUT, self.records_heads.note(Urgency::Awaited));
-        if let Ok(Err(why)) | Err(why) = noting.await.map_err(|late| late.to_string()) {
-            warn!(
-                why,
-                "the issuance log's latest hash could not be committed to the Raft log before \
+        let close_calls = async {
+            let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.calls.close()).await;
+            (self.activity)
+                .close(&self.consensus, &recorder, &self.records_directory)
+                .await;
+        };
+        let mut left = Ok(());
+        if leaves {
+            // The handover ends the issuance log, and nothing reaches the voters after it.
+            close_calls.await;
+            left = pool::leave(&self.consensus, &*self.handover)
+                .await
+                .map_err(ServeError::NotHandedOver);
+            let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.records.close()).await;
+        } else {
+            let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.records.close()).await;
+            let noting =
+                tokio::time::timeout(RECORDS_TIMEOUT, self.records_heads.note(Urgency::Awaited));
+            if let Ok(Err(why)) | Err(why) = noting.await.map_err(|late| late.to_string()) {
+                warn!(
+                    why,
+                    "the issuance log's latest hash could not be committed to the Raft log before \
                  shutdown; the node will commit it after the next start"
-            );
+                );
+            }
+            close_calls.await;
         }
-        let _ = tokio::time::timeout(RECORDS_TIMEOUT, self.calls.close()).await;
-        (self.activity)
-            .close(&self.consensus, &recorder, &self.records_directory)
-            .await;
         self.stop_issuer.cancel();
         self.issuer.close();
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.issuer.wait()).await;
         self.stop_rest.cancel();
         self.rest.close();
         let _ = tokio::time::timeout(STOP_TIMEOUT, self.rest.wait()).await;
+        left
     }
 }
 
@@ -615,6 +648,8 @@ async fn bind_public(
     let address = config.api_listen;
     let limits = Limits {
         drain: Duration::from_secs(config.drain_seconds),
+        max_age: Some(Duration::from_secs(config.connection_max_age_seconds))
+            .filter(|it| !it.is_zero()),
         ..limits
     };
     Listener::bind(address, tls::server_config(identity.clone())?, limits)

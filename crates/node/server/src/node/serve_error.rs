@@ -68,6 +68,9 @@ pub enum ServeError {
     /// The cluster removed this node for good.
     #[error(transparent)]
     Removed(chancery_consensus::Removed),
+    /// A pool replica stopped before the voters had its logs.
+    #[error("the replica could not hand over its logs: {0}")]
+    NotHandedOver(String),
     /// Raft, its storage or an essential background task failed, so the process must exit.
     #[error("the node had to stop: {0}")]
     Fatal(String),
@@ -105,6 +108,7 @@ impl ServeError {
             | Self::System { .. }
             | Self::Records(_)
             | Self::Metrics(_)
+            | Self::NotHandedOver(_)
             | Self::Fatal(_) => false,
         }
     }

@@ -1,0 +1,241 @@
+//! `PoolService`: replica pools, and the joins of their replicas.
+
+use chancery_admission::{Leaf, contact_joining_node};
+use chancery_authority::{
+    Answer, Command, Holder, PoolChange, PoolJoin, PoolRecord, PoolSecret, Pooled, SecretChange,
+    State,
+};
+use chancery_credential::{KeyThumbprint, NodeNumber, PeerPublicKey};
+use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_replica::{
+    Replica,
+    command::{answered_within, not_proposed, rejected},
+    parse,
+};
+use chancery_wire::api::{self, pool_service_server::PoolService};
+use tonic::{Code, Request, Response, Status};
+
+use super::admitted;
+use crate::split;
+
+/// The `PoolService` of a node.
+pub(crate) struct Pools {
+    pub(crate) replica: Replica,
+}
+
+#[tonic::async_trait]
+impl PoolService for Pools {
+    async fn put(
+        &self,
+        request: Request<api::PutPoolRequest>,
+    ) -> Result<Response<api::PutPoolResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let networks = parse::list("networks", &message.networks)?;
+        let change = PoolChange {
+            name: parse::field("name", &message.name)?,
+            create: message.create,
+            max_size: message.max_size,
+            networks: (!networks.is_empty()).then_some(networks),
+            remove_after_s: message.remove_after_seconds,
+            secret: secret_change(&message)?,
+        };
+        let command = Command::PutPool(Box::new(change));
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::PutPoolResponse { committed }))
+    }
+
+    async fn list(
+        &self,
+        request: Request<api::ListPoolsRequest>,
+    ) -> Result<Response<api::ListPoolsResponse>, Status> {
+        let read = |state: &State| {
+            state
+                .pools()
+                .map(|pool| pool_message(state, pool))
+                .collect()
+        };
+        let (pools, revision) = self
+            .replica
+            .read_after(&request.get_ref().min_revision, read)
+            .await?;
+        Ok(Response::new(api::ListPoolsResponse {
+            consistency_token: self.replica.token_for(revision),
+            pools,
+        }))
+    }
+
+    async fn remove(
+        &self,
+        request: Request<api::RemovePoolRequest>,
+    ) -> Result<Response<api::RemovePoolResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let command = Command::RemovePool {
+            name: parse::field("name", &message.name)?,
+            compromised: message.compromised,
+        };
+        let committed = self.replica.commit(&caller, message.meta, command).await?;
+        Ok(Response::new(api::RemovePoolResponse { committed }))
+    }
+
+    async fn join(
+        &self,
+        request: Request<api::JoinPoolRequest>,
+    ) -> Result<Response<api::JoinPoolResponse>, Status> {
+        let (caller, message) = split(request)?;
+        let secret = caller.evidence.key().ok_or_else(|| {
+            refuse(
+                Code::Unauthenticated,
+                "NO_CERTIFICATE",
+                "no client certificate was presented",
+                "connect with the key in the pool's secret file",
+            )
+        })?;
+        let join = PoolJoin {
+            pool: Pooled {
+                name: parse::field("pool", &message.pool)?,
+                secret: *secret,
+            },
+            peer_address: parse::field("peer_address", &message.peer_address)?,
+            api_port: u16::try_from(message.api_port)
+                .map_err(|error| parse::invalid("api_port", error))?,
+            peer_key: PeerPublicKey::from_spki(&message.peer_public_key)
+                .map_err(|error| parse::invalid("peer_public_key", error))?,
+            version: message.knows_version,
+        };
+        // No command is proposed, and no address is dialled, for a caller without the secret.
+        let check = |state: &State| state.check_join(&join).map_err(|it| rejected(&it));
+        if self
+            .replica
+            .find_in_state(|state| check(state).ok())
+            .await?
+            .0
+            .is_none()
+        {
+            self.replica.consensus.read_state(check)?;
+        }
+        connect_back(&join).await?;
+        let number = self.admit(&caller, join.clone()).await?;
+        let (name, certificate_chain, revision) = self.replica.consensus.read_state(|state| {
+            let secret = state.pool(&join.pool.name).and_then(|it| it.secret(secret));
+            let name = state.node(number).map(|it| it.name.clone());
+            (
+                name.unwrap_or_default(),
+                secret.map(|it| it.chain.clone()).unwrap_or_default(),
+                state.revision(),
+            )
+        });
+        let committed = api::Committed {
+            consistency_token: self.replica.token_for(revision),
+            ..api::Committed::default()
+        };
+        Ok(Response::new(api::JoinPoolResponse {
+            admitted: Some(admitted(&self.replica, number, committed)),
+            name,
+            certificate_chain,
+        }))
+    }
+
+    async fn get_replica(
+        &self,
+        request: Request<api::GetReplicaRequest>,
+    ) -> Result<Response<api::GetReplicaResponse>, Status> {
+        let key: KeyThumbprint = parse::field(
+            "peer_key_thumbprint",
+            &request.get_ref().peer_key_thumbprint,
+        )?;
+        let find = |state: &State| match state.holder(&key)? {
+            Holder::Node(number) => {
+                (state.is_pooled(number) && state.node(number)?.removed_at.is_none()).then_some(())
+            }
+            _ => None,
+        };
+        let is_member = self.replica.find_in_state(find).await?.0.is_some();
+        Ok(Response::new(api::GetReplicaResponse { is_member }))
+    }
+}
+
+impl Pools {
+    /// Commits a join. The leader then adds the replica to the membership.
+    async fn admit(&self, caller: &Caller, join: PoolJoin) -> Result<NodeNumber, Status> {
+        let consensus = &self.replica.consensus;
+        let reason = format!("a replica connected from {}", caller.address);
+        let proposal = consensus.own_proposal(Command::JoinPool(Box::new(join)), &reason);
+        let proposal = proposal.map_err(|error| Status::unavailable(error.to_string()))?;
+        let outcome = consensus.propose(proposal, answered_within(caller)).await;
+        match outcome.map_err(|error| not_proposed(&error))?.verdict {
+            Ok(Answer::Node(number)) => Ok(number),
+            Ok(_) => Err(Status::internal("the join returned no node")),
+            Err(rejection) => Err(rejected(&rejection)),
+        }
+    }
+}
+
+/// Checks that the replica listens at the address that it claims. The source of its request proves
+/// nothing, because that may be a load balancer.
+async fn connect_back(join: &PoolJoin) -> Result<(), Status> {
+    let address = join.peer_address;
+    let why = match contact_joining_node(&address.to_string(), None).await {
+        Ok(key) if key == join.peer_key.thumbprint().to_string() => return Ok(()),
+        Ok(_) => "another node waits there".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    Err(refuse(
+        Code::FailedPrecondition,
+        "POOL_UNREACHABLE",
+        format!("the cluster cannot connect to the replica at {address}: {why}"),
+        "check --address, and that the nodes may connect to the replica's peer port",
+    ))
+}
+
+fn secret_change(request: &api::PutPoolRequest) -> Result<Option<SecretChange>, Status> {
+    let chain = request.certificate_chain.clone();
+    if chain.is_empty() {
+        return Ok(request
+            .retire_previous_secret
+            .then_some(SecretChange::RetirePrevious));
+    }
+    if request.retire_previous_secret {
+        return Err(parse::invalid(
+            "retire_previous_secret",
+            "it cannot be combined with `certificate_chain`",
+        ));
+    }
+    let leaf = Leaf::of(&chain).map_err(|error| parse::invalid("certificate_chain", error))?;
+    let key = leaf.key.thumbprint();
+    if request.root_certificate.is_empty() {
+        return Ok(Some(SecretChange::Renew { key, chain }));
+    }
+    let root = chancery_files::spki_from_pem(&request.root_certificate);
+    let root =
+        KeyThumbprint::of_spki(&root.map_err(|error| parse::invalid("root_certificate", error))?);
+    Ok(Some(SecretChange::Add(PoolSecret {
+        key,
+        chain,
+        root,
+        is_exposed: false,
+    })))
+}
+
+fn pool_message(state: &State, pool: &PoolRecord) -> api::Pool {
+    let secret = |secret: &PoolSecret| {
+        let replicas = state.replicas_of(&pool.name).filter(|node| node.stands());
+        let replicas =
+            replicas.filter(|node| node.pool.as_ref().is_some_and(|it| it.secret == secret.key));
+        api::PoolSecret {
+            key_thumbprint: secret.key.to_string(),
+            certificate_chain: secret.chain.clone(),
+            certificate_expires_at: Leaf::of(&secret.chain)
+                .map_or(0, |it| it.not_after.try_into().unwrap_or(0)),
+            root_thumbprint: secret.root.to_string(),
+            replicas: replicas.count().try_into().unwrap_or(u32::MAX),
+            exposed: secret.is_exposed,
+        }
+    };
+    api::Pool {
+        name: pool.name.to_string(),
+        max_size: pool.max_size,
+        networks: pool.networks.iter().map(ToString::to_string).collect(),
+        remove_after_seconds: pool.remove_after_s,
+        secrets: pool.secrets.iter().map(secret).collect(),
+    }
+}

@@ -1,0 +1,101 @@
+//! What only a pool replica does: it follows its pool's certificate, and leaves the cluster when it
+//! stops.
+
+use std::{path::PathBuf, sync::Arc, time::Duration};
+
+use chancery_admission::Admission;
+use chancery_authority::{Command, NodeRecord, State};
+use chancery_consensus::Consensus;
+use chancery_machine::SystemClock;
+use chancery_server_replica::removals::Handovers;
+use tokio::time::sleep;
+use tracing::warn;
+
+const POLL: Duration = Duration::from_millis(100);
+const CERTIFICATE_POLL: Duration = Duration::from_secs(1);
+const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// How long a stopping replica waits for a leader, and for the voters to copy its logs.
+const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
+
+fn own_record(consensus: &Consensus) -> Option<Arc<NodeRecord>> {
+    consensus.read_state(|state| state.node(consensus.node()).cloned())
+}
+
+/// Resolves when the cluster has begun to remove this node.
+pub(super) async fn retired(consensus: &Consensus) {
+    while own_record(consensus).is_none_or(|record| !record.retiring) {
+        sleep(POLL).await;
+    }
+}
+
+/// Installs each new certificate of this replica's secret, which the listener then loads. Never
+/// returns.
+pub(super) async fn follow_certificate(consensus: Consensus, directory: PathBuf) {
+    let current = |state: &State| {
+        let pooled = state.node(consensus.node())?.pool.as_ref()?;
+        Some(
+            state
+                .pool(&pooled.name)?
+                .secret(&pooled.secret)?
+                .chain
+                .clone(),
+        )
+    };
+    let mut installed = None;
+    loop {
+        sleep(CERTIFICATE_POLL).await;
+        let Some(chain) = consensus
+            .read_state(current)
+            .filter(|it| Some(it) != installed.as_ref())
+        else {
+            continue;
+        };
+        let (directory, new) = (directory.clone(), chain.clone());
+        match tokio::task::spawn_blocking(move || {
+            Admission::adopt_pool_certificate(&directory, &new)
+        })
+        .await
+        {
+            Ok(Err(error)) => warn!(%error, "cannot install the pool's certificate"),
+            _ => installed = Some(chain),
+        }
+    }
+}
+
+/// Begins this replica's removal, and waits until the voters have its logs. The leader does the
+/// rest. Call it after the last request has finished.
+pub(super) async fn leave(consensus: &Consensus, handovers: &dyn Handovers) -> Result<(), String> {
+    let deadline = SystemClock::boot().plus(LEADER_TIMEOUT);
+    let record = loop {
+        if let Some(record) = own_record(consensus).filter(|it| it.retiring) {
+            break record;
+        }
+        let command = Command::RetireNode(consensus.node());
+        match consensus
+            .propose_own(command, "the replica was stopped", PROPOSAL_TIMEOUT)
+            .await
+        {
+            Err(why) if SystemClock::boot() > deadline => return Err(why),
+            Err(_) => sleep(POLL).await,
+            Ok(()) => {}
+        }
+    };
+    if record.barred {
+        return Err("the voters do not copy the logs of a quarantined replica".to_owned());
+    }
+    consensus.release_leadership_and_leases().await;
+    let deadline = SystemClock::boot().plus(HANDOVER_TIMEOUT);
+    loop {
+        let why = match handovers.may_leave(&record).await {
+            Ok(true) => return Ok(()),
+            Ok(false) => "too few voters copied them in time".to_owned(),
+            Err(why) => why,
+        };
+        if SystemClock::boot() > deadline {
+            return Err(why);
+        }
+        sleep(POLL).await;
+    }
+}
