@@ -107,6 +107,7 @@ pub const GROUPS: [(&str, &[&str]); 7] = [
             "join",
             "serve",
             "node",
+            "pool",
             "cluster",
             "settings",
             "top",

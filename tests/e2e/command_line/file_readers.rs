@@ -42,7 +42,7 @@ const READERS: [&str; 33] = [
     "whoami --root --identity",
 ];
 /// Options that share their file-reading code with an entry of [`READERS`].
-const ALIKE: [&str; 46] = [
+const ALIKE: [&str; 50] = [
     "connection update --roots",
     "connection update --secret-file",
     "agent public-key FILE",
@@ -77,6 +77,10 @@ const ALIKE: [&str; 46] = [
     "platform operators --roots",
     "platform people --key-set",
     "platform people --roots",
+    "pool create --secret",
+    "pool replace-secret --secret",
+    "pool serve --config",
+    "pool serve --secret",
     "price import FILE",
     "restore --key",
     "start --join-token",

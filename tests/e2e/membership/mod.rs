@@ -9,6 +9,7 @@ mod handover;
 mod join_bundles;
 mod join_tokens;
 mod large_clusters;
+mod pools;
 mod read_replicas;
 mod roles;
 mod status_lists;

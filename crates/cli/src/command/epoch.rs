@@ -255,7 +255,20 @@ async fn revoke(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
     };
     output.record(&view, &REVOKE_COLUMNS)?;
     note_revoked_shared_key(&client, output, |key| view.issuers.contains(&key)).await;
-    if let Some(node) = args.keys.node {
+    let status = client.send(api::StatusRequest::default());
+    let nodes = match args.keys.node {
+        Some(_) => status.await.map(|it| it.nodes).unwrap_or_default(),
+        None => Vec::new(),
+    };
+    let replica =
+        (nodes.iter()).find(|it| Some(it.number) == args.keys.node && !it.pool.is_empty());
+    if let Some(api::Node { pool, .. }) = replica {
+        output.note(&format!(
+            "\nnext: the replica is quarantined, and its secret admits no more replicas. Create another with\n  \
+             chancery pool replace-secret {pool} --secret FILE\n\
+             or, if the attacker may have started other replicas:\n  chancery pool remove {pool} --compromised"
+));
+    } else if let Some(node) = args.keys.node {
         output.note(&format!(
             "\nnext: node {node} is quarantined: it no longer signs, and it leads only if no other \
              voter can. A voter keeps its vote. Readmit the node with new keys:\n  chancery \

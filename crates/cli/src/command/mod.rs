@@ -37,6 +37,7 @@ mod node;
 mod operator;
 mod owner;
 pub(crate) mod platform;
+mod pool;
 mod price;
 mod principal;
 mod probe;
@@ -127,6 +128,9 @@ pub enum Command {
     /// Add, list, promote, replace and remove nodes, and renew their certificates
     #[command(subcommand)]
     Node(node::NodeCommand),
+    /// Create replica pools, and run replicas that join and leave by themselves
+    #[command(subcommand)]
+    Pool(pool::PoolCommand),
     /// Create a cluster on Kubernetes, and keep its nodes in step with its pods
     #[command(subcommand)]
     Kubernetes(kubernetes::KubernetesCommand),
@@ -319,6 +323,7 @@ impl Command {
             Self::Join(args) => join::run(args, output).await,
             Self::Serve(args) => serve::run(args).await,
             Self::Node(command) => command.run(output).await,
+            Self::Pool(command) => command.run(output).await,
             Self::Kubernetes(command) => command.run(output).await,
             Self::Cluster(command) => command.run(output).await,
             Self::Doctor(args) => doctor::run(args, output).await,

@@ -124,7 +124,13 @@ async fn prove(
 ) -> Result<TlogProof, Failure> {
     let cluster = &cluster.refreshed().await?;
     let nodes = cluster.client_per_node(TIMEOUT)?;
-    let found = find(&nodes, &cluster.slow_call_client_per_node(SEARCH)?, token).await?;
+    let patient = cluster.slow_call_client_per_node(SEARCH)?;
+    let found = match find(&nodes, &patient, token).await {
+        Ok(found) => found,
+        Err(failure) => find_at_replicas(&nodes, &patient, token)
+            .await
+            .ok_or(failure)?,
+    };
     let wanted = CheckpointQuery {
         extends: 0,
         head: Some(found.head),
@@ -197,6 +203,35 @@ async fn find(
     // Report an outage in preference to "not found", because the unreachable node may have the
     // record.
     Err(failed.or(unknown).unwrap_or_else(nothing))
+}
+
+/// Asks the pool replicas, through the first node that answers. The voters have the logs of those
+/// that have left.
+async fn find_at_replicas(
+    nodes: &[(String, Client)],
+    patient: &[(String, Client)],
+    token: TokenId,
+) -> Option<api::ProveMintResponse> {
+    for ((_, quick), (_, client)) in nodes.iter().zip(patient) {
+        let Ok(status) = chancery_admin::membership::status(quick).await else {
+            continue;
+        };
+        let replicas = status
+            .nodes
+            .iter()
+            .filter(|it| !it.pool.is_empty() && it.standing() == api::node::Standing::Learner);
+        for replica in replicas {
+            let request = api::ProveMintRequest {
+                token_id: token.to_string(),
+                node: replica.number,
+            };
+            if let Ok(found) = client.send(request).await {
+                return Some(found);
+            }
+        }
+        break;
+    }
+    None
 }
 
 fn check(args: &CheckArgs, output: Output) -> Result<(), Failure> {

@@ -98,6 +98,7 @@ fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
          next:\n  1. give that file to all clients:\n     \
          - copy it over `root.pem` in every profile, gateway directory and instance's --dir\n     \
          - replace each file of `agent secret` or `platform access` that is in use with a new one\n     \
+         - give each replica pool a new secret file, with `chancery pool replace-secret`\n     \
          - restart programs that read it only once, such as your own gRPC and OAuth clients\n  \
          2. refresh every copy of `{ca}`, such as that of the renewal timer or the Helm chart\n  \
          3. chancery root switch --ca {ca}\n  4. chancery root retire --ca {ca}\n\
@@ -132,6 +133,7 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     if earliest_stage(&root, &members)? == ChainStage::Current && !root.has_previous() {
         return Err(not_replaced(args));
     }
+    chancery_provision::pool::check_secrets_trust(&args.cluster.client()?, &root).await?;
     // Scripts for release 0.11.0 have no `root switch`.
     for member in members::answered(&members) {
         let (node, now) = (member.certificate(), SystemTime::now());

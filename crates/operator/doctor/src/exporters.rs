@@ -19,10 +19,19 @@ const SHORT_RETENTION_S: u64 = 7_200;
 const KEEP_MORE: &str = "raise `calls.keep_bytes` or `calls.keep_seconds` in the node's `node.toml`; \
     the call log also uses at most a quarter of the disk";
 
-pub(crate) async fn check(
-    clients: impl Iterator<Item = &Client>,
-    nodes: &[NodeReport],
-) -> Vec<Finding> {
+/// The exporters' reports at all of these nodes.
+pub(crate) async fn list(clients: impl Iterator<Item = &Client>) -> Vec<api::ExporterStatus> {
+    let request = api::ListExportersRequest::default;
+    let lists = join_all(clients.map(|it| it.send(request()).into_future())).await;
+    // A node of an older release does not have the method.
+    lists
+        .into_iter()
+        .flatten()
+        .flat_map(|it| it.exporters)
+        .collect()
+}
+
+pub(crate) fn check(reports: Vec<api::ExporterStatus>, nodes: &[NodeReport]) -> Vec<Finding> {
     let retention = nodes.iter().filter_map(|node| {
         let seconds = node.metrics.get("chancery_call_log_retention_seconds")?;
         Some((
@@ -30,18 +39,7 @@ pub(crate) async fn check(
             node.name(),
         ))
     });
-    let shortest = retention.min();
-    let request = api::ListExportersRequest::default;
-    let lists = join_all(clients.map(|it| it.send(request()).into_future())).await;
-    // A node of an older release does not have the method.
-    findings(
-        lists
-            .into_iter()
-            .flatten()
-            .flat_map(|it| it.exporters)
-            .collect(),
-        shortest,
-    )
+    findings(reports, retention.min())
 }
 
 /// Checks the newest report of each exporter, because it may not reach every node. `shortest` is the

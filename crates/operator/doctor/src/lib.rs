@@ -14,6 +14,7 @@ mod finding;
 mod gateways;
 mod introspection;
 mod members;
+mod pools;
 mod provider_operations;
 mod providers;
 mod quorum;
@@ -95,6 +96,7 @@ pub async fn diagnose(
     };
     let reachable = Vec::from_iter(clients.iter().filter(|it| answers(&it.0)).map(|it| &it.1));
     let only_reachable_by_peers = members::complete(&mut nodes, &clients, notes).await;
+    nodes.retain(|node| !pools::is_replica(node));
     let mut findings = examine(&nodes);
     findings.extend(only_reachable_by_peers);
     for note in nodes.iter().filter_map(serving::readiness_note) {
@@ -107,7 +109,9 @@ pub async fn diagnose(
     let mut lockout = None;
     if let Some((_, client)) = serving {
         lockout = admin_keys::advice(client, &nodes).await;
-        findings.extend(exporters::check(reachable.into_iter(), &nodes).await);
+        let exporters = exporters::list(reachable.into_iter()).await;
+        findings.extend(pools::check(client, !exporters.is_empty(), notes).await);
+        findings.extend(exporters::check(exporters, &nodes));
         findings.extend(gateways::check(client, published, notes).await);
         findings.extend(discovery::check_key_count(client).await);
         findings.extend(clients::check(client, &nodes, notes).await);

@@ -1,7 +1,7 @@
 //! Reads the logs in turn, and commits what was read.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     sync::mpsc::{Receiver, RecvTimeoutError},
     time::{Duration, Instant},
@@ -26,6 +26,9 @@ const POLL: Duration = Duration::from_secs(1);
 /// failed read.
 const REFRESH: Duration = Duration::from_secs(15);
 const PUBLISH_RETRY: Duration = Duration::from_secs(5);
+/// How long the position in a log is kept after the cluster has stopped listing it.
+const KEEP_UNLISTED_MS: u64 = 90 * 86_400_000;
+
 /// How many reads in a row must fail before that is logged, or ends a single pass.
 const ATTEMPTS: u32 = 3;
 
@@ -88,6 +91,8 @@ struct Exporter<'a> {
     due: BTreeMap<LogId, Instant>,
     /// For each failing log, the number of failures in a row and the last one.
     failing: BTreeMap<LogId, (u32, Failure)>,
+    /// The logs of pool replicas that did not answer the last read.
+    absent: BTreeSet<LogId>,
     mint_readers: BTreeMap<u64, MintReader>,
     /// Whether each owner is a tenant, which never changes.
     owners: BTreeMap<String, bool>,
@@ -143,6 +148,7 @@ impl<'a> Exporter<'a> {
             rows: BTreeMap::new(),
             due: BTreeMap::new(),
             failing: BTreeMap::new(),
+            absent: BTreeSet::new(),
             mint_readers: BTreeMap::new(),
             owners: BTreeMap::new(),
         })
@@ -229,7 +235,7 @@ impl<'a> Exporter<'a> {
         Ok(())
     }
 
-    /// Stops reading the issuance logs of the nodes that a restored cluster does not know.
+    /// Stops reading the issuance logs that the cluster no longer lists.
     fn drop_unlisted(&mut self, nodes: &[u64]) -> io::Result<()> {
         let mut page = Page::default();
         for (&node, position) in &mut self.checkpoint.mints {
@@ -238,6 +244,12 @@ impl<'a> Exporter<'a> {
         }
         let is_listed = |id: &LogId| id.node.is_none_or(|node| nodes.contains(&node));
         self.due.retain(|id, _| is_listed(id));
+        self.absent.retain(is_listed);
+        self.mint_readers.retain(|node, _| nodes.contains(node));
+        let now_ms = now_ms();
+        (self.checkpoint.mints).retain(|node, it| {
+            nodes.contains(node) || now_ms.saturating_sub(it.read_ms) < KEEP_UNLISTED_MS
+        });
         (self.status.0.lock().published_ms).retain(|id, _| is_listed(id));
         self.write(page)
     }
@@ -284,7 +296,11 @@ impl<'a> Exporter<'a> {
     /// Reads one page of a log, and schedules its next read.
     fn step(&mut self, id: LogId) -> io::Result<()> {
         let began = Instant::now();
-        let (failure, pause) = match self.read(id) {
+        let read = self.read(id);
+        if read.is_ok() {
+            self.absent.remove(&id);
+        }
+        let (failure, pause) = match read {
             Ok(page) if page.has_more => {
                 self.due.insert(id, Instant::now());
                 if !(page.calls.is_empty() && page.mints.is_empty() && page.audit.is_empty()) {
@@ -297,7 +313,20 @@ impl<'a> Exporter<'a> {
                 self.write(page)?;
                 let position = id.node.and_then(|node| self.checkpoint.mints.get(&node));
                 let is_removed = position.is_some_and(|it| it.is_finished);
-                (failure, if is_removed { REFRESH } else { POLL })
+                let finished = self.checkpoint.mints.values().filter(|it| it.is_finished);
+                // However many nodes have left, their logs cost at most one request a second.
+                let rarely = || REFRESH.max(POLL * finished.count().try_into().unwrap_or(u32::MAX));
+                (failure, if is_removed { rarely() } else { POLL })
+            }
+            // A pool replica's log is pending until it returns, or is removed and reported as a gap.
+            Err(failure) if failure.reason == "REPLICA_ABSENT" => {
+                if self.absent.insert(id) {
+                    info!(
+                        node = id.node,
+                        "a pool replica does not answer, so its mints are pending"
+                    );
+                }
+                (None, (began.elapsed() * 30).clamp(POLL, 4 * REFRESH))
             }
             // A node that hangs must not take the time of the others.
             Err(failure) => (Some(failure), (began.elapsed() * 10).clamp(POLL, REFRESH)),
@@ -423,6 +452,14 @@ impl<'a> Exporter<'a> {
                 *published_ms = read_ms;
             }
         }
+        let is_finished = |node| {
+            self.checkpoint
+                .mints
+                .get(&node)
+                .is_some_and(|it| it.is_finished)
+        };
+        (progress.published_ms)
+            .retain(|id, _| !self.absent.contains(id) && !id.node.is_some_and(is_finished));
         let rows = std::mem::take(&mut self.rows);
         for (&table, count) in &rows {
             *progress.rows.entry(table).or_default() += count;

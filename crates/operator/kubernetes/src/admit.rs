@@ -6,7 +6,9 @@ use std::{
 };
 
 use chancery_admin::{
-    ClusterAccess, Failure, Kind, Notes,
+    ClusterAccess, Failure, Kind, Notes, Silent,
+    membership::{deadline::Deadline, removal::remove},
+    stop::Stop,
     time::DurationArg,
     write::{SECOND_PERSON_NEEDED, WriteRequest},
 };
@@ -326,8 +328,6 @@ impl<A: NodeAdmin> Controller<'_, A> {
         Ok(number)
     }
 
-    /// Removes a node, repeating the request until the cluster reports completion or a timeout
-    /// passes.
     async fn remove(
         &mut self,
         client: &Client,
@@ -335,25 +335,11 @@ impl<A: NodeAdmin> Controller<'_, A> {
         how: Departure,
         reason: &str,
     ) -> Result<(), Failure> {
-        let started = Instant::now();
-        while started.elapsed() < 3 * CALL_TIMEOUT.0 {
-            let write = WriteRequest::step(reason)?;
-            let request = api::RemoveNodeRequest {
-                number: member.number,
-                how: how.into(),
-                ..Default::default()
-            };
-            let answer = write.send(client.send(request)).await?;
-            self.committed(answer.committed);
-            if answer.done {
-                return Ok(());
-            }
-            sleep(POLL / 4).await;
-        }
-        Err(Failure::new(
-            Kind::Unknown,
-            format_args!("the removal of node {} is not complete", member.number),
-        ))
+        let begin = || Ok(Stop::new(WriteRequest::step(reason)?, false, &Silent));
+        let mut deadline = Deadline::ending(Some(DurationArg(3 * CALL_TIMEOUT.0)), &Silent);
+        let removed = remove(client, begin, (member.number, how), &mut deadline).await?;
+        self.nodes.consistency_token = removed.consistency_token;
+        Ok(())
     }
 
     fn committed(&mut self, committed: Option<api::Committed>) {

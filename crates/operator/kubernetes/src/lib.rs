@@ -57,18 +57,23 @@ impl Problems {
     }
 }
 
-/// The names in a node's server certificate: its pod's, the Service's, `localhost` for port
-/// forwarding, and `extra`.
+/// The names in a node's server certificate: its pod's, and the [`service_names`].
 fn certificate_names(
     extra: &[String],
     pod: PodName,
     namespace: &str,
 ) -> Result<Vec<SubjectName>, Failure> {
-    let own = [
-        pod.host(namespace),
-        format!("chancery.{namespace}.svc"),
-        "localhost".to_owned(),
-    ];
+    Ok([
+        vec![pod.host(namespace).parse()?],
+        service_names(extra, namespace)?,
+    ]
+    .concat())
+}
+
+/// The names that clients call any node by: the Service's, `localhost` for port forwarding, and
+/// `extra`.
+pub fn service_names(extra: &[String], namespace: &str) -> Result<Vec<SubjectName>, Failure> {
+    let own = [format!("chancery.{namespace}.svc"), "localhost".to_owned()];
     let names = own.iter().chain(extra);
     let names = names.flat_map(|names| names.split_whitespace());
     names.map(|name| Ok(name.parse()?)).collect()

@@ -195,7 +195,7 @@ async fn addresses(client: &Client) -> BTreeMap<u64, api::Node> {
     nodes.into_iter().map(|node| (node.number, node)).collect()
 }
 
-fn peers(
+pub(crate) fn peers(
     peers: Vec<api::Peer>,
     names: &BTreeMap<u64, api::Node>,
 ) -> Result<Vec<AdmittedPeer>, Failure> {

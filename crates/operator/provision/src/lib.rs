@@ -10,6 +10,8 @@ pub mod gateway;
 pub mod members;
 pub mod names;
 pub mod node;
+pub mod pool;
+pub mod pool_replica;
 pub mod serve;
 pub mod workload_root;
 

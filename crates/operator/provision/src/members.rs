@@ -1,13 +1,14 @@
-//! Reads and replaces the server certificates of a cluster's members.
+//! Reads and replaces the server certificates of a cluster's permanent members and replica pools.
 
 use std::time::Duration;
 
 use chancery_admin::{
     ClusterAccess, Failure, Notes, last_error,
-    membership::{forwarder, is_from_older_release, is_member, status},
+    membership::{forwarder, is_from_older_release, is_member, pools, status},
     time::DurationArg,
+    write::WriteRequest,
 };
-use chancery_admission::NodeCertificate;
+use chancery_admission::{Leaf, NodeCertificate, nominal_address};
 use chancery_client::{Client, Error, api};
 use chancery_credential::PrincipalName;
 use futures::future::join_all;
@@ -23,8 +24,12 @@ pub struct Member {
     api_address: String,
     pub chain: String,
     client: Client,
-    /// The member's number, if `client` reaches another node, which forwards the requests.
+    /// The member's number, if `client` may reach another node, which forwards the requests.
     forwarded: Option<u64>,
+    /// Whether the member itself showed its certificate.
+    is_direct: bool,
+    /// Whether this is a pool's secret, whose certificate is in the replicated state.
+    is_pool: bool,
 }
 
 /// Each member's endpoint, with the member or the reason why it did not answer.
@@ -39,6 +44,24 @@ impl Member {
             chain: shown.chain,
             client,
             forwarded,
+            is_direct: forwarded.is_none(),
+            is_pool: false,
+        })
+    }
+
+    fn of_pool(
+        client: &Client,
+        pool: &api::Pool,
+        secret: &api::PoolSecret,
+    ) -> Result<Self, Failure> {
+        Ok(Self {
+            name: (pool.name.parse()).map_err(|_| Failure::unexpected("usable name"))?,
+            api_address: nominal_address(&Leaf::of(&secret.certificate_chain)?.names)?,
+            chain: secret.certificate_chain.clone(),
+            client: client.clone(),
+            forwarded: None,
+            is_direct: false,
+            is_pool: true,
         })
     }
 
@@ -51,7 +74,16 @@ impl Member {
     }
 
     pub async fn install(&self, chain: String) -> Result<(), Failure> {
-        send(&self.client, self.forwarded, chain).await.map(drop)
+        if !self.is_pool {
+            return send(&self.client, self.forwarded, chain).await.map(drop);
+        }
+        let request = api::PutPoolRequest {
+            name: self.name.to_string(),
+            certificate_chain: chain,
+            ..Default::default()
+        };
+        let write = WriteRequest::step("renewal of the certificate")?;
+        write.send(self.client.send(request)).await.map(drop)
     }
 }
 
@@ -65,6 +97,25 @@ pub async fn ask_all(cluster: &ClusterAccess, notes: Notes) -> Result<Members, F
     };
     let client = forwarder(&answering.client);
     let mut others = status(&client).await?.nodes;
+    let pools = pools(&client).await?;
+    // An endpoint may be a load balancer, which can choose another node for each request.
+    let is_replica = |it: &Member| {
+        others
+            .iter()
+            .any(|node| node.name == it.name.as_str() && !node.pool.is_empty())
+    };
+    members.retain(|(_, member)| !member.as_ref().is_ok_and(is_replica));
+    for (endpoint, member) in &mut members {
+        if let Ok(member) = member
+            && !pools.is_empty()
+            && *endpoint != member.api_address
+        {
+            let node = others
+                .iter()
+                .find(|it| is_member(it) && it.name == member.name.as_str());
+            member.forwarded = node.map(|it| it.number);
+        }
+    }
     others.retain(|it| is_member(it) && answered(&members).all(|m| m.name.as_str() != it.name));
     let forward = |node: &api::Node| Member::ask(client.clone(), Some(node.number));
     for (node, member) in others
@@ -83,6 +134,13 @@ pub async fn ask_all(cluster: &ClusterAccess, notes: Notes) -> Result<Members, F
             None => members.push((node.api_address.clone(), member)),
         }
     }
+    for pool in &pools {
+        let secrets = pool
+            .secrets
+            .iter()
+            .map(|secret| Member::of_pool(&client, pool, secret));
+        members.extend(secrets.map(|member| (format!("pool:{}", pool.name), member)));
+    }
     Ok(members)
 }
 
@@ -95,7 +153,7 @@ pub fn answered(members: &Members) -> impl Iterator<Item = &Member> {
 /// The cluster's names on which all serving nodes agree, so that one compromised node cannot have
 /// a name of its choice certified. `None` if no node serves.
 pub async fn agreed_names(members: &Members) -> Option<Vec<String>> {
-    let direct = answered(members).filter(|it| it.forwarded.is_none());
+    let direct = answered(members).filter(|it| it.is_direct);
     let clients = Vec::from_iter(direct.map(|it| forwarder(&it.client)));
     let answers = join_all(clients.iter().map(names::ask)).await;
     answers.into_iter().flatten().reduce(|mut agreed, other| {

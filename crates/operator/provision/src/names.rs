@@ -37,9 +37,9 @@ pub fn complete(
 
 /// What a new node's certificate has in common with those of the members.
 pub struct Template {
-    names: Vec<SubjectName>,
+    pub(crate) names: Vec<SubjectName>,
     /// `None` if the node did not show its chain, as the first release cannot.
-    member_chain: Option<String>,
+    pub(crate) member_chain: Option<String>,
 }
 
 impl Template {

@@ -66,7 +66,7 @@ pub async fn serve_until(
 
 /// Converts a server error to a `Failure`. Errors that a restart cannot fix get the exit code of a
 /// refusal, so that a service manager does not restart the process forever.
-fn failure(error: ServeError) -> Failure {
+pub(crate) fn failure(error: ServeError) -> Failure {
     let is_final = error.is_final();
     let mut failure = match error {
         ServeError::Admission(error) => error.into(),

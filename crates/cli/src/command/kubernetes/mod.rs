@@ -3,6 +3,7 @@
 mod admit;
 mod init;
 mod pod;
+mod pool;
 mod secrets;
 #[cfg(test)]
 mod tests;
@@ -28,6 +29,11 @@ pub enum KubernetesCommand {
     /// removes the nodes above the number of replicas. It also renews the nodes' certificates. It
     /// requires the root CA's private key, and the admin and auditor roles.
     Admit(admit::AdmitArgs),
+    /// Create or update the replica pool of the chart's Deployment
+    ///
+    /// The pool is named `kubernetes`, and its secret file is in the Secret `chancery-pool`. If that
+    /// Secret is missing, the pool gets a new secret. The command waits until the cluster answers.
+    Pool(pool::PoolArgs),
     /// Copy Secrets, such as the operator's profile, to new directories
     Fetch(secrets::FetchArgs),
     /// In a node's pod: create the node's keys, and report its join request
@@ -44,6 +50,7 @@ impl KubernetesCommand {
             match self {
                 Self::Init(args) => init::run(args, output).await,
                 Self::Admit(args) => admit::run(args, output).await,
+                Self::Pool(args) => pool::run(args, output).await,
                 Self::Fetch(args) => secrets::fetch(args, output).await,
                 Self::Request(args) => pod::request(args, output),
                 Self::Join(args) => pod::join(args, output).await,

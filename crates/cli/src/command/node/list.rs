@@ -35,13 +35,15 @@ struct NodeView {
     barred: bool,
     retiring: bool,
     check_only: bool,
+    /// The replica pool; empty for a permanent node.
+    pool: String,
     /// How many Raft log entries the node is behind. Only the leader reports this.
     lag: Option<u64>,
     /// Time since the leader last heard from the node; only the leader reports this.
     heard_ms: Option<u64>,
 }
 
-const COLUMNS: [Column; 9] = [
+const COLUMNS: [Column; 10] = [
     ("node", "/number"),
     ("name", "/name"),
     ("standing", "/standing"),
@@ -51,6 +53,7 @@ const COLUMNS: [Column; 9] = [
     ("barred", "/barred"),
     ("retiring", "/retiring"),
     ("check only", "/check_only"),
+    ("pool", "/pool"),
 ];
 
 pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
@@ -77,6 +80,7 @@ pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
         barred: node.barred,
         retiring: node.retiring,
         check_only: node.check_only,
+        pool: node.pool,
         lag: node.lag,
         heard_ms: node.heard_ms,
     };

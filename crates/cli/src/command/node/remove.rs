@@ -1,25 +1,16 @@
 //! `chancery node remove`: repeats the request until the node is removed and its last read lease
 //! has expired, so that the node can no longer accept tokens.
 
-use std::time::Duration;
-
 use chancery_admin::{
     ClusterAccess, Failure, Kind,
     membership::{
-        deadline::{Deadline, RETRY_PAUSE},
-        dependents,
-        handover::warn_of_gap,
-        is_member, status,
+        deadline::Deadline, dependents, handover::warn_of_gap, is_member, removal::remove, status,
     },
     profile,
-    stop::{Stop, interrupted},
+    stop::interrupted,
     write::CommittedView,
 };
-use chancery_client::{
-    Client,
-    api::{self, remove_node_request::Departure},
-    reasons,
-};
+use chancery_client::{Client, api::remove_node_request::Departure};
 use clap::Args;
 use serde::Serialize;
 
@@ -148,83 +139,7 @@ fn cancelled(node: u64) -> Failure {
         Kind::Unknown,
         format!("cancelled; the removal of node {node} has started but is not complete"),
     )
-    .next("run the same command again; it resumes where it stopped")
-}
-
-/// Repeats the command until the removal is complete. `begin` makes the command for each step.
-pub(super) async fn remove(
-    client: &Client,
-    begin: impl Fn() -> Result<Stop, Failure>,
-    (node, how): (u64, Departure),
-    deadline: &mut Deadline,
-) -> Result<CommittedView, Failure> {
-    loop {
-        let write = begin()?;
-        let answer = match once(client, &write, node, how).await {
-            // Steps are idempotent, so a new request id is safe.
-            Err(failure) if write.is_too_old(&failure) => continue,
-            // Another change is in progress, maybe this one, sent before to another node.
-            Err(failure) if failure.reason == reasons::CATCHING_UP => {
-                let what = failure.message.clone();
-                deadline.wait_for(&what, RETRY_PAUSE, || failure).await?;
-                continue;
-            }
-            answer => answer?,
-        };
-        if answer.done && how == Departure::Compromised {
-            // The compromised node's tokens are revoked, so wait until gateways enforce that.
-            return write.committed(answer.committed).await;
-        }
-        if answer.done {
-            return write.view(answer.committed);
-        }
-        let wait = answer
-            .again_after
-            .and_then(|wait| Duration::try_from(wait).ok());
-        let what = match how {
-            Departure::Graceful => format!("node {node} is draining, and handing over its logs"),
-            _ => format!("node {node} may still serve requests until its read lease expires"),
-        };
-        let given_up = || {
-            Failure::refused(format_args!(
-                "the removal of node {node} has started but is not complete"
-            ))
-            .next("run the same command again to resume, or use a longer --wait")
-        };
-        let pause = wait.unwrap_or(RETRY_PAUSE).max(RETRY_PAUSE / 5);
-        deadline.wait_for(&what, pause, given_up).await?;
-    }
-}
-
-async fn once(
-    client: &Client,
-    write: &Stop,
-    number: u64,
-    how: Departure,
-) -> Result<api::RemoveNodeResponse, Failure> {
-    let request = api::RemoveNodeRequest {
-        number,
-        how: how.into(),
-        ..Default::default()
-    };
-    write
-        .send(client.send(request.clone()))
-        .await
-        .map_err(|failure: Failure| match failure.kind {
-            // The request id is not needed: steps are idempotent.
-            Kind::Unknown => {
-                failure.next("run the same command again; it resumes where it stopped")
-            }
-            Kind::Refused if how == Departure::Compromised => {
-                let next = format!(
-                    "{}. Until the node can be removed, use `chancery epoch revoke --node \
-                     {number}` to revoke every token that it signed",
-                    failure.next
-                );
-                failure.next(next)
-            }
-            _ => failure,
-        })
+    .next("the leader finishes it if it can; run the same command again to make sure")
 }
 
 /// Removes the address of a removed node from the profile.

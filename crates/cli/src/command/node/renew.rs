@@ -169,7 +169,9 @@ async fn name_present_nodes(admission: &mut Admission, client: &Client) -> Resul
     let status = status(client).await?;
     let others = status.nodes.into_iter();
     let others = others.filter(|node| {
-        node.number != admission.node.0 && node.standing() != api::node::Standing::Removed
+        node.number != admission.node.0
+            && node.pool.is_empty()
+            && node.standing() != api::node::Standing::Removed
     });
     admission.peers = others.map(peer).collect::<Result<_, _>>()?;
     admission.as_of = as_of(Some(&status.consistency_token))?;

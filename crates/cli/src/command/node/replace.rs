@@ -9,6 +9,7 @@ use chancery_admin::{
         deadline::{Deadline, RETRY_PAUSE},
         handover::warn_of_gap,
         promotion::promote,
+        removal::remove,
         status,
     },
     profile,
@@ -28,7 +29,7 @@ use serde::Serialize;
 use super::{
     admission::AdmissionArgs,
     deadline::WaitArgs,
-    remove::{RemovalModeArgs, forget_endpoint, remove},
+    remove::{RemovalModeArgs, forget_endpoint},
 };
 use crate::{
     cluster_args::ClusterArgs,

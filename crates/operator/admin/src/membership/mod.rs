@@ -4,6 +4,7 @@ pub mod deadline;
 pub mod dependents;
 pub mod handover;
 pub mod promotion;
+pub mod removal;
 
 use std::time::Duration;
 
@@ -11,11 +12,12 @@ use chancery_client::{Client, RetryPolicy, api, reasons};
 
 use crate::Failure;
 
-/// The number of nodes in the cluster, without the removed ones.
+/// The number of permanent nodes in the cluster, without the removed ones.
 pub async fn members(client: &Client) -> Result<usize, chancery_client::Error> {
     let nodes = status(client).await?.nodes;
-    let removed = |node: &&api::Node| node.standing() == api::node::Standing::Removed;
-    Ok(nodes.len() - nodes.iter().filter(removed).count())
+    let counts =
+        |node: &&api::Node| node.standing() != api::node::Standing::Removed && node.pool.is_empty();
+    Ok(nodes.iter().filter(counts).count())
 }
 
 /// A client for requests that a node forwards to another member, which take longer to fail.
@@ -36,15 +38,17 @@ pub async fn status(client: &Client) -> Result<api::StatusResponse, chancery_cli
     client.send(api::StatusRequest::default()).await
 }
 
-/// Whether the node is a voter or a learner.
+/// Whether the node is a voter or a learner, and not a pool replica.
 pub fn is_member(node: &api::Node) -> bool {
     use api::node::Standing;
-    matches!(node.standing(), Standing::Voter | Standing::Learner)
+    matches!(node.standing(), Standing::Voter | Standing::Learner) && node.pool.is_empty()
 }
 
 /// Advice on raising the cluster version, if the leader reports a member that supports a newer one.
 pub fn upgrade_note(present: u32, nodes: &[api::Node]) -> Option<String> {
-    let members = nodes.iter().filter(|node| is_member(node));
+    let members = nodes
+        .iter()
+        .filter(|node| is_member(node) || node.knows_version.is_some() && !node.pool.is_empty());
     let mut knows = members.map(|node| (node.number, node.knows_version));
     let newest = knows.clone().filter_map(|(_, knows)| knows).max()?;
     if newest <= present {
@@ -62,4 +66,12 @@ pub fn upgrade_note(present: u32, nodes: &[api::Node]) -> Option<String> {
              nodes cannot be downgraded to a release without that version"
         ),
     })
+}
+
+/// The cluster's replica pools. A release without pools has none.
+pub async fn pools(client: &Client) -> Result<Vec<api::Pool>, chancery_client::Error> {
+    match client.send(api::ListPoolsRequest::default()).await {
+        Err(error) if error.is_unknown_method() => Ok(Vec::new()),
+        listed => Ok(listed?.pools),
+    }
 }

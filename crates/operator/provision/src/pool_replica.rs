@@ -1,0 +1,342 @@
+//! Runs a pool replica: joins or resumes, serves, and deletes its files after it has left.
+
+use std::{
+    fs::{self, File},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket},
+    path::{Path, PathBuf},
+    pin::pin,
+    sync::atomic::{AtomicBool, Ordering},
+    time::{Duration, SystemTime},
+};
+
+use chancery_admin::{Failure, Kind};
+use chancery_admission::{
+    Admission, InstalledNode, JoinConnection, Leaf, PoolSecretFile, nominal_address,
+};
+use chancery_client::{Client, Identity, RetryPolicy, api};
+use chancery_credential::{Lineage, NodeNumber};
+use chancery_files::{durable::if_present, managed::create_private_directory};
+use chancery_server::{CLUSTER_VERSION, Config, ServeError};
+use tokio::{net::TcpListener, time::sleep};
+use tracing::{info, warn};
+
+use crate::{bundle, serve::failure};
+
+/// The subdirectory with the current replica's files.
+pub const REPLICA_DIRECTORY: &str = "replica";
+
+/// The subdirectory with the issuance log of the last replica that could not hand it over.
+const UNSENT_DIRECTORY: &str = "unsent-records";
+
+const RETRY_PAUSE: Duration = Duration::from_secs(2);
+
+/// How often a replica asks whether it is still a member. Its peers cannot tell it once they have
+/// erased its record, or after a restore.
+const CHECK_EVERY: Duration = Duration::from_secs(15);
+
+/// The refusals that pass without any change on this machine.
+const TEMPORARY: [&str; 4] = [
+    "POOL_SUSPENDED",
+    "POOL_RECORDS_FULL",
+    "OVERLOADED",
+    "RATE_LIMITED",
+];
+
+/// How to run a replica.
+pub struct ReplicaOptions {
+    pub secret: PathBuf,
+    /// The directory that contains [`REPLICA_DIRECTORY`].
+    pub dir: PathBuf,
+    /// The IP address at which the nodes reach the replica, unless it is to be detected.
+    pub address: Option<IpAddr>,
+    pub config: Config,
+}
+
+/// Why a replica has ended.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Ended {
+    /// It was asked to stop.
+    Stopped,
+    /// The cluster has removed it. A new process must join again.
+    Removed,
+}
+
+/// Runs a replica until `stopped` resolves, or the cluster removes it.
+pub async fn serve(
+    options: &ReplicaOptions,
+    stopped: impl Future<Output = ()> + Send,
+) -> Result<Ended, Failure> {
+    let secret = PoolSecretFile::read(&options.secret)?;
+    let (client, _lock) = (client_of(&secret)?, lock(&options.dir)?);
+    let mut stopped = pin!(stopped);
+    let admission = tokio::select! {
+        admission = become_member(options, &secret, &client) => admission?,
+        () = &mut stopped => return Ok(Ended::Stopped),
+    };
+    drop(secret);
+    let is_stopped = AtomicBool::new(false);
+    let removed = async {
+        while {
+            sleep(CHECK_EVERY).await;
+            is_member(&client, &admission).await
+        } {}
+    };
+    let served = {
+        let shutdown = async {
+            (&mut stopped).await;
+            is_stopped.store(true, Ordering::Relaxed);
+        };
+        let mut serving = Box::pin(chancery_server::serve(options.config.clone(), shutdown));
+        tokio::select! {
+            served = &mut serving => Some(served),
+            // A removed replica has nothing to drain. Its runtimes cannot be dropped in this task,
+            // and end with the process.
+            () = removed => {
+                std::mem::forget(serving);
+                None
+            }
+        }
+    };
+    // The signal may have come while the replica was already leaving.
+    let is_stopped = is_stopped.into_inner() || futures::FutureExt::now_or_never(stopped).is_some();
+    match served {
+        Some(Ok(())) => delete(&options.config.data_dir)?,
+        None | Some(Err(ServeError::Removed(_))) => {}
+        Some(Err(error @ ServeError::NotHandedOver(_))) if is_stopped => {
+            return Err(Failure::new(Kind::Outage, error).next(
+                "start it again with the same directory and address, or the exporter reports its unread mints as a gap",
+            ));
+        }
+        Some(Err(error @ ServeError::NotHandedOver(_))) => {
+            warn!(%error, "the replica starts again")
+        }
+        Some(Err(error @ (ServeError::Start(_) | ServeError::Admission(_))))
+            if error.is_final() =>
+        {
+            // Another replica is easier to get than a repair.
+            set_aside(options)?;
+            return Err(Failure::local(error).next("start it again, and it joins as a new replica"));
+        }
+        Some(Err(error)) => return Err(failure(error)),
+    }
+    Ok(if is_stopped {
+        Ended::Stopped
+    } else {
+        Ended::Removed
+    })
+}
+
+fn client_of(secret: &PoolSecretFile) -> Result<Client, Failure> {
+    let config = chancery_client::Config {
+        endpoints: secret.endpoints.clone(),
+        root: secret.root_certificate.clone(),
+        identity: Some(Identity::from_pem(secret.private_key(), None).map_err(Failure::local)?),
+        // A node takes up to four seconds to find that it cannot connect back.
+        retry: RetryPolicy {
+            try_timeout: Duration::from_secs(6),
+            deadline: Duration::from_secs(20),
+            ..RetryPolicy::default()
+        },
+    };
+    let client = Client::new(config).map_err(|error| {
+        Failure::local(format_args!("the pool's secret file is damaged: {error}"))
+    })?;
+    Ok(client.with_fixed_endpoints())
+}
+
+fn lock(dir: &Path) -> Result<File, Failure> {
+    create_private_directory(dir)?;
+    let file = File::open(dir).map_err(|error| Failure::of_file(dir, error))?;
+    file.try_lock().map_err(|_| {
+        Failure::of_file(dir, "another replica uses this directory")
+            .next("give each replica its own --dir")
+    })?;
+    Ok(file)
+}
+
+/// False only if the cluster says so.
+async fn is_member(client: &Client, admission: &Admission) -> bool {
+    let peer_key_thumbprint = admission.peer_key.thumbprint().to_string();
+    let answer = client
+        .send(api::GetReplicaRequest {
+            peer_key_thumbprint,
+        })
+        .await;
+    answer.map_or(true, |it| it.is_member)
+}
+
+/// Resumes the replica in the directory, or joins as a new one. Retries while the cluster is away.
+async fn become_member(
+    options: &ReplicaOptions,
+    secret: &PoolSecretFile,
+    client: &Client,
+) -> Result<Admission, Failure> {
+    let mut reported = String::new();
+    loop {
+        let failure = match try_to_become_member(options, secret, client).await {
+            Err(failure)
+                if failure.kind == Kind::Outage || TEMPORARY.contains(&&*failure.reason) =>
+            {
+                failure
+            }
+            last => return last,
+        };
+        if failure.message != reported {
+            warn!(
+                reason = failure.reason,
+                "cannot join the pool yet, and will retry: {failure}"
+            );
+            reported = failure.message;
+        }
+        sleep(RETRY_PAUSE).await;
+    }
+}
+
+async fn try_to_become_member(
+    options: &ReplicaOptions,
+    secret: &PoolSecretFile,
+    client: &Client,
+) -> Result<Admission, Failure> {
+    let Config {
+        data_dir,
+        peer_listen,
+        api_listen,
+        ..
+    } = &options.config;
+    let given = options
+        .address
+        .or(Some(peer_listen.ip()).filter(|ip| !ip.is_unspecified()));
+    let ip = match given {
+        Some(ip) => ip,
+        None => source_address(&secret.endpoints).await?,
+    };
+    let peer_address = SocketAddr::new(ip, peer_listen.port()).to_string();
+    if let Ok(installed) = InstalledNode::load(data_dir) {
+        let admission = installed.admission();
+        if admission.peer_address == peer_address && is_member(client, admission).await {
+            info!(node = %admission.node, name = %admission.name, "resuming");
+            return Ok(admission.clone());
+        }
+    }
+    set_aside(options)?;
+    // A replica that joins and then cannot listen would take up a place in the pool.
+    drop(listen("api_listen", *api_listen).await?);
+    drop(listen("admin_listen", options.config.admin_listen).await?);
+    let listener = listen("peer_listen", *peer_listen).await?;
+    let keys = secret.create_keys(data_dir)?;
+    let request = api::JoinPoolRequest {
+        pool: secret.pool.clone(),
+        peer_address: peer_address.clone(),
+        api_port: api_listen.port().into(),
+        peer_public_key: keys.peer_public().spki().to_vec(),
+        knows_version: CLUSTER_VERSION,
+    };
+    let joined = tokio::select! {
+        joined = client.send(request).into_future() => joined?,
+        error = show_key(&listener, keys.peer_public().thumbprint().to_string()) => return Err(Failure::local(error)),
+    };
+    let added = joined
+        .admitted
+        .ok_or_else(|| Failure::unexpected("replica"))?;
+    let admission = Admission {
+        lineage: Lineage {
+            generation: added.lineage_generation,
+            random: added.lineage_random,
+        },
+        trust_domain: added
+            .trust_domain
+            .parse()
+            .map_err(|_| Failure::unexpected("trust domain"))?,
+        node: NodeNumber(added.number),
+        name: joined
+            .name
+            .parse()
+            .map_err(|_| Failure::unexpected("usable name"))?,
+        api_address: nominal_address(&Leaf::of(&joined.certificate_chain)?.names)?,
+        peer_address,
+        peer_key: keys.peer_public().clone(),
+        server_certificate_chain: joined.certificate_chain,
+        root_certificate: secret.root_certificate.clone(),
+        peers: bundle::peers(added.peers, &std::collections::BTreeMap::new())?,
+        as_of: bundle::as_of(added.committed.as_ref().map(|it| &it.consistency_token))?,
+        bootstrap: None,
+        readmitted: false,
+    };
+    admission.install(data_dir, &keys, SystemTime::now())?;
+    info!(node = %admission.node, name = %admission.name, address = admission.peer_address, "joined the pool");
+    Ok(admission)
+}
+
+async fn listen(key: &'static str, address: SocketAddr) -> Result<TcpListener, Failure> {
+    let listener = chancery_machine::listen(address).await;
+    listener.map_err(|source| {
+        failure(ServeError::Listen {
+            key,
+            address,
+            source,
+        })
+    })
+}
+
+/// Shows the replica's peer key to the node that connects back. Returns only an error.
+async fn show_key(listener: &TcpListener, key: String) -> std::io::Error {
+    loop {
+        let stream = match listener.accept().await {
+            Ok((stream, _)) => stream,
+            Err(error) => return error,
+        };
+        let key = key.clone();
+        tokio::spawn(async move { JoinConnection::accept(stream, &key).await });
+    }
+}
+
+/// The address from which this machine would connect to the cluster. IPv4 is preferred.
+async fn source_address(endpoints: &[String]) -> Result<IpAddr, Failure> {
+    for endpoint in endpoints {
+        let address = endpoint
+            .split_once("://")
+            .map_or(endpoint.as_str(), |it| it.1);
+        let mut targets = chancery_dial::look_up(address.trim_end_matches('/'))
+            .await
+            .unwrap_or_default();
+        targets.sort_by_key(SocketAddr::is_ipv6);
+        for target in targets {
+            let any = if target.is_ipv4() {
+                IpAddr::from(Ipv4Addr::UNSPECIFIED)
+            } else {
+                Ipv6Addr::UNSPECIFIED.into()
+            };
+            // Connecting a UDP socket selects a route, and sends nothing.
+            let route = UdpSocket::bind((any, 0))
+                .and_then(|it| it.connect(target).and_then(|()| it.local_addr()));
+            if let Ok(source) = route {
+                return Ok(source.ip());
+            }
+        }
+    }
+    Err(Failure::new(
+        Kind::Outage,
+        format_args!("this machine has no route to {}", endpoints.join(" or ")),
+    ))
+}
+
+/// Deletes the files of a replica that cannot resume, except for its issuance log.
+fn set_aside(options: &ReplicaOptions) -> Result<(), Failure> {
+    let (records, unsent) = (
+        options.config.data_dir.join("records"),
+        options.dir.join(UNSENT_DIRECTORY),
+    );
+    if records.exists() {
+        delete(&unsent)?;
+        fs::rename(&records, &unsent).map_err(|error| Failure::of_file(&records, error))?;
+        warn!(path = %unsent.display(), "the previous replica here did not leave by itself; its issuance log is kept until that happens again");
+    }
+    delete(&options.config.data_dir)
+}
+
+fn delete(directory: &Path) -> Result<(), Failure> {
+    let deleted = if_present(fs::remove_dir_all(directory));
+    deleted
+        .map(drop)
+        .map_err(|error| Failure::of_file(directory, error))
+}
