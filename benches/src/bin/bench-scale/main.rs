@@ -2,7 +2,7 @@
 //! time. In `sizes` and `hour`, every node has the same CPU quota, which needs root.
 //!
 //! ```text
-//! bench-scale OUT [sizes [ROUNDS]]
+//! bench-scale OUT [sizes [ROUNDS [NODES...]]]
 //! bench-scale OUT hour [MINUTES]
 //! bench-scale OUT heap [MILLIONS]
 //! bench-scale OUT counts
@@ -45,8 +45,8 @@ fn main() -> ExitCode {
         "heap" => (12, NODE_PERCENT),
         unknown => {
             eprintln!(
-                "there is no part `{unknown}`: use `sizes [ROUNDS]`, `hour [MINUTES]`, \
-                 `heap [MILLIONS]` or `counts`"
+                "there is no part `{unknown}`: use `sizes [ROUNDS [NODES...]]`, \
+                 `hour [MINUTES]`, `heap [MILLIONS]` or `counts`"
             );
             return ExitCode::from(2);
         }
@@ -57,6 +57,10 @@ fn main() -> ExitCode {
         eprintln!("the part's number and CHANCERY_NODE_PERCENT must be positive whole numbers");
         return ExitCode::from(2);
     };
+    let Some(nodes) = sizes::parse(arguments) else {
+        eprintln!("the numbers of nodes must ascend from 1, as in `sizes 18 1 9`");
+        return ExitCode::from(2);
+    };
     testbed::unwind_on_signals();
     raise_file_limit();
     fs::create_dir_all(&out).unwrap();
@@ -64,7 +68,7 @@ fn main() -> ExitCode {
         "counts" => counts::compare(&out),
         "heap" => heap::replay(&out, count as usize),
         "hour" => with_quotas(|| hour::watch(&out, percent, count)),
-        _ => with_quotas(|| sizes::compare(&out, percent, count)),
+        _ => with_quotas(|| sizes::compare(&out, percent, count, &nodes)),
     };
     ExitCode::from(u8::from(!has_passed))
 }

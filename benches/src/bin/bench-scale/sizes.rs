@@ -52,13 +52,24 @@ impl Size {
     }
 }
 
-pub fn compare(out: &Path, percent: u32, rounds: u32) {
-    let mut clusters = SIZES.map(|size| {
+/// The chosen numbers of nodes, or else the default ones. `None` unless they ascend from 1, because
+/// the others are compared with a single node.
+pub fn parse(arguments: impl Iterator<Item = String>) -> Option<Vec<usize>> {
+    let sizes: Vec<usize> = arguments.map(|it| it.parse().ok()).collect::<Option<_>>()?;
+    match sizes[..] {
+        [] => Some(SIZES.to_vec()),
+        [1, _, ..] if sizes.is_sorted_by(|one, next| one < next) => Some(sizes),
+        _ => None,
+    }
+}
+
+pub fn compare(out: &Path, percent: u32, rounds: u32, sizes: &[usize]) {
+    let mut clusters = Vec::from_iter(sizes.iter().map(|&size| {
         let testbed = Testbed::start(size, percent);
         testbed.freeze();
         println!("{size} nodes, idle: {}", testbed.idle.summary());
         (testbed, Vec::new(), Vec::new())
-    });
+    }));
     for round in 1..=rounds {
         for (testbed, saturated, paced) in &mut clusters {
             let name = format!("round {round}, {} nodes", testbed.cluster.nodes.len());
@@ -73,7 +84,7 @@ pub fn compare(out: &Path, percent: u32, rounds: u32) {
             paced.push(target);
         }
     }
-    let agents = clusters.each_ref().map(|it| it.0.load.agents());
+    let agents = Vec::from_iter(clusters.iter().map(|it| it.0.load.agents()));
     let memory = memory_of_agents(&clusters[0].0);
     let sizes = clusters.into_iter().zip(agents);
     let sizes = sizes.map(|((testbed, saturated, paced), agents)| Size {
