@@ -16,6 +16,7 @@ use chancery_wire::peer::{IntroduceRequest, peer_service_client::PeerServiceClie
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
+use tokio::runtime::Handle;
 use tokio_rustls::TlsConnector;
 use tonic::transport::{Channel, Endpoint, Uri};
 
@@ -110,15 +111,19 @@ impl Link {
 pub(crate) struct Dialer {
     identity: PeerIdentity,
     transport: Arc<dyn Transport>,
+    /// Raft's runtime, which drives every connection.
+    runtime: Handle,
     open: Mutex<BTreeMap<(NodeNumber, Lane), Link>>,
     removal_reports: RemovalReports,
 }
 
 impl Dialer {
+    /// Call it on Raft's runtime.
     pub(crate) fn new(identity: PeerIdentity, transport: Arc<dyn Transport>) -> Self {
         Self {
             identity,
             transport,
+            runtime: Handle::current(),
             open: Mutex::new(BTreeMap::new()),
             removal_reports: RemovalReports::default(),
         }
@@ -223,6 +228,9 @@ impl Dialer {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(STREAM_WINDOW);
+        // A channel's tasks stay on the runtime that creates it. If the first caller's runtime were
+        // used, every later message could wait several times behind the API's queue of mints.
+        let _entered = self.runtime.enter();
         Ok(
             PeerServiceClient::new(endpoint.connect_with_connector_lazy(dial))
                 .max_decoding_message_size(MAX_MESSAGE_BYTES)
