@@ -9,6 +9,7 @@
 
 pub(crate) mod peer_names;
 mod pool;
+mod raft_priority;
 mod running;
 pub(crate) mod serve_error;
 mod services_ahead;
@@ -24,10 +25,12 @@ use chancery_server_minting::{
     persistent_keys::Escrow, signing_keys::SeedSource, status_lists::StatusLists, tokens::SingleUse,
 };
 use chancery_server_replica::feed::recent::Recent;
-use tokio::runtime::Runtime;
+use tokio::runtime::{Builder, Runtime};
 use tracing::{error, info};
 
-use self::{running::Running, serve_error::ServeError, start::Followers};
+use self::{
+    raft_priority::RaftPriority, running::Running, serve_error::ServeError, start::Followers,
+};
 use crate::config::Config;
 
 /// Runs a node until `shutdown` resolves, then drains it. A pool replica also returns once the
@@ -67,11 +70,7 @@ fn serve_boxed(
     Box::pin(async move {
         config.validate()?;
         let installed = InstalledNode::load(&config.data_dir)?;
-        let threads = Threads {
-            raft: runtime("raft", config.raft_threads, RAFT_BLOCKING)?,
-            api: runtime("api", config.api_threads, API_BLOCKING)?,
-            reports: runtime("reports", config.api_threads.div_ceil(2), REPORTS_BLOCKING)?,
-        };
+        let threads = Threads::start(&config)?;
         let outcome = run(&config, installed, draw_seed, &threads, shutdown).await;
         threads.api.shutdown_background();
         threads.reports.shutdown_background();
@@ -98,17 +97,37 @@ pub(crate) struct Threads {
     pub(crate) reports: Runtime,
 }
 
-fn runtime(name: &'static str, threads: usize, blocking: usize) -> Result<Runtime, ServeError> {
-    tokio::runtime::Builder::new_multi_thread()
+impl Threads {
+    fn start(config: &Config) -> Result<Self, ServeError> {
+        let mut raft = builder("raft", config.raft_threads, RAFT_BLOCKING);
+        let priority = RaftPriority::observe(&mut raft, config.raft_threads);
+        let report_threads = config.api_threads.div_ceil(2);
+        let threads = Self {
+            raft: build(raft)?,
+            api: build(builder("api", config.api_threads, API_BLOCKING))?,
+            reports: build(builder("reports", report_threads, REPORTS_BLOCKING))?,
+        };
+        let api = threads.api.handle().clone();
+        threads.reports.spawn(priority.run(api));
+        Ok(threads)
+    }
+}
+
+fn builder(name: &'static str, threads: usize, blocking: usize) -> Builder {
+    let mut builder = Builder::new_multi_thread();
+    builder
         .worker_threads(threads)
         .max_blocking_threads(blocking)
         .thread_name(name)
-        .enable_all()
-        .build()
-        .map_err(|source| ServeError::System {
-            what: "threads",
-            source,
-        })
+        .enable_all();
+    builder
+}
+
+fn build(mut builder: Builder) -> Result<Runtime, ServeError> {
+    builder.build().map_err(|source| ServeError::System {
+        what: "threads",
+        source,
+    })
 }
 
 async fn run(
