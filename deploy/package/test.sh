@@ -91,9 +91,26 @@ within "$work/debian" '
     unit=/usr/lib/systemd/system/chancery-renew.service
     eval "export $(sed -n "s/^Environment=//p" /etc/systemd/system/chancery-renew.service.d/found.conf)"
     sed -n "s/^Exec[A-Za-z]*=//p" $unit | sh -eu >/dev/null
+    node=$!
+
+    unit=/usr/lib/systemd/system/chancery-pool.service
+    test -z "$(find /etc/systemd -name chancery-pool.service)"
+    export CREDENTIALS_DIRECTORY=/tmp/credentials STATE_DIRECTORY=/tmp/replica
+    export OPTIONS="--api-listen 127.0.0.1:7421 --peer-listen 127.0.0.1:7422 --admin-listen 127.0.0.1:7423"
+    mkdir $CREDENTIALS_DIRECTORY $STATE_DIRECTORY
+    echo >$CREDENTIALS_DIRECTORY/pool.toml
+    chancery pool create machines --network 127.0.0.0/8 --max-size 1 --ca $HOME/chancery/ca \
+        --secret $CREDENTIALS_DIRECTORY/pool.secret >/dev/null
+    chown -R nobody $CREDENTIALS_DIRECTORY $STATE_DIRECTORY
+    setpriv --reuid=nobody sh -c "exec $(sed -n "/^ExecStart=/{s///;N;p;}" $unit)" >>/tmp/log 2>&1 &
+    eventually chancery whoami --endpoint node-1.example.org:7421 --timeout 1s
     kill $! && wait $!
+    has_left() { chancery pool list --output json | grep -q "\"replicas\": 0"; }
+    eventually has_left
+    kill $node && wait $node
 '
 ok "one command founds a cluster, which mints, verifies, stops and runs the renewal"
+ok "the pool's unit is not enabled, and its command joins and leaves"
 within "$work/debian" '
     dpkg --purge chancery >/dev/null
     test -e /var/lib/chancery/admission.json
