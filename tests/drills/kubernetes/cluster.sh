@@ -152,7 +152,7 @@ await kubectl wait --for condition=Ready node/machine
 await kubectl get serviceaccount default
 
 # Released volumes are not used again, so there are more than the scenario has claims at any time.
-for number in $(seq 24); do
+for number in $(seq 27); do
     mkdir -p "volumes/$number/lost+found"
     cat <<END
 ---

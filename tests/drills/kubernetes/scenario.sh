@@ -1,8 +1,8 @@
 #!/bin/sh
 # Runs the commands of the Kubernetes docs in the test cluster, and checks their effects. See run.sh.
 #
-#   scenario.sh [chart] [manifests] [released_chart]        by default, all three parts
-#   scenario.sh install_and_stop_an_agent gateways          only the gateways
+#   scenario.sh [chart] [pool] [manifests] [released_chart]    by default, all four parts
+#   scenario.sh install_and_stop_an_agent gateways             only the gateways
 set -eu
 project=$(cd "$(dirname "$0")/../../.." && pwd)
 began=$(date +%s)
@@ -45,8 +45,7 @@ upgraded_tag=$(sed -n 's/^helm upgrade .*image.tag=//p' "$project/$page")
 [ "$installed_tag" != "$upgraded_tag" ] || fail "$page must upgrade to a later tag than $installed_tag"
 "$project/tests/drills/kubernetes/images.sh" "$CHANCERY_BIN" $image:client "$image:$installed_tag" "$image:$upgraded_tag"
 
-# Installs the chart, enrols the example agent, and suspends it.
-install_and_stop_an_agent() {
+install_the_chart() {
     new_directory
     installing=$(date +%s)
     docs $page Install 1
@@ -54,7 +53,11 @@ install_and_stop_an_agent() {
     forwarding=$!
     eventually has_voters 3
     ok "three voters, $(($(date +%s) - installing)) s after helm install"
+}
 
+# Installs the chart, enrols the example agent, and suspends it.
+install_and_stop_an_agent() {
+    install_the_chart
     docs $example 'An agent on Kubernetes' 1
     token_request() {
         kubectl --namespace prod exec deployment/helper --container helper -- \
@@ -147,6 +150,38 @@ change_under_load() {
     [ "$(members)" = "$nodes" ] || fail 'the upgrade changed the members'
     [ "$(secrets chancery-ca chancery-sealing-key chancery-admit)" = "$keys" ] || fail 'a Secret has changed'
     within delete pod load
+}
+
+# Enables the pool and scales it. The test cluster has no metrics API, so the autoscaler only enforces its minimum.
+pool() {
+    # With this setting from the start, enabling the pool does not restart the nodes.
+    more_values='settings=connection_max_age_seconds = 10'
+    install_the_chart
+    more_values=
+    # New pods are then ready within seconds.
+    chancery settings set --jwks-max-age 1s
+    start_load
+    docs $page 'Add a replica pool'
+    eventually has_replicas 1
+
+    within scale deployment/chancery-pool --replicas 4
+    eventually has_replicas 4
+    replicas=$(chancery node list --endpoint localhost:7411 --output json | jq -c 'map(select(.pool == "kubernetes").number)')
+    [ "$(endpoints_of chancery) $(endpoints_of chancery-nodes)" = '7 3' ] || fail 'a Service selects the wrong pods'
+    eventually has_more_runs $(($(load_runs) + 1))
+    within scale deployment/chancery-pool --replicas 0
+    eventually has_replicas 0
+    no_mint_failed 'enabled the pool, and scaled it to 1, 4 and 0 replicas'
+
+    printf 'nameserver 10.99.0.1\nsearch cluster.local\noptions ndots:5\n' >resolv.conf
+    mount --bind resolv.conf /etc/resolv.conf
+    chancery export - --state pool-export --once --only mints >mints
+    umount /etc/resolv.conf
+    ! grep '"table":"gaps"' mints || fail 'a replica left without handing over its issuance log'
+    minted=$(jq --slurp --argjson replicas "$replicas" 'map(select(.node | IN($replicas[]))) | length' mints)
+    [ "$minted" -gt 0 ] || fail 'the replicas got no load'
+    ok "the replicas minted $minted tokens, which were exported after they had left"
+    uninstall
 }
 
 # Takes a backup, moves the root key out of Kubernetes, and admits a pod from this machine.
@@ -247,6 +282,7 @@ released_chart() {
 
 everything() {
     chart
+    pool
     manifests
     released_chart
     all_blocks_ran $page $example $gateway_page || fail 'a marked code block was not run'

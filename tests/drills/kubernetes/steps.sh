@@ -33,10 +33,10 @@ docs() {
 all_blocks_ran() {
     [ "$(sort -u "$KUBE_STATE/blocks" | wc -l)" -eq "$(cd "$project" && cat "$@" | grep -cxF "$marker")" ]
 }
-# The only change to those commands: five nodes' CPU requests would not fit on a small machine.
+# Five nodes' CPU requests would not fit on a small machine. `more_values` is the only other change to those commands.
 helm() {
     case $1 in
-    install) command helm "$@" --set resources.requests.cpu=50m ;;
+    install) command helm "$@" --set "resources.requests.cpu=50m${more_values:+,$more_values}" ;;
     *) command helm "$@" ;;
     esac
 }
@@ -61,10 +61,21 @@ members() {
 }
 # has_voters N: the members are N voters, and their pods are the only ones, and are ready.
 has_voters() {
-    [ "$(members | sed 's/=[0-9]*//g')" = "$(seq -s ' ' -f chancery-%g 0 $(($1 - 1)))" ] &&
-        within get pods --selector app.kubernetes.io/name=chancery --output json |
-        jq -e --argjson count "$1" '.items | length == $count and
+    [ "$(members | sed 's/=[0-9]*//g')" = "$(seq -s ' ' -f chancery-%g 0 $(($1 - 1)))" ] && has_ready_pods chancery "$1"
+}
+# has_replicas N: the pool has N members, and N pods, which are ready.
+has_replicas() {
+    forward && [ "$(chancery pool list --endpoint localhost:7411 --output json | jq '.[0].replicas')" = "$1" ] &&
+        has_ready_pods chancery-pool "$1"
+}
+# has_ready_pods NAME N
+has_ready_pods() {
+    within get pods --selector "app.kubernetes.io/name=$1" --output json |
+        jq -e --argjson count "$2" '.items | length == $count and
             all(.metadata.deletionTimestamp == null and .status.containerStatuses[0].ready)' >/dev/null
+}
+endpoints_of() {
+    within get endpointslices --selector "kubernetes.io/service-name=$1" --output json | jq '[.items[].endpoints[]] | length'
 }
 number_of() { members | sed -n "s/.*$1=\([0-9]*\).*/\1/p"; }
 # is_replaced POD NUMBER
