@@ -4,6 +4,7 @@ In each round a third of the replicas are killed, and the others are stopped. Th
 """
 
 import json
+import os
 import re
 import signal
 import statistics
@@ -24,6 +25,11 @@ from harness.cluster import chancery
 from harness.processes import TIMEOUT, eventually, run, serve, servers, until
 
 SETTINGS = "connection_max_age_seconds = 10"
+# With more replicas on each core, their heartbeats and lease renewals would starve the voters. The longer
+# lease makes a suspension slower.
+NODES_PER_CORE = 4
+SLOW_TIMERS = "--freshness 4s --tick 300ms --heartbeat 250ms --election-min 750ms --election-max 1s"
+STARTS_AT_ONCE = 6
 REMOVE_AFTER_SECONDS = 20
 ENFORCED_WITHIN_SECONDS = 10
 
@@ -32,7 +38,7 @@ def spread(seconds: list[float]) -> str:
     return f"{len(seconds)} times, median {statistics.median(seconds):.2f} s, longest {max(seconds):.2f} s"
 
 
-def doctor() -> set[tuple[str, str]]:
+def doctor() -> set[tuple[str | None, str]]:
     """The node and the text, without figures, of each problem."""
     problems = json.loads(run("chancery doctor --output json || [ $? -eq 6 ]"))
     problems = [problem for problem in problems if problem.get("severity") != "note"]
@@ -66,7 +72,8 @@ class Drill:
         self.refusals: Counter[str] = Counter()
         self.suspending = threading.Lock()
 
-        deployment.start_voters(SETTINGS)
+        cores = len(os.sched_getaffinity(0))
+        deployment.start_voters(SETTINGS, SLOW_TIMERS if size > NODES_PER_CORE * cores else "")
         deployment.start_balancer()
         # `doctor` warns about a full pool.
         deployment.create_pool(f"--max-size {size + 1} --remove-after {REMOVE_AFTER_SECONDS}s")
@@ -76,8 +83,8 @@ class Drill:
         self.probes = {address: GrpcClient("victim", address) for address in VOTERS.values()}
         chancery("backup key")
         serve("export", "chancery export history --format jsonl --interval 5s", "")
-        # Such as a disk that is nearly full.
-        self.known_problems = doctor()
+        # Such as a disk that is nearly full, which a voter that has just started does not report yet.
+        self.known_problems = {(node, what) for _, what in doctor() for node in [*VOTERS, None]}
 
     def say(self, text: str) -> None:
         print(f"{time.strftime('%T')} {time.monotonic() - self.began:4.0f} s  {text}")
@@ -148,12 +155,16 @@ class Drill:
         replicas = [Replica(len(self.replicas) + 1 + index) for index in range(self.size)]
         self.replicas += replicas
         began = time.monotonic()
-        for replica in replicas:
-            replica.start("--config replica.toml")
-            self.probes[replica.address] = GrpcClient("victim", replica.address)
-        self.operate("replicas joined")
-        for replica in replicas:
-            replica.minter = self.mint_at(replica.address)
+        for first in range(0, self.size, STARTS_AT_ONCE):
+            starting = replicas[first : first + STARTS_AT_ONCE]
+            for replica in starting:
+                # Real replicas have their own machines, and take no CPU time from the voters.
+                replica.start("--config replica.toml", niceness=10)
+                self.probes[replica.address] = GrpcClient("victim", replica.address)
+            if replicas[self.size // 2] in starting:
+                self.operate("replicas joined")
+            for replica in starting:
+                replica.minter = self.mint_at(replica.address)
         self.durations["all replicas mint"].append(time.monotonic() - began)
         numbers = {node["peer_address"]: node["number"] for node in read("node list")}
         for replica in replicas:

@@ -48,8 +48,8 @@ def metric(address: str, name: str) -> float:
     return next(float(line.split()[1]) for line in lines if line.startswith(f"{name} "))
 
 
-def start_voters(settings: str) -> None:
-    """Creates the cluster. `settings` are more lines for the voters' node.toml."""
+def start_voters(settings: str, timers: str = "") -> None:
+    """Creates the cluster. `settings` are lines for node.toml, and `timers` options of `settings set`."""
     for name, address in VOTERS.items():
         invite = f"node invite --name {name} --host {address}"
         if name == "n1":
@@ -61,6 +61,8 @@ def start_voters(settings: str) -> None:
         serve(name, f"sh -c 'exec env -u CHANCERY_PROFILE {join}'", "")
         chancery(f"{invite} >{name}.token")
         os.environ["CHANCERY_PROFILE"] = str(ROOT.parent)
+    if timers:
+        chancery(f"settings set {timers} --until nodes")
     reconfigure_voters(settings)
     chancery("owner add payments")
 
@@ -112,11 +114,11 @@ class Replica:
     def process(self) -> Popen[bytes]:
         return servers[self.name]
 
-    def start(self, options: str = "") -> float:
+    def start(self, options: str = "", niceness: int = 0) -> float:
         """Starts the replica as a new machine would, with nothing but the secret. Returns when."""
         started = time.monotonic()
         options = f"--secret pool.secret --dir {self.name} {listening(self.address)} {options}"
-        serve(self.name, f"env -u CHANCERY_PROFILE chancery pool serve {options}", "")
+        serve(self.name, f"nice -n {niceness} env -u CHANCERY_PROFILE chancery pool serve {options}", "")
         published.add(self.address)
         return started
 
