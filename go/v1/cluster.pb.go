@@ -172,7 +172,9 @@ type Node struct {
 	KnowsVersion *uint32 `protobuf:"varint,14,opt,name=knows_version,json=knowsVersion,proto3,oneof" json:"knows_version,omitempty"`
 	// How many milliseconds the node's wall clock is ahead of the median of the voters' clocks. Only
 	// the leader reports this.
-	ClockAheadMs  *int64 `protobuf:"zigzag64,15,opt,name=clock_ahead_ms,json=clockAheadMs,proto3,oneof" json:"clock_ahead_ms,omitempty"`
+	ClockAheadMs *int64 `protobuf:"zigzag64,15,opt,name=clock_ahead_ms,json=clockAheadMs,proto3,oneof" json:"clock_ahead_ms,omitempty"`
+	// The node's replica pool. Empty for a permanent node.
+	Pool          string `protobuf:"bytes,16,opt,name=pool,proto3" json:"pool,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -310,6 +312,13 @@ func (x *Node) GetClockAheadMs() int64 {
 		return *x.ClockAheadMs
 	}
 	return 0
+}
+
+func (x *Node) GetPool() string {
+	if x != nil {
+		return x.Pool
+	}
+	return ""
 }
 
 // The progress of a snapshot transfer. A node gets a snapshot if it is too far behind to catch up
@@ -2051,7 +2060,7 @@ var File_chancery_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x19chancery/v1/cluster.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\x1a\x1achancery/v1/platform.proto\x1a\x1egoogle/protobuf/duration.proto\"\xb1\x05\n" +
+	"\x19chancery/v1/cluster.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\x1a\x1achancery/v1/platform.proto\x1a\x1egoogle/protobuf/duration.proto\"\xc5\x05\n" +
 	"\x04Node\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1f\n" +
@@ -2070,7 +2079,8 @@ const file_chancery_v1_cluster_proto_rawDesc = "" +
 	"\bheard_ms\x18\f \x01(\x04H\x01R\aheardMs\x88\x01\x01\x127\n" +
 	"\asending\x18\r \x01(\v2\x1d.chancery.v1.SnapshotProgressR\asending\x12(\n" +
 	"\rknows_version\x18\x0e \x01(\rH\x02R\fknowsVersion\x88\x01\x01\x12)\n" +
-	"\x0eclock_ahead_ms\x18\x0f \x01(\x12H\x03R\fclockAheadMs\x88\x01\x01\"W\n" +
+	"\x0eclock_ahead_ms\x18\x0f \x01(\x12H\x03R\fclockAheadMs\x88\x01\x01\x12\x12\n" +
+	"\x04pool\x18\x10 \x01(\tR\x04pool\"W\n" +
 	"\bStanding\x12\x18\n" +
 	"\x14STANDING_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aLEARNER\x10\x01\x12\t\n" +

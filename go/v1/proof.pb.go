@@ -180,7 +180,10 @@ func (x *GetCheckpointResponse) GetInclusion() [][]byte {
 type ProveMintRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The token's id: its `jti` claim.
-	TokenId       string `protobuf:"bytes,1,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
+	TokenId string `protobuf:"bytes,1,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
+	// The member that searches its logs, such as a pool replica. The default is the node that is
+	// called.
+	Node          uint64 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -220,6 +223,13 @@ func (x *ProveMintRequest) GetTokenId() string {
 		return x.TokenId
 	}
 	return ""
+}
+
+func (x *ProveMintRequest) GetNode() uint64 {
+	if x != nil {
+		return x.Node
+	}
+	return 0
 }
 
 // The response of `ProofService.ProveMint`.
@@ -305,9 +315,10 @@ const file_chancery_v1_proof_proto_rawDesc = "" +
 	"checkpoint\x12\x10\n" +
 	"\x03key\x18\x03 \x01(\tR\x03key\x12 \n" +
 	"\vconsistency\x18\x04 \x03(\fR\vconsistency\x12\x1c\n" +
-	"\tinclusion\x18\x05 \x03(\fR\tinclusion\"-\n" +
+	"\tinclusion\x18\x05 \x03(\fR\tinclusion\"A\n" +
 	"\x10ProveMintRequest\x12\x19\n" +
-	"\btoken_id\x18\x01 \x01(\tR\atokenId\"j\n" +
+	"\btoken_id\x18\x01 \x01(\tR\atokenId\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\x04R\x04node\"j\n" +
 	"\x11ProveMintResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12\x12\n" +
 	"\x04head\x18\x02 \x01(\x04R\x04head\x12\x14\n" +

@@ -74,6 +74,7 @@ class Node(_message.Message):
     SENDING_FIELD_NUMBER: _builtins.int
     KNOWS_VERSION_FIELD_NUMBER: _builtins.int
     CLOCK_AHEAD_MS_FIELD_NUMBER: _builtins.int
+    POOL_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """The node's number."""
     name: _builtins.str
@@ -110,6 +111,8 @@ class Node(_message.Message):
     """How many milliseconds the node's wall clock is ahead of the median of the voters' clocks. Only
     the leader reports this.
     """
+    pool: _builtins.str
+    """The node's replica pool. Empty for a permanent node."""
     @_builtins.property
     def sending(self) -> Global___SnapshotProgress:
         """The progress of the snapshot that the responding node is sending to this node, if any."""
@@ -132,10 +135,11 @@ class Node(_message.Message):
         sending: Global___SnapshotProgress | None = ...,
         knows_version: _builtins.int | None = ...,
         clock_ahead_ms: _builtins.int | None = ...,
+        pool: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_clock_ahead_ms", b"_clock_ahead_ms", "_heard_ms", b"_heard_ms", "_knows_version", b"_knows_version", "_lag", b"_lag", "clock_ahead_ms", b"clock_ahead_ms", "heard_ms", b"heard_ms", "knows_version", b"knows_version", "lag", b"lag", "sending", b"sending"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_clock_ahead_ms", b"_clock_ahead_ms", "_heard_ms", b"_heard_ms", "_knows_version", b"_knows_version", "_lag", b"_lag", "api_address", b"api_address", "barred", b"barred", "check_only", b"check_only", "clock_ahead_ms", b"clock_ahead_ms", "heard_ms", b"heard_ms", "knows_version", b"knows_version", "lag", b"lag", "name", b"name", "number", b"number", "peer_address", b"peer_address", "peer_key_thumbprint", b"peer_key_thumbprint", "peer_public_key", b"peer_public_key", "retiring", b"retiring", "sending", b"sending", "standing", b"standing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_clock_ahead_ms", b"_clock_ahead_ms", "_heard_ms", b"_heard_ms", "_knows_version", b"_knows_version", "_lag", b"_lag", "api_address", b"api_address", "barred", b"barred", "check_only", b"check_only", "clock_ahead_ms", b"clock_ahead_ms", "heard_ms", b"heard_ms", "knows_version", b"knows_version", "lag", b"lag", "name", b"name", "number", b"number", "peer_address", b"peer_address", "peer_key_thumbprint", b"peer_key_thumbprint", "peer_public_key", b"peer_public_key", "pool", b"pool", "retiring", b"retiring", "sending", b"sending", "standing", b"standing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__clock_ahead_ms: _TypeAlias = _typing.Literal["clock_ahead_ms"]  # noqa: Y015
     _WhichOneofArgType__clock_ahead_ms: _TypeAlias = _typing.Literal["_clock_ahead_ms", b"_clock_ahead_ms"]  # noqa: Y015

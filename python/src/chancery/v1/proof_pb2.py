@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17\x63hancery/v1/proof.proto\x12\x0b\x63hancery.v1\"g\n\x14GetCheckpointRequest\x12\x14\n\x0cmin_revision\x18\x01 \x01(\t\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0f\n\x07\x65xtends\x18\x03 \x01(\x04\x12\x11\n\x04head\x18\x04 \x01(\x04H\x00\x88\x01\x01\x42\x07\n\x05_head\"{\n\x15GetCheckpointResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12\x12\n\ncheckpoint\x18\x02 \x01(\t\x12\x0b\n\x03key\x18\x03 \x01(\t\x12\x13\n\x0b\x63onsistency\x18\x04 \x03(\x0c\x12\x11\n\tinclusion\x18\x05 \x03(\x0c\"$\n\x10ProveMintRequest\x12\x10\n\x08token_id\x18\x01 \x01(\t\"K\n\x11ProveMintResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12\x0c\n\x04head\x18\x02 \x01(\x04\x12\r\n\x05proof\x18\x03 \x01(\t2\xb2\x01\n\x0cProofService\x12V\n\rGetCheckpoint\x12!.chancery.v1.GetCheckpointRequest\x1a\".chancery.v1.GetCheckpointResponse\x12J\n\tProveMint\x12\x1d.chancery.v1.ProveMintRequest\x1a\x1e.chancery.v1.ProveMintResponseB,\n\x0b\x63hancery.v1B\x05ProofZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17\x63hancery/v1/proof.proto\x12\x0b\x63hancery.v1\"g\n\x14GetCheckpointRequest\x12\x14\n\x0cmin_revision\x18\x01 \x01(\t\x12\x0c\n\x04size\x18\x02 \x01(\x04\x12\x0f\n\x07\x65xtends\x18\x03 \x01(\x04\x12\x11\n\x04head\x18\x04 \x01(\x04H\x00\x88\x01\x01\x42\x07\n\x05_head\"{\n\x15GetCheckpointResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12\x12\n\ncheckpoint\x18\x02 \x01(\t\x12\x0b\n\x03key\x18\x03 \x01(\t\x12\x13\n\x0b\x63onsistency\x18\x04 \x03(\x0c\x12\x11\n\tinclusion\x18\x05 \x03(\x0c\"2\n\x10ProveMintRequest\x12\x10\n\x08token_id\x18\x01 \x01(\t\x12\x0c\n\x04node\x18\x02 \x01(\x04\"K\n\x11ProveMintResponse\x12\x19\n\x11\x63onsistency_token\x18\x01 \x01(\t\x12\x0c\n\x04head\x18\x02 \x01(\x04\x12\r\n\x05proof\x18\x03 \x01(\t2\xb2\x01\n\x0cProofService\x12V\n\rGetCheckpoint\x12!.chancery.v1.GetCheckpointRequest\x1a\".chancery.v1.GetCheckpointResponse\x12J\n\tProveMint\x12\x1d.chancery.v1.ProveMintRequest\x1a\x1e.chancery.v1.ProveMintResponseB,\n\x0b\x63hancery.v1B\x05ProofZ\x16\x63hancery/v1;chanceryv1b\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -37,9 +37,9 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GETCHECKPOINTRESPONSE']._serialized_start=145
   _globals['_GETCHECKPOINTRESPONSE']._serialized_end=268
   _globals['_PROVEMINTREQUEST']._serialized_start=270
-  _globals['_PROVEMINTREQUEST']._serialized_end=306
-  _globals['_PROVEMINTRESPONSE']._serialized_start=308
-  _globals['_PROVEMINTRESPONSE']._serialized_end=383
-  _globals['_PROOFSERVICE']._serialized_start=386
-  _globals['_PROOFSERVICE']._serialized_end=564
+  _globals['_PROVEMINTREQUEST']._serialized_end=320
+  _globals['_PROVEMINTRESPONSE']._serialized_start=322
+  _globals['_PROVEMINTRESPONSE']._serialized_end=397
+  _globals['_PROOFSERVICE']._serialized_start=400
+  _globals['_PROOFSERVICE']._serialized_end=578
 # @@protoc_insertion_point(module_scope)
