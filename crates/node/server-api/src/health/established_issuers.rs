@@ -45,7 +45,8 @@ impl Seen {
 
 impl EstablishedIssuers {
     /// Whether another serving node has a signing key that is at least `lead_ms` old. A key of
-    /// unknown age counts as old enough.
+    /// unknown age counts as old enough, unless it is a pool replica's: those join all the time, and
+    /// would make all new voters unready at the same moment.
     pub(crate) fn any_exist(&self, consensus: &Consensus, lead_ms: u64) -> bool {
         let status = consensus.status();
         let seen = self.0.lock();
@@ -53,7 +54,7 @@ impl EstablishedIssuers {
             let since = (state.log_time_ms() + BEHIND_MS).saturating_sub(lead_ms);
             others(state, &status, seen.awaits_first_response()).any(|issuer| {
                 let opened = seen.opened.get(&issuer.number);
-                opened.is_none_or(|opened| *opened <= since)
+                opened.map_or(!state.is_pooled(issuer.node), |opened| *opened <= since)
             })
         })
     }
