@@ -548,6 +548,7 @@ build-sim-smoke: rocksdb
 sim-smoke: build-sim-smoke ## Run the simulator's scenarios and a few seeds, without optimization
 	@"$(TARGET)/debug/chancery-simulation" scenarios
 	@"$(TARGET)/debug/chancery-simulation" run --seed 67
+	@"$(TARGET)/debug/chancery-simulation" run --seed 1 --joins 30 --nodes 12
 	@"$(TARGET)/debug/chancery-simulation" same --seconds 6 1 2 3
 	@"$(TARGET)/debug/chancery-simulation" soak --seeds 8 --seconds 15 --hours 0.1
 

@@ -39,6 +39,10 @@ struct BoardState {
     verifiers: BTreeMap<u64, Verifier>,
     /// Machines that are to be added.
     wanted: Vec<u64>,
+    /// Machines that are to be deleted.
+    scrapped: Vec<u64>,
+    /// Whether the operators have done everything that the fault phase waits for.
+    is_trial_done: bool,
     admitted: BTreeSet<u64>,
     admitted_at: u64,
     removed: BTreeSet<u64>,
@@ -58,6 +62,8 @@ impl Default for Board {
             up: BTreeMap::new(),
             verifiers: BTreeMap::new(),
             wanted: Vec::new(),
+            scrapped: Vec::new(),
+            is_trial_done: false,
             admitted: BTreeSet::from([1]),
             admitted_at: 0,
             removed: BTreeSet::new(),
@@ -137,6 +143,26 @@ impl Board {
 
     pub fn take_wanted(&self) -> Vec<u64> {
         std::mem::take(&mut self.0.lock().wanted)
+    }
+
+    /// Deletes a machine without warning its process.
+    pub fn scrap(&self, node: u64) {
+        let mut state = self.0.lock();
+        state.scrapped.push(node);
+        state.admitted.remove(&node);
+        state.installed.remove(&node);
+    }
+
+    pub fn take_scrapped(&self) -> Vec<u64> {
+        std::mem::take(&mut self.0.lock().scrapped)
+    }
+
+    pub fn finish_trial(&self) {
+        self.0.lock().is_trial_done = true;
+    }
+
+    pub fn is_trial_done(&self) -> bool {
+        self.0.lock().is_trial_done
     }
 
     pub fn was_enrolled(&self, node: u64) {

@@ -11,6 +11,7 @@ use clap::{Args, Parser, Subcommand};
 
 use crate::{
     plan::Plan,
+    pools::Churn,
     process_pool::{ProcessPool, RunResult},
     scenarios,
     world::{Report, World},
@@ -60,6 +61,12 @@ struct Run {
     /// A mistake for the cluster to make
     #[arg(long)]
     mutation: Option<Mutation>,
+    /// Let this many pool replicas join and leave; the faults last until they have
+    #[arg(long, conflicts_with = "seconds")]
+    joins: Option<u64>,
+    /// The largest number of nodes, with --joins
+    #[arg(long, default_value_t = 100, requires = "joins", value_parser = clap::value_parser!(u8).range(6..=128))]
+    nodes: u8,
     /// Print what happens
     #[arg(long)]
     trace: bool,
@@ -141,7 +148,16 @@ fn simulate(run: &Run) -> ExitCode {
         chancery_mutation::make(mutation);
     }
     let began = Instant::now();
-    let plan = Plan::of(run.seed, run.seconds);
+    let plan = match run.joins {
+        Some(joins) => Plan::with_pool(
+            run.seed,
+            Churn {
+                joins,
+                nodes: run.nodes.into(),
+            },
+        ),
+        None => Plan::of(run.seed, run.seconds),
+    };
     let pace = plan.pace;
     let report = World::new(plan, run.trace).run();
     print(run.seed, pace, &report, began.elapsed());
@@ -162,7 +178,7 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
     println!(
         "seed {seed} pace {pace} simulated_us {simulated_us} faults {} writes {} unknown {} mints {} checks {} \
          accepted {} stale {} proofs {} enforced {} in_verifiers {} stops {} verifications {} verified {} redeemed {} \
-         budget_calls {} exhaustions {} refreshes {} approved_calls {} replaced {} leaderless_ms {} unserved_ms {} violations {} took_ms {} sum {sum:016x}",
+         budget_calls {} exhaustions {} refreshes {} approved_calls {} replaced {} joins {} most_members {} leaderless_ms {} unserved_ms {} violations {} took_ms {} sum {sum:016x}",
         counts.faults,
         counts.writes,
         counts.unknown,
@@ -182,6 +198,8 @@ fn print(seed: u64, pace: u64, report: &Report, took: Duration) {
         counts.refreshes,
         counts.approved_calls,
         counts.replaced,
+        counts.joins,
+        counts.most_members,
         counts.leaderless_ms,
         counts.unserved_ms,
         violations.len(),

@@ -56,6 +56,8 @@ mod oracle;
 #[cfg(simulation)]
 mod plan;
 #[cfg(simulation)]
+mod pools;
+#[cfg(simulation)]
 mod process_pool;
 #[cfg(simulation)]
 mod redeeming;

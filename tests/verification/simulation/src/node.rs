@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::{Event, State};
+use chancery_authority::{Event, NodeRecord, State};
 use chancery_consensus::{
     Admission, Compaction, Consensus, Consumer, DirectoryIdentity, Entropy, HistoryBounds, Options,
     PeerHandlers, Timing,
@@ -27,7 +27,9 @@ use chancery_server_replica::{
     Replica,
     feed::{RevocationFeed, recent::Recent, subscriptions::Subscriptions},
     maintenance,
+    removals::{self, Handovers},
 };
+use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
@@ -217,6 +219,7 @@ fn begin_service(
     };
     tokio::spawn(manager.run(CancellationToken::new()));
     tokio::spawn(maintenance::run(consensus.clone()));
+    tokio::spawn(removals::run(consensus.clone(), Arc::new(NoLogs)));
     let service = Service {
         node: setup.number,
         consensus: consensus.clone(),
@@ -231,6 +234,19 @@ fn begin_service(
         lacks_key_since_us: None,
     };
     tokio::spawn(service.run());
+}
+
+/// Simulated nodes have no issuance or call logs to hand over.
+struct NoLogs;
+
+impl Handovers for NoLogs {
+    fn may_leave<'a>(&'a self, _: &'a NodeRecord) -> BoxFuture<'a, Result<bool, String>> {
+        Box::pin(async { Ok(true) })
+    }
+
+    fn note_departure<'a>(&'a self, _: &'a NodeRecord) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
 }
 
 struct SeededEntropy(Mutex<fastrand::Rng>);

@@ -13,12 +13,16 @@ use crate::{
     cluster::{self, AGENTS, STOPPED},
     instances, membership,
     plan::Plan,
+    pools::{self, Churn},
     responder,
 };
 
 /// Creates a cluster, works on it while faults happen, and checks that it works again afterwards.
 pub async fn work(mut client: Client, plan: Plan) {
     create(&mut client, &plan).await;
+    if let Some(churn) = plan.churn {
+        return work_with_pool(client, churn, plan.voters).await;
+    }
     if plan.begins_upgraded {
         upgrade(&mut client).await;
         budgets::start(&mut client).await;
@@ -46,6 +50,25 @@ pub async fn work(mut client: Client, plan: Plan) {
         client.rest(50..51).await;
     }
     progress(&mut client, plan.voters as u64).await;
+    client.board.enter(Phase::Over);
+}
+
+/// Like [`work`], while a pool grows and shrinks. There are fewer writes, because every node applies
+/// each.
+async fn work_with_pool(mut client: Client, churn: Churn, voters: usize) {
+    upgrade(&mut client).await;
+    pools::create(&mut client).await;
+    client.board.enter(Phase::Trial);
+    let slow = Client {
+        pace: 4,
+        ..client.another()
+    };
+    tokio::spawn(slow.work(STOPPED));
+    tokio::spawn(responder::work(client.another()));
+    pools::scale(&mut client, churn, voters).await;
+    client.board.finish_trial();
+    pools::await_forgotten(&mut client, voters).await;
+    progress(&mut client, voters as u64).await;
     client.board.enter(Phase::Over);
 }
 

@@ -203,6 +203,10 @@ pub struct Counts {
     pub unserved_ms: u64,
     /// Nodes that were replaced, in a run that replaces all.
     pub replaced: u64,
+    /// Pool replicas that have joined.
+    pub joins: u64,
+    /// The size of the largest membership that a leader had.
+    pub most_members: usize,
 }
 
 impl Oracle {

@@ -8,6 +8,7 @@ use chancery_consensus::{Compaction, Timing};
 use crate::{
     faults::FaultRates,
     oracle::{FRESHNESS_MS, V_MS},
+    pools::Churn,
 };
 
 #[derive(Clone, Debug)]
@@ -28,6 +29,8 @@ pub struct Plan {
     pub slow_sync_us: Option<u64>,
     /// Whether every node is replaced, instead of random changes of the membership.
     pub replaces_all: bool,
+    /// The joins and departures of pool replicas, in runs that have a pool.
+    pub churn: Option<Churn>,
     pub compaction: Compaction,
     pub clients: usize,
     /// The max age (V) that each verifier asks for, milliseconds; none: the cluster's default.
@@ -66,6 +69,7 @@ impl Plan {
             seed,
             slow_sync_us: None,
             replaces_all,
+            churn: None,
             pace,
             voters,
             trial_us: trial_s * 1_000_000 * pace,
@@ -121,6 +125,28 @@ impl Plan {
             has_extreme_clocks: false,
             ..Self::of(seed, 0)
         }
+    }
+
+    /// The plan of a run with a pool. Its fault phase lasts until all replicas have joined and left.
+    pub fn with_pool(seed: u64, churn: Churn) -> Self {
+        let mut plan = Self {
+            churn: Some(churn),
+            trial_us: (60 + churn.joins * 10) * 1_000_000,
+            step_us: 2_000,
+            compaction: Compaction {
+                entries_per_snapshot: 400,
+                entries_kept: 100,
+                min_entries_purged: 4,
+                lag_for_snapshot: 400,
+            },
+            verifiers: vec![None],
+            service_pause_us: 300_000,
+            replaces_all: false,
+            quarantines_leader: false,
+            ..Self::scripted(seed, if seed.is_multiple_of(2) { 5 } else { 3 })
+        };
+        plan.fault_rates.pause_ms = 1_500;
+        plan
     }
 
     /// The write latency of a node's disk once the cluster exists, unless a fault changes it. In

@@ -151,7 +151,7 @@ impl Truth {
                 let is_removed = state.revision().0 == decided.revision
                     && state
                         .node(*node)
-                        .is_some_and(|node| node.removed_at.is_some());
+                        .is_none_or(|node| node.removed_at.is_some());
                 if is_removed {
                     self.removed.entry(node.0).or_insert(decided);
                 }

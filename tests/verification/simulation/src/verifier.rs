@@ -17,7 +17,7 @@ use crate::{
 };
 
 /// The number of the first verifier's machine.
-pub const VERIFIERS: u64 = 200;
+pub const VERIFIERS: u64 = 1 << 16;
 /// The HTTP/2 ping interval. It and the timeouts below match the SDK's.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);

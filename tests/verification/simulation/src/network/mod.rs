@@ -9,6 +9,7 @@ use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet, BinaryHeap},
     io,
+    net::{Ipv4Addr, SocketAddr},
     ops::Range,
     sync::Arc,
     task::Waker,
@@ -288,6 +289,11 @@ pub fn address_of(node: u64, port: Port) -> String {
     }
 }
 
+/// The peer address of a pool replica, which must be an IP address.
+pub fn replica_address(node: u64) -> SocketAddr {
+    SocketAddr::from(([10, 1, (node >> 8) as u8, node as u8], 7412))
+}
+
 fn parse_address(address: &str) -> Option<(u64, Port)> {
     let (host, port) = address.split_once(':')?;
     let port = if port == "7411" {
@@ -295,5 +301,8 @@ fn parse_address(address: &str) -> Option<(u64, Port)> {
     } else {
         Port::Peers
     };
-    Some((host.strip_prefix("node-")?.parse().ok()?, port))
+    match host.parse::<Ipv4Addr>() {
+        Ok(ip) => Some(((ip.to_bits() & 0xffff).into(), port)),
+        Err(_) => Some((host.strip_prefix("node-")?.parse().ok()?, port)),
+    }
 }

@@ -42,8 +42,7 @@ impl Transport for Wire {
                 return Poll::Pending;
             };
             if let Some(stream) = listener.incoming.pop_front() {
-                let number = u8::try_from(stream.peer).unwrap_or(u8::MAX);
-                let from = IpAddr::V4(Ipv4Addr::new(10, 0, 0, number));
+                let from = IpAddr::V4(Ipv4Addr::from_bits((10 << 24) + stream.peer as u32));
                 return Poll::Ready(Ok((Box::new(stream) as Box<dyn Connection>, from)));
             }
             let former = listener.acceptor.replace(context.waker().clone());

@@ -149,7 +149,8 @@ impl World {
             if !self.oracle.lock().violations.is_empty() {
                 break;
             }
-            if self.now_us >= self.ends_at_us {
+            if self.now_us >= self.ends_at_us || phase == Phase::Trial && self.board.is_trial_done()
+            {
                 self.next_phase();
             }
             phase = self.board.phase();
@@ -185,6 +186,18 @@ impl World {
             .expect("an empty disk");
         self.machines.insert(number, machine);
         self.start(number);
+    }
+
+    /// Deletes a machine. Half of them do not close their connections.
+    fn scrap(&mut self, number: u64) {
+        let how = if self.random.bool() {
+            Crash::Power
+        } else {
+            Crash::Process
+        };
+        self.crash(number, how, 0);
+        self.machines.remove(&number);
+        self.oracle.lock().readings.remove(&number);
     }
 
     fn install_verifiers(&mut self) {
@@ -278,6 +291,9 @@ impl World {
                 self.restore_disk_speed(wanted);
             }
         }
+        for scrapped in self.board.take_scrapped() {
+            self.scrap(scrapped);
+        }
         if self.board.phase() == Phase::Trial {
             self.draw_fault();
         }
@@ -331,6 +347,9 @@ impl World {
     fn next_phase(&mut self) {
         match self.board.phase() {
             Phase::Making => self.violated("the cluster was not created in time"),
+            Phase::Trial if self.plan.churn.is_some() && !self.board.is_trial_done() => {
+                self.violated("the replicas did not join in time")
+            }
             Phase::Trial => self.heal(),
             Phase::Healed => self.violated("there is no progress although everything was healed"),
             Phase::Over => {}

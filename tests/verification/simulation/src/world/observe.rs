@@ -48,11 +48,15 @@ impl World {
     fn observe_leaders(&mut self) {
         for node in self.board.up() {
             if let Some(consensus) = self.board.consensus(node)
+                && consensus.leads()
                 && let Some(machine) = self.machines.get(&node)
                 && let Some(status) = machine.within(|| consensus.status())
                 && status.leader == Some(status.node)
             {
-                self.oracle.lock().leads(node, status.term);
+                let mut oracle = self.oracle.lock();
+                oracle.leads(node, status.term);
+                oracle.counts.most_members = status.members.len().max(oracle.counts.most_members);
+                drop(oracle);
                 if !machine.is_stopped(self.now_us) {
                     self.observe_leader(&status);
                 }
