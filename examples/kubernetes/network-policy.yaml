@@ -9,7 +9,7 @@ spec:
   egress:
   - to:
     - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: chancery } }
-      podSelector: { matchLabels: { app.kubernetes.io/name: chancery } }
+      podSelector: { matchExpressions: [{ key: app.kubernetes.io/name, operator: In, values: [chancery, chancery-pool] }] }
     ports: [{ port: 7411 }]
   - to:
     - namespaceSelector: { matchLabels: { kubernetes.io/metadata.name: chancery } }

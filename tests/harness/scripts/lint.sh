@@ -70,6 +70,8 @@ check_python() {
     python_types "$gateway" $clients/gateway $clients/accounts
     "$install" pip "$target/tenants/python" -r $clients/tenants/requirements.txt
     (harness=$harness:python/src && python_types "$target/tenants/python" --follow-imports silent $clients/tenants)
+    "$install" pip "$target/pools/python" -r tests/drills/pools/requirements.txt
+    (harness=$harness:python/src && python_types "$target/pools/python" --follow-imports silent tests/drills/pools)
 }
 
 check_javascript() {
