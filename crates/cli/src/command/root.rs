@@ -98,7 +98,8 @@ fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
          next:\n  1. give that file to all clients:\n     \
          - copy it over `root.pem` in every profile, gateway directory and instance's --dir\n     \
          - replace each file of `agent secret` or `platform access` that is in use with a new one\n     \
-         - give each replica pool a new secret file, with `chancery pool replace-secret`\n     \
+         - give each replica pool a new secret file, with `chancery pool replace-secret` and \
+         `retire-secret`\n     \
          - restart programs that read it only once, such as your own gRPC and OAuth clients\n  \
          2. refresh every copy of `{ca}`, such as that of the renewal timer or the Helm chart\n  \
          3. chancery root switch --ca {ca}\n  4. chancery root retire --ca {ca}\n\

@@ -24,7 +24,7 @@ pub struct PoolSecretFile {
     pub pool: String,
     /// Where a new replica finds the cluster.
     pub endpoints: Vec<String>,
-    /// The root certificates that it trusts there, in PEM, newest first.
+    /// The root certificates with which a new replica verifies `endpoints`, in PEM, newest first.
     pub root_certificate: String,
     /// The key that authenticates joins, and that replicas serve clients with, in PEM.
     private_key: String,
@@ -167,8 +167,8 @@ pub fn nominal_address(names: &[SubjectName]) -> Result<String, AdmissionError> 
 }
 
 impl Admission {
-    /// Makes a pool replica serve the pool's current certificate. An admin has stored it in the
-    /// replicated state, so it may be from a root that the replica does not know.
+    /// Installs the pool's current server certificate. Its root is not checked: the chain comes from
+    /// the replicated state, and may be from a root that this replica does not know yet.
     ///
     /// # Errors
     /// The certificate is for another key, or a file cannot be written.

@@ -38,7 +38,7 @@ impl Versions {
             .insert(node, ReportedVersion { knows, at });
     }
 
-    /// Drops the reports of other nodes than those to `keep`.
+    /// Keeps only the reports of nodes for which `keep` is true.
     pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
         self.reported.lock().retain(|node, _| keep(node));
     }

@@ -85,7 +85,7 @@ pub async fn advance(
     Ok(progress)
 }
 
-/// Does the leader's work whenever this node leads. Never returns.
+/// While this node leads, enrols pool replicas, retires silent ones and finishes removals. Never returns.
 pub async fn run(consensus: Consensus, handovers: Arc<dyn Handovers>) {
     loop {
         sleep(TICK).await;

@@ -98,7 +98,7 @@ pub async fn ask_all(cluster: &ClusterAccess, notes: Notes) -> Result<Members, F
     let client = forwarder(&answering.client);
     let mut others = status(&client).await?.nodes;
     let pools = pools(&client).await?;
-    // An endpoint may be a load balancer, which can choose another node for each request.
+    // Leave out pool replicas, which an endpoint can reach if it is a load balancer.
     let is_replica = |it: &Member| {
         others
             .iter()

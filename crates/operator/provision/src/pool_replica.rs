@@ -100,7 +100,10 @@ pub async fn serve(
     // The signal may have come while the replica was already leaving.
     let is_stopped = is_stopped.into_inner() || futures::FutureExt::now_or_never(stopped).is_some();
     match served {
-        Some(Ok(())) => delete(&options.config.data_dir)?,
+        Some(Ok(())) => {
+            delete(&options.config.data_dir)?;
+            info!("the replica has handed over its issuance log, and deleted its files");
+        }
         None | Some(Err(ServeError::Removed(_))) => {}
         Some(Err(error @ ServeError::NotHandedOver(_))) if is_stopped => {
             return Err(Failure::new(Kind::Outage, error).next(
@@ -113,7 +116,7 @@ pub async fn serve(
         Some(Err(error @ (ServeError::Start(_) | ServeError::Admission(_))))
             if error.is_final() =>
         {
-            // Another replica is easier to get than a repair.
+            // Unusable files are not repaired: the next start joins as a new replica.
             set_aside(options)?;
             return Err(Failure::local(error).next("start it again, and it joins as a new replica"));
         }
@@ -232,7 +235,7 @@ async fn try_to_become_member(
         knows_version: CLUSTER_VERSION,
     };
     let joined = tokio::select! {
-        joined = client.send(request).into_future() => joined?,
+        joined = client.send(request).into_future() => joined.inspect_err(|_| drop(delete(data_dir)))?,
         error = show_key(&listener, keys.peer_public().thumbprint().to_string()) => return Err(Failure::local(error)),
     };
     let added = joined
@@ -270,11 +273,15 @@ async fn try_to_become_member(
 async fn listen(key: &'static str, address: SocketAddr) -> Result<TcpListener, Failure> {
     let listener = chancery_machine::listen(address).await;
     listener.map_err(|source| {
+        let option = key.replace('_', "-");
         failure(ServeError::Listen {
             key,
             address,
             source,
         })
+        .next(format_args!(
+            "stop the process that uses the address, or pass another with --{option}"
+        ))
     })
 }
 

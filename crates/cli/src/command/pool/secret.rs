@@ -122,7 +122,7 @@ async fn add(
             path.display(),
             pool.name
         ))
-        .next("use that file, or name a new one with `chancery pool replace-secret`"));
+        .next("change the pool with `chancery pool update`, or name a new file with `chancery pool replace-secret`"));
     }
     let added = add_secret(
         &client,

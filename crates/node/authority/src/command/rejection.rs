@@ -657,7 +657,7 @@ reasons! {
         "retire the previous one first, with `chancery pool retire-secret`"
     PoolNetwork "POOL_NETWORK" PermissionDenied
         "the address {} is outside the replica pool's networks"
-        "give the replica an address in a network that `chancery pool list` shows (--address), or add a network with `chancery pool update`"
+        "give the replica an address in a network that `chancery pool list` shows (--address), or run `chancery pool update` with the present networks and the new one"
     PoolFull "POOL_FULL" FailedPrecondition
         "replica pool {}"
         "stop another replica, or raise the size with `chancery pool update`; a killed replica counts until the leader has removed it"

@@ -1,5 +1,6 @@
 //! Replica pools: read replicas that join with a shared secret and leave without an operator
-//! (decision 0091). As in [`agent`](crate::agent), each function destructures all fields.
+//! (decision 0091). Functions destructure every field, so that a new field fails to compile until it
+//! is handled.
 
 mod transitions;
 

@@ -158,8 +158,8 @@ impl Enforcer {
         is_ended
     }
 
-    /// Drops what is known about nodes that are no longer on record, once no verifier can rely on
-    /// their answers.
+    /// Forgets nodes whose records were erased, once the last answers that they gave to verifiers have
+    /// expired.
     pub(crate) fn retain(&self, is_on_record: impl Fn(&NodeNumber) -> bool) {
         if let Some(settings) = self.published.directory.settings() {
             let outlive = outlive(&settings).verifiers;

@@ -277,8 +277,8 @@ impl Handover {
         Ok(self.ask(holder, request).await?.chunk.into())
     }
 
-    /// Fails before the caller's deadline, so that the caller does not take this node for the one that
-    /// hangs. The code is not `UNAVAILABLE`, because a retry at another node would fail too.
+    /// Times out before the caller's deadline, so that the caller learns that `node` hangs, and not this
+    /// node. The code is not `UNAVAILABLE`, because a retry at another node would fail too.
     async fn in_time<T>(
         &self,
         caller: &Caller,

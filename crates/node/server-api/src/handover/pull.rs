@@ -343,7 +343,8 @@ impl Handover {
         sending.await.map_err(io::Error::other)
     }
 
-    /// A member's receipts, or only that of `node`; `None` if its release has no handover.
+    /// Asks `member` for its handover receipts: the one for `node` if given, and otherwise all. Returns
+    /// `None` if the member's release has no handovers.
     pub(super) async fn status_of(
         &self,
         member: NodeNumber,

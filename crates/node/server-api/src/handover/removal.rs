@@ -66,7 +66,7 @@ impl Handover {
         let statuses = join_all(asking).await.into_iter().zip(&nodes.voters);
         let voters = statuses.map(|(status, voter)| match status {
             Ok(Some(it)) if it.receipts.iter().any(is_copy) => Voter::Done,
-            // A voter that cannot reach a pool replica gets the logs from the other voters.
+            // A pool replica waits only for a majority. The other voters get its logs from those.
             Ok(Some(it)) if it.failure.is_empty() && record.is_pooled() => Voter::Unreachable,
             Ok(Some(it)) if it.failure.is_empty() => Voter::Copying,
             Ok(Some(it)) => Voter::Failed(format!("node {voter}: {}", it.failure)),

@@ -209,6 +209,8 @@ mod tests {
     #[tokio::test]
     async fn serve_rejects_an_invalid_config_that_was_built_in_code() {
         let config = Config {
+            connection_max_age_seconds: 0,
+            is_pooled: false,
             data_dir: "/nonexistent".into(),
             api_listen: ([127, 0, 0, 1], 0).into(),
             peer_listen: ([127, 0, 0, 1], 0).into(),

@@ -23,6 +23,7 @@ const LEADER: NodeNumber = NodeNumber(1);
 fn members(size: u64, answering: u64) -> MembershipState {
     let answering: BTreeSet<_> = (1..=answering).map(NodeNumber).chain([LEARNER]).collect();
     MembershipState {
+        pooled: BTreeSet::new(),
         voters: (1..=size).map(NodeNumber).collect(),
         learners: BTreeSet::from([LEARNER, SILENT_LEARNER]),
         lag: answering.iter().map(|node| (*node, 0)).collect(),
@@ -371,6 +372,23 @@ fn replacing_a_voters_key_requires_a_quorum_without_that_voter() {
     assert_eq!(
         plan(&three, Enrol(LEADER)),
         Ok(MembershipStep::HandOver(NodeNumber(2)))
+    );
+}
+
+#[test]
+fn a_pool_replica_leaves_even_if_silent_and_delays_no_other_removal() {
+    let mut members = members(3, 3);
+    members.pooled.insert(SILENT_LEARNER);
+    members.retiring.extend([SILENT_LEARNER, LEARNER]);
+    let removal = |members: &MembershipState, node| plan(members, Remove(node, Graceful));
+    assert_eq!(
+        removal(&members, SILENT_LEARNER),
+        Ok(MembershipStep::Remove(SILENT_LEARNER))
+    );
+    members.retiring.remove(&LEARNER);
+    assert_eq!(
+        removal(&members, LEARNER),
+        Ok(MembershipStep::Remove(LEARNER))
     );
 }
 
