@@ -37,7 +37,7 @@ pub struct HistoryArgs {
     #[arg(long, value_name = "ACTOR")]
     actor: Option<String>,
     /// Show only commands that affect this subject: agent:NAME, owner:NAME, grant-set:NAME,
-    /// operator:NAME, service:NAME, gateway:NAME, connection:NAME, platform:NAME,
+    /// operator:NAME, service:NAME, gateway:NAME, connection:NAME, platform:NAME, pool:NAME,
     /// trust-domain:NAME, audience:AUDIENCE, instance:NUMBER, token:ID, key:THUMBPRINT,
     /// issuer:NUMBER, epoch:NUMBER, node:NUMBER, finding:NUMBER, pending:NUMBER, call:NUMBER or
     /// everything

@@ -50,10 +50,11 @@ const CALLED_ELSEWHERE: [(&str, &str); 17] = [
 
 const FOR_GATEWAYS: &str = "only gateways call it";
 const FOR_PEOPLE: &str = "it is part of a person's login or run";
+const FOR_REPLICAS: &str = "only pool replicas call it";
 const NOT_FROZEN: &str = "its messages are newer than the SDK's frozen types";
 
 /// The RPCs that have no method, and why.
-const WITHOUT_METHOD: [(&str, &str); 11] = [
+const WITHOUT_METHOD: [(&str, &str); 16] = [
     ("CallService/ListCoverage", NOT_FROZEN),
     ("GatewayService/PutProviderPolicy", NOT_FROZEN),
     ("HeldCallService/AnswerHeldCall", NOT_FROZEN),
@@ -64,6 +65,11 @@ const WITHOUT_METHOD: [(&str, &str); 11] = [
     ("InstanceService/ConfirmPerson", FOR_PEOPLE),
     ("InstanceService/ExposeKey", FOR_PEOPLE),
     ("PlatformService/ReleaseNames", NOT_FROZEN),
+    ("PoolService/GetReplica", FOR_REPLICAS),
+    ("PoolService/Join", FOR_REPLICAS),
+    ("PoolService/List", NOT_FROZEN),
+    ("PoolService/Put", NOT_FROZEN),
+    ("PoolService/Remove", NOT_FROZEN),
     ("PrincipalService/LogIn", FOR_PEOPLE),
 ];
 

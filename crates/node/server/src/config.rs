@@ -508,7 +508,7 @@ mod tests {
         let settings = all.lines().filter(|line| is_setting(line)).count();
         assert_eq!(
             settings,
-            17 + 7 + 3 + 2,
+            18 + 7 + 3 + 2,
             "a setting is missing in the example or in this test"
         );
     }

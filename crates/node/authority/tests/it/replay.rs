@@ -135,6 +135,7 @@ fn world_with_all_tables() -> World {
     let revoked_at = world.state.floor_candidate(world.state.revision()).unwrap();
     world.must("node:1", Command::RaiseFloor(revoked_at));
     world.must("node:1", Command::ExpireIssuer(issuer));
+    world.must("root", crate::pools::create());
     for name in ["anna", "ben"] {
         let admin = operator_spec(name, &[Role::Admin]);
         world.must("root", Command::AddOperator(admin));
