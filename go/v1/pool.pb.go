@@ -194,7 +194,7 @@ func (x *PoolSecret) GetExposed() bool {
 	return false
 }
 
-// The request of `PoolService.Put`. A field that is not set keeps its value.
+// The request of `PoolService.PutPool`. A field that is not set keeps its value.
 type PutPoolRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The request ID, the reason, and how long to wait.
@@ -313,7 +313,7 @@ func (x *PutPoolRequest) GetRetirePreviousSecret() bool {
 	return false
 }
 
-// The response of `PoolService.Put`.
+// The response of `PoolService.PutPool`.
 type PutPoolResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token and the enforcement state of the change.
@@ -359,7 +359,7 @@ func (x *PutPoolResponse) GetCommitted() *Committed {
 	return nil
 }
 
-// The request of `PoolService.List`.
+// The request of `PoolService.ListPools`.
 type ListPoolsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// A consistency token. The response reflects at least that change.
@@ -405,7 +405,7 @@ func (x *ListPoolsRequest) GetMinRevision() string {
 	return ""
 }
 
-// The response of `PoolService.List`.
+// The response of `PoolService.ListPools`.
 type ListPoolsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token of the state that this response reflects.
@@ -460,7 +460,7 @@ func (x *ListPoolsResponse) GetPools() []*Pool {
 	return nil
 }
 
-// The request of `PoolService.Remove`.
+// The request of `PoolService.RemovePool`.
 type RemovePoolRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The request ID, the reason, and how long to wait.
@@ -525,7 +525,7 @@ func (x *RemovePoolRequest) GetCompromised() bool {
 	return false
 }
 
-// The response of `PoolService.Remove`.
+// The response of `PoolService.RemovePool`.
 type RemovePoolResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token and the enforcement state of the change.
@@ -571,7 +571,7 @@ func (x *RemovePoolResponse) GetCommitted() *Committed {
 	return nil
 }
 
-// The request of `PoolService.Join`.
+// The request of `PoolService.JoinPool`.
 type JoinPoolRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The pool's name.
@@ -653,7 +653,7 @@ func (x *JoinPoolRequest) GetKnowsVersion() uint32 {
 	return 0
 }
 
-// The response of `PoolService.Join`.
+// The response of `PoolService.JoinPool`.
 type JoinPoolResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The replica's number, the cluster ID, and the permanent nodes.
@@ -866,12 +866,13 @@ const file_chancery_v1_pool_proto_rawDesc = "" +
 	"\x11GetReplicaRequest\x12.\n" +
 	"\x13peer_key_thumbprint\x18\x01 \x01(\tR\x11peerKeyThumbprint\"1\n" +
 	"\x12GetReplicaResponse\x12\x1b\n" +
-	"\tis_member\x18\x01 \x01(\bR\bisMember2\xf5\x02\n" +
-	"\vPoolService\x12@\n" +
-	"\x03Put\x12\x1b.chancery.v1.PutPoolRequest\x1a\x1c.chancery.v1.PutPoolResponse\x12E\n" +
-	"\x04List\x12\x1d.chancery.v1.ListPoolsRequest\x1a\x1e.chancery.v1.ListPoolsResponse\x12I\n" +
-	"\x06Remove\x12\x1e.chancery.v1.RemovePoolRequest\x1a\x1f.chancery.v1.RemovePoolResponse\x12C\n" +
-	"\x04Join\x12\x1c.chancery.v1.JoinPoolRequest\x1a\x1d.chancery.v1.JoinPoolResponse\x12M\n" +
+	"\tis_member\x18\x01 \x01(\bR\bisMember2\x86\x03\n" +
+	"\vPoolService\x12D\n" +
+	"\aPutPool\x12\x1b.chancery.v1.PutPoolRequest\x1a\x1c.chancery.v1.PutPoolResponse\x12J\n" +
+	"\tListPools\x12\x1d.chancery.v1.ListPoolsRequest\x1a\x1e.chancery.v1.ListPoolsResponse\x12M\n" +
+	"\n" +
+	"RemovePool\x12\x1e.chancery.v1.RemovePoolRequest\x1a\x1f.chancery.v1.RemovePoolResponse\x12G\n" +
+	"\bJoinPool\x12\x1c.chancery.v1.JoinPoolRequest\x1a\x1d.chancery.v1.JoinPoolResponse\x12M\n" +
 	"\n" +
 	"GetReplica\x12\x1e.chancery.v1.GetReplicaRequest\x1a\x1f.chancery.v1.GetReplicaResponseB5\n" +
 	"\vchancery.v1B\x0ePoolOuterClassZ\x16chancery/v1;chanceryv1b\x06proto3"
@@ -914,15 +915,15 @@ var file_chancery_v1_pool_proto_depIdxs = []int32{
 	12, // 4: chancery.v1.RemovePoolRequest.meta:type_name -> chancery.v1.CommandMeta
 	13, // 5: chancery.v1.RemovePoolResponse.committed:type_name -> chancery.v1.Committed
 	14, // 6: chancery.v1.JoinPoolResponse.admitted:type_name -> chancery.v1.AddNodeResponse
-	2,  // 7: chancery.v1.PoolService.Put:input_type -> chancery.v1.PutPoolRequest
-	4,  // 8: chancery.v1.PoolService.List:input_type -> chancery.v1.ListPoolsRequest
-	6,  // 9: chancery.v1.PoolService.Remove:input_type -> chancery.v1.RemovePoolRequest
-	8,  // 10: chancery.v1.PoolService.Join:input_type -> chancery.v1.JoinPoolRequest
+	2,  // 7: chancery.v1.PoolService.PutPool:input_type -> chancery.v1.PutPoolRequest
+	4,  // 8: chancery.v1.PoolService.ListPools:input_type -> chancery.v1.ListPoolsRequest
+	6,  // 9: chancery.v1.PoolService.RemovePool:input_type -> chancery.v1.RemovePoolRequest
+	8,  // 10: chancery.v1.PoolService.JoinPool:input_type -> chancery.v1.JoinPoolRequest
 	10, // 11: chancery.v1.PoolService.GetReplica:input_type -> chancery.v1.GetReplicaRequest
-	3,  // 12: chancery.v1.PoolService.Put:output_type -> chancery.v1.PutPoolResponse
-	5,  // 13: chancery.v1.PoolService.List:output_type -> chancery.v1.ListPoolsResponse
-	7,  // 14: chancery.v1.PoolService.Remove:output_type -> chancery.v1.RemovePoolResponse
-	9,  // 15: chancery.v1.PoolService.Join:output_type -> chancery.v1.JoinPoolResponse
+	3,  // 12: chancery.v1.PoolService.PutPool:output_type -> chancery.v1.PutPoolResponse
+	5,  // 13: chancery.v1.PoolService.ListPools:output_type -> chancery.v1.ListPoolsResponse
+	7,  // 14: chancery.v1.PoolService.RemovePool:output_type -> chancery.v1.RemovePoolResponse
+	9,  // 15: chancery.v1.PoolService.JoinPool:output_type -> chancery.v1.JoinPoolResponse
 	11, // 16: chancery.v1.PoolService.GetReplica:output_type -> chancery.v1.GetReplicaResponse
 	12, // [12:17] is the sub-list for method output_type
 	7,  // [7:12] is the sub-list for method input_type

@@ -19,10 +19,10 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	PoolService_Put_FullMethodName        = "/chancery.v1.PoolService/Put"
-	PoolService_List_FullMethodName       = "/chancery.v1.PoolService/List"
-	PoolService_Remove_FullMethodName     = "/chancery.v1.PoolService/Remove"
-	PoolService_Join_FullMethodName       = "/chancery.v1.PoolService/Join"
+	PoolService_PutPool_FullMethodName    = "/chancery.v1.PoolService/PutPool"
+	PoolService_ListPools_FullMethodName  = "/chancery.v1.PoolService/ListPools"
+	PoolService_RemovePool_FullMethodName = "/chancery.v1.PoolService/RemovePool"
+	PoolService_JoinPool_FullMethodName   = "/chancery.v1.PoolService/JoinPool"
 	PoolService_GetReplica_FullMethodName = "/chancery.v1.PoolService/GetReplica"
 )
 
@@ -35,14 +35,14 @@ const (
 type PoolServiceClient interface {
 	// Creates or changes a pool. Replicas whose address or secret is no longer valid must leave.
 	// Needs the admin role.
-	Put(ctx context.Context, in *PutPoolRequest, opts ...grpc.CallOption) (*PutPoolResponse, error)
+	PutPool(ctx context.Context, in *PutPoolRequest, opts ...grpc.CallOption) (*PutPoolResponse, error)
 	// Lists the pools. Any operator may call it.
-	List(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsResponse, error)
+	ListPools(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsResponse, error)
 	// Removes a pool. Its replicas hand over their logs and leave. Needs the admin role.
-	Remove(ctx context.Context, in *RemovePoolRequest, opts ...grpc.CallOption) (*RemovePoolResponse, error)
+	RemovePool(ctx context.Context, in *RemovePoolRequest, opts ...grpc.CallOption) (*RemovePoolResponse, error)
 	// Adds a replica, for `chancery pool serve`. The caller authenticates with the key in the pool's
 	// secret file, and the node connects back to its peer address. A retry returns the same replica.
-	Join(ctx context.Context, in *JoinPoolRequest, opts ...grpc.CallOption) (*JoinPoolResponse, error)
+	JoinPool(ctx context.Context, in *JoinPoolRequest, opts ...grpc.CallOption) (*JoinPoolResponse, error)
 	// Tells a replica whether it is still a member. Needs no authentication.
 	GetReplica(ctx context.Context, in *GetReplicaRequest, opts ...grpc.CallOption) (*GetReplicaResponse, error)
 }
@@ -55,40 +55,40 @@ func NewPoolServiceClient(cc grpc.ClientConnInterface) PoolServiceClient {
 	return &poolServiceClient{cc}
 }
 
-func (c *poolServiceClient) Put(ctx context.Context, in *PutPoolRequest, opts ...grpc.CallOption) (*PutPoolResponse, error) {
+func (c *poolServiceClient) PutPool(ctx context.Context, in *PutPoolRequest, opts ...grpc.CallOption) (*PutPoolResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(PutPoolResponse)
-	err := c.cc.Invoke(ctx, PoolService_Put_FullMethodName, in, out, cOpts...)
+	err := c.cc.Invoke(ctx, PoolService_PutPool_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *poolServiceClient) List(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsResponse, error) {
+func (c *poolServiceClient) ListPools(ctx context.Context, in *ListPoolsRequest, opts ...grpc.CallOption) (*ListPoolsResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ListPoolsResponse)
-	err := c.cc.Invoke(ctx, PoolService_List_FullMethodName, in, out, cOpts...)
+	err := c.cc.Invoke(ctx, PoolService_ListPools_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *poolServiceClient) Remove(ctx context.Context, in *RemovePoolRequest, opts ...grpc.CallOption) (*RemovePoolResponse, error) {
+func (c *poolServiceClient) RemovePool(ctx context.Context, in *RemovePoolRequest, opts ...grpc.CallOption) (*RemovePoolResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(RemovePoolResponse)
-	err := c.cc.Invoke(ctx, PoolService_Remove_FullMethodName, in, out, cOpts...)
+	err := c.cc.Invoke(ctx, PoolService_RemovePool_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
 	return out, nil
 }
 
-func (c *poolServiceClient) Join(ctx context.Context, in *JoinPoolRequest, opts ...grpc.CallOption) (*JoinPoolResponse, error) {
+func (c *poolServiceClient) JoinPool(ctx context.Context, in *JoinPoolRequest, opts ...grpc.CallOption) (*JoinPoolResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(JoinPoolResponse)
-	err := c.cc.Invoke(ctx, PoolService_Join_FullMethodName, in, out, cOpts...)
+	err := c.cc.Invoke(ctx, PoolService_JoinPool_FullMethodName, in, out, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -114,14 +114,14 @@ func (c *poolServiceClient) GetReplica(ctx context.Context, in *GetReplicaReques
 type PoolServiceServer interface {
 	// Creates or changes a pool. Replicas whose address or secret is no longer valid must leave.
 	// Needs the admin role.
-	Put(context.Context, *PutPoolRequest) (*PutPoolResponse, error)
+	PutPool(context.Context, *PutPoolRequest) (*PutPoolResponse, error)
 	// Lists the pools. Any operator may call it.
-	List(context.Context, *ListPoolsRequest) (*ListPoolsResponse, error)
+	ListPools(context.Context, *ListPoolsRequest) (*ListPoolsResponse, error)
 	// Removes a pool. Its replicas hand over their logs and leave. Needs the admin role.
-	Remove(context.Context, *RemovePoolRequest) (*RemovePoolResponse, error)
+	RemovePool(context.Context, *RemovePoolRequest) (*RemovePoolResponse, error)
 	// Adds a replica, for `chancery pool serve`. The caller authenticates with the key in the pool's
 	// secret file, and the node connects back to its peer address. A retry returns the same replica.
-	Join(context.Context, *JoinPoolRequest) (*JoinPoolResponse, error)
+	JoinPool(context.Context, *JoinPoolRequest) (*JoinPoolResponse, error)
 	// Tells a replica whether it is still a member. Needs no authentication.
 	GetReplica(context.Context, *GetReplicaRequest) (*GetReplicaResponse, error)
 	mustEmbedUnimplementedPoolServiceServer()
@@ -134,17 +134,17 @@ type PoolServiceServer interface {
 // pointer dereference when methods are called.
 type UnimplementedPoolServiceServer struct{}
 
-func (UnimplementedPoolServiceServer) Put(context.Context, *PutPoolRequest) (*PutPoolResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Put not implemented")
+func (UnimplementedPoolServiceServer) PutPool(context.Context, *PutPoolRequest) (*PutPoolResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PutPool not implemented")
 }
-func (UnimplementedPoolServiceServer) List(context.Context, *ListPoolsRequest) (*ListPoolsResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method List not implemented")
+func (UnimplementedPoolServiceServer) ListPools(context.Context, *ListPoolsRequest) (*ListPoolsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ListPools not implemented")
 }
-func (UnimplementedPoolServiceServer) Remove(context.Context, *RemovePoolRequest) (*RemovePoolResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Remove not implemented")
+func (UnimplementedPoolServiceServer) RemovePool(context.Context, *RemovePoolRequest) (*RemovePoolResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method RemovePool not implemented")
 }
-func (UnimplementedPoolServiceServer) Join(context.Context, *JoinPoolRequest) (*JoinPoolResponse, error) {
-	return nil, status.Error(codes.Unimplemented, "method Join not implemented")
+func (UnimplementedPoolServiceServer) JoinPool(context.Context, *JoinPoolRequest) (*JoinPoolResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method JoinPool not implemented")
 }
 func (UnimplementedPoolServiceServer) GetReplica(context.Context, *GetReplicaRequest) (*GetReplicaResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method GetReplica not implemented")
@@ -170,74 +170,74 @@ func RegisterPoolServiceServer(s grpc.ServiceRegistrar, srv PoolServiceServer) {
 	s.RegisterService(&PoolService_ServiceDesc, srv)
 }
 
-func _PoolService_Put_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+func _PoolService_PutPool_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(PutPoolRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(PoolServiceServer).Put(ctx, in)
+		return srv.(PoolServiceServer).PutPool(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: PoolService_Put_FullMethodName,
+		FullMethod: PoolService_PutPool_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(PoolServiceServer).Put(ctx, req.(*PutPoolRequest))
+		return srv.(PoolServiceServer).PutPool(ctx, req.(*PutPoolRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _PoolService_List_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+func _PoolService_ListPools_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ListPoolsRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(PoolServiceServer).List(ctx, in)
+		return srv.(PoolServiceServer).ListPools(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: PoolService_List_FullMethodName,
+		FullMethod: PoolService_ListPools_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(PoolServiceServer).List(ctx, req.(*ListPoolsRequest))
+		return srv.(PoolServiceServer).ListPools(ctx, req.(*ListPoolsRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _PoolService_Remove_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+func _PoolService_RemovePool_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(RemovePoolRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(PoolServiceServer).Remove(ctx, in)
+		return srv.(PoolServiceServer).RemovePool(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: PoolService_Remove_FullMethodName,
+		FullMethod: PoolService_RemovePool_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(PoolServiceServer).Remove(ctx, req.(*RemovePoolRequest))
+		return srv.(PoolServiceServer).RemovePool(ctx, req.(*RemovePoolRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
 
-func _PoolService_Join_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+func _PoolService_JoinPool_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(JoinPoolRequest)
 	if err := dec(in); err != nil {
 		return nil, err
 	}
 	if interceptor == nil {
-		return srv.(PoolServiceServer).Join(ctx, in)
+		return srv.(PoolServiceServer).JoinPool(ctx, in)
 	}
 	info := &grpc.UnaryServerInfo{
 		Server:     srv,
-		FullMethod: PoolService_Join_FullMethodName,
+		FullMethod: PoolService_JoinPool_FullMethodName,
 	}
 	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
-		return srv.(PoolServiceServer).Join(ctx, req.(*JoinPoolRequest))
+		return srv.(PoolServiceServer).JoinPool(ctx, req.(*JoinPoolRequest))
 	}
 	return interceptor(ctx, in, info, handler)
 }
@@ -268,20 +268,20 @@ var PoolService_ServiceDesc = grpc.ServiceDesc{
 	HandlerType: (*PoolServiceServer)(nil),
 	Methods: []grpc.MethodDesc{
 		{
-			MethodName: "Put",
-			Handler:    _PoolService_Put_Handler,
+			MethodName: "PutPool",
+			Handler:    _PoolService_PutPool_Handler,
 		},
 		{
-			MethodName: "List",
-			Handler:    _PoolService_List_Handler,
+			MethodName: "ListPools",
+			Handler:    _PoolService_ListPools_Handler,
 		},
 		{
-			MethodName: "Remove",
-			Handler:    _PoolService_Remove_Handler,
+			MethodName: "RemovePool",
+			Handler:    _PoolService_RemovePool_Handler,
 		},
 		{
-			MethodName: "Join",
-			Handler:    _PoolService_Join_Handler,
+			MethodName: "JoinPool",
+			Handler:    _PoolService_JoinPool_Handler,
 		},
 		{
 			MethodName: "GetReplica",

@@ -66,10 +66,10 @@ const WITHOUT_METHOD: [(&str, &str); 16] = [
     ("InstanceService/ExposeKey", FOR_PEOPLE),
     ("PlatformService/ReleaseNames", NOT_FROZEN),
     ("PoolService/GetReplica", FOR_REPLICAS),
-    ("PoolService/Join", FOR_REPLICAS),
-    ("PoolService/List", NOT_FROZEN),
-    ("PoolService/Put", NOT_FROZEN),
-    ("PoolService/Remove", NOT_FROZEN),
+    ("PoolService/JoinPool", FOR_REPLICAS),
+    ("PoolService/ListPools", NOT_FROZEN),
+    ("PoolService/PutPool", NOT_FROZEN),
+    ("PoolService/RemovePool", NOT_FROZEN),
     ("PrincipalService/LogIn", FOR_PEOPLE),
 ];
 

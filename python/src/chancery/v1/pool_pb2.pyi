@@ -106,7 +106,7 @@ Global___PoolSecret: _TypeAlias = PoolSecret  # noqa: Y015
 
 @_typing.final
 class PutPoolRequest(_message.Message):
-    """The request of `PoolService.Put`. A field that is not set keeps its value."""
+    """The request of `PoolService.PutPool`. A field that is not set keeps its value."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -173,7 +173,7 @@ Global___PutPoolRequest: _TypeAlias = PutPoolRequest  # noqa: Y015
 
 @_typing.final
 class PutPoolResponse(_message.Message):
-    """The response of `PoolService.Put`."""
+    """The response of `PoolService.PutPool`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -197,7 +197,7 @@ Global___PutPoolResponse: _TypeAlias = PutPoolResponse  # noqa: Y015
 
 @_typing.final
 class ListPoolsRequest(_message.Message):
-    """The request of `PoolService.List`."""
+    """The request of `PoolService.ListPools`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -219,7 +219,7 @@ Global___ListPoolsRequest: _TypeAlias = ListPoolsRequest  # noqa: Y015
 
 @_typing.final
 class ListPoolsResponse(_message.Message):
-    """The response of `PoolService.List`."""
+    """The response of `PoolService.ListPools`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -247,7 +247,7 @@ Global___ListPoolsResponse: _TypeAlias = ListPoolsResponse  # noqa: Y015
 
 @_typing.final
 class RemovePoolRequest(_message.Message):
-    """The request of `PoolService.Remove`."""
+    """The request of `PoolService.RemovePool`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -281,7 +281,7 @@ Global___RemovePoolRequest: _TypeAlias = RemovePoolRequest  # noqa: Y015
 
 @_typing.final
 class RemovePoolResponse(_message.Message):
-    """The response of `PoolService.Remove`."""
+    """The response of `PoolService.RemovePool`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -305,7 +305,7 @@ Global___RemovePoolResponse: _TypeAlias = RemovePoolResponse  # noqa: Y015
 
 @_typing.final
 class JoinPoolRequest(_message.Message):
-    """The request of `PoolService.Join`."""
+    """The request of `PoolService.JoinPool`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -343,7 +343,7 @@ Global___JoinPoolRequest: _TypeAlias = JoinPoolRequest  # noqa: Y015
 
 @_typing.final
 class JoinPoolResponse(_message.Message):
-    """The response of `PoolService.Join`."""
+    """The response of `PoolService.JoinPool`."""
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -36,23 +36,23 @@ class PoolServiceStub(object):
         Args:
             channel: A grpc.Channel.
         """
-        self.Put = channel.unary_unary(
-                '/chancery.v1.PoolService/Put',
+        self.PutPool = channel.unary_unary(
+                '/chancery.v1.PoolService/PutPool',
                 request_serializer=chancery_dot_v1_dot_pool__pb2.PutPoolRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_pool__pb2.PutPoolResponse.FromString,
                 _registered_method=True)
-        self.List = channel.unary_unary(
-                '/chancery.v1.PoolService/List',
+        self.ListPools = channel.unary_unary(
+                '/chancery.v1.PoolService/ListPools',
                 request_serializer=chancery_dot_v1_dot_pool__pb2.ListPoolsRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_pool__pb2.ListPoolsResponse.FromString,
                 _registered_method=True)
-        self.Remove = channel.unary_unary(
-                '/chancery.v1.PoolService/Remove',
+        self.RemovePool = channel.unary_unary(
+                '/chancery.v1.PoolService/RemovePool',
                 request_serializer=chancery_dot_v1_dot_pool__pb2.RemovePoolRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_pool__pb2.RemovePoolResponse.FromString,
                 _registered_method=True)
-        self.Join = channel.unary_unary(
-                '/chancery.v1.PoolService/Join',
+        self.JoinPool = channel.unary_unary(
+                '/chancery.v1.PoolService/JoinPool',
                 request_serializer=chancery_dot_v1_dot_pool__pb2.JoinPoolRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_pool__pb2.JoinPoolResponse.FromString,
                 _registered_method=True)
@@ -68,7 +68,7 @@ class PoolServiceServicer(object):
     operator. Needs cluster version 26.
     """
 
-    def Put(self, request, context):
+    def PutPool(self, request, context):
         """Creates or changes a pool. Replicas whose address or secret is no longer valid must leave.
         Needs the admin role.
         """
@@ -76,21 +76,21 @@ class PoolServiceServicer(object):
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def List(self, request, context):
+    def ListPools(self, request, context):
         """Lists the pools. Any operator may call it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def Remove(self, request, context):
+    def RemovePool(self, request, context):
         """Removes a pool. Its replicas hand over their logs and leave. Needs the admin role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def Join(self, request, context):
+    def JoinPool(self, request, context):
         """Adds a replica, for `chancery pool serve`. The caller authenticates with the key in the pool's
         secret file, and the node connects back to its peer address. A retry returns the same replica.
         """
@@ -108,23 +108,23 @@ class PoolServiceServicer(object):
 
 def add_PoolServiceServicer_to_server(servicer, server):
     rpc_method_handlers = {
-            'Put': grpc.unary_unary_rpc_method_handler(
-                    servicer.Put,
+            'PutPool': grpc.unary_unary_rpc_method_handler(
+                    servicer.PutPool,
                     request_deserializer=chancery_dot_v1_dot_pool__pb2.PutPoolRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_pool__pb2.PutPoolResponse.SerializeToString,
             ),
-            'List': grpc.unary_unary_rpc_method_handler(
-                    servicer.List,
+            'ListPools': grpc.unary_unary_rpc_method_handler(
+                    servicer.ListPools,
                     request_deserializer=chancery_dot_v1_dot_pool__pb2.ListPoolsRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_pool__pb2.ListPoolsResponse.SerializeToString,
             ),
-            'Remove': grpc.unary_unary_rpc_method_handler(
-                    servicer.Remove,
+            'RemovePool': grpc.unary_unary_rpc_method_handler(
+                    servicer.RemovePool,
                     request_deserializer=chancery_dot_v1_dot_pool__pb2.RemovePoolRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_pool__pb2.RemovePoolResponse.SerializeToString,
             ),
-            'Join': grpc.unary_unary_rpc_method_handler(
-                    servicer.Join,
+            'JoinPool': grpc.unary_unary_rpc_method_handler(
+                    servicer.JoinPool,
                     request_deserializer=chancery_dot_v1_dot_pool__pb2.JoinPoolRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_pool__pb2.JoinPoolResponse.SerializeToString,
             ),
@@ -147,7 +147,7 @@ class PoolService(object):
     """
 
     @staticmethod
-    def Put(request,
+    def PutPool(request,
             target,
             options=(),
             channel_credentials=None,
@@ -160,7 +160,7 @@ class PoolService(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/chancery.v1.PoolService/Put',
+            '/chancery.v1.PoolService/PutPool',
             chancery_dot_v1_dot_pool__pb2.PutPoolRequest.SerializeToString,
             chancery_dot_v1_dot_pool__pb2.PutPoolResponse.FromString,
             options,
@@ -174,7 +174,7 @@ class PoolService(object):
             _registered_method=True)
 
     @staticmethod
-    def List(request,
+    def ListPools(request,
             target,
             options=(),
             channel_credentials=None,
@@ -187,7 +187,7 @@ class PoolService(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/chancery.v1.PoolService/List',
+            '/chancery.v1.PoolService/ListPools',
             chancery_dot_v1_dot_pool__pb2.ListPoolsRequest.SerializeToString,
             chancery_dot_v1_dot_pool__pb2.ListPoolsResponse.FromString,
             options,
@@ -201,7 +201,7 @@ class PoolService(object):
             _registered_method=True)
 
     @staticmethod
-    def Remove(request,
+    def RemovePool(request,
             target,
             options=(),
             channel_credentials=None,
@@ -214,7 +214,7 @@ class PoolService(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/chancery.v1.PoolService/Remove',
+            '/chancery.v1.PoolService/RemovePool',
             chancery_dot_v1_dot_pool__pb2.RemovePoolRequest.SerializeToString,
             chancery_dot_v1_dot_pool__pb2.RemovePoolResponse.FromString,
             options,
@@ -228,7 +228,7 @@ class PoolService(object):
             _registered_method=True)
 
     @staticmethod
-    def Join(request,
+    def JoinPool(request,
             target,
             options=(),
             channel_credentials=None,
@@ -241,7 +241,7 @@ class PoolService(object):
         return grpc.experimental.unary_unary(
             request,
             target,
-            '/chancery.v1.PoolService/Join',
+            '/chancery.v1.PoolService/JoinPool',
             chancery_dot_v1_dot_pool__pb2.JoinPoolRequest.SerializeToString,
             chancery_dot_v1_dot_pool__pb2.JoinPoolResponse.FromString,
             options,

@@ -35,15 +35,15 @@ class PoolServiceStub:
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> PoolServiceAsyncStub: ...
-    Put: _grpc.UnaryUnaryMultiCallable[_pool_pb2.PutPoolRequest, _pool_pb2.PutPoolResponse]
+    PutPool: _grpc.UnaryUnaryMultiCallable[_pool_pb2.PutPoolRequest, _pool_pb2.PutPoolResponse]
     """Creates or changes a pool. Replicas whose address or secret is no longer valid must leave.
     Needs the admin role.
     """
-    List: _grpc.UnaryUnaryMultiCallable[_pool_pb2.ListPoolsRequest, _pool_pb2.ListPoolsResponse]
+    ListPools: _grpc.UnaryUnaryMultiCallable[_pool_pb2.ListPoolsRequest, _pool_pb2.ListPoolsResponse]
     """Lists the pools. Any operator may call it."""
-    Remove: _grpc.UnaryUnaryMultiCallable[_pool_pb2.RemovePoolRequest, _pool_pb2.RemovePoolResponse]
+    RemovePool: _grpc.UnaryUnaryMultiCallable[_pool_pb2.RemovePoolRequest, _pool_pb2.RemovePoolResponse]
     """Removes a pool. Its replicas hand over their logs and leave. Needs the admin role."""
-    Join: _grpc.UnaryUnaryMultiCallable[_pool_pb2.JoinPoolRequest, _pool_pb2.JoinPoolResponse]
+    JoinPool: _grpc.UnaryUnaryMultiCallable[_pool_pb2.JoinPoolRequest, _pool_pb2.JoinPoolResponse]
     """Adds a replica, for `chancery pool serve`. The caller authenticates with the key in the pool's
     secret file, and the node connects back to its peer address. A retry returns the same replica.
     """
@@ -57,15 +57,15 @@ class PoolServiceAsyncStub(PoolServiceStub):
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
-    Put: _aio.UnaryUnaryMultiCallable[_pool_pb2.PutPoolRequest, _pool_pb2.PutPoolResponse]  # type: ignore[assignment]
+    PutPool: _aio.UnaryUnaryMultiCallable[_pool_pb2.PutPoolRequest, _pool_pb2.PutPoolResponse]  # type: ignore[assignment]
     """Creates or changes a pool. Replicas whose address or secret is no longer valid must leave.
     Needs the admin role.
     """
-    List: _aio.UnaryUnaryMultiCallable[_pool_pb2.ListPoolsRequest, _pool_pb2.ListPoolsResponse]  # type: ignore[assignment]
+    ListPools: _aio.UnaryUnaryMultiCallable[_pool_pb2.ListPoolsRequest, _pool_pb2.ListPoolsResponse]  # type: ignore[assignment]
     """Lists the pools. Any operator may call it."""
-    Remove: _aio.UnaryUnaryMultiCallable[_pool_pb2.RemovePoolRequest, _pool_pb2.RemovePoolResponse]  # type: ignore[assignment]
+    RemovePool: _aio.UnaryUnaryMultiCallable[_pool_pb2.RemovePoolRequest, _pool_pb2.RemovePoolResponse]  # type: ignore[assignment]
     """Removes a pool. Its replicas hand over their logs and leave. Needs the admin role."""
-    Join: _aio.UnaryUnaryMultiCallable[_pool_pb2.JoinPoolRequest, _pool_pb2.JoinPoolResponse]  # type: ignore[assignment]
+    JoinPool: _aio.UnaryUnaryMultiCallable[_pool_pb2.JoinPoolRequest, _pool_pb2.JoinPoolResponse]  # type: ignore[assignment]
     """Adds a replica, for `chancery pool serve`. The caller authenticates with the key in the pool's
     secret file, and the node connects back to its peer address. A retry returns the same replica.
     """
@@ -78,7 +78,7 @@ class PoolServiceServicer(metaclass=_abc_1.ABCMeta):
     """
 
     @_abc_1.abstractmethod
-    def Put(
+    def PutPool(
         self,
         request: _pool_pb2.PutPoolRequest,
         context: _ServicerContext,
@@ -88,7 +88,7 @@ class PoolServiceServicer(metaclass=_abc_1.ABCMeta):
         """
 
     @_abc_1.abstractmethod
-    def List(
+    def ListPools(
         self,
         request: _pool_pb2.ListPoolsRequest,
         context: _ServicerContext,
@@ -96,7 +96,7 @@ class PoolServiceServicer(metaclass=_abc_1.ABCMeta):
         """Lists the pools. Any operator may call it."""
 
     @_abc_1.abstractmethod
-    def Remove(
+    def RemovePool(
         self,
         request: _pool_pb2.RemovePoolRequest,
         context: _ServicerContext,
@@ -104,7 +104,7 @@ class PoolServiceServicer(metaclass=_abc_1.ABCMeta):
         """Removes a pool. Its replicas hand over their logs and leave. Needs the admin role."""
 
     @_abc_1.abstractmethod
-    def Join(
+    def JoinPool(
         self,
         request: _pool_pb2.JoinPoolRequest,
         context: _ServicerContext,

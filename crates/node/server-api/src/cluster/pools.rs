@@ -25,7 +25,7 @@ pub(crate) struct Pools {
 
 #[tonic::async_trait]
 impl PoolService for Pools {
-    async fn put(
+    async fn put_pool(
         &self,
         request: Request<api::PutPoolRequest>,
     ) -> Result<Response<api::PutPoolResponse>, Status> {
@@ -44,7 +44,7 @@ impl PoolService for Pools {
         Ok(Response::new(api::PutPoolResponse { committed }))
     }
 
-    async fn list(
+    async fn list_pools(
         &self,
         request: Request<api::ListPoolsRequest>,
     ) -> Result<Response<api::ListPoolsResponse>, Status> {
@@ -64,7 +64,7 @@ impl PoolService for Pools {
         }))
     }
 
-    async fn remove(
+    async fn remove_pool(
         &self,
         request: Request<api::RemovePoolRequest>,
     ) -> Result<Response<api::RemovePoolResponse>, Status> {
@@ -77,7 +77,7 @@ impl PoolService for Pools {
         Ok(Response::new(api::RemovePoolResponse { committed }))
     }
 
-    async fn join(
+    async fn join_pool(
         &self,
         request: Request<api::JoinPoolRequest>,
     ) -> Result<Response<api::JoinPoolResponse>, Status> {

@@ -567,10 +567,18 @@ pub const ROUTES: &[Route] = &[
         Urgent,
     ),
     route("/chancery.v1.PoolService/GetReplica", &[JoinPool], Unary),
-    route("/chancery.v1.PoolService/Join", &[JoinPool], Unary),
-    route("/chancery.v1.PoolService/List", &[ReadRegistry], Urgent),
-    route("/chancery.v1.PoolService/Put", &[ManageNodes], Urgent),
-    route("/chancery.v1.PoolService/Remove", &[ManageNodes], Urgent),
+    route("/chancery.v1.PoolService/JoinPool", &[JoinPool], Unary),
+    route(
+        "/chancery.v1.PoolService/ListPools",
+        &[ReadRegistry],
+        Urgent,
+    ),
+    route("/chancery.v1.PoolService/PutPool", &[ManageNodes], Urgent),
+    route(
+        "/chancery.v1.PoolService/RemovePool",
+        &[ManageNodes],
+        Urgent,
+    ),
     route(
         "/chancery.v1.PriceService/GetPrices",
         &[ReadRegistry],

@@ -81,7 +81,7 @@ fn only_the_expected_routes_are_open_without_a_registered_key() {
             "/chancery.v1.MembershipService/ListMembers",
             "/chancery.v1.PoolService/GetReplica",
             // The caller proves the key of a pool's secret.
-            "/chancery.v1.PoolService/Join",
+            "/chancery.v1.PoolService/JoinPool",
             "/chancery.v1.PrincipalService/ListSignIns",
             "/chancery.v1.PrincipalService/LogIn",
             "/chancery.v1.PrincipalService/SignIn",
@@ -160,7 +160,7 @@ fn auditors_are_read_only_and_agents_have_only_self_service_routes() {
             "KeyService/List",
             "MembershipService/ListDependentClients",
             "PlatformService/List",
-            "PoolService/List",
+            "PoolService/ListPools",
             "PriceService/GetPrices",
             "PrincipalService/List",
             "PrincipalService/ListOwners",
