@@ -22,7 +22,8 @@ async fn expect_refusals(
     allowed: impl Fn(&Method) -> bool,
 ) {
     for method in method::public() {
-        if allowed(&method) {
+        // Any key may ask to join a pool. `membership/pools.rs` tests those refusals.
+        if allowed(&method) || method.path.ends_with("PoolService/JoinPool") {
             continue;
         }
         let status = refusal(&client.channel().unwrap(), &method)
@@ -83,6 +84,7 @@ async fn every_protected_grpc_method_refuses_unauthorized_callers() {
         "RevocationService/Revoke",
         "KeyService/List",
         "MembershipService/ListMembers",
+        "PoolService/GetReplica",
         "PrincipalService/ListSignIns",
         "PrincipalService/WhoAmI",
         "TrustDomainService/Bundles",
@@ -96,7 +98,8 @@ async fn every_protected_grpc_method_refuses_unauthorized_callers() {
     // After its suspension the agent is refused at every method that needs authentication.
     suspend(&cluster, &agent.id);
     let client = agent.at(&cluster, &[0]);
-    for method in method::public().iter().filter(|it| !it.is_open()) {
+    let needs_registration = |it: &&Method| !it.is_open() && !it.path.ends_with("/JoinPool");
+    for method in method::public().iter().filter(needs_registration) {
         let status = refusal(&client.channel().unwrap(), method).await.unwrap();
         assert_eq!(
             status.code(),

@@ -57,13 +57,7 @@ async fn with_pool(voters: usize, limits: &str) -> Cluster {
 
 async fn until_members(cluster: &Cluster, count: usize) {
     until(&format!("the cluster had {count} members"), async || {
-        let nodes = cluster
-            .operator()
-            .send(api::StatusRequest::default())
-            .await
-            .ok()?
-            .nodes;
-        (nodes.len() == count).then_some(())
+        (admin(cluster, "node list").as_array()?.len() == count).then_some(())
     })
     .await;
 }

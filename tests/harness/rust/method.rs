@@ -24,6 +24,7 @@ impl Method {
     pub fn is_open(&self) -> bool {
         self.path == "/chancery.v1.PrincipalService/ListSignIns"
             || self.path == "/chancery.v1.MembershipService/ListMembers"
+            || self.path == "/chancery.v1.PoolService/GetReplica"
     }
 }
 
