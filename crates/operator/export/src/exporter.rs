@@ -168,8 +168,13 @@ impl<'a> Exporter<'a> {
                         self.commit(true)?;
                         return Err(other_cluster(failure).into());
                     }
-                    // The reads report an outage.
-                    Err(_) => {}
+                    Err(failure) => {
+                        self.status.0.lock().failures += 1;
+                        warn!(
+                            next = %failure.next,
+                            "cannot list the nodes, so new nodes are not exported yet: {failure}"
+                        );
+                    }
                 }
                 refreshed = Instant::now();
             }
