@@ -1,7 +1,5 @@
 //! `kubernetes admit`: its options, and the `node` commands that the controller calls.
 
-use std::path::PathBuf;
-
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg, write::WriteRequest};
 use chancery_admission::WORKLOAD_ROOT_KEY_FILE;
 use chancery_client::{Client, api};
@@ -17,7 +15,7 @@ use chancery_provision::{
 use clap::Args;
 use serde_json::json;
 
-use super::{NamesArgs, NamespaceArgs, arguments, option};
+use super::{NamesArgs, NamespaceArgs, OperatorArgs, arguments, option};
 use crate::{command::node::renew, output::Output};
 
 /// Arguments of `kubernetes admit`.
@@ -36,21 +34,12 @@ pub struct AdmitArgs {
     namespace: NamespaceArgs,
     #[command(flatten)]
     names: NamesArgs,
-    /// Directory with the root CA's private key
-    #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
-    ca: PathBuf,
-    /// Profile directory of an operator with the admin and auditor roles
-    #[arg(
-        long,
-        env = "CHANCERY_PROFILE",
-        value_name = "DIR",
-        default_value = "chancery-profile"
-    )]
-    profile: PathBuf,
+    #[command(flatten)]
+    operator: OperatorArgs,
 }
 
 pub async fn run(args: &AdmitArgs, output: Output) -> Result<(), Failure> {
-    let cluster = &ClusterAccess::for_profile(&args.profile, CALL_TIMEOUT);
+    let cluster = &ClusterAccess::for_profile(&args.operator.profile, CALL_TIMEOUT);
     let options = AdmitOptions {
         namespace: &args.namespace.namespace,
         names: &args.names.names,
@@ -80,7 +69,7 @@ impl NodeAdmin for NodeCommands<'_> {
         node: &NewNode,
         on_commit: impl FnOnce(Option<api::Committed>),
     ) -> Result<u64, Failure> {
-        let (ca, bundle) = (&self.args.ca, Some(node.bundle.clone()));
+        let (ca, bundle) = (&self.args.operator.ca, Some(node.bundle.clone()));
         let (cluster, notes) = ((self.cluster, client), self.output.notes());
         let draft = Draft::new(&node.request, &node.names, ca, bundle, cluster, notes).await?;
         let write = WriteRequest::step("its pod is waiting")?;
@@ -92,11 +81,11 @@ impl NodeAdmin for NodeCommands<'_> {
     }
 
     async fn renew_cas(&self, client: &Client) -> Result<(), Failure> {
-        if self.args.ca.join(WORKLOAD_ROOT_KEY_FILE).exists()
-            && is_due(client, &self.args.ca).await?
+        if self.args.operator.ca.join(WORKLOAD_ROOT_KEY_FILE).exists()
+            && is_due(client, &self.args.operator.ca).await?
         {
             let write = WriteRequest::step("scheduled renewal")?;
-            certify_nodes(client, &self.args.ca, false, &write).await?;
+            certify_nodes(client, &self.args.operator.ca, false, &write).await?;
         }
         Ok(())
     }
@@ -104,8 +93,8 @@ impl NodeAdmin for NodeCommands<'_> {
     async fn renew_certificates(&self, endpoints: &[String]) -> Result<(), Failure> {
         let mut options = vec![
             "--all".into(),
-            option("ca", &self.args.ca),
-            option("profile", &self.args.profile),
+            option("ca", &self.args.operator.ca),
+            option("profile", &self.args.operator.profile),
         ];
         options.extend(
             endpoints

@@ -8,7 +8,7 @@ mod secrets;
 #[cfg(test)]
 mod tests;
 
-use std::ffi::OsString;
+use std::{ffi::OsString, path::PathBuf};
 
 use chancery_admin::{Failure, stop::interrupted};
 use clap::{Args, Subcommand};
@@ -83,6 +83,22 @@ struct NamesArgs {
     /// certificates. Repeat the option, or separate several names with spaces
     #[arg(long = "san", value_name = "NAME")]
     names: Vec<String>,
+}
+
+/// The options for the credentials with which a command adds nodes to the cluster.
+#[derive(Debug, Args)]
+struct OperatorArgs {
+    /// Directory with the root CA's private key
+    #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
+    ca: PathBuf,
+    /// Profile directory of an operator with the admin role
+    #[arg(
+        long,
+        env = "CHANCERY_PROFILE",
+        value_name = "DIR",
+        default_value = "chancery-profile"
+    )]
+    profile: PathBuf,
 }
 
 /// Validates a namespace or Secret name, so that it is safe to use in a URL and a file path.

@@ -1,6 +1,6 @@
 //! `kubernetes pool`: creates or updates the replica pool of the Helm chart.
 
-use std::{path::PathBuf, time::Duration};
+use std::time::Duration;
 
 use chancery_admin::{ClusterAccess, Failure, Kind, write::WriteRequest};
 use chancery_admission::PoolSecretFile;
@@ -11,7 +11,7 @@ use chancery_provision::{
 };
 use clap::Args;
 
-use super::{NamesArgs, NamespaceArgs};
+use super::{NamesArgs, NamespaceArgs, OperatorArgs};
 use crate::{command::pool::LimitArgs, output::Output};
 
 const POOL: &str = "kubernetes";
@@ -28,17 +28,8 @@ pub struct PoolArgs {
     namespace: NamespaceArgs,
     #[command(flatten)]
     names: NamesArgs,
-    /// Directory with the root CA's private key
-    #[arg(long, value_name = "DIR", default_value = "chancery-ca")]
-    ca: PathBuf,
-    /// Profile directory of an operator with the admin role
-    #[arg(
-        long,
-        env = "CHANCERY_PROFILE",
-        value_name = "DIR",
-        default_value = "chancery-profile"
-    )]
-    profile: PathBuf,
+    #[command(flatten)]
+    operator: OperatorArgs,
 }
 
 pub async fn run(args: &PoolArgs, output: Output) -> Result<(), Failure> {
@@ -56,8 +47,8 @@ pub async fn run(args: &PoolArgs, output: Output) -> Result<(), Failure> {
 
 /// The Secret is stored before the pool gets it, so that an interruption loses no key.
 async fn ensure(args: &PoolArgs, api: &Api, output: Output) -> Result<(), Failure> {
-    let cluster = ClusterAccess::for_profile(&args.profile, CALL_TIMEOUT);
-    let (root, client) = (load_root(&args.ca)?, cluster.client()?);
+    let cluster = ClusterAccess::for_profile(&args.operator.profile, CALL_TIMEOUT);
+    let (root, client) = (load_root(&args.operator.ca)?, cluster.client()?);
     let (name, pool) = (
         POOL.parse().map_err(Failure::local)?,
         find(&client, POOL).await?,
