@@ -23,7 +23,7 @@ def register_agents(count: int) -> None:
     """Registers agents with a key and a grant each. They expire ten minutes later."""
     rate = 500.0
     while (missing := count - max(of_voters("chancery_agents"))) > 0:
-        milliseconds = int(1000 * min(60, max(0.2, 0.9 * missing / rate)))
+        milliseconds = int(1000 * min(5, max(0.2, 0.9 * missing / rate)))
         rate = read(f"bench register --in-flight 64 --for {milliseconds}ms --warm-up 0s")["per_second"]
 
 
