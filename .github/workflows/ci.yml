@@ -88,7 +88,7 @@ jobs:
           - { name: Slow Rust tests, targets: full-rust, cargo-cache: full-rust, releases: all }
           - { name: Simulation and other suites, targets: full-rest, cargo-cache: full-rest, releases: all }
           - { name: Client suites, targets: full-clients, binary: true }
-          - { name: Packages, targets: package-quick deploy-files, binary: true }
+          - { name: Packages, targets: package-quick suite-deploy-files, binary: true }
           - { name: Oldest Rust, targets: check-sdk-rust }
     container:
       image: rust:1.95-bookworm

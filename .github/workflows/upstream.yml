@@ -21,4 +21,4 @@ jobs:
         with:
           persist-credentials: false
       - uses: ./.github/actions/prepare
-      - run: make upstream
+      - run: make suite NAME=upstream

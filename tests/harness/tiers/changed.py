@@ -26,9 +26,13 @@ from rust import PROCESS_CRATES
 ORDER = (
     "check-format check-links check-simulator-patch check-workflows check-scripts check-protos "
     "check-dependencies test-harness check-packages check-suites check-clippy test-unit test-docs "
-    "check-simulator test-crate go typescript java python handbook test-e2e test test-load test-extended"
+    "check-simulator test-crate suite-go suite-typescript suite-java suite-python handbook test-e2e test "
+    "test-load test-extended"
 )
-IN_MAKE_TEST = "test-harness test-unit test-docs test-crate go typescript java python handbook test-e2e"
+IN_MAKE_TEST = (
+    "test-harness test-unit test-docs test-crate suite-go suite-typescript suite-java suite-python handbook "
+    "test-e2e"
+)
 # The steps for files that match a pattern, in which * matches slashes too.
 RULES = {
     "*.rs": "check-format check-clippy",
@@ -44,18 +48,19 @@ RULES = {
     "crates/client/*": "test-docs",
     "crates/operator/console/assets/* tests/*.py tests/clients/* tests/harness/lint/*": "check-suites",
     "examples/*": "check-packages check-suites",
-    "go/*": "check-packages go",
-    "java/*": "java",
-    "python/* examples/python-a2a/*": "check-packages python",
-    "typescript/* package.json examples/workerd/*": "check-packages typescript",
-    "tests/clients/vectors/*": "go python typescript",
-    "tests/harness/tiers/* Makefile": "test-harness",
+    "go/*": "check-packages suite-go",
+    "java/*": "suite-java",
+    "python/* examples/python-a2a/* examples/python-direct/* README.md": "check-packages suite-python",
+    "typescript/* package.json examples/workerd/*": "check-packages suite-typescript",
+    "tests/clients/vectors/*": "suite-go suite-python suite-typescript",
+    "tests/harness/tiers/* Makefile */tasks.sh": "test-harness",
     "tests/repository/handbook/* tests/harness/python/*": "handbook",
     "tests/verification/simulation/* tests/verification/mutation/*": "check-simulator",
 }
-# Files outside a crate that it compiles or tests as a whole directory. `readers` finds single files.
+# Maps directories outside any crate to the crate that compiles or tests them. Dependencies on single files
+# are found by `readers` instead.
 OWNERS = {"proto/*": "wire", "fuzz/*": "fuzzing", "tests/releases/*": "compatibility"}
-# Files of the suites of `make test-all` and `make release-check`.
+# Files whose tests this script does not run, because `make test-all` or `make release-check` runs them.
 LATER = (
     "benches/* deploy/* examples/* tests/clients/* tests/drills/* tests/harness/python/* "
     "tests/verification/simulation/*"
@@ -64,14 +69,14 @@ LATER = (
 SHARED = "Cargo.toml Cargo.lock Makefile .cargo/* .config/* deploy/rocksdb.sh tests/harness/scripts/*"
 # Files that need no test, unless a test names them.
 INERT = "LICENSE .gitignore .gitattributes docs/*"
-# The directories whose modules start real processes.
+# The directories of tests that start real processes.
 PROCESS_TESTS = ["tests/e2e", "tests/verification/internals/tests/it", "crates/workload/tests/it"]
 
 
 @dataclass
 class Crate:
     directory: str
-    # The workspace's crates that it needs for its library, and for its tests alone.
+    # The workspace crates that this crate depends on: its normal dependencies, and its dev-dependencies.
     needs: set[str]
     tests_need: set[str]
 
@@ -82,7 +87,8 @@ class Plan:
     # The crates whose library changed, and those of which only the tests changed.
     libraries: set[str] = field(default_factory=set)
     tested: set[str] = field(default_factory=lambda: {"repository"})
-    # The values that select a part of a step. An empty string selects the whole step.
+    # For each step, the filters that select a part of it, such as module prefixes. An empty string selects
+    # the whole step.
     parts: dict[str, set[str]] = field(default_factory=dict)
     notes: list[str] = field(default_factory=list)
 
@@ -102,7 +108,8 @@ def output_of(*command: str) -> str:
 
 
 def changed_files(base: str) -> tuple[str, list[str]]:
-    """The commit that the change starts from, and its paths. A renamed file counts under both names."""
+    """Returns the base commit and the paths that differ from it. A renamed file is listed under both names.
+    """
     untracked = output_of("git", "ls-files", "-z", "--others", "--exclude-standard")
     tracked = output_of("git", "diff", "-z", "--name-only", "--no-renames", base or "HEAD", "--")
     files = sorted(filter(None, (tracked + untracked).split("\0")))
@@ -111,7 +118,7 @@ def changed_files(base: str) -> tuple[str, list[str]]:
 
 @cache
 def rust_literals() -> dict[str, list[str]]:
-    """For each file name that ends a string literal, the Rust files that have such a literal."""
+    """Maps each file name found at the end of a Rust string literal to the source files with that literal."""
     found: dict[str, list[str]] = {}
     for source in filter(None, output_of("git", "ls-files", "-z", "*.rs").split("\0")):
         text = Path(source).read_text(errors="replace") if Path(source).is_file() else ""
@@ -121,7 +128,10 @@ def rust_literals() -> dict[str, list[str]]:
 
 
 def readers(path: str) -> list[str]:
-    """The Rust files that may read a file: they name it, and its directory unless that is the root."""
+    """Returns the Rust files that may read `path`.
+
+    Such a file mentions both the file's name and its directory's name (if it is not in the root).
+    """
     file = Path(path)
     sources = [] if file.suffix == ".rs" else rust_literals().get(file.name, [])
     return [each for each in sources if file.parent.name in Path(each).read_text(errors="replace")]
@@ -140,7 +150,10 @@ def workspace() -> dict[str, Crate]:
 
 
 def crate_of(path: str, crates: dict[str, Crate]) -> str | None:
-    """The innermost crate around a file. The crate in `tests` has only its own Rust files."""
+    """Returns the innermost crate that contains `path`, or None.
+
+    The crate in `tests` owns only its manifest, tests/e2e and tests/harness/rust.
+    """
     around = [name for name, crate in crates.items() if path.startswith(f"{crate.directory}/")]
     name = max(around, key=lambda name: len(crates[name].directory), default=None)
     return (
@@ -151,7 +164,7 @@ def crate_of(path: str, crates: dict[str, Crate]) -> str | None:
 
 
 def add_process_tests(plan: Plan, path: str, directory: str) -> None:
-    """Adds the tests of a file's module, or of the nearest module around it that has tests."""
+    """Adds the tests of the file's module, or of the nearest enclosing module that has tests."""
     module = Path(path).with_suffix("")
     module = module.parent if module.name == "mod" else module
     while module != Path(directory):
@@ -213,7 +226,7 @@ def dependents(libraries: set[str], crates: dict[str, Crate]) -> set[str]:
 
 
 def select(files: list[str], crates: dict[str, Crate], sequences: list[str]) -> tuple[list[str], list[str]]:
-    """The steps for a change, and notes on what they leave out."""
+    """Returns the steps to run for the changed files, and notes about tests that those steps omit."""
     plan = Plan()
     for path in files:
         add_file(plan, path, crates, sequences)

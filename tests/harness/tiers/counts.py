@@ -36,7 +36,7 @@ def count(output: str) -> Count:
     # node --test
     passed += total(r"^[#ℹ] pass (\d+)$", output)
     failed += total(r"^[#ℹ] (?:fail|cancelled) (\d+)$", output)
-    # unittest, which counts each failed subtest
+    # Python's unittest. It counts each failed subtest, so cap the failures at the number of tests.
     for ran, verdict in re.findall(r"^Ran (\d+) tests? in .*\n\n(.*)$", output, re.MULTILINE):
         failures = min(int(ran), total(r"(?:[(,] ?failures|errors)=(\d+)", verdict))
         passed += max(0, int(ran) - failures - total(r"skipped=(\d+)", verdict))

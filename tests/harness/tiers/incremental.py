@@ -1,4 +1,7 @@
-"""Recovers from a crash of rustc or Clippy. Version 1.95 can crash on the cache of an earlier commit."""
+"""Recovers from a crash of rustc or Clippy.
+
+Version 1.95 can crash on an incremental cache that an earlier commit left behind.
+"""
 
 from __future__ import annotations
 
@@ -8,7 +11,7 @@ import shutil
 from pathlib import Path
 
 CRASH = re.compile(r"^error: (internal compiler error|the compiler unexpectedly panicked)", re.MULTILINE)
-# The package, and the name of its target unless that is the library.
+# Captures the package that failed to build, and the name of its target unless that is the library.
 FAILED = re.compile(r'^error: could not (?:compile|document) `([\w-]+)`(?: \(\w+ "([\w-]+)")?', re.MULTILINE)
 
 

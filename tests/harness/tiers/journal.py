@@ -1,4 +1,4 @@
-"""What the steps of one run have done, in a directory that they and nested runs share."""
+"""Records the results of a test run's steps, in a directory shared with those steps and nested runs."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ def clock(seconds: float) -> str:
 class Result(NamedTuple):
     """A step that has ended. Times are in seconds."""
 
-    # The target, and its variables if it has any.
+    # The make target, followed by any variables, such as `test-unit CRATE=wire`.
     word: str
     verdict: str
     began: float
@@ -34,7 +34,10 @@ class Journal:
 
     @staticmethod
     def join() -> Journal | None:
-        """The journal of the run whose step started this process. Marks that step as a group."""
+        """Returns the outer run's journal if one of its steps started this process, and otherwise None.
+
+        Marks that step as a group: a step that runs further steps.
+        """
         directory = os.environ.get("CHANCERY_JOURNAL")
         if not directory:
             return None
@@ -47,6 +50,7 @@ class Journal:
         return {
             "CHANCERY_JOURNAL": str(self.directory),
             "CHANCERY_STEP": step,
+            "CHANCERY_SUCCEEDED": " ".join(self.succeeded()),
             "CHANCERY_SKIPS": str(self.directory / "skips"),
             "CHANCERY_FLAKY": str(self.directory / "flaky"),
         }
@@ -66,7 +70,7 @@ class Journal:
         return [Result(*json.loads(line)) for line in self.lines("results")]
 
     def succeeded(self) -> list[str]:
-        """The targets that have succeeded as a whole, without variables that select a part."""
+        """Returns the targets that succeeded in full, that is, without variables that select only a part."""
         return [each.word for each in self.results() if each.verdict == "ok" and " " not in each.word]
 
     def has_failure(self) -> bool:

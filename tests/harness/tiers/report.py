@@ -11,7 +11,7 @@ from counts import Count
 from journal import Journal, clock
 
 BUDGETS = Path(__file__).with_name("budgets.txt")
-# What `calibrate` measures on the machine for which the budgets are stated.
+# The result of `calibrate` on the reference machine, for which the CPU budgets are stated.
 REFERENCE_SECONDS = 0.072
 
 
@@ -22,7 +22,7 @@ def budgets() -> dict[str, int]:
 
 
 def calibrate() -> float:
-    """The CPU time of a fixed task, which is the least of five tries."""
+    """Measures this machine's speed: returns the lowest CPU time of five runs of a fixed task."""
     text = bytes(random.Random(1).choices(b"abcdefgh", k=400_000))
     times = []
     for _ in range(5):
@@ -37,7 +37,7 @@ def row(step: str, start: str, wall: str, cpu: str, budget: str, result: str) ->
 
 
 def table(journal: Journal, began: float, scale: float, is_interrupted: bool) -> list[str]:
-    # A group appears only if it failed outside its steps.
+    # A group (a step that runs other steps) gets a row only if it failed although none of its steps did.
     results = sorted(
         (it for it in journal.results() if not it.is_group or it.failed), key=lambda it: it.began
     )

@@ -38,9 +38,11 @@ PROCESS_CRATES = ["tests", "internals", "workload"]
 UPGRADE = ["upgrades::latest::"]
 EXTENDED = ["upgrades::", "interop::", "console::"]
 SCALE = ["a_node_starts_with_a_million_agents", "each_of_a_million_mints"]
-# A name with one of these words may stand for a security guarantee, whatever its module.
+# A failed test with one of these words in its name is never retried, whatever its module, because it may
+# check a security guarantee.
 NEVER_REPEATED = re.compile("approv|enforc|secret|resum|revo[ck]|stop|suspen")
-# More failures than this have a common cause, which repeating them would only delay.
+# Retry at most this many failed tests. More failures suggest a common cause, and retries would only delay the
+# report.
 MOST_REPEATED = 5
 PROGRESS_SECONDS = 20
 
@@ -54,20 +56,21 @@ CARGO_SUMMARY = re.compile(r"test result: \w+\. (\d+) passed; (\d+) failed; (\d+
 
 @dataclass
 class Outcome:
-    """What a runner has reported."""
+    """The results parsed from the output of cargo-nextest or `cargo test`."""
 
     code: int = 0
-    # The names of the failed tests, each with that of its executable.
+    # The failed tests, as pairs of test name and executable name.
     failures: set[tuple[str, str]] = field(default_factory=set)
     executable: str = ""
-    # The number of tests that the runner has announced, that have ended, and that its summaries count.
+    # Test counts. `started` is what the runner announced, and `ended` counts its result lines. `passed` and
+    # `failed` come from its summaries.
     started: int = 0
     ended: int = 0
     passed: int = 0
     failed: int = 0
 
     def read(self, line: str) -> bool:
-        """Takes in a line of either runner. Returns whether the line is worth showing."""
+        """Parses one line of cargo-nextest or `cargo test` output. Returns whether to print the line."""
         if found := NEXTEST_START.match(line) or re.fullmatch(r"running (\d+) tests?", line):
             self.started += int(found[1])
             return found.re is NEXTEST_START
@@ -94,7 +97,7 @@ class Outcome:
         return not has_passed
 
     def is_explained(self) -> bool:
-        """Whether every test has run, and the failed tests are all that went wrong."""
+        """Whether every test ran, and the listed test failures fully account for the exit code."""
         is_complete = 0 < self.started == self.passed + self.failed
         return is_complete and self.failed == len(self.failures) and bool(self.code) == bool(self.failed)
 
@@ -131,7 +134,10 @@ def is_repeatable(name: str) -> bool:
 
 
 def packages(group: str, crates: list[str]) -> list[str]:
-    """Cargo's selection. With chancery-features, it resolves the features of the whole workspace."""
+    """Returns Cargo's options for selecting the packages.
+
+    A partial selection includes chancery-features, so that features resolve as for the whole workspace.
+    """
     if not crates and group == "unit":
         return ["--workspace", *(f"--exclude=chancery-{name}" for name in PROCESS_CRATES)]
     if not crates and group != "e2e":
@@ -145,7 +151,7 @@ def skip(texts: list[str]) -> list[str]:
 
 def selection(group: str, texts: list[str]) -> list[str]:
     """The options of a test executable that select a group."""
-    # Doctests are selected by their names, because --doc also builds the crates that have none.
+    # Select doctests by the "(line" in their names, because --doc would also build the crates that have none.
     if group == "docs":
         return ["--format=pretty", "(line"]
     if group == "load":
@@ -195,7 +201,7 @@ def main() -> int:
     parser.add_argument("--test", nargs="*", default=[])
     parser.add_argument("--config")
     arguments = parser.parse_args()
-    # The runner gets Ctrl-C too. Wait for it, so that it can end its tests.
+    # Ignore Ctrl-C here. The test runner receives it too, and needs time to stop its tests.
     signal.signal(signal.SIGINT, lambda *_: None)
     command = [*runner(arguments.group), *packages(arguments.group, arguments.crate)]
     command += [f"--config={arguments.config}"] if arguments.config else []

@@ -40,7 +40,7 @@ from report import report
 SILENCE_SECONDS = 30
 # Several times what each step takes on two busy cores.
 TIMEOUTS = dict.fromkeys(
-    ["handbook", "python", "typescript", "go", "java", "test-docs"], "30m"
+    ["handbook", "suite-python", "suite-typescript", "suite-go", "suite-java", "test-docs"], "30m"
 ) | dict.fromkeys(["test-unit", "test-e2e", "test-load"], "60m")
 DEFAULT_TIMEOUT = "120m"
 
@@ -89,7 +89,7 @@ class Run:
 
     def write(self, output: bytes) -> None:
         with self.output_lock:
-            # The reader may have gone, as in `make test | head`.
+            # Standard output may be a closed pipe, as in `make test | head`.
             try:
                 sys.stdout.buffer.write(output)
                 sys.stdout.buffer.flush()
@@ -134,17 +134,18 @@ class Run:
                     show(chunk)
                 return bool(chunk)
 
-            # The step ends with make, even if a process that it left behind keeps the pipe open.
+            # Wait for make to exit, not for the end of its output: a leftover process may keep the pipe open.
             while not (ended := os.wait4(process.pid, os.WNOHANG))[0]:
                 if not forward(0.2):
                     time.sleep(0.02)
                 self.show_progress()
-                # A group has no timeout, because each of its steps has one.
+                # A group (a step that runs other steps) has no timeout, because each of its steps has one.
                 is_late = time.monotonic() > deadline and (bool(doomed) or not self.journal.is_group(name))
                 if is_late or (self.interruption and not doomed):
                     number = signal.SIGKILL if doomed else self.interruption or signal.SIGTERM
                     doomed += process_tree(process.pid)
-                    # The terminal has already sent Ctrl-C, and a second one makes test runners give up.
+                    # Do not forward SIGINT: the terminal has already sent it, and a second one makes test
+                    # runners abort.
                     if number != signal.SIGINT:
                         signal_all(doomed, number)
                     deadline = time.monotonic() + 10
@@ -172,7 +173,7 @@ class Run:
         show = held.append if is_background else self.write
         verdict, cpu, output = self.make(word, niceness, show)
         is_group = self.journal.is_group(name)
-        # Once tests have run, a second attempt could hide the failure of one.
+        # Retry after a compiler crash only if no test has run, because a retry could hide a test's failure.
         is_untested = not is_group and not any(count(output))
         if verdict == "FAILED" and is_untested and incremental.discard_after_crash(output):
             show(f"the compiler crashed: running {name} again without that incremental cache\n".encode())
@@ -181,7 +182,8 @@ class Run:
         wall = time.monotonic() - self.running.pop(name)
         self.has_failed |= verdict != "ok"
         tests = count("" if is_group else output)
-        # A step that fails outside its tests counts as one failure. A group's steps are already counted.
+        # A step that fails without a failed test counts as one failure, unless it is a group whose own steps
+        # have already counted one.
         is_counted = tests.failed or (is_group and self.journal.has_failure())
         if verdict in ("FAILED", "TIMEOUT") and not is_counted:
             tests = tests._replace(failed=1)

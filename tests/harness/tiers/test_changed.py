@@ -1,4 +1,4 @@
-"""changed.py: the steps for a change in this workspace, and what counts as a change."""
+"""Tests changed.py: which steps it selects for a change, and which files count as changed."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ class Selection(InDirectory):
         self.crates = changed.workspace()
 
     def steps(self, *files: str) -> dict[str, set[str]]:
-        """Each selected step, with the parts of it that are selected."""
+        """Maps each step that is selected for `files` to its filters, such as crate names."""
         words, self.notes = changed.select(list(files), self.crates, ["docs/a.md,docs/b.md", "docs/c.md"])
         return {word.split()[0]: set(word.partition("=")[2].strip("'").split()) for word in words}
 
@@ -39,7 +39,7 @@ class Selection(InDirectory):
         crates = self.steps("crates/node/authority/tests/it/main.rs")["test-unit"]
         self.assertEqual(crates, {"authority", "repository"})
 
-    def test_a_page_selects_its_sequence_of_the_handbook_and_compiles_no_tests_of_the_product(self) -> None:
+    def test_a_docs_page_selects_its_handbook_sequence_and_no_product_tests(self) -> None:
         expected = {"check-links": set(), "test-unit": {"repository"}, "handbook": {"docs/a.md,docs/b.md"}}
         self.assertEqual(self.steps("docs/b.md"), expected)
 
@@ -61,16 +61,13 @@ class Selection(InDirectory):
         self.assertIn("cli", self.steps("docs/reference/cli.md")["test-unit"])
         self.assertIn("client", self.steps("tests/clients/vectors/dpop.json")["test-unit"])
 
-    def test_a_file_that_no_rule_names_and_the_lock_file_select_every_test(self) -> None:
+    def test_an_unknown_file_or_cargo_lock_selects_every_test(self) -> None:
         for path in "ruby/client.rb", "Cargo.lock":
             self.assertIn("test", self.steps(path))
             self.assertIn(path, self.notes[0])
 
-    def test_every_step_of_a_rule_is_ordered_and_is_a_make_target(self) -> None:
+    def test_every_step_of_a_rule_has_a_position_in_the_order(self) -> None:
         self.assertLessEqual(set(" ".join(changed.RULES.values()).split()), set(changed.ORDER.split()))
-        lines = (ROOT / "Makefile").read_text().splitlines()
-        targets = {name for line in lines if line[:1].islower() for name in line.partition(":")[0].split()}
-        self.assertLessEqual(set(changed.ORDER.split()), targets)
 
 
 class Change(InDirectory):

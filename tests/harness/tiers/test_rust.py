@@ -1,4 +1,4 @@
-"""rust.py, with Cargo and cargo-nextest on a crate whose tests fail on request."""
+"""Tests rust.py with Cargo and cargo-nextest, on a crate whose tests fail on request."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class WithNextest(unittest.TestCase):
             sorted(ran), sorted(["elsewhere", *re.findall(r"test!\((?:#\[ignore\] )?(\w+)\)", SOURCE)])
         )
 
-    def test_a_test_that_passes_alone_is_reported_as_flaky_with_its_first_failure(self) -> None:
+    def test_a_test_that_passes_on_retry_is_reported_as_flaky_with_its_first_failure(self) -> None:
         code, output, ran = self.run_group("crate", fail="resolves")
         self.assertEqual(
             (code, ran), (0, ["anything", "elsewhere", "resolves", "resolves", "suspends"]), output
@@ -84,7 +84,7 @@ class WithNextest(unittest.TestCase):
         self.assertEqual((code, ran.count("resolves")), (1, 2))
         self.assertIn("FAILED: names::resolves\ncrate: 3 passed, 1 failed", output)
 
-    def test_a_suspension_an_unlisted_module_and_another_executable_are_never_repeated(self) -> None:
+    def test_security_tests_unlisted_modules_and_other_executables_are_never_retried(self) -> None:
         code, _, ran = self.run_group("crate", fail="suspends anything elsewhere")
         self.assertEqual((code, ran), (1, ["anything", "elsewhere", "resolves", "suspends"]))
 
@@ -104,7 +104,8 @@ class WithoutNextest(WithNextest):
     @classmethod
     def setUpClass(cls) -> None:
         super().setUpClass()
-        # The directory of cargo-nextest may be that of Cargo, so link to every other program.
+        # Build a PATH without cargo-nextest. It may share a directory with Cargo, so symlink each needed
+        # program into a new directory.
         programs = cls.home / "programs"
         programs.mkdir()
         for name in "cargo", "rustc", "rustdoc", "cc", "ld", "sh", "bash", "env", "basename", "dirname":

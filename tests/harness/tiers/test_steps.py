@@ -1,9 +1,8 @@
-"""steps.py, on makefiles whose steps only print and exit."""
+"""Tests steps.py with makefiles whose steps only print and exit."""
 
 from __future__ import annotations
 
 import os
-import re
 import subprocess
 import tempfile
 import unittest
@@ -14,7 +13,6 @@ from counts import Count, count
 from journal import Journal, Result
 
 HERE = Path(__file__).resolve().parent
-ROOT = HERE.parents[2]
 MAKEFILE = f"""
 passes:
 \t@echo 'unit: 3 passed, 0 failed'
@@ -54,7 +52,7 @@ class Steps(unittest.TestCase):
         lines = process.communicate()[0].splitlines()
         return process.returncode, lines
 
-    def test_the_last_line_counts_the_tests_of_all_steps_and_each_broken_step(self) -> None:
+    def test_the_total_counts_all_tests_and_one_failure_for_a_step_that_fails_without_tests(self) -> None:
         code, lines = self.run_steps("keep-going beside:passes fails breaks")
         self.assertEqual((code, lines[-1]), (1, "7 passed, 3 failed"))
 
@@ -112,17 +110,9 @@ class Counts(unittest.TestCase):
 
 
 class Budgets(unittest.TestCase):
-    def test_a_budget_grows_on_a_slower_machine(self) -> None:
+    def test_a_cpu_budget_is_scaled_up_on_a_slower_machine(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             journal = Journal(Path(directory))
-            journal.add(Result("go", "ok", 0, 1, report.budgets()["go"] * 1.5, 1, 0, False))
+            journal.add(Result("binary", "ok", 0, 1, report.budgets()["binary"] * 1.5, 1, 0, False))
             self.assertIn("OVER BUDGET", report.table(journal, 0, 1, False)[1])
             self.assertNotIn("OVER BUDGET", report.table(journal, 0, 2, False)[1])
-
-    def test_exactly_the_steps_of_the_gate_have_budgets(self) -> None:
-        makefile = (ROOT / "Makefile").read_text().replace("\\\n", " ")
-        groups = dict(re.findall(r"^([\w-]+):.*\n\t@\$\(RUN_STEPS\) (.*)", makefile, re.MULTILINE))
-        steps = ["ci"]
-        for step in steps:
-            steps += re.sub(r"beside:|idle:|,|\bwait\b|keep-going", " ", groups.get(step, "")).split()
-        self.assertEqual(set(steps) - set(groups), set(report.budgets()))

@@ -1,12 +1,14 @@
-//! Packages and benchmarks contain no test code. Cargo unifies the features of all selected
-//! packages, so a release build with `--workspace` would get those that only tests enable.
+//! Checks that the packaged binary and the benchmarks contain no test code. Cargo unifies the
+//! features of all selected packages, so a release build with `--workspace` would include test-only
+//! features.
 
 use std::{collections::BTreeSet, fs, process::Command};
 
 use crate::tree::root;
 
 const PAUSED_TIME: &str = "tokio/test-util";
-/// Fixtures for tests, and for the benchmarks that run a part of a node in their own process.
+/// The Cargo features that add fixtures for tests, and for benchmarks that run part of a node
+/// in-process.
 const FIXTURES: [&str; 4] = [
     "chancery-consensus/prefill",
     "chancery-records/measured",
@@ -63,7 +65,7 @@ fn benchmarks_run_on_a_tokio_without_paused_time() {
 
 #[test]
 fn every_release_build_selects_either_the_binary_or_the_benchmarks() {
-    for file in ["Makefile", "deploy/package/binary.sh"] {
+    for file in ["benches/tasks.sh", "deploy/package/binary.sh"] {
         let text = fs::read_to_string(root().join(file)).unwrap();
         let text = text.replace("\\\n", " ");
         let code = text.lines().map(|line| line.split('#').next().unwrap());

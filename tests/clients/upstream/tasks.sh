@@ -1,0 +1,9 @@
+# shellcheck shell=bash
+
+## List what the newest vendor SDKs and schemas have that our tables lack: ARGS='openai github'
+suite-upstream() {
+    tests/clients/upstream/install.sh "$TARGET/upstream"
+    export NODE_PATH=$TARGET/upstream/js/node_modules
+    "$TARGET/upstream/python/bin/python" -B tests/clients/upstream/drift.py "$@"
+    [ $# != 0 ] || "$TARGET/upstream/python/bin/python" -B tests/clients/upstream/test_drift.py
+}

@@ -1,0 +1,19 @@
+# shellcheck shell=bash
+
+## Grow a pool to 30 replicas and back three times behind HAProxy, and kill a third
+drill-pools() {
+    need binary
+    with_binary tests/drills/pools/run.sh "$TARGET/pools" churn
+}
+
+## Run one round of the pools drill, with six replicas
+drill-pools-quick() {
+    need binary
+    with_binary tests/drills/pools/run.sh "$TARGET/pools" churn 1 6
+}
+
+## Measure how soon a new replica mints, with 100,000 registered agents
+bench-pools() {
+    need binary
+    with_binary tests/drills/pools/run.sh "$TARGET/pools" startup
+}
