@@ -1,4 +1,4 @@
-# `make check-protos` runs `buf lint` and `buf breaking` with this configuration.
+# `make check NAME=protos` runs `buf lint` and `buf breaking` with this configuration.
 version: v2
 modules:
   - path: proto

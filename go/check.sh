@@ -71,7 +71,7 @@ case ${2:-} in
     ;;
 --*) echo "unknown option $2: see the top of go/check.sh" >&2 && exit 2 ;;
 *)
-    # Only the verbose output names every test, which the count needs.
+    # Run with -v, because the pass and fail counts below need a line for every test.
     run -v -run "${2:-.}" . >"$tools/test.log" 2>&1 && status=0 || status=$?
     if [ $status = 0 ]; then grep -e '--- SKIP' -e '^ok' "$tools/test.log"; else grep -v '^=== ' "$tools/test.log"; fi
     echo "go: $(grep -c '^--- PASS' "$tools/test.log") passed, $(grep -c '^--- FAIL' "$tools/test.log") failed"

@@ -82,8 +82,8 @@ func ClaimsFrom(ctx context.Context) *Claims {
 
 type tokenKey struct{}
 
-// TokenFrom returns the caller's token, which is a secret, where [ClaimsFrom] returns its claims.
-// Elsewhere it returns "".
+// TokenFrom returns the caller's token, which is a secret. It works on the same contexts as
+// [ClaimsFrom], and returns "" for any other context.
 func TokenFrom(ctx context.Context) string {
 	if token, ok := ctx.Value(tokenKey{}).(*string); ok {
 		return *token
@@ -91,7 +91,8 @@ func TokenFrom(ctx context.Context) string {
 	return ""
 }
 
-// withCaller stores the token as a pointer, because printing a context shows its string values.
+// withCaller adds the caller's claims and token to ctx. It stores the token as a pointer, because
+// printing a context shows its string values.
 func withCaller(ctx context.Context, claims *Claims, authorization []string) context.Context {
 	token, _ := bearerToken(authorization)
 	return context.WithValue(context.WithValue(ctx, tokenKey{}, &token), claimsKey{}, claims)

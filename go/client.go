@@ -75,7 +75,7 @@ func startClient(p *profile, lookUp lookUpFunc) (_ *Client, err error) {
 		options = append(options, grpc.WithPerRPCCredentials(pinned(*p.pin)))
 	}
 	c.members, err = newMembership(p, func(address string) (*grpc.ClientConn, error) {
-		// With passthrough, the dialer gets the name.
+		// The passthrough scheme makes gRPC pass the host name to the dialer unresolved.
 		return grpc.NewClient("passthrough:///"+address, options...)
 	})
 	if err != nil {
@@ -108,8 +108,8 @@ func (c *Client) Close() error {
 	return nil
 }
 
-// refreshAddresses looks up the names of all nodes until ctx ends. A verifier has only seconds to
-// fail over, so it cannot wait for a slow name server then.
+// refreshAddresses periodically resolves the names of all nodes until ctx ends. A verifier has only
+// seconds to fail over, so it needs the addresses in advance in case the name server is slow.
 func (c *Client) refreshAddresses(ctx context.Context) {
 	for more := true; more; more = sleep(ctx, jitter(pollInterval)) {
 		for _, name := range c.members.hosts() {
@@ -170,7 +170,8 @@ func (c *Client) issue(ctx context.Context, method string, message proto.Message
 	return &Token{ID: response.GetTokenId(), value: &value, sent: sent, lifetime: lifetime}, nil
 }
 
-// invokeEnrolled is invoke, for a client whose instance may have expired.
+// invokeEnrolled is like invoke, but if the client's instance has expired, it enrols again and
+// repeats the call once.
 func (c *Client) invokeEnrolled(ctx context.Context, method string, request, response proto.Message) (time.Duration, error) {
 	sent, err := c.invoke(ctx, method, request, response)
 	if Reason(err) == "UNKNOWN_KEY" && c.members.profile.platformToken != nil {

@@ -300,7 +300,8 @@ func TestTokenSource(t *testing.T) {
 	})
 }
 
-// onDone calls a function when its user begins to wait.
+// onDone is a context that runs a callback whenever Done is called, that is, when code begins to
+// wait on it.
 type onDone struct {
 	context.Context
 	call func()
@@ -375,11 +376,11 @@ func TestProfiles(t *testing.T) {
 	}
 }
 
-func TestATokenWithoutItsTenantIsNotUsed(t *testing.T) {
+func TestATokenThatLacksTheRequestedTenantIsNotUsed(t *testing.T) {
 	t.Parallel()
 	client, request := newClient(t, testcluster.Start(t, 1).Agent("billing")), readRequest()
 	for tenant, want := range map[string]string{"acme": "not for the tenant acme", "": "the tenant is empty"} {
-		// The node gets no tenant, which is how an older one reads the request.
+		// Send the request without the tenant, to simulate an older node that ignores the field.
 		request.Tenant = &tenant
 		if _, err := client.issue(testContext(t), pb.TokenService_Mint_FullMethodName, readRequest(), request); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)

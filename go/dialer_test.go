@@ -25,7 +25,7 @@ func addresses(texts ...string) (list []netip.Addr) {
 	return list
 }
 
-func TestSlowAndFailingNameServers(t *testing.T) {
+func TestResolverUsesTheLastGoodAddressesWhenALookupIsSlowOrFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var delay time.Duration
 		var answer []netip.Addr
@@ -77,7 +77,7 @@ func namedProfile(c *testcluster.Cluster, dir string) (p *profile, port string) 
 	return p, port
 }
 
-func TestDialer(t *testing.T) {
+func TestDialerCopesWithBadAddressesAndSlowNameServers(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1, "--san", "n1.test")
 	p, port := namedProfile(c, c.Agent("billing"))
@@ -161,7 +161,7 @@ func TestDialer(t *testing.T) {
 	})
 }
 
-func TestRootReplacement(t *testing.T) {
+func TestClientsFollowARootReplacementWithoutARestart(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
 	agent, service := c.Agent("billing"), c.Service()
@@ -194,14 +194,15 @@ func TestRootReplacement(t *testing.T) {
 	expect(t, verifier, mint(t, client, readRequest()).Value(), valid)
 }
 
-func TestRootFile(t *testing.T) {
+func TestRootFileIsReloadedOnlyWhenItIsComplete(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
 	one := must(os.ReadFile(c.Path("chancery-profile/root.pem")))
 	c.Run("root", "replace", "--ca", "chancery-ca")
 	both := must(os.ReadFile(c.Path("chancery-profile/root.pem")))
 
-	// Kubernetes replaces a link to a directory, and neither the file's link nor its time changes.
+	// Update the file as Kubernetes updates a mounted volume: swap a symlink to its directory. The
+	// file's own symlink and its modification time stay the same.
 	dir, versions := t.TempDir(), 0
 	os.Symlink("data/root.pem", dir+"/root.pem")
 	mount := func(text []byte) {

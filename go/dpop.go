@@ -105,8 +105,9 @@ func splitURL(text string) (origin, path string) {
 	return strings.TrimSuffix(origin, port), cmp.Or(parts[2], "/")
 }
 
-// checkProof returns the thumbprint of the key that signed the request's proof, and the proof's
-// entry in the replay cache. It ignores the Host header, which a server that replays the proof controls.
+// checkProof validates the request's DPoP proof. It returns the thumbprint of the signing key, or
+// nil if the proof is invalid, and the proof's entry for the replay cache. It ignores the Host
+// header, because a server that replays the proof controls that header.
 func (v *Verifier) checkProof(r *http.Request, token string) (key *[32]byte, entry [32]byte) {
 	proofs := r.Header.Values("DPoP")
 	if len(proofs) != 1 || len(proofs[0]) > maxProofBytes {
@@ -145,7 +146,8 @@ type replayCache struct {
 	since      time.Duration
 }
 
-// take returns valid for a new proof, and stale if the cache is full.
+// take records a proof and returns the outcome: valid if the proof is new, invalidProof if it is a
+// replay, and stale if the cache is full.
 func (c *replayCache) take(entry [32]byte, now time.Duration) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()

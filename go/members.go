@@ -239,7 +239,8 @@ func (m *membership) update(ctx context.Context, isRegular bool) {
 	isServing := isRegular && m.isConfirmed(current) || m.ask(ctx, current)
 
 	due := m.takeDue(current, isServing)
-	// Further members take the place of those that were distant or unreachable.
+	// Probe in waves. A member that turns out to be distant or unreachable makes room on the
+	// shortlist for an untried one, which the next wave probes.
 	for wave := due; len(wave) > 0; wave = m.untried() {
 		var probes sync.WaitGroup
 		for _, n := range wave {
@@ -262,9 +263,10 @@ func (m *membership) update(ctx context.Context, isRegular bool) {
 	m.save()
 }
 
-// shortlist returns the nodes worth a probe: those that are not members, and the members by rank, up
-// to the third that mints and is nearby or untried. So a client's handshakes do not grow with the
-// cluster. Until a member is within latencyWindow, each miss adds one, to widen the search.
+// shortlist returns the nodes to probe: all non-members, and members in rank order until three of
+// them can mint and are nearby or untried. This keeps a client's TLS handshakes from growing with
+// the cluster. While no member is within latencyWindow, each distant or unready member raises that
+// limit by one, to widen the search.
 func (m *membership) shortlist() (nodes []*node) {
 	nearby, untried, missed := 0, 0, 0
 	for _, n := range slices.SortedFunc(slices.Values(m.nodes), m.compareRanks) {
@@ -275,7 +277,8 @@ func (m *membership) shortlist() (nodes []*node) {
 		switch member, isMember := m.member(n); {
 		case !isMember:
 		case nearby+untried >= wanted:
-			// A seed that is not a voter may have been chosen on purpose.
+			// Keep a seed that is not a voter even beyond the limit, because the user may have
+			// listed it on purpose.
 			if member.Voter || !slices.Contains(m.profile.seeds, n.address) {
 				continue
 			}
@@ -302,9 +305,10 @@ func (m *membership) untried() []*node {
 	})
 }
 
-// takeDue returns the nodes of the shortlist to probe now: all others if current does not serve, and
-// otherwise those that were not ready, and at most one whose probe has expired. Each probe costs a
-// TLS handshake, and the probes of clients that started together expire together.
+// takeDue returns the nodes of the shortlist to probe now. If current is not serving, it returns
+// all the other nodes. Otherwise it returns those that were not ready, and at most one whose last
+// probe has expired. That limit spreads the load: each probe costs a TLS handshake, and the probes
+// of clients that started together expire together.
 func (m *membership) takeDue(current *node, isServing bool) (due []*node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -53,7 +53,7 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// CloseIdleConnections passes on the call of [http.Client.CloseIdleConnections].
+// CloseIdleConnections forwards [http.Client.CloseIdleConnections] to the base transport.
 func (t *transport) CloseIdleConnections() { (&http.Client{Transport: t.base}).CloseIdleConnections() }
 
 // send adds the token to r. It closes the body on every path, as a round tripper must.

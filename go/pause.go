@@ -9,12 +9,14 @@ import (
 const (
 	// minPause is the shortest gap between two observations that counts as a pause of the process.
 	minPause = 500 * time.Millisecond
-	// refreshTimeout is how long after a pause requests wait for a fresh view. It allows for one
-	// unanswered ping, because the connection may have been dropped without notice.
+	// refreshTimeout is how long requests wait for a fresh view after the process resumes from a
+	// pause. It is long enough for one ping to time out, because the connection may have been
+	// dropped silently.
 	refreshTimeout = 3 * time.Second
 )
 
-// pauses notices when the process did not run, as on a platform that freezes it between requests.
+// pauses detects periods in which the process did not run, as on a serverless platform that freezes
+// it between requests.
 type pauses struct {
 	mu       sync.Mutex
 	seen     time.Duration // The uptime of the last observation.
@@ -33,8 +35,9 @@ func (p *pauses) observe(now time.Duration) time.Duration {
 	return p.until - now
 }
 
-// failed counts a failed stream. Requests stop waiting once every node has failed since the pause.
-// The first failure does not count, because it may be that of the stream from before the pause.
+// failed counts a failed revocation stream. Requests stop waiting once every node has failed since
+// the pause. The first failure does not count, because it may come from the stream that was open
+// before the pause.
 func (p *pauses) failed(nodes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -12,7 +12,7 @@ import (
 	"chancery/internal/testcluster"
 )
 
-func TestOnlyAPauseMakesARequestWait(t *testing.T) {
+func TestARequestWaitsForAFreshViewOnlyAfterAProcessPause(t *testing.T) {
 	key := newTestKey(1)
 	refresh := func(v *Verifier) {
 		v.mu.Lock()

@@ -94,7 +94,8 @@ func loadAccess(path string, token func(context.Context) (string, error)) (p *pr
 
 var jwtPattern = regexp.MustCompile(`eyJ[\w.-]+`)
 
-// awaitToken does not rely on the function to return when its context ends.
+// awaitToken calls get for the identity provider's token. It runs get in a goroutine, so that it
+// returns when ctx ends even if get does not.
 func awaitToken(ctx context.Context, get func(context.Context) (string, error)) (string, error) {
 	ctx, cancel := withDefaultTimeout(ctx, callTimeout)
 	defer cancel()
@@ -117,7 +118,8 @@ func awaitToken(ctx context.Context, get func(context.Context) (string, error)) 
 	}
 }
 
-// enrol gets the token each time, because a token enrols only one instance.
+// enrol enrols this process as an instance. It fetches the identity provider's token each time,
+// because a token can enrol only one instance.
 func (c *Client) enrol(ctx context.Context) error {
 	token, err := awaitToken(ctx, c.members.profile.platformToken)
 	if err != nil {

@@ -33,7 +33,8 @@ func (v *Verifier) admit(ctx context.Context, authorization []string, conn *tls.
 	} else if outcome == needsProof && r != nil {
 		outcome = invalidProof
 		if key, entry := v.checkProof(r, token); key != nil {
-			// Only the holder of a valid token can add to the replay cache.
+			// Verify the token first, so that only the holder of a valid token can add to the
+			// replay cache.
 			if claims, outcome = v.verify(ctx, token, conn, key, scopes); outcome == valid {
 				outcome = v.proofs.take(entry, uptime())
 			}

@@ -150,7 +150,7 @@ func TestCallsSurviveAnOutageAndAreCountedOnce(t *testing.T) {
 	verifier.calls.record(call{claims: claims, method: "GET"}, false)
 	err := verifier.Close() // It may time out on a loaded machine, and must then say so.
 	var got int
-	// A search that times out on a loaded machine finds nothing.
+	// Retry, because a call log search that times out on a loaded machine returns nothing.
 	eventually(t, "a complete search", func() bool { got = loggedCalls(c)["accepted GET "+billingID]; return got >= 2000 })
 	if got != 2001 && (err == nil || got != 2000) {
 		t.Fatalf("the call log has %d calls, and Close returned %v", got, err)

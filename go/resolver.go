@@ -63,7 +63,8 @@ func (r *hostResolver) resolve(ctx context.Context, name string) ([]netip.Addr, 
 	return h.addresses, nil
 }
 
-// refresh starts a lookup, unless one is running or the name is an IP address. It returns what is known.
+// refresh starts a lookup, unless one is running or the name is an IP address. It returns the
+// host's current state without waiting for the lookup.
 func (r *hostResolver) refresh(name string) host {
 	if address, err := netip.ParseAddr(name); err == nil {
 		return host{addresses: []netip.Addr{address}}

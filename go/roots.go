@@ -48,8 +48,9 @@ func (r *rootFile) parse() (certificates []*x509.Certificate, isWhole bool, err 
 	return certificates, unread == 0 && !bytes.HasPrefix(bytes.TrimSpace(rest), []byte("-")), nil
 }
 
-// current reads the file again, and returns the roots. A missing, empty or half-written file changes
-// nothing. The content decides, because a mounted file can change while its modification time does not.
+// current reads the file again and returns the roots. If the file is missing, empty or
+// half-written, it returns the previous roots. It always reads the content, because a mounted file
+// can change while its modification time does not.
 func (r *rootFile) current() []*x509.Certificate {
 	r.mu.Lock()
 	defer r.mu.Unlock()

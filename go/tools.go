@@ -43,7 +43,8 @@ type argumentLimit struct {
 	Minimum, Maximum *uint64
 }
 
-// readToolLimits leaves out the entries that it does not fully understand, so they allow nothing.
+// readToolLimits parses the authorization_details claim. It drops entries that it does not fully
+// understand, so those entries allow nothing.
 func readToolLimits(claim any) (limits []toolLimit) {
 	entries, _ := claim.([]any)
 	for _, entry := range entries {
@@ -94,8 +95,9 @@ func (l *toolLimit) excess(call ToolCall) string {
 	return ""
 }
 
-// allowsAt reports whether there is an allowed value at the path. A dot is either part of a key or
-// separates keys. A tool may read it either way, so every reading whose first key exists must pass.
+// allowsAt reports whether arguments has an allowed value at the dotted path. A dot is ambiguous:
+// "a.b" can be one key, or the key b inside a. A tool may use either interpretation, so each one
+// whose first key exists must be allowed.
 func (l *argumentLimit) allowsAt(path string, arguments any) bool {
 	object, _ := arguments.(map[string]any)
 	value, isFound := object[path]
@@ -145,7 +147,9 @@ func (l *argumentLimit) allows(value any) bool {
 	})
 }
 
-// fits matches a pattern. A final * matches any rest, and any other * the rest of a non-empty segment.
+// fits reports whether value matches a pattern of slash-separated segments. A * at the end of the
+// pattern matches the rest of the value. A * at the end of an earlier segment matches the rest of
+// that segment, which must not be empty.
 func fits(pattern, value string) bool {
 	wanted := strings.Split(pattern, "/")
 	parts := strings.SplitN(value, "/", len(wanted))
@@ -161,7 +165,8 @@ func fits(pattern, value string) bool {
 	return true
 }
 
-// isAbsent reports whether no reading of the path finds a value. It ignores case, as some decoders do.
+// isAbsent reports whether arguments has no value at the dotted path, whether its dots separate
+// keys or are part of them. It ignores case, as some JSON decoders do.
 func isAbsent(path string, arguments any) bool {
 	object, isObject := arguments.(map[string]any)
 	fold := func(s string) string { return strings.ToUpper(strings.ToLower(s)) }

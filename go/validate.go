@@ -84,7 +84,9 @@ func (v *validator) recheck(c *Claims) string {
 	return v.checkState(c)
 }
 
-// checkRecipient is steps 2 and 3. It refuses request-bound tokens, which this package does not check.
+// checkRecipient checks the token's issuer, audience and binding: steps 2 and 3 in
+// docs/guides/check-revocations.md. It refuses request-bound tokens, which this package does not
+// check.
 func (v *validator) checkRecipient(c *Claims, proved possession) string {
 	switch {
 	case v.terms == nil:
@@ -109,7 +111,9 @@ func (v *validator) checkRecipient(c *Claims, proved possession) string {
 	return valid
 }
 
-// checkState is step 4, and steps 6 to 13. It also refuses tool limits, unless handlers check them.
+// checkState checks the token against the view: steps 4 and 6 to 13 in
+// docs/guides/check-revocations.md. It also refuses tokens with tool limits, unless handlers check
+// them.
 func (v *validator) checkState(c *Claims) string {
 	key, outcome := v.view.findKey(c)
 	if outcome != valid {

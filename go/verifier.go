@@ -296,8 +296,9 @@ const (
 	throttled         = "AGENT_THROTTLED"
 )
 
-// refusal describes a reason code. A service's callers see the message and the remedy, which are the
-// same for revoked and expired tokens, so that a thief does not learn what an operator has done.
+// refusal builds the error for a reason code. A service's callers see the message and the remedy.
+// Both are the same for revoked and expired tokens, so that a thief cannot tell that a token was
+// revoked.
 func refusal(reason string) *Error {
 	e := &Error{Code: codes.Unauthenticated, Reason: reason, Message: "the token is not accepted"}
 	switch reason {

@@ -9,7 +9,7 @@ use chancery_tests::{oauth::AssertingClient, tls::loopback_certificate};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-/// The token endpoint. The introspection endpoint is below it.
+/// The path of the token endpoint. Appending `/introspect` gives the introspection endpoint.
 pub const TOKEN_PATH: &str = "/realms/bench/protocol/openid-connect/token";
 
 /// A server in production mode, with an in-memory database. Stopped when this is dropped.
@@ -20,7 +20,7 @@ pub struct Keycloak {
     pub certificate: String,
     /// A client that gets ES256 tokens.
     pub agent: AssertingClient,
-    /// The audience of those tokens.
+    /// The client that is the audience of the tokens of `agent`.
     pub service: AssertingClient,
     script: Process,
     _home: TempDir,
@@ -78,7 +78,8 @@ impl Keycloak {
         })
     }
 
-    /// The ID of the Java process. `kc.sh` either starts it or becomes it.
+    /// The ID of the Java process. `kc.sh` either starts Java as a child process, or replaces
+    /// itself with Java.
     #[must_use]
     pub fn process(&self) -> u32 {
         let script = self.script.id();
@@ -92,7 +93,7 @@ impl Keycloak {
 
 impl Drop for Keycloak {
     fn drop(&mut self) {
-        // `kc.sh` cannot pass SIGKILL on to Java.
+        // Send SIGTERM, because `kc.sh` cannot pass SIGKILL on to Java.
         self.script.terminate();
     }
 }

@@ -7,12 +7,12 @@
 //!   `routed` (single-use tokens), `over_https` (tokens for OAuth clients);
 //! - `ratio`: a measurement divided by its control; `plot`.
 //!
-//! For `make bench-peers`: the servers `minimal`, `etcd`, `keycloak`, `redis`, `spire` and `openbao`,
+//! For `make bench NAME=peers`: the servers `minimal`, `etcd`, `keycloak`, `redis`, `spire` and `openbao`,
 //! their connections (`foreign`), their load (`closed_loop`), and its results (`sample`).
 //!
-//! For `make bench-scale` and overload: `cpu_group` and `open_loop`.
+//! For `make bench NAME=scale` and overload: `cpu_group` and `open_loop`.
 //!
-//! For `make bench-layers` and `make bench-guard`: `counting`.
+//! For `make bench NAME=layers` and `make bench NAME=guard`: `counting`.
 
 #![allow(clippy::cast_precision_loss)]
 

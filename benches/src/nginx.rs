@@ -24,7 +24,7 @@ pub fn start(home: &Path, certificate: &str, key: &str, servers: &str) -> Option
         }}"
     );
     fs::write(home.join("nginx.conf"), settings).unwrap();
-    // `make interop-tools` unpacks nginx unless the machine has it.
+    // `make setup NAME=interop` unpacks nginx unless the machine has it.
     let unpacked = std::env::current_exe().unwrap();
     let unpacked = unpacked.with_file_name("../interop/nginx/usr/sbin/nginx");
     let mut command = Command::new(match unpacked.exists() {

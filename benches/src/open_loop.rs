@@ -1,4 +1,5 @@
-//! A load whose rate does not depend on the server's answers, for finding and exceeding a capacity.
+//! An open-loop load generator: it starts calls at a set rate, regardless of the server's answers.
+//! Benchmarks use it to find a server's capacity, and to overload the server.
 
 use std::{
     cell::Cell,
@@ -13,19 +14,21 @@ use chancery_load::offer;
 
 /// The rate at which a rising load begins, in calls a second.
 const FIRST_RATE: f64 = 400.0;
-/// How long a rising load keeps each rate, and the factor by which it then rises.
+/// How long the search for the capacity holds each rate, and the factor by which it then raises the
+/// rate.
 const STEP: (Duration, f64) = (Duration::from_millis(2_500), 1.25);
 
 /// Calls a second during one period.
 #[derive(Clone, Copy, Debug)]
 pub struct Rates {
-    /// The calls that were begun.
+    /// The rate at which calls were started.
     pub offered: f64,
-    /// The calls that succeeded, whenever they were begun.
+    /// The rate at which calls succeeded, including calls that were started in an earlier period.
     pub served: f64,
 }
 
-/// Begins calls on a schedule. They go on from one period to the next.
+/// Starts calls at a set rate. Calls that are in flight when a period ends continue into the next
+/// period.
 pub struct OpenLoop<C> {
     call: C,
     begun: Cell<usize>,
@@ -33,7 +36,8 @@ pub struct OpenLoop<C> {
 }
 
 impl<C: Fn(usize) -> F, F: Future<Output = bool> + Send + 'static> OpenLoop<C> {
-    /// `call` gets each call's number, and says whether the call succeeded.
+    /// Creates a load that runs `call` with each call's sequence number. Its future returns whether
+    /// the call succeeded.
     pub fn new(call: C) -> Self {
         Self {
             call,
@@ -68,8 +72,8 @@ impl<C: Fn(usize) -> F, F: Future<Output = bool> + Send + 'static> OpenLoop<C> {
         }
     }
 
-    /// The highest rate that a rising load reaches. A server can get faster as its queues fill, so
-    /// the load rises until it is twice the highest rate that was served.
+    /// Raises the load step by step, and returns the highest rate that the server served. A server
+    /// can get faster as its queues fill, so the load rises until it is twice that rate.
     pub async fn capacity(&self) -> f64 {
         let (mut rate, mut highest) = (FIRST_RATE, 0.0_f64);
         loop {

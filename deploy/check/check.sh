@@ -1,5 +1,5 @@
 #!/bin/sh
-# `make deploy-files`: validates every deployment file with the tools that will read it, and on real nodes.
+# `make suite NAME=deploy-files`: validates every deployment file with the tools that will read it, and on real nodes.
 #
 #   deploy/check/check.sh TOOLS CHANCERY
 set -eu

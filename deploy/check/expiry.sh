@@ -1,5 +1,5 @@
 #!/bin/sh
-# `make drill-expiry`: steps the wall clock of three nodes, a gateway and their clients to day 400. The only
+# `make drill NAME=expiry`: steps the wall clock of three nodes, a gateway and their clients to day 400. The only
 # maintenance is the commands of chancery-renew.service. Then it lets the issuing CAs expire.
 #
 #   deploy/check/expiry.sh CHANCERY

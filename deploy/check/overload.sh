@@ -16,7 +16,7 @@ found_cluster
 group=/sys/fs/cgroup/chancery-overload
 [ ! -d /sys/fs/cgroup/cpu ] || group=/sys/fs/cgroup/cpu/chancery-overload
 mkdir -p $group
-# limit PERCENT
+# limit PERCENT: limits the nodes' cgroup to that percentage of one CPU.
 limit() {
     if [ -e $group/cpu.max ]; then
         echo "$(($1 * 100)) 10000" >$group/cpu.max

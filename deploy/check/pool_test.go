@@ -48,7 +48,7 @@ func poolJob(made map[string]any) string {
 	return ""
 }
 
-func TestReplicasGetClientsAndPeersButDoNotCountAsVoters(t *testing.T) {
+func TestReplicasAreSelectedForTrafficButNotByTheVotersObjects(t *testing.T) {
 	made := chartWithPool(t, "gateway.enabled=true")
 	nodes := decoded[apps.StatefulSet](t, made, "StatefulSet chancery").Spec
 	network := decoded[networking.NetworkPolicy](t, made, "NetworkPolicy chancery").Spec
@@ -154,7 +154,7 @@ func TestNodesLimitTheAgeOfConnectionsOnlyWithAPool(t *testing.T) {
 	}
 }
 
-func TestNoJobNeedsTheRootKeyAfterItHasMovedOut(t *testing.T) {
+func TestNoPoolJobIsCreatedWhenAdmitIsDisabled(t *testing.T) {
 	if job := poolJob(chartWithPool(t, "admit.enabled=false")); job != "" {
 		t.Errorf("the chart makes %s", job)
 	}

@@ -30,10 +30,11 @@ for_speed='-C llvm-args=-pgso-cold-code-only-for-instr-pgo -C llvm-args=-profile
 
 binary=$target/package-build/$machine/release/chancery
 
-# With --workspace, the binary would get the features that tests enable.
-# With --target, build scripts and procedural macros are compiled without these flags.
-# Both builds must use the same Cargo profile. Cargo hashes its settings into every symbol name, and
-# LLVM silently ignores the counts of names that it does not find.
+# Builds the binary with the given extra rustc flags. It avoids --workspace, which would enable the features
+# that tests use. It passes --target, so that the flags do not apply to build scripts and procedural macros.
+#
+# The instrumented and the optimized build must use the same Cargo profile. Cargo hashes its settings into
+# every symbol name, and LLVM silently ignores the profile counts of names that it does not find.
 build() {
     env "$flags=$processor $*" cargo build --locked -p chancery-cli \
         --target-dir "$target/package-build" --target "$machine" --release >&2

@@ -1,4 +1,4 @@
-"""A sub-agent that answers at once, and continues its task under a hold."""
+"""A sub-agent that responds at once, and keeps working on its task afterwards with `hold()`."""
 
 import asyncio
 import os
@@ -26,7 +26,8 @@ class Researcher(AgentExecutor):
         caller().check_tool("research", {})  # The token may be limited to certain tools.
         task = new_task_from_user_message(context.message)
         updater = TaskUpdater(event_queue, task.id, task.context_id)
-        # Take the hold before the first event, which lets the SDK send its response.
+        # Call `hold()` before enqueuing the first event, because the A2A SDK may send its response
+        # as soon as it has that event.
         with caller().hold() as planner:
             await event_queue.enqueue_event(task)
             await updater.start_work()

@@ -32,7 +32,10 @@ CALL = {"jsonrpc": "2.0", "id": 1, "method": "tools/call", "params": {"name": "p
 
 
 def introspecting(app: ASGIApp, library: str, url: str, profile: Path) -> ASGIApp:
-    """The least that a hand-written check does, over kept-alive connections with mutual TLS."""
+    """Wrap `app` in a minimal hand-written introspection check, as a baseline.
+
+    It reuses its connections, which have mutual TLS.
+    """
     tls = ssl.create_default_context(cafile=profile / "root.pem")
     tls.load_cert_chain(profile / "identity.pem", profile / "identity.key")
     endpoint = f"{Cluster(profile=profile)._nodes.name}/oauth/introspect"
@@ -74,7 +77,10 @@ def serve(way: str, url: str, directory: Path, port: int) -> None:
 
 
 def cpu_seconds(process: Process) -> float:
-    """Linux derives the ID of a process's CPU clock from its PID: see clock_getcpuclockid(3)."""
+    """The CPU time that a process has used.
+
+    Linux derives the ID of a process's CPU clock from its PID: see clock_getcpuclockid(3).
+    """
     return time.clock_gettime(~process._process.pid << 3 | 2)
 
 

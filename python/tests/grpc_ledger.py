@@ -30,7 +30,7 @@ class Threaded:
         return caller().subject.encode()
 
     def watch(self, request: bytes, context: Any) -> Any:
-        """Blocks without looking at its context."""
+        """Yields one response, then blocks without checking whether the call was cancelled."""
         try:
             yield caller().subject.encode()
             if request == b"fail":
@@ -145,7 +145,7 @@ def asyncio_server(ledger: Ledger, url: str, credentials: Any = None) -> Iterato
         run(server.stop(None))
 
 
-# grpc.aio supports only one event loop at a time.
+# All tests share this event loop, because grpc.aio supports only one loop at a time.
 _loop = asyncio.new_event_loop()
 threading.Thread(target=_loop.run_forever, daemon=True).start()
 

@@ -1,4 +1,4 @@
-"""Calls a service for hours with five-minute tokens: `make long-run HOURS=2`."""
+"""Calls a service for hours with five-minute tokens: `make drill NAME=long-run HOURS=2`."""
 
 from __future__ import annotations
 

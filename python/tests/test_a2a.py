@@ -1,4 +1,7 @@
-"""The A2A example. Its SDK needs a newer protobuf, so check.sh gives it its own environment."""
+"""Tests the A2A example.
+
+The A2A SDK needs a newer protobuf, so check.sh runs this file in a separate environment.
+"""
 
 from __future__ import annotations
 
@@ -16,7 +19,7 @@ EXAMPLE = ROOT / "examples/python-a2a"
 PYTHON = str(Path(sys.prefix).with_name("a2a") / "bin/python")
 
 
-def test_a_delegated_task_outlives_its_request_and_ends_at_a_stop(
+def test_a_delegated_task_outlives_its_request_and_ends_on_suspension(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     authority, port = Authority(tmp_path), str(free_port())

@@ -38,7 +38,7 @@ KEY = (
 
 @dataclass
 class Nodes:
-    """Answers from `script`, and with a new token once that is empty."""
+    """Fake nodes that give the responses in `script`, and then a new token for each request."""
 
     cluster: Cluster
     script: list[tuple[int, dict[str, Any]]] = field(default_factory=list)
@@ -121,7 +121,7 @@ def test_the_cache_is_bounded(nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> 
 
 
 @pytest.mark.parametrize("claims", [{}, {"tenant": "globex"}])
-def test_a_token_for_another_tenant_or_none_is_not_used(
+def test_a_token_without_the_requested_tenant_is_not_used(
     nodes: Nodes, claims: dict[str, str]
 ) -> None:
     nodes.script = [(200, {"access_token": unsigned(**claims), "expires_in": 100})]
@@ -179,7 +179,7 @@ def test_a_platforms_token_is_reused_until_it_is_refused_or_nears_expiry(
     ]
 
 
-def test_a_failing_platform_function_is_explained(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failing_platform_token_function_gives_an_error_that_names_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
     released = threading.Event()
 
     def fail() -> str:
@@ -197,7 +197,7 @@ def test_a_failing_platform_function_is_explained(monkeypatch: pytest.MonkeyPatc
     released.set()
 
 
-def test_nonce_challenges_end(nodes: Nodes) -> None:
+def test_repeated_dpop_nonce_challenges_fail_instead_of_looping(nodes: Nodes) -> None:
     nodes.script = [(400, {"error": "use_dpop_nonce"})] * 4
     with pytest.raises(TokenRefused, match="use_dpop_nonce"):
         nodes.auth().headers("GET", URL)
@@ -214,8 +214,8 @@ def test_a_refused_check_token_is_replaced_once(nodes: Nodes) -> None:
     assert dict(nodes.sent[-1][1].headers)["authorization"] == "Bearer b"
 
 
-def test_an_old_cluster_is_named(nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
-    """These are the answers of release 0.11.0, and of a server that ignores `tool`."""
+def test_errors_say_when_the_cluster_is_too_old(nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
+    """The scripts imitate release 0.11.0, and a server that ignores the `tool` parameter."""
     token = 200, {"access_token": "wide", "expires_in": 100}
     nodes.script = [(400, {"error": "invalid_request"}), token]
     for _ in range(2):

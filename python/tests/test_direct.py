@@ -1,4 +1,7 @@
-"""Direct use of a real node. tests/clients/libraries covers failover, stops and each credential."""
+"""Tests the package against a real node, without a workload agent.
+
+tests/clients/libraries covers failover, suspensions and each kind of credential.
+"""
 
 from __future__ import annotations
 
@@ -96,7 +99,7 @@ POSTS: list[Callable[[Auth, str], Any]] = [
 ]
 
 
-def test_each_client_proves_its_key_also_after_a_redirect(site: Site) -> None:
+def test_each_http_client_sends_a_dpop_proof_even_after_a_redirect(site: Site) -> None:
     auth, tokens = Auth(site.url, cluster=site.agent()), set()
     for post in POSTS:
         assert post(auth, f"{site.url}/who?a=b") == ["DPoP", "a"]
@@ -116,19 +119,19 @@ def test_headers_authorize_one_request_to_the_audience(site: Site) -> None:
         auth.headers("GET", "https://other.example/")
 
 
-def test_a_bearer_token_needs_its_grant(site: Site) -> None:
+def test_a_bearer_token_needs_a_grant_with_bearer(site: Site) -> None:
     with pytest.raises(TokenRefused, match="a grant with `bearer`"):
         Auth(site.url, cluster=site.agent()).token()
     auth = Auth(site.url, cluster=site.agent("bearer", "other"), bearer=True)
     assert POSTS[0](auth, f"{site.url}/who") == ["Bearer", "a"]
 
 
-def test_a_malformed_tool_limit_is_not_blamed_on_the_release(site: Site) -> None:
+def test_a_malformed_tool_limit_is_reported_as_invalid_not_as_an_old_cluster(site: Site) -> None:
     with pytest.raises(TokenRefused, match="`tool` is invalid"):
         Auth(site.url, tools="pay(", cluster=site.agent()).headers("GET", site.url)
 
 
-def test_a_blocked_event_loop_learns_of_a_stop(site: Site) -> None:
+def test_a_handler_that_blocks_the_event_loop_notices_a_suspension(site: Site) -> None:
     async def app(scope: Any, receive: Any, send: Any) -> None:
         site.authority.run("stop", f"{site.name}-agent")
         wait_for(caller()._must_stop, "the stop", seconds=60)
@@ -161,7 +164,7 @@ def test_an_mcp_call_is_recorded_before_its_response(
     assert site.logged(2) == [("a", "accepted"), ("b", "accepted")]
 
 
-def test_a_short_request_asks_once(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_short_request_makes_only_one_call_to_a_node(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
     asked, ask = [], Direct.ask
 
     def noting(direct: Direct, request: Any, deadline: float) -> Any:
@@ -179,13 +182,13 @@ def test_the_metadata_names_the_issuer(site: Site) -> None:
     assert metadata["authorization_servers"] == [site.cluster._nodes.name]
 
 
-def test_a_refused_service_answers_500(site: Site, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_service_that_the_cluster_refuses_answers_500(site: Site, caplog: pytest.LogCaptureFixture) -> None:
     client = TestClient(bank("https://other.example", site.cluster))
     assert client.get("/who", headers={"authorization": "Bearer a"}).status_code == 500
     assert "does not serve the audience" in caplog.text
 
 
-def test_a_grpc_stream_is_recorded_once_and_ends_at_a_stop(site: Site) -> None:
+def test_a_grpc_stream_is_recorded_once_and_ends_on_suspension(site: Site) -> None:
     def watch(request: bytes, context: Any) -> Iterator[bytes]:
         yield caller().subject.encode()
         wait_for(caller().stopped.is_set, "the stop")

@@ -103,7 +103,7 @@ def test_a_401_is_retried_once(service: Service, endpoint: Endpoint, post: Post)
 
 
 @each_client
-def test_an_interrupted_request_is_reported_as_possibly_effective(
+def test_an_interrupted_request_warns_that_it_may_have_had_an_effect(
     service: Service, endpoint: Endpoint, post: Post
 ) -> None:
     auth = Auth(service.url, socket=endpoint.path)

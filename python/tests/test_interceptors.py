@@ -92,7 +92,7 @@ def who(channel: Any, request: bytes = b"", **options: Any) -> Callable[[], obje
 
 
 def sending(*first: bytes) -> tuple[SimpleQueue[bytes | None], Iterator[bytes]]:
-    """A stream of requests that stays open until it gets None."""
+    """Return a queue, and a request stream that reads from it until it gets None."""
     queue: SimpleQueue[bytes | None] = SimpleQueue()
     for request in first:
         queue.put(request)
@@ -147,7 +147,7 @@ def test_a_refused_caller_learns_why(service: Service, authority: Authority) -> 
 
 
 @with_one_server
-def test_a_call_with_two_tokens_is_recorded(service: Service, authority: Authority) -> None:
+def test_a_call_with_two_tokens_is_logged_as_malformed(service: Service, authority: Authority) -> None:
     def malformed() -> int:
         return sum(it["count"] for it in authority.calls() if it.get("reason") == "MALFORMED")
 
@@ -242,7 +242,7 @@ def test_a_client_replaces_a_revoked_token(service: Service) -> None:
 
 
 @with_one_server
-def test_an_asyncio_client(service: Service) -> None:
+def test_an_asyncio_client_replaces_revoked_tokens_and_fails_once_suspended(service: Service) -> None:
     async def calls(channel: Any) -> None:
         async def revoke() -> None:
             await asyncio.to_thread(service.agent.revoke)
@@ -323,7 +323,7 @@ def test_over_tls_a_bound_token_needs_its_certificate(
         assert who(channel)() == service.subject
 
 
-def test_a_silent_workload_agent_does_not_outlast_the_timeout(
+def test_a_call_meets_its_deadline_when_the_workload_agent_does_not_answer(
     endpoint: fake_endpoint.Endpoint, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("chancery._endpoint.ANSWER_SECONDS", 3600)
@@ -362,7 +362,7 @@ def test_no_token_is_sent_to_another_machine_without_tls(open_channel: Any) -> N
 
 
 @with_one_server
-def test_a_traced_stream_keeps_its_error(service: Service) -> None:
+def test_a_stream_behind_a_tracing_interceptor_keeps_its_error_code(service: Service) -> None:
     class Tracing(grpc.UnaryStreamClientInterceptor):
         """Wraps the call in a generator, as OpenTelemetry does."""
 

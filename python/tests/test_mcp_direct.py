@@ -13,7 +13,7 @@ from test_mcp import IS_SDK_1, MODES, connected
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_each_tool_call_has_one_record_and_a_stop_cancels_it(
+def test_each_tool_call_is_logged_once_and_a_suspension_cancels_it(
     authority: Authority, mode: str
 ) -> None:
     port = free_port()

@@ -103,7 +103,7 @@ def test_a_request_whose_body_arrives_late_is_reported_once(
     assert [call.get("tool") for call in endpoint.calls()] == tools
 
 
-def test_stopped_from_a_handler_is_a_403(endpoint: Endpoint) -> None:
+def test_a_handler_that_raises_stopped_gives_a_403(endpoint: Endpoint) -> None:
     connections: list[socket.socket] = []
 
     def remember(connection: socket.socket, path: str) -> None:

@@ -1,4 +1,4 @@
-"""Work that a stop interrupts, and work that outlives its request."""
+"""Tests work that a suspension or revocation interrupts, and work that outlives its request."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ class Service:
         return measured
 
     def finished(self, path: str) -> Caller:
-        """The caller of a request, once that request has ended."""
+        """Make a request, wait until it has ended, and return its `Caller`."""
         self.client.post(path)
         found = self.callers[-1]
         wait_for(lambda: found._on_hold or found._why, "the end of the request")
@@ -85,13 +85,13 @@ def test_a_cancelled_request_is_not_repeated(service: Service) -> None:
     assert len(service.callers) == 1
 
 
-def test_outer_middleware_sees_the_route_and_a_handler_the_owners(service: Service) -> None:
+def test_outer_middleware_sees_the_route_and_a_handler_sees_the_callers_owners(service: Service) -> None:
     assert service.finished("/answer/200").owners == ("payments",)
     assert service.routes == ["/answer/{status}"]
 
 
 @pytest.mark.parametrize("is_late", [False, True])
-def test_held_work_outlives_its_request_until_a_stop(service: Service, is_late: bool) -> None:
+def test_work_with_a_hold_outlives_its_request_until_a_suspension(service: Service, is_late: bool) -> None:
     held = service.finished(f"/answer/202?hold={not is_late}")
     with held.hold() if is_late else service.holds[0]:
         held.check()
@@ -102,7 +102,7 @@ def test_held_work_outlives_its_request_until_a_stop(service: Service, is_late: 
             held.check()
 
 
-def test_work_without_a_hold_learns_of_a_stop(service: Service) -> None:
+def test_background_work_without_a_hold_notices_a_suspension(service: Service) -> None:
     background = service.finished("/answer/202")
     background.check()
     service.agent.suspend()

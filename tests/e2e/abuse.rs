@@ -1,7 +1,7 @@
 //! Clients that connect and send nothing, or subscribe and do not read: they use a limited part of
 //! a node's memory and files, and do not block other clients.
 //!
-//! `make soak` does the same with thousands of them, and measures the effect on other clients.
+//! `make drill NAME=soak` does the same with thousands of them, and measures the effect on other clients.
 
 use std::{
     net::{IpAddr, Ipv4Addr, SocketAddr},
@@ -147,7 +147,8 @@ async fn a_node_with_a_low_open_file_limit_serves_registered_clients_in_a_connec
     cluster.start(0).await;
 
     let idle = connect_idle(&cluster, IDLE).await;
-    // These ignore the node's request to close, so each eviction takes as long as it can.
+    // These connections ignore the node's request to close, so evicting each takes the maximum
+    // time.
     let unknown = connect_unknown(&cluster, FILES, "h2").await;
     for number in 0..20 {
         mint(&agent.at(&cluster, &[0])).await.unwrap();

@@ -1,4 +1,4 @@
-//! Everything that `make attacks` tries is refused.
+//! Everything that `make drill NAME=attacks` tries is refused.
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "under load or faults: make test-load"]

@@ -158,7 +158,7 @@ async fn a_cached_jwks_verifies_every_token_while_nodes_restart_crash_join_and_l
     cluster.nodes[1].kill();
     cluster.start(1).await;
     let joined = cluster.join().await;
-    // Node 1 registered the keys.
+    // Remove node 1, which registered the shared keys. They must stay in use without it.
     succeed(
         &cluster.path(),
         &["node", "remove", "1", "--profile", "profile"],
@@ -189,7 +189,7 @@ async fn a_node_that_missed_an_emergency_rotation_discards_its_signing_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_shared_key_lasts_as_long_as_any_node_runs_and_is_then_replaced() {
+async fn the_shared_key_survives_while_any_node_runs_and_is_replaced_after_all_nodes_crash() {
     let mut cluster = Cluster::of(3).await;
     let replica = cluster.join().await;
     let agent = es256(&cluster).await;
@@ -217,7 +217,8 @@ async fn one_voters_sealing_key_preserves_the_shared_key_when_all_nodes_crash() 
     let agent = es256(&cluster).await;
     let keys = CachedJwks::at(&cluster).await;
     set_sealing_key(&cluster.nodes[1], &secret);
-    // The secret is added, and then changed. Each time the node fetches the keys from its peer.
+    // Set the sealing key, and then change it. After each restart, the node fetches the shared keys
+    // from its peer.
     for letter in ["a", "b"] {
         write_private(&secret, &letter.repeat(32));
         cluster.restart(1).await;
@@ -250,7 +251,7 @@ async fn declaring_removed_replicas_compromised_revokes_their_key_and_keeps_the_
     for (how, expected) in [("--lost", None), ("--compromised", Some("ISSUER_REVOKED"))] {
         for node in ["2", "3"] {
             let remove = format!("node remove {node} {how} --reason theft --profile profile");
-            // A node counts as lost only after it has been silent for a moment.
+            // Retry, because `--lost` is accepted only after the node has been silent for a moment.
             until("the removal was accepted", async || {
                 let output = run(&cluster.path(), &Vec::from_iter(remove.split(' ')));
                 output.status.success().then_some(())

@@ -135,8 +135,9 @@ async fn a_new_signing_key_delays_readiness_only_while_peers_have_older_keys() {
     }
     settled(&cluster, &[0, 1, 2]).await;
     cluster.nodes[0].kill();
-    // Without a stored copy of the shared key, the survivors of the power failure below would wait
-    // 30 seconds for the missing node, which might have it.
+    // Give the node a sealing key, so that it stores the shared key on disk. Otherwise, after the
+    // power failure below, the surviving nodes would wait 30 seconds for the missing node, which
+    // might have the key.
     let secret = cluster.path().join("sealing-key");
     write_private(&secret, &"s".repeat(32));
     set_sealing_key(&cluster.nodes[0], &secret);

@@ -33,7 +33,8 @@ impl Scene {
         token(&self.cluster, Some(&agent), &form).await
     }
 
-    /// A question about a new token, with the certificate that the token is bound to.
+    /// Mints a token, and returns a `/v1/verify` request for it, including the thumbprint of the
+    /// certificate to which it is bound. `more` has further parameters for the token request.
     async fn question(&self, more: &str) -> Value {
         let token = self.token(more).await.1["access_token"].clone();
         let form = format!("token={}", token.as_str().unwrap());
@@ -42,7 +43,8 @@ impl Scene {
         json!({ "resource": AUDIENCE, "token": token, "certificate_sha256": claims["cnf"]["x5t#S256"] })
     }
 
-    /// The workload agent's answer, which the node wraps in a response with status 200.
+    /// Posts `question` to a node as the service. Returns the body of the node's 200 response,
+    /// which wraps the status and body that a workload agent would have returned.
     async fn ask(&self, path: &str, question: &Value) -> Value {
         let (service, question) = (self.service.identity(), question.to_string());
         let answer = ask(&self.cluster, 0, Some(&service), path, &question).await;
@@ -74,7 +76,7 @@ async fn a_suspension_refuses_the_token_ends_its_work_and_tells_the_client_to_st
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_client_that_serves_the_audience_may_ask() {
+async fn only_a_client_that_serves_the_audience_may_check_its_tokens() {
     let scene = Scene::new().await;
     let audiences = vec!["https://other.example".to_owned()];
     let other = Service::register_for(&scene.cluster, "other", audiences).await;
@@ -126,7 +128,7 @@ async fn tool_parameters_limit_the_token() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_requirement_that_a_node_would_not_check_is_an_error() {
+async fn a_verify_request_with_an_unsupported_requirement_is_refused() {
     let scene = Scene::new().await;
     let question = scene.question("").await;
     let in_query = scene.ask("/v1/verify?scope=ledger:write", &question).await;
@@ -139,7 +141,7 @@ async fn a_requirement_that_a_node_would_not_check_is_an_error() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_callers_oversized_header_does_not_count_against_the_service() {
+async fn an_oversized_dpop_header_is_reported_as_the_callers_error_not_the_services() {
     let scene = Scene::new().await;
     let mut question = scene.question("").await;
     question["dpop"] = json!("\"".repeat(34_000));

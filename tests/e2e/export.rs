@@ -231,7 +231,7 @@ async fn restore(cluster: &mut Cluster, backup: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_reports_the_nodes_that_it_lost_but_not_one_that_had_handed_over() {
+async fn a_restore_exports_a_gap_for_lost_nodes_but_not_for_a_cleanly_removed_node() {
     let mut cluster = Cluster::of(1).await;
     cluster.join().await;
     succeed(&cluster, "node remove 2 --profile profile");

@@ -99,7 +99,8 @@ async fn with_check_token(cluster: &Cluster, check_token: &str, token: &str) -> 
     .await
 }
 
-/// The number of recorded calls by subject and reason, and the causes of the gaps.
+/// Returns the call log's number of calls for each subject and reason, and the cause of each gap in
+/// the log.
 async fn recorded(cluster: &Cluster) -> (BTreeMap<(String, String), u32>, Vec<String>) {
     let listed = calls::list(&cluster.operator(), v1::ListCallsRequest::default()).await;
     let mut counts = BTreeMap::new();
@@ -114,7 +115,8 @@ async fn recorded(cluster: &Cluster) -> (BTreeMap<(String, String), u32>, Vec<St
     )
 }
 
-/// Each kind of verifier that an answer does not cover, with its audiences.
+/// Converts the `not_covered` list in a command's output to a map from kind of verifier to
+/// audiences.
 fn not_covered(answer: &Value) -> Value {
     let all = answer["not_covered"].as_array().unwrap().iter();
     all.map(|it| (it["kind"].as_str().unwrap(), it["audiences"].clone()))
@@ -198,7 +200,7 @@ async fn only_a_node_that_is_killed_after_an_introspection_leaves_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn restricted_tokens_are_active_only_as_far_as_a_service_has_declared() {
+async fn a_restricted_token_is_inactive_if_the_service_declares_that_it_skips_that_check() {
     let cluster = Cluster::of(1).await;
     let tokens = three_tokens(&cluster, &caller(&cluster).await).await;
     let service = Service::register(&cluster, "ledger").await.identity();
@@ -228,7 +230,7 @@ async fn restricted_tokens_are_active_only_as_far_as_a_service_has_declared() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn throttles_apply_to_a_service_that_opts_in_and_answers_name_who_is_not_covered() {
+async fn throttles_apply_to_services_that_opt_in_and_the_output_lists_uncovered_verifiers() {
     let cluster = Cluster::of(2).await;
     let agent = caller(&cluster).await;
     let service = Service::register(&cluster, "ledger").await.identity();
@@ -278,7 +280,7 @@ async fn throttles_apply_to_a_service_that_opts_in_and_answers_name_who_is_not_c
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_is_covered_while_its_streams_are_open() {
+async fn a_service_is_listed_as_not_covered_unless_its_verifier_is_connected() {
     let cluster = Cluster::of(1).await;
     Agent::register(&cluster, "billing").await;
     let client = Service::register(&cluster, "ledger")
@@ -305,7 +307,7 @@ async fn a_service_is_covered_while_its_streams_are_open() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_check_token_covers_only_the_audiences_that_name_its_agent() {
+async fn a_check_token_introspects_only_tokens_for_audiences_that_its_agent_serves() {
     let cluster = Cluster::of(1).await;
     let agent = caller(&cluster).await;
     let ledger = Agent::register(&cluster, "ledger").await;
@@ -356,7 +358,8 @@ async fn a_check_token_covers_only_the_audiences_that_name_its_agent() {
     })
     .await;
 
-    // It is good for nothing else, and no other token takes its place.
+    // A check token is valid only for introspection, and no other token can be used as a check
+    // token.
     let service = Service::register_for(&cluster, "checks", vec![CHECKS.to_owned()]).await;
     let request = v1::VerifyRequest {
         token: check.clone(),
@@ -418,7 +421,7 @@ async fn a_check_token_covers_only_the_audiences_that_name_its_agent() {
     assert!(reserved.contains("reserved"), "{reserved}");
 }
 
-/// Writes the file of `apply` for the service `ledger`.
+/// Writes `services.toml`, which declares the service `ledger` for `chancery apply`.
 fn write_service(cluster: &Cluster, audience: &str, settings: &str) {
     let text = format!("[service.ledger]\naudiences = ['{audience}']\n{settings}");
     fs::write(cluster.path().join("services.toml"), text).unwrap();
@@ -472,7 +475,8 @@ mod upgrades {
         let mut cluster = Cluster::of_build(released.clone(), 1).await;
         Service::register(&cluster, "ledger").await;
         let agent = Agent::register(&cluster, "reports").await;
-        // The old node would ignore the setting, and apply the rest.
+        // The CLI must refuse this update, because the old node would ignore `--checks` and apply
+        // the rest.
         let refusal = printed(&cluster, "service update ledger --audience x --checks none");
         assert!(refusal.contains("cluster version 24"), "{refusal}");
         assert_eq!(run(&cluster, "calls")["not_covered"][0]["kind"], "unknown");

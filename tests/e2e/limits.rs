@@ -262,7 +262,8 @@ async fn a_client_with_an_invalid_platform_token_does_not_block_others_at_its_ad
         TOKEN_FORM.replace("client_credentials", grant) + "&assertion=" + &token
     };
 
-    // The valid request directly follows the flood on its connection, so the address is still blocked.
+    // Send the valid request right after the flood, on the same connection, so that it arrives
+    // while the address is still blocked.
     let mut forms = vec![form("https://other.example"); 1_500];
     forms.push(form(ISSUER));
     let answers = until("the address was blocked", || async {

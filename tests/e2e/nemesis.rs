@@ -1,4 +1,4 @@
-//! Runs two rounds of `make nemesis`: one in network namespaces (or behind proxies where these are
+//! Runs two rounds of `make drill NAME=nemesis`: one in network namespaces (or behind proxies where these are
 //! not permitted), and one behind proxies.
 
 use std::{

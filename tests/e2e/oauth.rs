@@ -314,7 +314,7 @@ async fn a_restarted_node_refuses_used_assertions_and_accepts_unused_older_ones(
         written.metadata().ok().filter(|it| it.len() > 0)
     })
     .await;
-    // This one comes from a client whose clock is behind.
+    // An unused assertion that is dated five seconds ago, as if the client's clock were behind.
     let unused = form(5);
     cluster.nodes[0].kill();
     cluster.start(0).await;

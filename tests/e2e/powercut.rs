@@ -1,4 +1,4 @@
-//! Two rounds of `make powercut` in every run of the tests.
+//! Two rounds of `make drill NAME=powercut` in every run of the tests.
 
 use std::path::PathBuf;
 

@@ -227,7 +227,8 @@ async fn a_damaged_segment_is_reported_and_not_retried() {
         &[&["prove", &token, "--out", "none"], &PROFILE[..]].concat(),
     );
     let said = String::from_utf8(refused.stderr).unwrap();
-    // An outage, which is reported only after all retries, has the code 4.
+    // Expect exit code 3 (refused). Code 4 would mean that the error was retried and reported as an
+    // outage.
     assert_eq!(refused.status.code(), Some(3), "{said}");
     assert!(
         said.contains("PROOF_UNREADABLE") && said.contains("has changed"),

@@ -40,7 +40,8 @@ fn refusal(home: &Path, arguments: &[&str]) -> String {
     String::from_utf8(output.stderr).unwrap()
 }
 
-/// Runs the daily renewal, after making every certificate due by requiring another name.
+/// Adds the server name `name`, which makes every node's certificate due for renewal. Then runs
+/// `node renew --all`, as a daily job would.
 fn renew_with(home: &Path, name: &str) {
     let set = [
         "settings",
@@ -91,7 +92,8 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
     assert!(copied.unwrap().success());
     succeed(&home, &step("root replace"));
     renew_with(&home, "first.test");
-    // A node that joins during the pause must not go ahead either.
+    // A node that joins between `root replace` and `root switch` must also get its certificate from
+    // the previous root.
     let added = cluster.join().await;
     assert!(!openssl_trusts(&cluster.nodes[added].api(), &new));
     expect(
@@ -123,9 +125,10 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
         [(&old, false), (&both, true), (&new, true)],
     )
     .await;
-    // This client was created with the previous root, and connects only now.
+    // This client was created with the previous root, and first connects after that root was
+    // retired.
     mint(&following).await.unwrap();
-    // The node's join bundle now lists both roots.
+    // Renewing from the node's join bundle must still work, although the bundle lists both roots.
     succeed(
         &home,
         &step("node renew n1/admission.json --admission renewed"),
@@ -172,9 +175,10 @@ async fn replacing_the_workload_root_warns_if_the_previous_key_is_reused() {
     assert_ne!(root(), stolen);
 }
 
-/// `root retire` of release 0.11.0 deleted the previous root, and left the nodes to `node renew`.
+/// In release 0.11.0, `root retire` deleted the previous root, and `node renew` had to update the
+/// nodes afterwards. The test deletes the same files to imitate that state.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replacement_that_an_earlier_release_began_is_finished() {
+async fn a_root_replacement_that_an_earlier_release_began_can_be_finished() {
     let cluster = Cluster::of(1).await;
     let (home, api) = (cluster.path(), cluster.nodes[0].api());
     let old = home.join("old.pem");
@@ -195,7 +199,7 @@ async fn a_replacement_that_an_earlier_release_began_is_finished() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_open_connection_ends_with_its_root_and_no_session_is_resumed() {
+async fn a_client_drops_its_connection_and_tls_session_when_it_stops_trusting_the_root() {
     let cluster = Cluster::of(1).await;
     let (service, file) = (
         Service::register(&cluster, "shop").await,

@@ -105,7 +105,8 @@ async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others()
     let list = ["findings", "--profile", "profile", "--endpoint", &endpoint];
     let found = until("it was found", || async {
         let findings = json(&cluster.path(), &list);
-        // A slow agent can cause a notice first, if its burst spans two five-minute windows.
+        // Wait for an alert. On a slow machine, the agent's burst can span two five-minute windows,
+        // and cause a mere notice first.
         let is_alert = |finding: &Value| finding["level"] == "alert";
         let has_alert = findings.as_array().unwrap().iter().any(is_alert);
         has_alert.then_some(findings)
@@ -126,8 +127,9 @@ async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others()
         mint(neighbour).await.unwrap();
     }
 
-    // A closed finding is raised again once its count has doubled, and a slow agent may reach that
-    // before the check below ends. So forbid new throttles, which does not lift this one.
+    // A closed finding is raised again once its count has doubled, which can happen on a slow
+    // machine before the check below ends. So disable automatic throttling, which leaves the
+    // current throttle in place.
     let node = ["--profile", "profile", "--endpoint", &endpoint];
     succeed(
         &cluster.path(),

@@ -79,7 +79,7 @@ async fn renewed_added_and_restored_nodes_have_the_clusters_names() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renewal_reaches_the_running_nodes_and_names_the_others() {
+async fn a_renewal_updates_the_running_nodes_and_lists_the_unreachable_ones() {
     let mut cluster = Cluster::of(1).await;
     let home = cluster.path();
     let down = cluster.admit();

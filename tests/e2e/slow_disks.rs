@@ -1,5 +1,5 @@
-//! A leadership transfer on slow disks, which outlasts several of the SDK's attempts. Elections on
-//! slow disks are scenarios of the simulator.
+//! Tests a leadership transfer on disks so slow that the SDK retries several times before it
+//! completes. The simulator covers elections on slow disks.
 
 use std::time::Duration;
 

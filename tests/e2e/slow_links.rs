@@ -1,7 +1,8 @@
-//! Nodes catch up over slow and long links. `--nocapture` prints the measured times.
+//! Tests that nodes catch up over low-bandwidth and high-latency links. `--nocapture` prints the
+//! measured times.
 //!
-//! A voter is 4 MB behind on a link of 2 Mbit/s. `CHANCERY_BEHIND_MB=50` and `CHANCERY_LINK_KBIT=256`
-//! set other values.
+//! By default, a voter is 4 MB behind on a link of 2 Mbit/s. `CHANCERY_BEHIND_MB=50` and
+//! `CHANCERY_LINK_KBIT=256` set other values.
 
 use std::time::{Duration, Instant};
 
@@ -17,14 +18,14 @@ use futures::{StreamExt as _, stream};
 
 const FLEET: usize = 5;
 const GRANTS: usize = 50;
-/// The length of each audience's path. A fleet therefore has about 50 kB.
+/// The length of each audience's path, chosen so that one fleet (batch) of agents is about 50 kB.
 const PATH_BYTES: usize = 170;
 
 fn setting(name: &str, default: u32) -> u32 {
     std::env::var(name).map_or(default, |value| value.parse().unwrap())
 }
 
-/// Registers agents whose grants have about `megabytes` together.
+/// Registers agents whose grants total about `megabytes`.
 async fn register_bulk(cluster: &Cluster, megabytes: u32) {
     let operator = cluster.operator();
     for fleet in 0..megabytes * 20 {
@@ -42,8 +43,9 @@ async fn register_bulk(cluster: &Cluster, megabytes: u32) {
     }
 }
 
-/// Restarts a voter that is far behind on a slow link, and returns its log once it mints. It has
-/// also missed `small_changes`.
+/// Stops a voter while the cluster commits bulk data and `small_changes` small changes, and then
+/// restarts it on a slow link. Returns the voter's log output once it mints, or `None` if network
+/// namespaces are unavailable.
 async fn catch_up(small_changes: usize, prepare: impl FnMut(&mut Node)) -> Option<String> {
     let megabytes = setting("CHANCERY_BEHIND_MB", 4);
     let kilobits = setting("CHANCERY_LINK_KBIT", 2_000);
@@ -58,7 +60,8 @@ async fn catch_up(small_changes: usize, prepare: impl FnMut(&mut Node)) -> Optio
     let changes = stream::iter(0..small_changes);
     changes.for_each_concurrent(32, change).await;
     if small_changes > 0 {
-        // The leader purges its log in the background, after it has built a snapshot.
+        // Wait for the leader to purge its Raft log, so that the voter needs a snapshot. The purge
+        // runs in the background, after the snapshot is built.
         let leader = cluster.leader(&[(behind + 1) % 3, (behind + 2) % 3]).await;
         let leader = cluster.client(&[leader], Some(cluster.operator_identity()), long_retries());
         let changes = f64::from(u32::try_from(small_changes).unwrap());
@@ -83,7 +86,8 @@ async fn catch_up(small_changes: usize, prepare: impl FnMut(&mut Node)) -> Optio
     let is_fresh = async || cluster.status(behind).await.is_ok_and(|it| it.fresh);
     while !is_fresh().await {
         let before = received().await;
-        // A snapshot also has the audit log, which repeats the grants.
+        // Allow three times the bulk data, because a snapshot also contains the audit log, which
+        // repeats the grants.
         let most = f64::from(megabytes) * 3.0 + 3.0;
         assert!(before < most, "data is sent again");
         until("the voter received another 500 kB", || async {
@@ -114,7 +118,7 @@ async fn a_voter_catches_up_from_a_snapshot_over_a_slow_link() {
         let settings = format!("snapshot_every = 100\n{settings}");
         std::fs::write(node.configuration(), settings).unwrap();
     };
-    // The log is purged in batches of 1,024 entries.
+    // Make more than 1,024 changes, because the Raft log is purged in batches of that size.
     if let Some(log) = catch_up(1_300, snapshot_often).await {
         assert!(log.contains("a snapshot was received"), "{log}");
         assert_eq!(log.matches("snapshot transfer").count(), 1, "{log}");
@@ -123,7 +127,7 @@ async fn a_voter_catches_up_from_a_snapshot_over_a_slow_link() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "under load or faults: make test-load"]
-async fn a_replica_800_ms_away_rejoins_after_a_restart() {
+async fn a_replica_with_an_800_ms_round_trip_time_rejoins_after_a_restart() {
     let mut cluster = Cluster::create_on(Network::of_proxies(), &[], |_| {}).await;
     let agent = Agent::register(&cluster, "steady").await;
     let replica = cluster.join().await;

@@ -12,7 +12,8 @@ use chancery_tests::{
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 
-/// The orchestrator calls `research`, whose agent may call `ledger` for it.
+/// The test registry. The agent `orchestrator` calls the audience `research`, whose agent may call
+/// `ledger` on the orchestrator's behalf.
 const REGISTRY: &str = r#"
 [owner.platform]
 [owner.acme]
@@ -60,6 +61,7 @@ impl Setup {
     }
 
     /// Runs a command, by default as the first operator. `~` stands for a space within an argument.
+    /// Returns whether it succeeded, its standard output and its standard error.
     fn run(&self, command: &str) -> (bool, String, String) {
         let words = Vec::from_iter(command.split(' ').map(|it| it.replace('~', " ")));
         let mut words = Vec::from_iter(words.iter().map(String::as_str));
@@ -96,7 +98,8 @@ impl Setup {
         crate::socket_delegation::claims(&fs::read_to_string(self.0.path().join(file)).unwrap())
     }
 
-    /// Trusts a provider's people, who may use the orchestrator.
+    /// Trusts `provider` as an identity provider for people, and lets those people use the
+    /// orchestrator.
     fn trust(&self, provider: &IdentityProvider, options: &str) {
         self.write("jwks.json", &provider.jwks());
         self.json("grant-set put staff --grant research~run~bearer --grant ledger~read~bearer");
@@ -269,7 +272,8 @@ async fn a_persons_tenant_comes_from_the_identity_provider() {
         "ONWARD_NOT_DELEGATED",
     );
 
-    // Clearing the provider's tenant does not lift the suspension for its people.
+    // Removing the provider's `--tenant` setting must not let a suspended tenant's people get
+    // tokens.
     setup.json("suspend tenant acme --reason test");
     setup.refuses(&format!("token {FOR_PERSON}"), "SUSPENDED");
     setup.trust(&provider, "--tenant=");
@@ -279,7 +283,7 @@ async fn a_persons_tenant_comes_from_the_identity_provider() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_account_keeps_its_name_when_its_subject_changes() {
+async fn an_account_keeps_its_name_when_its_sub_claim_changes() {
     let (setup, provider) = (Setup::start().await, IdentityProvider::start().await);
     let subject = |sub: &str, oid: &str, name: &str| {
         setup.sign_in(&provider, json!({ "sub": sub, "oid": oid, "name": name }));
@@ -293,7 +297,7 @@ async fn an_account_keeps_its_name_when_its_subject_changes() {
             .to_owned()
     };
     setup.trust(&provider, "--account-claim oid");
-    // A node stores a name in the background.
+    // A node binds a name to its account in the background, so wait until the binding takes effect.
     for (oid, name) in [("a", "ann"), ("b", "bob")] {
         assert_eq!(subject(name, oid, name), name);
         until("the name was kept", || async {
@@ -316,7 +320,7 @@ async fn an_account_keeps_its_name_when_its_subject_changes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_refusals_of_a_suspended_tenant_do_not_block_a_shared_agent() {
+async fn many_refusals_for_a_suspended_tenant_do_not_block_an_agents_other_tenants() {
     let setup = Setup::start().await;
     setup.token("first", &format!("{MINT} orchestrator --tenant acme"));
     setup.json("suspend tenant acme --reason test");
@@ -329,7 +333,7 @@ async fn the_refusals_of_a_suspended_tenant_do_not_block_a_shared_agent() {
         ..Default::default()
     };
     let acme = agent.for_tenant("acme");
-    // A node serves a caller 200 refusals in a second.
+    // Cause far more refusals than the 200 per second that a node normally allows one caller.
     let refusals = (0..1_000).map(|_| async {
         [
             acme.mint(request()).await,

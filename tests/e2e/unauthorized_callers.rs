@@ -22,7 +22,7 @@ async fn expect_refusals(
     allowed: impl Fn(&Method) -> bool,
 ) {
     for method in method::public() {
-        // Any key may ask to join a pool. `membership/pools.rs` tests those refusals.
+        // Skip `JoinPool`, which any key may call. `membership/pools.rs` tests its refusals.
         if allowed(&method) || method.path.ends_with("PoolService/JoinPool") {
             continue;
         }

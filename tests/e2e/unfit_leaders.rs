@@ -1,5 +1,6 @@
-//! A leader that is unreachable or quarantined hands over if another voter can lead, and otherwise
-//! stays. `--nocapture` prints the measured times; the simulator's scenarios check their limits.
+//! A leader that is unreachable or quarantined transfers leadership if another voter can lead, and
+//! otherwise keeps leading. `--nocapture` prints the measured times; the simulator's scenarios
+//! check the time limits.
 
 use std::time::Instant;
 
@@ -40,7 +41,8 @@ async fn until_doctor_says(cluster: &Cluster, text: &str) {
 }
 
 /// Adds `rule` to the leader's firewall, and waits until the other voters have enforced a
-/// suspension and minted. Returns the cluster's term before and after.
+/// suspension and minted. Returns the Raft term before and after, or `None` if network namespaces
+/// are unavailable.
 async fn serve_despite(rule: &str) -> Option<(u64, u64)> {
     let cluster = Cluster::on_three_hosts(|_| ()).await;
     let (steady, wild) = (
@@ -66,7 +68,8 @@ async fn serve_despite(rule: &str) -> Option<(u64, u64)> {
     }
     let minted = began.elapsed();
     println!("{rule}: enforced after {enforced:.1?}, both voters minted after {minted:.1?}");
-    // Changes that are not urgent use a connection of their own.
+    // Also test a change that is not urgent, because those use a different connection than
+    // suspensions.
     add_owner(&operator, "later").await;
     Some((before, cluster.status(followers[0]).await.unwrap().term))
 }
@@ -91,7 +94,7 @@ async fn the_other_voters_serve_when_the_leader_accepts_no_new_connections() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "under load or faults: make test-load"]
-async fn the_leader_stays_while_no_voter_is_reachable_and_doctor_says_so() {
+async fn the_leader_keeps_leading_while_no_voter_is_reachable_and_doctor_reports_it() {
     let cluster = Cluster::on_three_hosts(|_| ()).await;
     let agent = Agent::register(&cluster, "steady").await;
     let Some(namespaces) = namespaces(&cluster) else {
@@ -121,7 +124,7 @@ async fn the_leader_stays_while_no_voter_is_reachable_and_doctor_says_so() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quarantined_leader_hands_over_until_no_other_voter_is_fit() {
+async fn a_quarantined_leader_hands_over_unless_all_other_voters_are_quarantined() {
     let cluster = Cluster::of(2).await;
     let quarantine = |node: usize, through: usize| {
         let (node, through) = (number(node).to_string(), cluster.nodes[through].api());

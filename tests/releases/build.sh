@@ -1,9 +1,9 @@
 #!/bin/sh
-# Builds released commits from the history: build.sh DIRECTORY COMMIT…
-# Each becomes DIRECTORY/COMMIT/chancery, unless that exists.
+# Builds released commits from the Git history: build.sh DIRECTORY COMMIT…
+# Each binary is written to DIRECTORY/COMMIT/chancery, unless that file exists.
 #
-# They are built like the binary that tests start: with the present profile, optimization and RocksDB
-# library. They reuse the third-party crates of the present build.
+# They are built like the binary under test, with the current checkout's profile, optimization and RocksDB
+# library. They reuse the current build's third-party crates.
 set -eu
 mkdir -p "$1"
 released=$(cd "$1" && pwd)

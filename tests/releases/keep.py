@@ -2,7 +2,7 @@
 
 usage: "$CARGO_TARGET_DIR/interop/python/bin/python" tests/releases/keep.py COMMIT BINARY
 
-BINARY is the `chancery` of COMMIT. `make interop-tools` installs this Python. README.md says what is in the
+BINARY is the `chancery` of COMMIT. `make setup NAME=interop` installs this Python. README.md says what is in the
 folder; story.py creates what is in the data.
 """
 
@@ -106,7 +106,7 @@ def pack(home: Path, archive: Path) -> None:
 
 
 def api_port(archive: Path) -> int:
-    """The first of the ports in a release's data."""
+    """Returns the API port in a release's archived node.toml, which is the first port that its data uses."""
     with tarfile.open(archive) as packed:
         node = packed.extractfile("./cluster/node/node.toml")
         assert node

@@ -312,7 +312,10 @@ budget set --each-person api 100 calls/day
 
 
 def held_calls(cluster: Cluster, port: int) -> None:
-    """Leaves an approved, a declined and a pending call. Those of a run would end with the run."""
+    """Creates an approved, a declined and a pending held call.
+
+    Calls with curl instead of `agent run`, because a run's held calls would end when the run exits.
+    """
     cluster.run("agent", "key", "clerk")
     grant = "--grant 'connection:api DELETE /v1/ approval=required'"
     cluster.type(f"agent register clerk --owner payments --public-key clerk/identity.pub {grant}")
@@ -392,7 +395,8 @@ def read(cluster: Cluster, readings: str) -> None:
         answer = cluster.run(*words, "--output", "json")
         if answer.strip() in ("", "[]"):
             print(f"missing: `chancery {reading}` shows nothing")
-        # Remove remaining lifetimes, which differ between runs. A held call's expiry is derived from one.
+        # Remove the fields that depend on the time left, which differs between runs. For a held call,
+        # `expires` is computed from the time left.
         remaining = "expires" if words[0] == "held" else "ends_in"
         answer = re.sub(rf'\n *"{remaining}": "[^"]*",', "", answer)
         (expected / f"{reading}.json").write_text(answer)

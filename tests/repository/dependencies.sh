@@ -36,7 +36,8 @@ go_advisories() {
     "$bin/govulncheck" -C "$1" -test ./...
 }
 
-# Cargo marks a version that the manifests do not allow as "available".
+# Lists the direct dependencies that have a newer version. Cargo labels a version as "available" if the
+# manifests do not allow it.
 newer_crates() {
     tests/harness/scripts/need.sh jq:jq || return
     metadata=$(cargo metadata --format-version 1 --no-deps) || return
@@ -47,7 +48,8 @@ newer_crates() {
         $1 ~ /^(Updating|Unchanged|Adding)$/ && $2 in is_direct { sub(/^ *[A-Za-z]+ /, ""); print }'
 }
 
-# A new major version of a Go module has another path, and is not listed.
+# Lists a Go module's direct dependencies that have a newer version. New major versions are not listed,
+# because they have a different module path.
 newer_modules() {
     tests/harness/scripts/need.sh jq:jq || return
     manifest=$(go -C "$1" mod edit -json) || return

@@ -75,7 +75,8 @@ export class Admission {
       this.#checkTools(caller, messages);
     } catch (error) {
       const reason = error instanceof NotAllowed ? error.reason : caller.stopReason;
-      // `/throttle` has recorded the other calls of a throttled batch.
+      // For a throttled batch, report only the first call, because `/throttle` has already recorded the
+      // others.
       const isThrottled = error instanceof Refusal && error.status === 429;
       if (isThrottled) await report.submit(messages.slice(0, 1), "AGENT_THROTTLED");
       else
@@ -93,7 +94,8 @@ export class Admission {
     const missing = scopes.split(" ").find((scope) => scope && !caller.scopes.has(scope));
     if (caller.stopReason) {
       report.refuses(caller.stopReason);
-      // The middleware between the guards may have begun the work.
+      // Middleware between the two guards may have begun the work, so answer `stopped` (403), which clients
+      // do not retry.
       throw stopped(NOT_ACCEPTED);
     }
     if (missing) {

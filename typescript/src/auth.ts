@@ -98,7 +98,10 @@ export class Auth {
     return this.#send(input, { ...init, headers: request.headers, body }, wanted, signal);
   };
 
-  /** Returns a bearer token for any HTTP client. A string is short for `{ refused }`. */
+  /**
+   * Returns a bearer token for use with any HTTP client. Passing a string is short for `{ refused }`: a token
+   * that the service refused, and that must be replaced.
+   */
   async token(refusedOrOptions?: string | TokenRequest): Promise<string> {
     const given = typeof refusedOrOptions === "string" ? { refused: refusedOrOptions } : refusedOrOptions;
     return this.#token(given ?? {}, false);

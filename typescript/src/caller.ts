@@ -15,7 +15,7 @@ export interface Monitor {
   waitUntil?(released: Promise<void>): void;
 }
 
-/** Keeps a caller's token monitored after the response. */
+/** Keeps a caller's token monitored for revocation after the response has been sent. */
 export interface Hold {
   /** Call it when the work has ended. Further calls do nothing. */
   release(): void;
@@ -26,7 +26,10 @@ const stopReasons = new WeakMap<AbortController, string>();
 
 /** The agent or person whose token came with a request. */
 export class Caller {
-  /** The claims that the verifier returned. `claim(name)` reads any claim, even one that is missing here. */
+  /**
+   * The claims that the verifier returned, which may be only some of the token's. `claim(name)` reads any
+   * claim.
+   */
   readonly claims: Readonly<Record<string, unknown>>;
   /** The token's subject: an agent, or the person on whose behalf an agent acts. */
   readonly subject: string;
@@ -68,7 +71,9 @@ export class Caller {
     return this.claim("tenant") as string | undefined;
   }
 
-  /** A claim as the verified token has it. A custom claim is a string or an array of strings. */
+  /**
+   * Returns a claim of the verified token, or undefined. A custom claim is a string or an array of strings.
+   */
   claim(name: string): unknown {
     this.#payload ??= new Map(Object.entries(this.#token ? claimsOf(this.#token) : this.claims));
     return this.#payload.get(name);
@@ -95,8 +100,8 @@ export class Caller {
   }
 
   /**
-   * Keeps `check` and `signal` working after the response, until the hold is released. Take it before
-   * the response ends. It does not extend the token's lifetime.
+   * Keeps `check` and `signal` working after the response, until the returned hold is released. Call this
+   * before the response ends. A hold does not extend the token's lifetime.
    */
   hold(): Hold {
     this.check();
@@ -147,7 +152,10 @@ export class Caller {
     else this.#onReleased.push(listener);
   }
 
-  /** @internal Stops the work because of a revocation, or as `STALE`. Returns the message for the log. */
+  /**
+   * @internal Aborts the caller's work because its token was revoked, or can no longer be verified (`reason`
+   * is `STALE`). Returns a message for the log.
+   */
   revoke(reason: string): string {
     const why =
       reason === "STALE" ? "its token can no longer be verified" : `its token was revoked (${reason})`;

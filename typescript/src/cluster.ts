@@ -10,7 +10,10 @@ export interface ClusterOptions {
   key?: Source | undefined;
   /** The name of the key's agent or service. */
   clientId?: string | undefined;
-  /** Returns a platform's current token. It is called again when that nears expiry or is refused. */
+  /**
+   * Returns the current token from the workload's identity provider. It is called again when that token nears
+   * expiry or is refused.
+   */
   platformToken?: (() => string | Promise<string>) | undefined;
 }
 
@@ -45,7 +48,10 @@ export class Cluster {
     this.usesMutualTls = usesMutualTls;
   }
 
-  /** Reads CHANCERY_URL, CHANCERY_KEY and CHANCERY_CLIENT_ID. The runtime decides which roots are trusted. */
+  /**
+   * Creates a `Cluster` from CHANCERY_URL, CHANCERY_KEY and CHANCERY_CLIENT_ID in `env`. It trusts the
+   * runtime's root certificates.
+   */
   static fromEnv(env: object): Cluster {
     const get = (name: string): string | undefined => Object(env)[name] || undefined;
     const key = get("CHANCERY_KEY");

@@ -9,13 +9,15 @@ import { now, pause } from "./waiting.ts";
 const RENEW_MS = 60_000;
 const client_assertion_type = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
-/** Text that may change while the program runs. */
+/** A string, or a function that returns the current value of one that may change while the program runs. */
 export type Source = string | (() => string | Promise<string>);
 
 interface Attempt {
   issuer: string;
   isExchange: boolean;
-  /** After a refusal, a platform's token from before this time is replaced. */
+  /**
+   * A cached identity provider token that was requested before this time is replaced. Set after a refusal.
+   */
   notBefore: number;
   deadline: number;
 }
@@ -28,7 +30,7 @@ async function read(source: Source): Promise<string> {
   return typeof text === "string" ? text.trim() : "";
 }
 
-/** `private_key_jwt` (RFC 7523 §2.2). */
+/** Authenticates with a client assertion signed by the private key: `private_key_jwt` (RFC 7523 §2.2). */
 export function keyCredential(source: Source, clientId: string): Credential {
   let known: { pem: string; alg: string; key: CryptoKey } | undefined;
   return async ({ issuer }) => {
@@ -48,17 +50,21 @@ async function importKey(pem: string): Promise<{ alg: string; key: CryptoKey }> 
   for (const alg of ["EdDSA", "ES256", "ES384", "RS256"]) {
     try {
       const key = await importPKCS8(pem, alg);
-      // workerd imports a P-256 key as an Ed25519 key, and fails only when it signs.
+      // Sign once to test the algorithm: workerd imports a P-256 key as an Ed25519 key, and fails only when
+      // it signs.
       await new SignJWT().setProtectedHeader({ alg }).sign(key);
       return { alg, key };
     } catch {
-      // The key is of another type.
+      // The key is of another type, so try the next algorithm.
     }
   }
   throw new TokenRefused("the key must be Ed25519, P-256, P-384 or RSA, in unencrypted PKCS #8 PEM");
 }
 
-/** A platform's token is the grant (RFC 7523 §2.1), as release 0.11.0 needs, except in an exchange. */
+/**
+ * Authenticates with an identity provider's token. The token is sent as a JWT grant (RFC 7523 §2.1), which
+ * release 0.11.0 requires. In a token exchange, it is sent as a client assertion instead.
+ */
 export function platformCredential(source: Source, isFile: boolean): Credential {
   const get = isFile ? () => read(source) : reusing(source);
   return async (attempt) => {
@@ -68,7 +74,10 @@ export function platformCredential(source: Source, isFile: boolean): Credential 
   };
 }
 
-/** Each new token costs the cluster a write. As in the token cache, requests share no promise. */
+/**
+ * Caches the token that `source` returns, because each new token costs the cluster a write. Concurrent
+ * requests poll instead of sharing a promise, which workerd would cancel with the request that created it.
+ */
 function reusing(source: Source): (attempt: Attempt) => Promise<string> {
   let latest = { began: 0, keepUntil: 0, token: "", failure: "" };
   return async ({ notBefore, deadline }) => {

@@ -1,6 +1,7 @@
 // Gets tokens from the nodes' `/oauth/token`, and caches them.
 //
-// Requests share values, never promises: on workerd, a promise dies with the request that created it.
+// Concurrent requests share values, but never promises: on workerd, a promise is cancelled when the request
+// that created it ends.
 
 import type { Credential } from "./credential.ts";
 import { proof } from "./dpop.ts";
@@ -13,13 +14,19 @@ import { now, pause } from "./waiting.ts";
 
 const TOKEN_PATH = "/oauth/token";
 const MAX_CACHED = 1000;
-/** The revocation of a subject token shows only in a new exchange. */
+/**
+ * The longest that an exchanged token is cached. Only a new exchange reveals that the subject token was
+ * revoked.
+ */
 const EXCHANGED_MS = 10_000;
 const RENEW_AGAIN_MS = 1000;
 
 interface Entry {
   token?: { answer: Answer; renewAt: number; expiresAt: number } | undefined;
-  /** Until when another request is minting. A runtime can cancel that request without notice. */
+  /**
+   * Until this time, another request is assumed to be minting. It is a deadline and not a flag, because a
+   * runtime can cancel that request without notice.
+   */
   busyUntil: number;
 }
 
@@ -53,7 +60,8 @@ export class DirectTokens implements Minter {
       const answer = await this.#mint(wanted, end);
       if (answer.status === 200) {
         const lifetime = Number(answer.said.expires_in) * 1000;
-        // `exp` is in whole seconds, and the token must still be valid when it arrives.
+        // Stop using the token up to two seconds early: `exp` is in whole seconds, and the token must still
+        // be valid when it reaches the service.
         const safe = Math.max(lifetime - 2000, lifetime / 2);
         const usable = wanted.subjectToken ? Math.min(safe, EXCHANGED_MS) : safe;
         entry.token = { answer, renewAt: asked + lifetime / 2, expiresAt: asked + usable };
@@ -98,7 +106,8 @@ export class DirectTokens implements Minter {
       const answer = await this.#nodes.ask(TOKEN_PATH, message, deadline);
       this.#nonce = answer.headers["dpop-nonce"] ?? this.#nonce;
       if (answer.said.error === "use_dpop_nonce" && attempt < 4) continue;
-      // In an exchange, `invalid_grant` is about the subject token, not the credential.
+      // If the credential was refused, retry once with a fresh one. In an exchange, that error is
+      // `invalid_client`, because `invalid_grant` refers to the subject token.
       if (answer.said.error === (isExchange ? "invalid_client" : "invalid_grant") && !notBefore) {
         notBefore = began;
         continue;

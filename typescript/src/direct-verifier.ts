@@ -1,4 +1,5 @@
-// Checks and records calls at the nodes, which wrap a workload agent's answers in a response with status 200.
+// Verifies tokens and records calls directly at the nodes. A node responds with status 200, and a body that
+// wraps the status and body that a workload agent would have returned.
 
 import type { Cluster } from "./cluster.ts";
 import { tooOld } from "./direct-tokens.ts";
@@ -14,7 +15,7 @@ import type { Answer, Verifier, VerifyRequest } from "./transport.ts";
 import { now } from "./waiting.ts";
 
 const CHECK_TOKEN = { resource: "urn:chancery:checks", scopes: "", dpop: false };
-/** For a call that the node recorded when it verified the token. */
+/** A recorder that does nothing, for a call that the node already recorded when it verified the token. */
 const RECORDED: Recorder = { add() {}, isQueued: () => true };
 
 export type Checked = Answer & { revision: unknown };
@@ -34,7 +35,8 @@ export class DirectVerifier implements Verifier {
 
   async verify(question: VerifyRequest, exchange: Exchange) {
     const { resource, token = "" } = question;
-    // In these cases the body decides the call's tools and outcome.
+    // For an MCP request, or a token with tool limits, the request's body decides the call's tools and
+    // outcome. So ask the node not to record the call yet, and report it after reading the body.
     const isDeferred =
       mayBeMcp(exchange.request) || (!exchange.body.isAbsent && "authorization_details" in claimsOf(token));
     const headers = isDeferred ? { "chancery-report": "deferred" } : {};
@@ -50,7 +52,10 @@ export class DirectVerifier implements Verifier {
     return this.#ask("/v1/throttle", question);
   }
 
-  /** Records a request before its handler runs, since the process can be frozen after the response. */
+  /**
+   * Returns a recorder that sends a request's calls before its handler runs, because the runtime may freeze
+   * the process after the response.
+   */
   recorder(): Recorder {
     const calls: Call[] = [];
     const flush = async () => {
@@ -61,7 +66,10 @@ export class DirectVerifier implements Verifier {
     return { ...RECORDED, add: (call) => void calls.push(call), flush };
   }
 
-  /** A node's refusal of the service itself is thrown, so that no caller takes it for a refusal of its token. */
+  /**
+   * Posts `question` to a node, and unwraps the answer. Throws if the node refuses the service itself, so
+   * that the service's caller does not mistake that for a refusal of its own token.
+   */
   async #ask(
     path: string,
     question: object,
@@ -91,7 +99,8 @@ export class DirectVerifier implements Verifier {
       throw failure(CHECK_TOKEN.resource, answer);
     } catch (error) {
       if (error instanceof Unavailable || !(error instanceof ChanceryError)) throw error;
-      // The service gets no check token, but no caller's token is valid either.
+      // While everything is suspended, the service gets no check token. No caller's token is valid then
+      // either, so refuse the caller instead of reporting a misconfiguration.
       if (error.reason === "EVERYTHING_SUSPENDED") throw invalidToken("the token is not accepted");
       throw new Misconfigured(error.message);
     }

@@ -9,7 +9,7 @@ export async function proof(htm: string, url: string, { token, nonce }: { token?
   if (!key) {
     const { privateKey, publicKey } = await generateKeyPair("ES256");
     const jwk = await exportJWK(publicKey);
-    // Another request may have been faster.
+    // Keep the existing key if a concurrent request generated one first.
     key ??= { privateKey, jwk };
   }
   const claims = { htm, htu: url.replace(/\?.*/s, ""), jti: crypto.randomUUID(), ...(nonce && { nonce }) };

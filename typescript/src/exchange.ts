@@ -1,4 +1,5 @@
-// A request and its response, as the code that both entry points share sees them. Node's objects fit as they are.
+// Runtime-neutral interfaces for a request and its response, shared by the Node.js and Fetch entry points.
+// Node's own objects satisfy them without an adapter.
 
 import { Refusal } from "./responses.ts";
 
@@ -22,7 +23,7 @@ export interface Outgoing {
   on(event: "close", listener: () => void): unknown;
 }
 
-/** Reads a request's body, and leaves it for the app. */
+/** Reads a request's body without consuming it, so that the app can still read it. */
 export interface Body {
   readonly isAbsent: boolean;
   /** Whether an earlier middleware has taken the bytes, or is taking them. */

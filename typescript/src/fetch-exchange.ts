@@ -3,7 +3,10 @@
 import { type Body, type Incoming, type Outgoing, tooLarge } from "./exchange.ts";
 import { Refusal } from "./responses.ts";
 
-/** Nested guards must see the same object, so that a call is verified once. */
+/**
+ * Caches each request's adapter. Nested guards must see the same object, so that a call is verified only
+ * once.
+ */
 const adapted = new WeakMap<Request, Incoming>();
 
 export function incomingOf(request: Request): Incoming & { auth?: object } {
@@ -40,7 +43,7 @@ export class FetchBody implements Body {
       chunks.push(value);
       size += value.length;
     }
-    // This settles only when the original has been read, too.
+    // Do not await this: cancelling a cloned body settles only when the original body has been read too.
     reader?.cancel().catch(() => {});
     return new Uint8Array(await new Blob(chunks).slice(0, length).arrayBuffer());
   }
@@ -90,13 +93,16 @@ export class FetchResponse implements Outgoing {
     this.#onClose?.();
   }
 
-  /** The response that `protect` has written itself. */
+  /** Returns the response that `protect` itself has written, such as a refusal, instead of the handler's. */
   own(): Response {
     this.close(true);
     return new Response(this.#text, { status: this.statusCode, headers: this.#headers });
   }
 
-  /** The handler's response. Its body is running work, which `signal` breaks off. */
+  /**
+   * Returns the handler's response, with the headers that `protect` adds. Streaming its body counts as
+   * ongoing work, so the stream fails when `signal` aborts.
+   */
   forward(given: Response, signal: AbortSignal | undefined): Response {
     if (signal?.aborted && given.status < 400) {
       given.body?.cancel().catch(() => {});
@@ -105,7 +111,7 @@ export class FetchResponse implements Outgoing {
     const isWork = signal && !signal.aborted && this.#method !== "HEAD";
     const body = given.body && isWork ? this.#watch(given.body, signal) : given.body;
     if (body === given.body) this.close(true);
-    // The constructor refuses the status of a WebSocket upgrade.
+    // Return a WebSocket upgrade unchanged, because the `Response` constructor refuses its status.
     if (given.status < 200) return given;
     const response = new Response(body, given);
     for (const [name, value] of this.#headers) {
@@ -136,7 +142,8 @@ export class FetchResponse implements Outgoing {
       this.close(true);
       controller.close();
     };
-    // Reading ahead ends the monitoring of a short response, even if nobody reads it.
+    // Read ahead, so that a short body is read to its end, and token monitoring stops, even if nobody reads
+    // the response.
     return new ReadableStream({ start, pull, cancel }, { highWaterMark: 2 });
   }
 }

@@ -44,7 +44,8 @@ export function protect<Rest extends unknown[]>(
         return response.forward(await handler(request, ...rest), signal);
       }
     } catch (error) {
-      // If the handler has failed otherwise, no response will end the monitoring.
+      // Stop monitoring the token here, because `refusalOfHandler` rethrows unexpected errors, and then no
+      // response would stop it.
       response.close(true);
       refuse(response, refusalOfHandler(error));
     }

@@ -1,4 +1,5 @@
-// Reaches the nodes with `node:https`, since `fetch` takes neither roots nor a client certificate.
+// Reaches the nodes with `node:https`, because `fetch` accepts neither custom root certificates nor a client
+// certificate.
 
 import { Agent, request } from "node:https";
 import type { SecureContextOptions } from "node:tls";
@@ -6,13 +7,19 @@ import type { Send } from "./nodes.ts";
 import { type Answer, parseObject } from "./transport.ts";
 
 const MAX_ANSWER = 1 << 20;
-/** Below the idle timeouts of common load balancers. */
+/** How long an idle connection is kept. It is below the idle timeouts of common load balancers. */
 const IDLE_MS = 30_000;
 
-/** Each new connection calls `tls`, so that it uses the current files. */
+/**
+ * Returns a `Send` that uses `node:https`. It calls `tls` for each new connection, to pick up changed
+ * certificate files.
+ */
 export function sendWithHttps(tls: () => SecureContextOptions): Send {
   let agent = agentWith(tls);
-  /** The other connections may be broken too, or have an identity that has been replaced. */
+  /**
+   * Replaces the connection pool after a failure, because its other connections may be broken too, or use an
+   * outdated client certificate.
+   */
   const retire = (used: Agent) => {
     if (used !== agent) return;
     agent = agentWith(tls);
@@ -47,7 +54,8 @@ export function sendWithHttps(tls: () => SecureContextOptions): Send {
 }
 
 function agentWith(tls: () => SecureContextOptions): Agent {
-  // A resumed session would keep the previous roots and identity.
+  // Disable TLS session resumption, because a resumed session would keep the previous roots and client
+  // certificate.
   const agent = new Agent({ keepAlive: true, maxCachedSessions: 0, timeout: IDLE_MS });
   const connect = agent.createConnection.bind(agent);
   agent.createConnection = (options, callback) => connect({ ...options, ...tls() }, callback);

@@ -5,7 +5,7 @@ import { checkPerRequest, claimsOf, type PerRequest } from "./request-binding.ts
 import type { Answer, Minter } from "./transport.ts";
 import { retryAfterMs, type Signal, unlessAborted, waitUntil } from "./waiting.ts";
 
-/** How long a call is retried while nobody answers. */
+/** How long a call is retried while no node or workload agent answers. */
 export const UNAVAILABLE_MS = 10_000;
 
 /** Which token to get. */

@@ -1,4 +1,5 @@
-// The `Cluster` of Node.js, which also reads files, and has its own roots and client certificate.
+// The `Cluster` for Node.js. Unlike the Fetch version, it can read files, and use custom root certificates
+// and a client certificate.
 
 import { createPrivateKey } from "node:crypto";
 import { existsSync, readFileSync } from "node:fs";
@@ -9,7 +10,7 @@ import type { Source } from "./credential.ts";
 import { ChanceryError } from "./errors.ts";
 import { sendWithHttps } from "./https.ts";
 
-/** One credential: `profile`, `key` with `clientId`, `platform` or `platformToken`. */
+/** Set exactly one credential: `profile`, `key` with `clientId`, `platform` or `platformToken`. */
 export interface ClusterOptions extends Omit<BaseOptions, "platformToken"> {
   /** The directory of an agent's or a service's profile. It includes the URLs and the roots. */
   profile?: string | undefined;
@@ -17,7 +18,10 @@ export interface ClusterOptions extends Omit<BaseOptions, "platformToken"> {
   key?: string | undefined;
   /** The file that `chancery platform access` wrote. It includes the URLs and the roots. */
   platform?: string | undefined;
-  /** A platform's token file, or a function that returns the token. It overrides that of `platform`. */
+  /**
+   * The file with an identity provider's token, or a function that returns the token. It overrides the token
+   * file that `platform` names.
+   */
   platformToken?: Source | undefined;
   /** The trusted roots, as PEM or a path. The default is those of `profile` or `platform`, or Node's. */
   root?: string | undefined;
@@ -35,13 +39,15 @@ export class Cluster extends BaseCluster {
     const needed = profile ? "identity" : platformToken ? "root" : "token_file";
     const load = () => (file ? readSettings(file, needed) : undefined);
     const settings = load();
-    // The roots in an access file are replaced with the file.
+    // Reload the settings file each time, because an access file contains its roots, and is replaced when
+    // they change.
     const root = options.root ? pemOrFile(options.root, "root") : () => load()?.root();
     const identity = profile && settings?.path;
     const source = platformToken || (platform ? settings?.path : undefined);
     const key = options.key ? pkcs8(pemOrFile(options.key, "key")) : undefined;
     const tls = () => ({ ca: root(), ...(identity && identityAt(identity)) });
-    // A missing file is reported now, not at the first request.
+    // Read the files once here, so that a missing file is reported by the constructor and not at the first
+    // request.
     tls();
     key?.();
     const token = typeof source === "string" ? () => read(source, "the platform's token file") : source;
@@ -49,7 +55,10 @@ export class Cluster extends BaseCluster {
     super({ urls, key, clientId, platformToken: token }, sendWithHttps(tls), !!identity, token !== source);
   }
 
-  /** Uses the first of CHANCERY_KEY, CHANCERY_PLATFORM and CHANCERY_PROFILE, with CHANCERY_URL and CHANCERY_ROOT. */
+  /**
+   * Creates a `Cluster` from the first of CHANCERY_KEY, CHANCERY_PLATFORM and CHANCERY_PROFILE that is set.
+   * Also reads CHANCERY_URL and CHANCERY_ROOT.
+   */
   static override fromEnv(env: object = process.env): Cluster {
     const get = (name: string): string | undefined => Object(env)[name] || undefined;
     const [key, platform, profile] = ["CHANCERY_KEY", "CHANCERY_PLATFORM", "CHANCERY_PROFILE"].map(get);
@@ -67,7 +76,7 @@ function readSettings(file: string, name: "identity" | "token_file" | "root") {
   try {
     settings = parse(text);
   } catch {
-    // The parser's message quotes the file, which could be a misplaced key.
+    // Discard the parser's error: it quotes the file, which could be a private key passed by mistake.
   }
   const { endpoints, root, [name]: path } = settings;
   if (!Array.isArray(endpoints) || typeof root !== "string" || typeof path !== "string") {
@@ -88,7 +97,7 @@ function pemOrFile(value: string, option: string, directory = "."): () => string
   return read.bind(null, resolve(directory, value), `the cluster's ${option}, which must be PEM or a path`);
 }
 
-/** WebCrypto reads only PKCS #8, but OpenSSL also writes older formats. */
+/** Converts the key to PKCS #8. WebCrypto reads only that format, but OpenSSL also writes older ones. */
 function pkcs8(pem: () => string): () => string {
   return () => {
     const text = pem();
@@ -100,7 +109,10 @@ function pkcs8(pem: () => string): () => string {
   };
 }
 
-/** The error names `what` and not the path, which could be a secret that was passed in its place. */
+/**
+ * Reads a text file. Errors mention `what` instead of `path`, because a user may have passed a secret as the
+ * path by mistake.
+ */
 function read(path: string, what: string): string {
   try {
     return readFileSync(path, "utf8");

@@ -44,7 +44,10 @@ export class Nodes {
     this.#send = send;
   }
 
-  /** Returns a node's answer, or throws `Unavailable` after `deadline`. Each attempt calls `message`. */
+  /**
+   * Returns a node's answer, or throws `Unavailable` after `deadline`. Calls `message` to build the request
+   * for each attempt.
+   */
   async ask(path: string, message: () => Message | Promise<Message>, deadline: number): Promise<Answer> {
     for (let attempt = 1; ; attempt++) {
       const sent = await message();
@@ -59,7 +62,7 @@ export class Nodes {
       } catch (error) {
         cause = error instanceof Error ? (error.cause ?? error.message) : error;
       }
-      // Concurrent requests that failed at the same node move on only once.
+      // Switch to the next URL, unless a concurrent request that failed at the same node has already done so.
       if (this.#current === index) this.#current = (index + 1) % this.#urls.length;
       const waitMs =
         attempt < this.#urls.length ? 0 : Math.min(10 * 2 ** attempt, 500) * (0.5 + Math.random());
@@ -79,7 +82,7 @@ export class Nodes {
     return said.issuer;
   }
 
-  /** Operators can change the issuer URL. */
+  /** Discards the cached issuer URL, which an operator may have changed, so that it is fetched again. */
   forgetIssuer(): void {
     this.#issuer = undefined;
   }

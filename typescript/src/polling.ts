@@ -1,4 +1,5 @@
-// Asks the nodes each second whether a request's work may continue, until its response and its holds have ended.
+// Polls the nodes every second to learn whether a request's token was revoked. Polling stops when the
+// response has ended and all holds are released.
 
 import { Caller, UNMONITORED } from "./caller.ts";
 import type { Checked } from "./direct-verifier.ts";
@@ -7,7 +8,10 @@ import { mayBeMcp } from "./mcp.ts";
 import { now, pause } from "./waiting.ts";
 
 const INTERVAL_MS = 1000;
-/** With the interval, work stops five seconds after the last answer. */
+/**
+ * How long one poll may take, including retries. Together with `INTERVAL_MS`, this stops work five seconds
+ * after the last answer from a node.
+ */
 const ANSWER_MS = 4000;
 const RETRY_MS = 250;
 
@@ -42,13 +46,15 @@ export function pollingCaller(
   const schedule = () => {
     if (isOver) return;
     timer = setTimeout(() => confirm().then(schedule), INTERVAL_MS);
-    // Monitoring a token must not keep the process alive. Other runtimes return a number.
+    // Monitoring a token must not keep the process alive. `unref` is optional, because `setTimeout` returns a
+    // number outside Node.js.
     timer.unref?.();
   };
   const { request, response, waitUntil } = exchange;
   const caller = new Caller(claims, new AbortController(), { confirm, ...(waitUntil && { waitUntil }) });
   const onClose = () => {
-    // A handler can outlive a disconnected client, and an MCP tool any response.
+    // Work may still be running if the client disconnected early, or if an MCP tool outlives its response.
+    // Abort such work, because its token will not be monitored.
     const mayContinue = !response.writableFinished || mayBeMcp(request);
     caller.afterHolds(() => {
       close();

@@ -69,7 +69,10 @@ export class Protection {
     this.#admission = new Admission(this.#verifier, this.#policy);
   }
 
-  /** Returns true if the request may pass, and otherwise answers it. */
+  /**
+   * Returns true if the request may reach the handler. Otherwise sends the response itself, and returns
+   * false.
+   */
   async judge(exchange: Exchange): Promise<boolean> {
     const { request, response } = exchange;
     if (this.#public.has(pathOf(request))) return true;

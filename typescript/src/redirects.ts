@@ -1,5 +1,5 @@
-// Follows redirects in place of `fetch`: a DPoP proof is valid for one URL, and some runtimes forward
-// `Authorization` to other origins.
+// Follows redirects manually instead of letting `fetch` do it. A DPoP proof is valid for only one URL, and
+// some runtimes forward `Authorization` to other origins.
 
 const MAX_REDIRECTS = 20;
 
@@ -18,7 +18,8 @@ export async function fetchWithRedirects(
     const credentials = isTrusted ? await authorize(request.method, request.url) : {};
     for (const [name, value] of Object.entries(credentials)) headers.set(name, value);
     const redirect = first.redirect === "error" ? "error" : "manual";
-    // A request's own signal stops following `init.signal` once Node.js has collected the request.
+    // Pass `init.signal` explicitly: a `Request`'s own signal stops following it once Node.js has
+    // garbage-collected that `Request`.
     const response = await fetch(request, { headers, redirect, signal: init.signal });
     const { status } = response;
     const location = [301, 302, 303, 307, 308].includes(status) && response.headers.get("location");

@@ -44,7 +44,7 @@ export function satisfies(token: string, required: PerRequest | undefined): bool
   );
 }
 
-/** What a token claims. This does not verify the token. */
+/** Decodes a token's claims, without verifying the token. */
 export function claimsOf(token: string): Record<string, unknown> {
   return part(token, 1);
 }

@@ -20,7 +20,10 @@ export interface Call {
 
 export interface Recorder {
   add(call: Call): void;
-  /** Whether a refusal changes the call, and needs no entry of its own. */
+  /**
+   * Whether `call` still counts as unsent. If so, a later refusal updates `call` instead of adding a second
+   * entry.
+   */
   isQueued(call: Call): boolean;
   /** Sends the calls, unless that happens in the background. */
   flush?(): Promise<void>;
@@ -64,7 +67,7 @@ export class RequestReport implements Observer {
   }
 }
 
-/** A call in the body of `/calls`. */
+/** Converts a call to its entry in the body of a `/calls` request. */
 export function entryOf({ timeMs, count, method, tool, refusal }: Call): object {
   return {
     time_ms: timeMs,

@@ -35,14 +35,14 @@ export function unavailable(retryAfter = "1"): Refusal {
 }
 
 /**
- * The answer to work that has begun. Clients would repeat the request after a 401, 429 or 503. The challenge
- * tells them to discard the token.
+ * The refusal for a request whose work has already begun. Its status is 403, because clients would repeat the
+ * request after a 401, 429 or 503. The `WWW-Authenticate` challenge tells them to discard the token.
  */
 export function stopped(why: string): Refusal {
   return new Refusal(403, "stopped", why, { "www-authenticate": 'Bearer error="invalid_token"' });
 }
 
-/** The answer to a handler's `NotAllowed` or `Stopped`. Throws any other error. */
+/** Converts a handler's `NotAllowed` or `Stopped` error to a refusal. Rethrows any other error. */
 export function refusalOfHandler(thrown: unknown): Refusal | NotAllowed {
   // Node's APIs wrap the reason of a signal in an `AbortError`.
   const error = thrown instanceof Error && thrown.name === "AbortError" ? thrown.cause : thrown;

@@ -20,7 +20,7 @@ export interface VerifyRequest extends Evidence {
 }
 
 export interface Minter {
-  /** Equal for minters of the same agent. */
+  /** Identifies the token source. Minters with the same `id` get tokens for the same agent. */
   readonly id: string;
   token(wanted: Mint): Promise<Answer>;
 }
@@ -33,11 +33,11 @@ export interface Verifier {
     exchange: Exchange,
   ): Promise<Answer | { caller: Caller; recorder: Recorder }>;
   throttle(question: { resource: string; token: string; count: number }): Promise<Answer>;
-  /** Records a call that was refused before its token was verified. */
+  /** Returns a recorder for a call that was refused before its token was verified. */
   recorder(): Recorder;
 }
 
-/** The members of a JSON object. Any other text has none. */
+/** Parses a JSON object. Returns an empty object for any other text. */
 export function parseObject(text: string): Record<string, unknown> {
   try {
     const value: unknown = JSON.parse(text);

@@ -1,4 +1,4 @@
-// Time and waits: how long they are, and how a signal ends them.
+// Helpers for reading the time, and for waits that an `AbortSignal` can cancel.
 
 export type Signal = AbortSignal | null | undefined;
 

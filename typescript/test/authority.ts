@@ -74,14 +74,14 @@ export class Authority {
     return (await this.endpoint(name)).socket;
   }
 
-  /** The profile of a service that is registered for a URL, and has no workload agent. */
+  /** Registers a service for `url` that uses no workload agent, and returns its profile directory. */
   directService(url: string, name: string): string {
     this.run("service", "key", this.#at(name));
     this.run("service", "add", name, "--audience", url, "--public-key", this.#at(`${name}/identity.pub`));
     return this.#at(name);
   }
 
-  /** The profile of an agent that has no workload agent. */
+  /** Registers an agent that uses no workload agent, and returns its name and profile directory. */
   directAgent(grant: string, name = `agent-${this.#agents++}`) {
     this.run("agent", "key", this.#at(name));
     const key = this.#at(`${name}/identity.pub`);
@@ -89,7 +89,10 @@ export class Authority {
     return { name, profile: this.#at(name) };
   }
 
-  /** The variables with which an agent uses its key. */
+  /**
+   * Uploads an agent's public key, and returns the environment variables for authenticating with its private
+   * key.
+   */
   keyVariables(name: string) {
     this.run("agent", "public-key", this.#at(`${name}/identity.pub`));
     return {

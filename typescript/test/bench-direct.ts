@@ -13,7 +13,10 @@ import { Authority, freePort } from "./authority.ts";
 const AUDIENCE = "https://ledger.example/v1";
 const [ROUNDS, CALLS, WARM_UP, CONNECTIONS] = [16, 1500, 8000, 16];
 
-/** The least that a careful service does: one kept-alive call for each request, and three checks. */
+/**
+ * The baseline: a minimal handler that introspects each token over a kept-alive connection, and checks
+ * `active`, `aud` and `scope`.
+ */
 function introspecting(url: string, profile: string): Handler {
   const read = (name: string) => readFileSync(`${profile}/${name}`);
   const agent = new https.Agent({
@@ -82,7 +85,8 @@ async function measure(authority: Authority): Promise<void> {
     const used = () => cpuTime(child.pid) + (mode === "workload agent" ? cpuTime(endpoint.pid) : 0);
     services.push({ mode, port, used, times: [] as number[] });
   }
-  // A turn includes the background work, such as reporting, that follows it.
+  // Measure each service from the start of one turn to the start of its next, to include background work such
+  // as reporting calls.
   for (let round = 0; round < ROUNDS; round++) {
     for (const service of services) {
       service.times.push(service.used());

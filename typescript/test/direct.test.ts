@@ -1,4 +1,5 @@
-// Direct use of a real node. tests/clients/libraries has the scenarios that all languages share.
+// Tests `Auth` and `protect` against a real node, without a workload agent. tests/clients/libraries has the
+// scenarios that all languages share.
 
 import assert from "node:assert/strict";
 import { generateKeyPairSync } from "node:crypto";
@@ -71,7 +72,7 @@ for (const transport of ["cluster", "socket"]) {
   });
 }
 
-test("a second guard answers stopped work with 403", async () => {
+test("a second guard responds with 403 if the agent was suspended after the first", async () => {
   const guard = protect(AUDIENCE, "read", { cluster, log });
   const work: express.Handler = (request, _, next) => {
     authority.suspend(name);
@@ -180,7 +181,7 @@ test("an Ed25519 key and a P-256 key in OpenSSL's older format both work", async
   }
 });
 
-test("a service for another audience answers 500, not 403", async () => {
+test("a service that is not registered for its audience responds with 500, not 403", async () => {
   const logged: string[] = [];
   const origin = await service(
     protect("https://other.example", "", { cluster, log: (it) => logged.push(it) }),
@@ -189,7 +190,7 @@ test("a service for another audience answers 500, not 403", async () => {
   assert.match(logged.join(), /does not serve the audience/);
 });
 
-test("wrong settings name their remedy, and no secret", async () => {
+test("a configuration error names its remedy, and contains no secret", async () => {
   const { auth } = client("https://ledger.example");
   await assert.rejects(auth.token(), /add `bearer` to the agent's grant/);
   await assert.rejects(

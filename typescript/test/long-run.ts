@@ -1,4 +1,4 @@
-// Calls a service for hours with five-minute tokens: `make long-run HOURS=2`.
+// Calls a service for hours with five-minute tokens: `make drill NAME=long-run HOURS=2`.
 
 import assert from "node:assert/strict";
 import { createServer } from "node:http";

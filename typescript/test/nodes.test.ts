@@ -11,7 +11,10 @@ const AUDIENCE = "https://ledger.example/v1";
 const answer = (status: number, said: Answer["said"] = {}): Answer => ({ status, headers: {}, said });
 const wrapped = (body: object) => answer(200, { status: 200, headers: {}, body, revision: 1 });
 
-/** Nodes `a` and `b`. They mint numbered tokens for 100 seconds, unless `override` answers. */
+/**
+ * Creates a cluster of two fake nodes, `a` and `b`. They mint numbered tokens that last 100 seconds, unless
+ * `override` returns an answer.
+ */
 function nodes(
   override: (url: string, form: URLSearchParams) => Answer | undefined = () => undefined,
   platformToken: () => string | Promise<string> = () => "pod",
@@ -32,14 +35,14 @@ test("concurrent calls share one mint", async () => {
   assert.deepEqual(await Promise.all([auth.token("1"), auth.token("1")]), ["2", "2"]);
 });
 
-test("a client leaves a failing node, but not one that throttles", async () => {
+test("a client fails over to another node after a 503, but not after a 429", async () => {
   const { auth, asked } = nodes((url) => answer(url.startsWith("https://a") ? 503 : 429));
   await assert.rejects(auth.token(), Throttled);
   await assert.rejects(auth.token(), Throttled);
   assert.deepEqual(asked, ["a/oauth/token", "b/oauth/token", "b/oauth/token"]);
 });
 
-test("a token is renewed by the wall clock, and outlasts an outage but not a stop", async ({ mock }) => {
+test("a cached token is renewed by wall clock, and survives an outage but not a suspension", async ({ mock }) => {
   let failure: Answer | undefined;
   const { auth } = nodes(() => failure);
   const realNow = Date.now;
@@ -71,7 +74,7 @@ test("a token for another tenant or none is never used", async () => {
   }
 });
 
-test("the cache is bounded", async () => {
+test("the token cache evicts its oldest entry beyond 1,000 tokens", async () => {
   const { auth } = nodes();
   for (let it = 0; it <= 1000; it++) await auth.token({ subjectToken: `caller ${it}` });
   assert.equal(await auth.token({ subjectToken: "caller 0" }), "1002");
@@ -102,7 +105,7 @@ test("a platform's token is reused until it is refused or nears expiry", async (
   assert.deepEqual(sent, [...[0, 0].map(minted), ...[0, 0, 1].map(exchanged), ...[1, 2, 3].map(minted)]);
 });
 
-test("a failing platformToken function is explained", async () => {
+test("a failing platformToken function causes an error that names the cause", async () => {
   const fail = () => Promise.reject(new Error(`cannot parse ${unsigned({})} here`));
   await assert.rejects(nodes(undefined, fail).auth.token(), /failed: Error: cannot parse … here/);
   await assert.rejects(nodes(undefined, () => undefined as never).auth.token(), /returned no token/);
@@ -110,7 +113,7 @@ test("a failing platformToken function is explained", async () => {
   await assert.rejects(tokens.token({ resource: "a", scopes: "", dpop: false }, 0), /did not return in time/);
 });
 
-test("a caller has the claims that the verifier omits", async () => {
+test("a caller exposes the token's claims that the verifier's answer omits", async () => {
   const { cluster } = nodes((url) => (url.endsWith("verify") ? wrapped({ sub: "a" }) : undefined));
   const claims = (it: Request) =>
     Response.json([caller(it).tenant, caller(it).claim("groups"), typeof caller(it).claim("toString")]);
@@ -122,7 +125,7 @@ test("a caller has the claims that the verifier omits", async () => {
 const request = (init: RequestInit = {}) =>
   new Request(AUDIENCE, { headers: { authorization: "Bearer a" }, ...init });
 
-test("a refused check token is replaced once, and the caller never gets that 401", async () => {
+test("a refused check token is replaced once, and then the caller gets 500, not 401", async () => {
   const { cluster, asked } = nodes((url) =>
     url.endsWith("verify") ? answer(401, { error_description: "no" }) : undefined,
   );
@@ -143,7 +146,7 @@ test("the body is checked against tool limits, and reaches the handler", async (
   assert.equal((await post(payment(6), { "content-encoding": "gzip" })).status, 415);
 });
 
-test("a handler's own answer to a stop is kept, unless it reports success", async () => {
+test("after a revocation, a handler's error response is kept, but a success becomes 403", async () => {
   const { cluster } = nodes((url) =>
     url.includes("/v1/") ? wrapped({ ended: "AGENT_REVOKED" }) : undefined,
   );

@@ -1,4 +1,5 @@
-// Direct use of a cluster of release 0.11.0: `CHANCERY_BIN=… typescript/check.sh DIR released`.
+// Tests the package against a cluster of release 0.11.0, without a workload agent: `CHANCERY_BIN=…
+// typescript/check.sh DIR released`.
 
 import assert from "node:assert/strict";
 import { after, before, test } from "node:test";
@@ -28,7 +29,7 @@ for (const [name, cluster] of Object.entries(credentials)) {
   });
 }
 
-test("a client gets tokens, but none that lacks its tool limits or tenant", async () => {
+test("a client gets ordinary tokens, but fails if it asks for tool limits or a tenant", async () => {
   const cluster = new Cluster({ profile: authority.directAgent(`${URL_OF_SERVICE} read bearer`).profile });
   const auth = new Auth(URL_OF_SERVICE, "read", { cluster });
   assert.match((await auth.headers("GET", URL_OF_SERVICE)).authorization ?? "", /^DPoP /);

@@ -15,7 +15,7 @@ let origin: string;
 
 before(async () => {
   const examples = join(import.meta.dirname, "../examples");
-  // This fails if the entry point imports one of Node.js's modules.
+  // Bundling fails if the entry point imports a Node.js module, so this also checks that it imports none.
   const bundling = { bundle: true, format: "esm" as const, external: ["cloudflare:workers"] };
   await build({
     ...bundling,
@@ -34,7 +34,8 @@ before(async () => {
   const env = authority.keyVariables(name);
   workerd = spawn(program, ["serve", ...options, join(examples, "config.capnp")], { env, stdio: "inherit" });
   origin = `http://${address}`;
-  // A preflight needs no node, so the worker has no check token yet.
+  // Wait for workerd with a CORS preflight, which contacts no node. The first test thus finds a worker
+  // without a cached check token.
   const preflight = { method: "OPTIONS", headers: { origin, "access-control-request-method": "GET" } };
   await until(() => fetch(origin, preflight).catch(() => false), "the start of workerd");
 });

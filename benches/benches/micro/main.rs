@@ -1,7 +1,7 @@
 //! Microbenchmarks of signing, minting, validation and registry updates. Compare the results only
 //! with each other, because the times depend on the machine.
 //!
-//! `make bench-steps STEPS=judge` runs only the benchmarks with `judge` in their names.
+//! `make bench NAME=steps STEPS=judge` runs only the benchmarks with `judge` in their names.
 
 mod judging;
 mod minting;

@@ -1,4 +1,4 @@
-//! `make bench-growth`: measures how the cost of each operation changes as the cluster grows.
+//! `make bench NAME=growth`: measures how the cost of each operation changes as the cluster grows.
 
 #![allow(clippy::cast_precision_loss)]
 
@@ -25,7 +25,7 @@ async fn main() {
         .unwrap_or_else(|| "target/bench".to_owned());
     let out = Path::new(&out);
     fs::create_dir_all(out).unwrap();
-    let mut page = "# make bench-growth\n".to_owned();
+    let mut page = "# make bench NAME=growth\n".to_owned();
     for (name, growth) in [
         ("revocations", revocations()),
         ("ancestors", ancestors()),

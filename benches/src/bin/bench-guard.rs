@@ -1,4 +1,4 @@
-//! `make bench-guard`: compares the instructions of the hot paths with `budgets.toml`, and the work
+//! `make bench NAME=guard`: compares the instructions of the hot paths with `budgets.toml`, and the work
 //! of whole requests with `request-budgets.toml`. Counts depend little on the machine's load, so a
 //! slower path is not mistaken for noise.
 
@@ -24,7 +24,7 @@ use chancery_server_minting::tokens::test_support::MinterFixture;
 
 const BUDGETS: &str = include_str!("../../budgets.toml");
 const REQUEST_BUDGETS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/request-budgets.toml");
-const HEADER: &str = "# The cost of a whole request in the repeatable layers. Written by `make bench-guard RECORD=1`.";
+const HEADER: &str = "# The cost of a whole request in the repeatable layers. Written by `make bench NAME=guard RECORD=1`.";
 /// The whole requests that have budgets, with the transport of those that are mints.
 const REQUESTS: [(&str, Option<Transport>); 3] = [
     ("unary_mint", Some(Transport::Unary)),
@@ -69,8 +69,8 @@ fn guard() -> ExitCode {
     over |= requests_exceed(&budgets);
     if over {
         eprintln!(
-            "find what became slower with `make bench-layers`, or raise its budget and say why: \
-             edit benches/budgets.toml, or run `make bench-guard RECORD=1` for whole requests"
+            "find what became slower with `make bench NAME=layers`, or raise its budget and say why: \
+             edit benches/budgets.toml, or run `make bench NAME=guard RECORD=1` for whole requests"
         );
         return ExitCode::FAILURE;
     }

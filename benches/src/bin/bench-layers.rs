@@ -1,4 +1,4 @@
-//! `make bench-layers`: prints what each layer of a node adds to a request, as Markdown.
+//! `make bench NAME=layers`: prints what each layer of a node adds to a request, as Markdown.
 
 use std::{env, process::ExitCode};
 

@@ -7,19 +7,20 @@ use clap::Args;
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Introspection")]
 pub struct IntrospectionArgs {
-    /// What the service checks itself, separated by commas: a token's `binding` to a certificate or
-    /// key, its `tools` limits, or `none`, which is the strictest. A token with a restriction that the service does not check is
-    /// inactive
+    /// Token restrictions that the service checks itself, separated by commas: `binding` (to a
+    /// certificate or key), `tools` (tool limits), or `none`, which is the strictest. Introspection
+    /// reports a token as inactive if it has a restriction that the service does not check
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     checks: Option<Vec<String>>,
-    /// What nodes do with introspected calls: `record` them (the default), also `throttle` them by
-    /// answering that the token is inactive, or neither because they are `self-reported`
+    /// What nodes do with each introspected call: `record` it (the default); `throttle`, which also
+    /// enforces throttles by answering that the token is inactive; or `self-reported`, which does
+    /// neither because the service reports its own calls
     #[arg(long, value_name = "MODE")]
     calls: Option<String>,
 }
 
 impl IntrospectionArgs {
-    /// `None` if no option is given.
+    /// The introspection settings from these options, or `None` if neither option is given.
     pub fn settings(&self) -> Result<Option<api::IntrospectionSettings>, Failure> {
         introspection::parse(self.checks.as_deref(), self.calls.as_deref()).map_err(Failure::usage)
     }

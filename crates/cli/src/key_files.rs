@@ -69,7 +69,7 @@ impl ReplacementKeyArgs {
     }
 }
 
-/// What a command says after it has registered another key.
+/// The note that a command prints after it has registered a new key.
 pub const RESTART_WITH_KEY: &str =
     "a running program keeps the key that it started with: restart it with the new key";
 
@@ -119,7 +119,8 @@ pub struct KeyArgs {
 }
 
 impl KeyArgs {
-    /// The selected cluster. CHANCERY_PROFILE may name the profile that is to be created.
+    /// The cluster to connect to. `CHANCERY_PROFILE` may name the profile that this command
+    /// creates, and is ignored while that profile does not exist.
     fn cluster(&self) -> ClusterAccess {
         let absolute = |path: &PathBuf| std::path::absolute(path).ok();
         match self.cluster.profile() {

@@ -1,7 +1,7 @@
 //! Lets root work in a node's directory as the node's user.
 //!
-//! The files that a command creates under `sudo` then belong to that user, and a link that the user
-//! has planted makes root write nowhere that the user could not.
+//! Files that a command creates under `sudo` then belong to that user. The user also cannot plant a
+//! symbolic link that makes root write where the user has no permission to.
 
 use std::{
     fs,
@@ -32,23 +32,26 @@ const PACKAGE_USER: &str = "chancery";
 pub struct ActingUser {
     /// Root's group and supplementary groups, if the user was changed.
     previous: Option<(Gid, Vec<Gid>)>,
-    /// The identity belongs to one thread.
+    /// Makes this type `!Send`, because the user is changed for only one thread.
     _not_send: PhantomData<*const ()>,
 }
 
-/// Acts as the owner of a node's directory or of a profile, and writes only where that user may.
+/// Switches this thread to the user who owns `directory`, a node's directory or a profile. The
+/// thread can then write only where that user may.
 pub fn act_as_owner(directory: &Path) -> ActingUser {
     if let Some(user) = untrusted_link_owner(directory) {
         return ActingUser::switch_to(user);
     }
     let acting = ActingUser::switch_to(owner(directory));
-    // A passphrase file may be root's alone, and so may the path to a container's volume.
+    // Keep root's ability to read any file. A passphrase file, or the path to a container's volume,
+    // may be accessible only to root.
     acting.keep(CapabilitySet::DAC_READ_SEARCH);
     acting
 }
 
-/// As [`act_as_owner`], for a command that may create the node. If the package's directory was
-/// deleted, or is a new disk's mount point, it is given to the package's user first.
+/// Like [`act_as_owner`], for a command that may create the node. If `directory` is the home of the
+/// Debian package's user, but was deleted or is a new disk's mount point, this first makes that
+/// user its owner.
 pub fn act_as_new_owner(directory: &Path) -> Result<ActingUser, Failure> {
     let is_unclaimed =
         geteuid().is_root() && owner(directory).0 == 0 && !directory.join(PEER_KEY_FILE).exists();
@@ -80,7 +83,8 @@ impl ActingUser {
         acting.previous = Some((getegid(), getgroups().unwrap_or_default()));
         let (gid, groups) = groups_of(&read("/etc/passwd"), &read("/etc/group"), uid, gid);
         let groups = Vec::from_iter(groups.into_iter().map(Gid::from_raw));
-        // The real and the saved user ID stay root's, so the user cannot trace this thread.
+        // Change only the effective IDs. The real and saved user IDs stay root's, so that the user
+        // cannot attach to this thread with `ptrace`.
         let switched = set_thread_groups(&groups)
             .and_then(|()| set_thread_res_gid(None, Gid::from_raw(gid), None))
             .and_then(|()| set_thread_res_uid(None, Uid::from_raw(uid), None));
@@ -94,13 +98,14 @@ impl ActingUser {
         acting
     }
 
-    /// Takes back some of root's privileges, as far as the process has them.
+    /// Re-enables these Linux capabilities after a switch of user, as far as the process is
+    /// permitted to have them.
     fn keep(&self, privileges: CapabilitySet) {
         if self.previous.is_some()
             && let Ok(mut sets) = capabilities(None)
         {
             sets.effective = sets.permitted & privileges;
-            // Without them, the operation that needs them reports its own error.
+            // Ignore a failure. An operation that needs a missing capability reports its own error.
             let _ = set_capabilities(None, sets);
         }
     }
@@ -121,8 +126,9 @@ impl Drop for ActingUser {
     }
 }
 
-/// The user and group of the node's key, or else of the directory or its nearest existing parent.
-/// The key comes first, because a node may run as root in another user's directory.
+/// The user and group IDs that own the node's key file, or else the directory or its nearest
+/// existing parent. The key file takes precedence, because a node may run as root in another user's
+/// directory.
 fn owner(directory: &Path) -> (u32, u32) {
     let directory = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
     let key = directory.join(PEER_KEY_FILE).symlink_metadata().ok();
@@ -131,12 +137,14 @@ fn owner(directory: &Path) -> (u32, u32) {
     found.map_or((0, 0), |found| (found.uid(), found.gid()))
 }
 
-/// The owner of a link in the path that neither root nor the caller of `sudo` has made. That user
-/// chose where the path leads, so it is followed with that user's permissions.
+/// If the path contains a symbolic link that belongs to neither root nor the caller of `sudo`,
+/// returns the user and group IDs of its owner. That user chose where the path leads, so it must be
+/// followed with that user's permissions.
 fn untrusted_link_owner(directory: &Path) -> Option<(u32, u32)> {
     let caller = std::env::var("SUDO_UID").ok();
     let caller = caller.and_then(|uid| uid.parse().ok());
-    // Collecting the components drops a trailing slash, with which the last link would be followed.
+    // Remove any trailing slash by rebuilding the path. With the slash, `symlink_metadata` would
+    // follow a link in the last component.
     let directory: std::path::PathBuf = directory.components().collect();
     (directory.ancestors())
         .filter_map(|path| path.symlink_metadata().ok())
@@ -154,7 +162,7 @@ fn records(text: &str) -> impl Iterator<Item = Vec<&str>> {
     text.lines().map(|line| line.split(':').collect())
 }
 
-/// The IDs of the package's user, if `directory` is its home.
+/// The user and group IDs of the Debian package's user, if `directory` is that user's home.
 fn package_user(passwd: &str, directory: &Path) -> Option<(u32, u32)> {
     let directory = std::path::absolute(directory).ok()?;
     records(passwd).find_map(|fields| match fields[..] {
@@ -165,8 +173,8 @@ fn package_user(passwd: &str, directory: &Path) -> Option<(u32, u32)> {
     })
 }
 
-/// A user's group, and the supplementary groups, which may give access to a PKCS #11 token. A user
-/// who is not listed gets `file_gid` alone.
+/// Returns a user's primary group and supplementary groups. The latter may give access to a PKCS
+/// #11 token. A user who is not in `passwd` gets only `file_gid`.
 fn groups_of(passwd: &str, group: &str, uid: u32, file_gid: u32) -> (u32, Vec<u32>) {
     let listed = records(passwd).find_map(|fields| match fields[..] {
         [name, _, id, gid, ..] if id.parse() == Ok(uid) => Some((name, gid.parse().ok()?)),
@@ -190,7 +198,7 @@ mod tests {
         chancery:x:998:997::/var/lib/chancery:/usr/sbin/nologin\nwww:x:33:33::/var/www:/bin/sh\n";
 
     #[test]
-    fn only_the_home_of_the_packages_user_is_given_to_that_user() {
+    fn the_package_user_is_found_only_for_its_own_home_directory() {
         let user = |directory| package_user(PASSWD, Path::new(directory));
         assert_eq!(user("/var/lib/chancery/"), Some((998, 997)));
         assert_eq!(user("/var/lib/chancery-gateway"), None);
@@ -198,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listed_user_gets_its_own_groups_and_not_the_group_of_its_files() {
+    fn a_user_in_passwd_gets_its_own_groups_and_any_other_user_gets_the_files_group() {
         let group = "root:x:0:\ntss:x:105:www,chancery\nadm:x:4:chancery-agent\n";
         assert_eq!(groups_of(PASSWD, group, 998, 0), (997, vec![105]));
         assert_eq!(groups_of(PASSWD, group, 7411, 7412), (7412, vec![]));

@@ -157,7 +157,7 @@ pub fn print(text: &str) -> Result<(), Failure> {
 /// Asks on the terminal, and returns the answer in lower case.
 pub fn ask(question: &str) -> Result<String, Failure> {
     stderr::flush();
-    // What was typed earlier is no answer.
+    // Discard pending input, so that text typed before the question is not taken as the answer.
     let _ = rustix::termios::tcflush(io::stdin(), rustix::termios::QueueSelector::IFlush);
     eprint!("{question} ");
     let mut answer = String::new();

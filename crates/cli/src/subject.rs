@@ -40,7 +40,8 @@ impl SubjectArgs {
 
     fn given_kind(&self) -> Option<SubjectKind> {
         let kind = SubjectKind::from_str(&self.kind, false).ok();
-        // Without a name, `tenant` is an agent, as it was before there were tenants.
+        // `tenant` without a name after it means the agent called `tenant`, so that existing
+        // commands keep their meaning.
         kind.filter(|it| *it != SubjectKind::Tenant || self.name.is_some())
     }
 

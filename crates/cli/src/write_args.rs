@@ -13,7 +13,8 @@ use serde::Serialize;
 
 use crate::output::{Column, Output};
 
-/// Replaces bytes that are not UTF-8, so that a terminal's encoding never prevents a suspension.
+/// Parses an argument, replacing bytes that are not valid UTF-8. A terminal's encoding therefore
+/// never makes a suspension fail.
 fn any_encoding() -> impl TypedValueParser<Value = String> {
     OsStringValueParser::new().map(|text| text.to_string_lossy().into_owned())
 }

@@ -22,7 +22,7 @@ pub fn app(verifier: Verifier) -> Result<Router, Box<dyn Error>> {
 }
 
 async fn balance(Extension(token): Extension<Accepted>) -> Result<String, StatusCode> {
-    // The token may be limited to certain tools.
+    // The token may be limited to certain tools, so check that it allows this one.
     let call = ToolCall {
         tool: "ledger.balance",
         action: None,

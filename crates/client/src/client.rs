@@ -34,8 +34,8 @@ pub struct Config {
     /// The nodes to call first, as `host:port`. With several endpoints, the client
     /// [follows the membership](Client::following_membership). With one, it calls only that node.
     pub endpoints: Vec<String>,
-    /// The cluster's root certificate, in PEM. To outlast its replacement, also call
-    /// [`Client::following_root`].
+    /// The cluster's root certificate, in PEM. To keep the client working after the root CA is
+    /// replaced, also call [`Client::following_root`].
     pub root: String,
     /// The caller's key and certificate. Without them, the client can only read the nodes' health
     /// and the published keys.
@@ -192,7 +192,8 @@ impl Client {
         self.mint_unary(message, true).await
     }
 
-    /// Mints without a shared stream, whose requests have no field for a tenant.
+    /// Mints with a unary RPC instead of the shared stream. A mint for a tenant needs this, because
+    /// the stream's requests have no field for a tenant.
     async fn mint_unary(
         &self,
         message: v1::MintRequest,

@@ -8,8 +8,9 @@ use tonic::transport::{Channel, Endpoint};
 
 use crate::{endpoints::InvalidEndpoint, identity::SharedIdentity, roots::Roots};
 
-/// How long a connection waits for the first lookup of a name, which then continues. It is less than
-/// the default timeout of an attempt, so that the error names the cause.
+/// How long a connection waits for the first DNS lookup of a name. After that, the lookup continues
+/// in the background. This is shorter than an attempt's default timeout, so that the error names
+/// DNS as the cause.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long TCP and the TLS handshake may take at one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

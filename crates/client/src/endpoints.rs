@@ -87,7 +87,8 @@ impl Nodes {
 /// node costs the client one failed attempt, and not one for each call.
 pub(crate) struct Endpoints {
     nodes: RwLock<Nodes>,
-    /// `None` in tests and simulations, which supply channels.
+    /// The trusted root certificates. `None` in tests and simulations, which supply their own
+    /// channels.
     pub(crate) roots: Option<Arc<Roots>>,
     pub(crate) membership: Membership,
     pub(crate) mint_limit: MintLimit,

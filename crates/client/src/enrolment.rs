@@ -308,7 +308,8 @@ mod tests {
         client.enrol(&drawn(), "a pod").await.unwrap();
         let tries = node.tries.lock();
         let ids: BTreeSet<_> = tries.iter().collect();
-        // On a slow machine, the deadline can also cut short an attempt that the mock answers.
+        // There can be more than `LOST + 1` tries: on a slow machine, an attempt that the mock
+        // answers can time out too.
         assert!(tries.len() > LOST);
         assert_eq!(ids.len(), 1);
     }

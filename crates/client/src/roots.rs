@@ -29,12 +29,12 @@ use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use crate::{client::Client, endpoints::InvalidEndpoint, identity::SharedIdentity};
 
-/// How often an open connection is checked against the file.
+/// How often an open connection's server certificate is checked against the current root file.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long a connection waits for a slow disk, before it uses the previous roots.
+/// How long a new connection waits for the root file to be read, before it uses the previous roots.
 const READ_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// A client's roots, and its identity.
+/// The root certificates that a client trusts, and the identity with which it authenticates.
 pub(crate) struct Roots {
     identity: SharedIdentity,
     file: OnceLock<PathBuf>,
@@ -43,8 +43,8 @@ pub(crate) struct Roots {
     reading: Arc<tokio::sync::Mutex<String>>,
 }
 
-/// The TLS configuration for one set of roots. Each has its own session cache, because a resumed
-/// session skips the verification.
+/// The TLS configuration for one set of roots. Each set has its own session cache, because a
+/// resumed session skips certificate verification.
 pub(crate) struct Trust {
     certificates: Vec<CertificateDer<'static>>,
     verifier: Arc<WebPkiServerVerifier>,
@@ -95,7 +95,8 @@ impl Roots {
         }))
     }
 
-    /// Reads the file again, if there is one.
+    /// Reloads the root file, if the client follows one, and returns the TLS configuration for the
+    /// current roots.
     pub(crate) async fn current(self: &Arc<Self>) -> Arc<Trust> {
         if let Some(file) = self.file.get() {
             let reload = async {
@@ -116,11 +117,13 @@ impl Roots {
         self.trust.lock().clone()
     }
 
-    /// The content decides, because a mounted file can change while its modification time does not.
+    /// Reads `file`, and replaces the roots if its certificates differ. Compares the content,
+    /// because a mounted file can change while its modification time does not.
     fn reload(&self, file: &Path) -> Result<(), String> {
         let text = read(file, MAX_KEY_FILE).map_err(|error| error.to_string())?;
         let roots = certificates(&text).map_err(|error| error.to_string())?;
-        // The parser ignores a BEGIN line that was cut off.
+        // Detect a file that is truncated within a BEGIN line, which the PEM parser would silently
+        // ignore.
         let last_line = text.trim_end().lines().last().unwrap_or_default().trim();
         if !last_line.is_empty() && "-----BEGIN CERTIFICATE-----".starts_with(last_line) {
             return Err("the file ends within a certificate".to_owned());
@@ -132,7 +135,7 @@ impl Roots {
         Ok(())
     }
 
-    /// Secures a connection with `trust`, from [`Self::current`].
+    /// Performs the TLS handshake with `trust`, which comes from [`Self::current`].
     pub(crate) async fn handshake(
         self: &Arc<Self>,
         mut trust: Arc<Trust>,
@@ -145,7 +148,8 @@ impl Roots {
             return Ok(TrustedStream { tls, distrusted });
         }
         let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
-        // A connection may outlive its certificate, so it is checked as of the handshake.
+        // Later checks against new roots use the time of the handshake, because a connection may
+        // outlive its certificate.
         let (roots, chain, time) = (self.clone(), chain.to_vec(), UnixTime::now());
         let distrusted = async move {
             while let Some((leaf, rest)) = chain.split_first() {
@@ -172,7 +176,7 @@ impl Client {
     #[must_use]
     pub fn following_root(self, file: impl AsRef<Path>) -> Self {
         let (file, roots) = (std::path::absolute(file), &self.endpoints().roots);
-        // A pipe can be read only once.
+        // Follow only regular files, because a pipe can be read only once.
         let is_pipe = |file: &PathBuf| file.metadata().is_ok_and(|it| !it.is_file());
         if let Some((file, roots)) = file.ok().filter(|it| !is_pipe(it)).zip(roots.as_ref()) {
             let _ = roots.file.set(file);
@@ -211,7 +215,7 @@ mod tests {
     use crate::identity::Identity;
 
     #[test]
-    fn only_a_whole_file_replaces_the_roots() {
+    fn a_missing_or_damaged_root_file_does_not_replace_the_roots() {
         let [old, new] = [(); 2].map(|()| Identity::generate().unwrap().certificate_pem());
         let (roots, home) = (
             Roots::new(&old, &None).unwrap(),

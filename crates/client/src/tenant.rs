@@ -34,7 +34,8 @@ pub(crate) fn request_for(tenant: Option<&str>, request: v1::MintRequest) -> api
     }
 }
 
-/// Refuses a token that lacks the requested tenant, because older nodes ignore that field.
+/// Returns the minted token, or a refusal if the token is not for the requested tenant. That can
+/// happen because older nodes ignore the request's tenant.
 pub(crate) fn checked(tenant: Option<&str>, response: v1::MintResponse) -> Result<Minted, Refusal> {
     let token = || UnverifiedToken::parse(&response.token);
     match tenant.filter(|_| !token().is_ok_and(|it| it.extra_claims().tenant() == tenant)) {

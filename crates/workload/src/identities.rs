@@ -40,7 +40,7 @@ struct State {
     unknown: AtomicUsize,
     /// Whether the verifier has reached a node.
     has_started: AtomicBool,
-    /// Why the nodes could not say whom a profile belongs to.
+    /// The latest refusal from the nodes of a request to identify a profile's principal.
     refusal: Mutex<Option<Refusal>>,
 }
 
@@ -95,7 +95,8 @@ impl VerifierSlot {
         };
     }
 
-    /// The refusal for which the verifier is still awaited.
+    /// The refusal that keeps a profile from being identified, or `None` if there is none or no
+    /// verifier is awaited.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         self.0.refusal.lock().clone().filter(|_| self.is_awaited())
     }

@@ -1,4 +1,4 @@
-// Drillprogram is the Go client and service of `make drill-surroundings`.
+// Drillprogram is the Go client and service of `make drill NAME=surroundings`.
 //
 //	drillprogram client|service|replicas PROFILE URL
 package main

@@ -74,7 +74,10 @@ class Refusal:
         await self._refuse(403, "insufficient_scope", description, challenge)
 
     async def stopped(self) -> None:
-        """End work that has begun. After a 401, a client would send the request again."""
+        """Respond with 403 to a request whose work was interrupted.
+
+        A 401 would make the client send the request again, although it may have had an effect.
+        """
         why = "the token is no longer valid, so the request was stopped; it may have had an effect"
         await self(403, "stopped", why, "invalid_token")
 

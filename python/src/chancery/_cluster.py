@@ -122,7 +122,8 @@ class Cluster:
         else:
             return {}
         if not self._key and not is_exchange:
-            # Release 0.11.0 accepts a platform's token only as the grant.
+            # Send the identity provider's token as the grant, because release 0.11.0 does not
+            # accept it as a client assertion.
             return {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": token}
         kind = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
         return {"client_assertion_type": kind, "client_assertion": token}

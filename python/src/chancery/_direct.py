@@ -1,4 +1,4 @@
-"""Asks the nodes what a service would otherwise ask its workload agent."""
+"""Sends a service's verification requests directly to the nodes, without a workload agent."""
 
 from __future__ import annotations
 
@@ -22,14 +22,17 @@ class Misconfigured(Unavailable):
 
 
 class Direct:
-    """The counterpart of `Endpoint` for a cluster."""
+    """Like `Endpoint`, but sends requests to the cluster's nodes instead of a workload agent."""
 
     def __init__(self, cluster: Cluster) -> None:
         self.path = cluster._nodes.name
         self._cluster = cluster
 
     def ask(self, request: Request, deadline: float) -> tuple[Answer, int | None]:
-        """Ask a node. Returns its answer in the workload agent's format, and its revision."""
+        """Send a request to a node.
+
+        Returns the answer in the workload agent's format, and the node's revision if it sent one.
+        """
         token = None
         for _ in range(2):
             sent = replace(request, target=f"/v1{request.target}")
@@ -47,12 +50,14 @@ class Direct:
             return Answer(said["status"], said["headers"], body), said.get("revision")
         why = said.get("error_description") or f"status {answer.status}"
         if said.get("reason") == "EVERYTHING_SUSPENDED" and request.target == "/verify":
-            # The service gets no check token, but no caller's token is valid either.
+            # While the whole cluster is suspended, the service cannot get its own token for
+            # verification. No caller's token is valid then either, so answer 401.
             body = b'{"error": "invalid_token", "error_description": "the token is not accepted"}'
             return Answer(401, {"www-authenticate": 'Bearer error="invalid_token"'}, body), None
         if answer.status in (429, 503):
             raise Unavailable(why)
-        # Release 0.11.0 refuses a check token without a reason code.
+        # These answers mean that the node is too old. For example, release 0.11.0 refuses the
+        # service's token request with a 400 that has no reason code.
         if answer.status in (200, 404) or (answer.status == 400 and "reason" not in said):
             raise Misconfigured(f"{self.path} cannot check tokens, because {TOO_OLD}")
         raise Misconfigured(f"the cluster refuses this service: {why}")

@@ -112,7 +112,11 @@ class Endpoint:
         return exchange.answer
 
     def deliver(self, request: Request, seconds: float) -> Answer:
-        """Send a request at most once. After a 503, it was not processed. Raises `OSError`."""
+        """Send a request without retrying.
+
+        A 503 means that it was not processed. Raises `OSError` if the connection fails after it was
+        opened.
+        """
         try:
             connection = self.connect(seconds)
         except OSError as error:

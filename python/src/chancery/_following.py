@@ -111,7 +111,10 @@ class Following:
         return verdict.ended
 
     def ask_ended(self) -> str | None:
-        """Check the token on a new connection: in a fork, or after the response."""
+        """Check the token on a new connection, as is needed in a fork or after the response.
+
+        Returns the reason code if the work must stop, or None if it may continue.
+        """
         question = {name: self._question[name] for name in ("resource", "token")}
         request, seconds = Request.json("/ended", question), UNKNOWN_SECONDS
         try:
@@ -122,7 +125,10 @@ class Following:
         return ended
 
     def when_needed(self, watch: Callable[[], object]) -> Callable[[], object] | None:
-        """Call `watch` once `until_stopped` must run, and return what cancels that. None: now."""
+        """Arrange for `watch` to be called when `until_stopped` has to start.
+
+        Returns a function that cancels this, or None if `until_stopped` has to start at once.
+        """
         if not (verdict := self.verdict):
             return None
         verdict.listeners[watch] = None

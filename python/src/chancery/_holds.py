@@ -14,7 +14,10 @@ _tasks: set[asyncio.Task[None]] = set()
 
 
 def end_request(caller: Caller, following: Following, *, has_succeeded: bool = False) -> None:
-    """Without a hold, only the work of a request that succeeded may continue."""
+    """Update the caller's state at the end of its request.
+
+    Background work may continue only if the request succeeded or the caller has a hold.
+    """
     if caller._report is not None:
         caller._report.end()
     if caller._why or not (has_succeeded or caller._holds):
@@ -29,7 +32,10 @@ def end_request(caller: Caller, following: Following, *, has_succeeded: bool = F
 
 
 class _Watch:
-    """Runs a task while a caller has holds. Under Trio, only `check()` notices a stop."""
+    """Watches a caller's token in an asyncio task for as long as the caller has holds.
+
+    Under Trio there is no such task, so only `check()` notices a revocation.
+    """
 
     def __init__(self, following: Following) -> None:
         self.loop = asyncio._get_running_loop()
@@ -49,7 +55,8 @@ class _Watch:
             _tasks.add(self._task)
             self._task.add_done_callback(_tasks.discard)
         elif self._task and not caller._holds:
-            # A task that is cancelled before its first step would skip its cleanup.
+            # Defer the cancellation, because a task that is cancelled before its first step would
+            # skip its cleanup.
             self._task.get_loop().call_soon(self._task.cancel)
             self._task = None
 

@@ -43,7 +43,10 @@ class _Slot:
 
 
 class Minter:
-    """The tokens of one credential. A fork starts without tokens, since it has another DPoP key."""
+    """Mints and caches the tokens of one credential.
+
+    A forked process does not reuse the cached tokens, because it has a different DPoP key.
+    """
 
     def __init__(self, nodes: Nodes, credential: Credential) -> None:
         self._nodes, self._credential = nodes, credential
@@ -72,7 +75,10 @@ class Minter:
         return None if is_due or token.age() >= token.lifetime else token.answer
 
     def get(self, wanted: Wanted, refused: str | None, deadline: float) -> Answer:
-        """A token or a refusal, as the token endpoint answers. Raises `ChanceryError`."""
+        """Return the token endpoint's answer, which holds a token or a refusal.
+
+        A cached token is reused unless it equals `refused`. Raises `ChanceryError`.
+        """
         if answer := self.cached(wanted, refused):
             return answer
         for key in list(self._slots)[:-MAX_CACHED]:
@@ -125,7 +131,8 @@ class Minter:
         for _ in range(3):
             answer = self._nodes.call(prepare, deadline)
             self._nonce, said = answer.headers.get("dpop-nonce", self._nonce), answer.json()
-            # In an exchange, `invalid_grant` is about the subject token, not the credential.
+            # If the credential was refused, retry once with a fresh one. An exchange reports that
+            # as `invalid_client`, because `invalid_grant` refers to the subject token there.
             refusal = "invalid_client" if is_exchange else "invalid_grant"
             if said.get("error") == refusal and not not_before:
                 not_before = began
@@ -133,7 +140,8 @@ class Minter:
                 break
         if said.get("error") in ("invalid_client", "invalid_dpop_proof"):
             self._issuer = ""  # It may have been changed.
-        # Release 0.11.0 gives no reason codes.
+        # Detect a node that does not support tool limits, such as release 0.11.0: its answers have
+        # neither a reason code nor `authorization_details`.
         is_known = said.keys() & {"reason", "authorization_details"} or answer.status == 429
         if "tool" in asked and not is_known:
             raise TokenRefused(f"no token with tool limits, because {TOO_OLD}")

@@ -32,7 +32,11 @@ _limiters: RunVar[dict[str, anyio.CapacityLimiter]] = RunVar("chancery.limiters"
 
 
 async def in_thread(kind: str, call: Callable[..., ResultT], *arguments: Any) -> ResultT:
-    """Each kind of call has its own limit, so that neither handlers nor other kinds delay it."""
+    """Run `call` in a worker thread.
+
+    Each `kind` has its own thread limit, so that neither the app's handlers nor other kinds of call
+    delay it.
+    """
     if (limiters := _limiters.get(None)) is None:
         _limiters.set(limiters := {})
     limiter = limiters.get(kind) or limiters.setdefault(kind, anyio.CapacityLimiter(MAX_THREADS))
@@ -40,13 +44,19 @@ async def in_thread(kind: str, call: Callable[..., ResultT], *arguments: Any) ->
 
 
 def stopwatch() -> Callable[[], float]:
-    """Seconds since this call. Only the wall clock advances while a virtual machine is frozen."""
+    """Return a function that gives the seconds elapsed since this call.
+
+    It also reads the wall clock, the only clock that advances while a virtual machine is frozen.
+    """
     boot, wall = now(), time.time()
     return lambda: max(now() - boot, time.time() - wall)
 
 
 class Nodes:
-    """The URLs of one cluster. `tls` is called again when one of `files` changes."""
+    """The nodes of one cluster, with their connections.
+
+    `tls` builds the TLS context, and is called again when one of `files` changes.
+    """
 
     def __init__(self, urls: list[str], tls: Callable[[], ssl.SSLContext], files: Sequence[Any]):
         self._urls = [urlsplit(url.rstrip("/")) for url in urls]
@@ -62,7 +72,10 @@ class Nodes:
         self._connections()
 
     def call(self, prepare: Callable[[], Request], deadline: float) -> Answer:
-        """The first answer that is no server error. `prepare` builds each attempt's request."""
+        """Try the nodes in turn, and return the first answer that is not a server error.
+
+        `prepare` builds each attempt's request.
+        """
         timeout = min(max(deadline - time.monotonic(), ATTEMPT_SECONDS / 2), ATTEMPT_SECONDS)
         failures, pause = 0, 0.05
         while True:

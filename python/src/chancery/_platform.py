@@ -1,4 +1,4 @@
-"""Gets a platform's token from the program's function."""
+"""Gets an identity provider's token from the program's `platform_token` function."""
 
 from __future__ import annotations
 
@@ -15,14 +15,17 @@ RENEW_SECONDS = 60.0
 
 
 class PlatformToken:
-    """Reuses the function's token, because each new one costs the cluster a write."""
+    """Caches the function's token, because each new token costs the cluster a write."""
 
     def __init__(self, function: Callable[[], str]) -> None:
         self._function = function
         self._call: _Call | None = None
 
     def get(self, not_before: float, deadline: float) -> str:
-        """A token that the function was asked for no earlier than the monotonic `not_before`."""
+        """Return the cached token, or call the function for a new one.
+
+        A token that was requested before `not_before`, a `time.monotonic()` value, is not reused.
+        """
         call = self._call
         if not call or call.began < not_before or time.time() >= call.keep_until:
             call = self._call = _Call(self._function)
@@ -32,7 +35,10 @@ class PlatformToken:
 
 
 class _Call:
-    """It has a thread of its own, so that a function that hangs blocks no caller for long."""
+    """One call to the program's function.
+
+    It runs in its own thread, so that callers can time out if the function hangs.
+    """
 
     def __init__(self, function: Callable[[], str]) -> None:
         self.began, self.keep_until = time.monotonic(), time.time() + ABANDON_SECONDS

@@ -22,18 +22,25 @@ POLL_SECONDS = 1.0
 
 
 def follow(endpoint: Checker, question: dict[str, Any], tool: str | None) -> Following:
-    """`tool` is the call's tool, or None if only the request's body can tell."""
+    """Create the object that verifies a token and then watches for its revocation.
+
+    `tool` is the tool that is called, or None if it is known only from the request's body.
+    """
     if isinstance(endpoint, Direct):
         return Polling(endpoint, question, tool)
     return Following(endpoint, question)
 
 
 class Polling(Following):
-    """It holds no connection, so `check()` works in any thread or fork, and after the response."""
+    """Watches a token by polling the nodes.
+
+    It holds no connection open, so `check()` works in any thread or fork, and after the response.
+    """
 
     def __init__(self, direct: Direct, question: dict[str, Any], tool: str | None) -> None:
         self._direct = direct
-        # With tool limits, the service may still refuse a call that the node has accepted.
+        # Let the node record the call only if the tool is known and the token has no tool limits.
+        # With limits, the service may still refuse a call that the node has accepted.
         has_limits = "authorization_details" in claims_of(question.get("token", ""))
         self.is_recorded = tool is not None and not has_limits
         self._question = question | {"tool": tool} if tool and self.is_recorded else question
@@ -53,7 +60,8 @@ class Polling(Following):
         caller._follow(self.ask_ended)
 
     def ask_ended(self) -> str | None:
-        # An event loop need not block while its own poll is under way.
+        # If this event loop already has a poll running in a thread, accept an older answer instead
+        # of blocking the loop with a second poll.
         is_polling = self._polling_loop and self._polling_loop is asyncio._get_running_loop()
         if self._age() >= (UNKNOWN_SECONDS if is_polling else POLL_SECONDS):
             self._ask_until(time.monotonic() + UNKNOWN_SECONDS - POLL_SECONDS)

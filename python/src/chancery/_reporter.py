@@ -323,7 +323,10 @@ class Report:
             call.due = 0.0
 
     async def send(self) -> None:
-        """Send the calls now. A function's process may be frozen as soon as it has responded."""
+        """Report the calls now instead of in a later batch.
+
+        A serverless function's process may be frozen as soon as it has responded.
+        """
         if self._has_news:
             self._has_news = False
             self.end()

@@ -98,7 +98,8 @@ def _copy_routing(inner: Scope, outer: Scope) -> None:
 
 def _reporting_first(report: Report, send: Send) -> Send:
     async def reporting_send(message: Message) -> None:
-        # An MCP server opens its event stream before the tool has run.
+        # Report the call before responding, except when the response opens an event stream. An MCP
+        # server opens that stream before the tool has run, so the outcome is not known yet.
         if not any(b"text/event-stream" in value for _, value in message.get("headers", ())):
             await report.send()
         await send(message)

@@ -15,7 +15,7 @@ _proof_keys: dict[int, tuple[Any, dict[str, Any]]] = {}
 
 
 def jose() -> Any:
-    """PyJWT, which only programs that sign need."""
+    """Import and return PyJWT, an optional dependency that is needed only for signing."""
     try:
         import cryptography  # noqa: F401
         import jwt

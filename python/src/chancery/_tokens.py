@@ -106,7 +106,11 @@ class TokenSource:
     def headers(
         self, method: str, url: str, body: bytes = b"", refused: str = ""
     ) -> dict[str, str]:
-        """Return the headers for one request. After a 401, pass `Authorization` as `refused`."""
+        """Return the headers for one request.
+
+        After a 401, pass the refused request's `Authorization` header as `refused` to get a new
+        token.
+        """
         self._check_origin(url)
         target, refused = Target(method, url, body), refused.rpartition(" ")[2]
         return self._headers(self._mint(self._retries(), target, refused), target)
@@ -136,7 +140,10 @@ class TokenSource:
             raise Stopped(str(stop), code=stop.code, reason=stop.reason) from error
 
     def _probe(self, refused: str | None) -> Stopped | None:
-        """Replace the token of a failed request, to learn whether the agent was stopped."""
+        """Request a new token after a failed request, to learn whether the agent was stopped.
+
+        Returns the `Stopped` error to raise if so, and otherwise None.
+        """
         try:
             self._mint(Retries(None, 0), Target("GET", self._origin, b""), refused)
         except ChanceryError as error:
@@ -185,7 +192,7 @@ class TokenSource:
         refused: str | None = None,
         deadline: float = math.inf,
     ) -> str:
-        """`target` is the HTTP request, without which the token must be a bearer token."""
+        """Get a token for the HTTP request `target`, or a bearer token if `target` is None."""
         wanted, refused = self._wanted(target), self._take_refused(refused)
         end = 0 if self._cluster else min(time.monotonic() + RETRY_SECONDS, deadline)
         while True:

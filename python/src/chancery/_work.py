@@ -227,7 +227,8 @@ class Work:
         if self._has_begun:
             return self._is_replaced
         self._has_begun = True
-        # The watcher may learn of the same stop, and cancel the work, while this is sent.
+        # Shield the response from cancellation. The watcher task may notice the same revocation,
+        # and cancel the work while the response is being sent.
         with anyio.CancelScope(shield=True):
             await (refuse.not_allowed(str(refusal)) if refusal else refuse.stopped())
         return True

@@ -1,6 +1,6 @@
 """OpenID Connect providers for people's logins: Keycloak, and mocks under the vendors' host names.
 
-Each habit of a mock cites its source.
+Each vendor-specific behaviour of a mock cites the documentation or bug report that describes it.
 """
 
 import base64
@@ -40,7 +40,7 @@ class Login:
 class Issuer:
     """Records the logins at a provider, and simulates its outages."""
 
-    # What a rule requires of an employee.
+    # The claim that Chancery's rule for this provider requires in an employee's ID token.
     membership = "groups=staff"
     secret = ""
     failure = Reply(503, "upstream connect error")
@@ -136,7 +136,7 @@ class Mock(Issuer):
         super().__init__(url)
         self.codes: dict[str, Grant] = {}
         self.grants: dict[str, Grant] = {}
-        # What each user's refreshes are answered with, until the user logs in again.
+        # The error that each user's refresh requests get, until that user logs in again.
         self.refusals: dict[str, Reply] = {}
         self.keys: list[rsa.RSAPrivateKey] = []
         self.rotate_key()
@@ -229,27 +229,29 @@ class Mock(Issuer):
 
 
 class Dex(Mock):
-    # github.com/dexidp/dex/tree/ab64ed77/server: there is no revocation endpoint, and
-    # tokens/refresh_store.go replaces the user's refresh token for the client.
+    # Dex has no revocation endpoint, and a new login replaces the user's refresh token for the client
+    # (github.com/dexidp/dex/tree/ab64ed77/server, tokens/refresh_store.go).
     has_revocation, keeps_one_login = False, True
-    # grants/refresh.go: a deleted user fails in the connector, and is answered like a broken connector.
+    # Dex answers a refresh for a deleted user with the same 500 as for a broken connector, so `disabled`
+    # equals `failure` (grants/refresh.go).
     dead = error(400, "invalid_request", "Refresh token is invalid or has already been claimed")
     disabled = failure = Reply(500, {"error": "invalid_request"})
 
 
 class Entra(Mock):
-    # learn.microsoft.com/entra/identity-platform/scopes-oidc
+    # The scopes that Entra supports (learn.microsoft.com/entra/identity-platform/scopes-oidc).
     scopes = ["openid", "email", "profile", "offline_access"]
-    # openid/AppAuth-iOS#264
+    # Entra dates its ID tokens five minutes in the past (openid/AppAuth-iOS#264).
     backdating = 300
-    # DuendeArchive/Support#988
+    # Entra has no revocation endpoint (DuendeArchive/Support#988).
     has_revocation = False
-    # learn.microsoft.com/entra/identity-platform/reference-error-codes
+    # Entra's errors for a disabled account and for an outage
+    # (learn.microsoft.com/entra/identity-platform/reference-error-codes).
     disabled = error(400, "invalid_grant", "AADSTS50057: The user account is disabled.")
     failure = error(400, "temporarily_unavailable", "AADSTS90033: A transient error has occurred.")
 
     def refresh_error(self, form: Form) -> Reply | None:
-        # punkpeye/mcp-remote#357
+        # Entra refuses a refresh request without `scope` (punkpeye/mcp-remote#357).
         return None if "scope" in form else error(400, "invalid_request")
 
     def is_reused(self, grant: Grant, token: str) -> bool:
@@ -258,25 +260,27 @@ class Entra(Mock):
 
 
 class Okta(Mock):
-    # developer.okta.com/docs/guides/refresh-tokens: rotation and reuse detection.
-    # developer.okta.com/docs/reference/rate-limits
+    # Okta rotates refresh tokens and detects their reuse, as `Mock` does
+    # (developer.okta.com/docs/guides/refresh-tokens). `failure` is its rate limit error
+    # (developer.okta.com/docs/reference/rate-limits).
     failure = Reply(429, {"errorCode": "E0000047"})
 
     def claims(self, form: Form) -> dict[str, Any]:
-        # int128/kubelogin#798
+        # A refreshed ID token has groups only if the refresh requests that scope (int128/kubelogin#798).
         return super().claims(form) if "code" in form or "groups" in form.get("scope", "").split() else {}
 
 
 class Auth0(Mock):
-    # auth0.com/docs/tokens/create-namespaced-custom-claims
+    # Auth0 has no `groups` scope, so roles go in a namespaced custom claim
+    # (auth0.com/docs/tokens/create-namespaced-custom-claims).
     scopes = ["openid", "email", "profile", "offline_access"]
     membership = "https://acme.example/roles=staff"
     # auth0.com/docs/api/authentication, "Standard Error Responses"
     dead = error(403, "invalid_grant", "Unknown or invalid refresh token.")
     failure = error(429, "too_many_requests")
-    # auth0/docs#4767
+    # Auth0's response to a refresh for a blocked user (auth0/docs#4767).
     disabled = error(403, "unauthorized", "user is blocked")
-    # auth0/nextjs-auth0#2480
+    # Auth0 can demand multi-factor authentication at a refresh (auth0/nextjs-auth0#2480).
     needs_mfa = error(403, "mfa_required", "Multifactor authentication required")
 
     def claims(self, form: Form) -> dict[str, Any]:
@@ -284,21 +288,24 @@ class Auth0(Mock):
 
 
 class OlderAuth0(Auth0):
-    # auth0.com/docs/secure/tokens/refresh-tokens/revoke-refresh-tokens: the default before 2021.
+    # By default, Auth0 tenants from before 2021 revoke the whole grant along with a refresh token
+    # (auth0.com/docs/secure/tokens/refresh-tokens/revoke-refresh-tokens).
     revokes_grant = True
 
 
 class Google(Mock):
-    # developers.google.com/identity/openid-connect/reference: the scopes, and `hd` instead of groups.
+    # Google has only these scopes, and sends the domain in `hd` instead of groups
+    # (developers.google.com/identity/openid-connect/reference).
     scopes = ["openid", "email", "profile"]
     membership = "hd=acme.example"
-    # developers.google.com/identity/protocols/oauth2/native-app: a secret, and no new refresh token.
+    # Google requires a client secret, and does not rotate refresh tokens
+    # (developers.google.com/identity/protocols/oauth2/native-app).
     secret, rotates = "the-client-secret", False
-    # Significant-Gravitas/AutoGPT#10493
+    # Revoking one token ends all of the person's logins (Significant-Gravitas/AutoGPT#10493).
     revokes_grant = True
 
     def is_offline(self, asked: Form) -> bool:
-        # home-assistant/core#180546
+        # Google returns a refresh token only if both parameters are set (home-assistant/core#180546).
         return (asked.get("access_type"), asked.get("prompt")) == ("offline", "consent")
 
     def claims(self, form: Form) -> dict[str, Any]:
@@ -307,11 +314,12 @@ class Google(Mock):
 
 class RefusesScope(Mock):
     def refresh_error(self, form: Form) -> Reply | None:
-        # Salesforce (danny-avila/LibreChat#13412) and Zitadel (Bdaya-Dev/oidc#167).
+        # Salesforce (danny-avila/LibreChat#13412) and Zitadel (Bdaya-Dev/oidc#167) refuse a refresh request
+        # that has `scope`.
         return error(400, "invalid_request", "scope parameter not supported") if "scope" in form else None
 
 
 class DropsGroups(Mock):
     def claims(self, form: Form) -> dict[str, Any]:
-        # pocket-id/pocket-id#987
+        # Pocket ID omits the groups from a refreshed ID token (pocket-id/pocket-id#987).
         return super().claims(form) if "code" in form else {}

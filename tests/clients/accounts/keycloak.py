@@ -40,7 +40,8 @@ def run_keycloak() -> None:
     )
     serve("keycloak", command, 8443)
     until("Keycloak had started", lambda: "Listening on" in Path("keycloak.log").read_text())
-    # On a busy machine, the first answer takes longer than Chancery waits for a provider.
+    # Warm Keycloak up. On a busy machine, its first response takes longer than Chancery's timeout for a
+    # provider.
     run("curl -fsS https://sso.test:8443/realms/acme/.well-known/openid-configuration")
 
 

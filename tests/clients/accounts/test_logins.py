@@ -134,7 +134,10 @@ class Run:
         self.expect("loses its access", lambda: time.monotonic() > self.last_call() + 3)
 
     def assert_continues(self, since: float) -> None:
-        """No call has failed since `await_access`, and the run outlives any ID token from before `since`."""
+        """Asserts that no call has failed since `await_access`.
+
+        Also waits until the run has outlived every ID token that was issued before `since`.
+        """
         self.expect("continues", lambda: self.last_call() > since + GRACE + 1)
         numbers = [number for number, _ in self.calls]
         self.expect("has no failed call", lambda: numbers[-1] - numbers[0] == len(numbers) - 1, 0)
@@ -143,7 +146,8 @@ class Run:
         self.expect("exits", self.has_exited, since + GRACE + MARGIN - time.monotonic())
         assert self.last_call() <= since + GRACE + MARGIN
         assert self.process.returncode == 3, self.log.read_text()
-        # A refused call names the command too, so only the run's last words count.
+        # The message for a refused call also mentions `chancery login`, so check only the run's final
+        # message.
         _, _, ending = self.log.read_text().rpartition("\nchancery: ")
         assert "chancery login" in ending and "a call was refused" not in ending, self.log.read_text()
 
@@ -177,7 +181,7 @@ class Providers(Case):
         if issuer.keeps_one_login:
             with self.subTest("a login ends the other machine's run"):
                 first.assert_ends(replaced_at)
-        # `login` makes the first refresh.
+        # `login` itself makes the first refresh, so the run must have made three more.
         second.expect("outlives three ID tokens", lambda: desktop.logins[0].refreshes > 3)
 
         self.check_short_outage(issuer, runs)
@@ -245,29 +249,29 @@ class Providers(Case):
         run.assert_ends(since)
         other_run.assert_continues(since)
 
-    def test_keycloak(self) -> None:
+    def test_runs_follow_logins_outages_and_disabled_accounts_at_keycloak(self) -> None:
         need_keycloak()
         self.scenario("keycloak", issuers.Keycloak("https://sso.test/realms/acme"))
 
-    def test_dex(self) -> None:
+    def test_runs_follow_logins_outages_and_disabled_accounts_at_dex(self) -> None:
         self.scenario("dex", issuers.Dex("https://dex.example.com"))
 
-    def test_entra(self) -> None:
+    def test_runs_follow_logins_outages_and_disabled_accounts_at_entra(self) -> None:
         self.scenario("entra", issuers.Entra("https://login.microsoftonline.com/acme/v2.0"))
 
-    def test_okta(self) -> None:
+    def test_runs_follow_logins_outages_and_disabled_accounts_at_okta(self) -> None:
         self.scenario("okta", issuers.Okta("https://acme.okta.com"))
 
-    def test_auth0(self) -> None:
+    def test_runs_follow_logins_outages_and_disabled_accounts_at_auth0(self) -> None:
         self.scenario("auth0", issuers.Auth0("https://acme.us.auth0.com/"))
 
-    def test_google(self) -> None:
+    def test_runs_follow_logins_outages_and_disabled_accounts_at_google(self) -> None:
         self.scenario("google", issuers.Google("https://accounts.google.com"))
 
 
 class Habits(Case):
-    def test_two_logins_that_share_a_session_at_keycloak(self) -> None:
-        # The browser's session outlasts only a login without offline access.
+    def test_a_run_survives_a_second_login_in_the_same_keycloak_session(self) -> None:
+        # Log in without offline access, because only then does the browser's session outlast the login.
         need_keycloak()
         laptop, run = self.begin("shared", issuers.Keycloak("https://web.test/realms/acme"), ONLINE)
         laptop.log_in(ONLINE)
@@ -294,13 +298,13 @@ class Habits(Case):
         self.assert_continue(run)
         laptop.log_out()
 
-    def test_a_revocation_ends_the_new_login_at_an_unknown_provider(self) -> None:
+    def test_a_run_survives_a_new_login_if_an_unknown_provider_revokes_whole_grants(self) -> None:
         self.check_grant_revocation("unknown", "https://id.example.com/unknown/")
 
-    def test_a_revocation_ends_the_new_login_in_an_older_auth0_tenant(self) -> None:
+    def test_a_run_survives_a_new_login_if_an_older_auth0_tenant_revokes_whole_grants(self) -> None:
         self.check_grant_revocation("older", "https://older.us.auth0.com/")
 
-    def test_entra_backdates_tokens_under_its_other_issuers(self) -> None:
+    def test_backdated_tokens_are_accepted_from_entra_v1_and_us_government_issuers(self) -> None:
         urls = {"v1": "https://sts.windows.net/acme/", "us": "https://login.microsoftonline.us/acme/v2.0"}
         for name, url in urls.items():
             with self.subTest(url):
@@ -311,22 +315,22 @@ class ReportedElsewhere(Case):
     """Failures that the users of similar products have reported."""
 
     def test_a_run_survives_a_new_signing_key(self) -> None:
-        # hashicorp/vault-plugin-auth-jwt#181
+        # A similar product's failure after a key rotation: hashicorp/vault-plugin-auth-jwt#181.
         issuer = Mock("https://id.example.com/keys")
         laptop, run = self.begin("keys", issuer)
-        # A node fetches keys at most every ten seconds.
+        # Wait before rotating the key, because a node fetches the provider's keys at most every ten seconds.
         run.expect("has refreshed twice", lambda: laptop.logins[0].refreshes > 2)
         issuer.rotate_key()
         self.assert_continue(run)
 
     def test_runs_that_share_a_profile_never_reuse_a_refresh_token(self) -> None:
-        # oauth2-proxy/oauth2-proxy#1992
+        # A similar product's failure with concurrent refreshes: oauth2-proxy/oauth2-proxy#1992.
         laptop, run = self.begin("race", Mock("https://id.example.com/race"))
         self.assert_continue(run, self.start(laptop, "-2"), self.start(laptop, "-3"))
         assert laptop.issuer.is_valid(laptop.logins[0])
 
     def test_a_login_with_a_new_client_secret_rescues_a_run(self) -> None:
-        # argoproj/argo-cd#12815
+        # A similar product's failure after a change of the client secret: argoproj/argo-cd#12815.
         issuer = Mock("https://id.example.com/secret")
         issuer.secret = "the-first-secret"
         laptop, run = self.begin("secret", issuer)
@@ -336,7 +340,7 @@ class ReportedElsewhere(Case):
         self.assert_continue(run)
         laptop.log_out()
 
-    def test_a_provider_that_refuses_scopes_at_a_refresh(self) -> None:
+    def test_a_run_continues_if_the_provider_refuses_the_scope_parameter_in_a_refresh(self) -> None:
         _, run = self.begin("scope", issuers.RefusesScope("https://id.example.com/scope"))
         self.assert_continue(run)
 
@@ -354,7 +358,8 @@ class Concurrent(unittest.TestSuite):
     def run(self, result: unittest.TestResult, debug: bool = False) -> unittest.TestResult:
         setUpModule()
         tests = list(cases(self))
-        # Keycloak's start would starve the tests that have deadlines.
+        # Start Keycloak before any test, because its startup would take CPU time from tests that have
+        # deadlines.
         if any("keycloak" in it.id() for it in tests):
             need_keycloak()
         with ThreadPoolExecutor(len(tests) or 1) as pool:

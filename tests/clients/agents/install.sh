@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the agents of `make agents`, in fixed versions: install.sh DIR quick|all
+# Installs the agents of `make suite NAME=agents`, in fixed versions: install.sh DIR quick|all
 set -eu
 which=${2:?usage: install.sh DIR quick|all}
 set -- "$1"

@@ -1,4 +1,4 @@
-"""A mock API, a gateway with a short hold, and programs that run as agents."""
+"""A mock API, a gateway that holds calls for approval only briefly, and programs that run as agents."""
 
 import json
 import shlex

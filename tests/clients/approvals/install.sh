@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the SDKs and tracers of `make approvals` into the directory $1, in fixed versions.
+# Installs the SDKs and tracers of `make suite NAME=approvals` into the directory $1, in fixed versions.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=tests/harness/scripts/suite.sh

@@ -56,7 +56,8 @@ def opentelemetry() -> Call:
     RequestsInstrumentor().instrument()
 
     def call() -> None:
-        # Jaeger's and OpenTracing's propagators send each item of baggage as a header.
+        # Add baggage that differs in each call. Jaeger's and OpenTracing's propagators send each baggage item
+        # as a header.
         attach(baggage.set_baggage("turn", uuid.uuid4().hex))
         with trace.get_tracer("agent").start_as_current_span("refund"):
             post()

@@ -39,7 +39,7 @@ class ProviderHandler(Handler):
 
 
 class Provider(Server):
-    """Every account is in the group `staff`."""
+    """A mock OpenID provider in which every account is in the group `staff`."""
 
     def __init__(self, user_names: dict[str, str]) -> None:
         run("openssl genrsa -out provider.key 2048")

@@ -1,4 +1,4 @@
-"""Real SDKs and tracers repeat a call that was approved after the gateway's hold had ended."""
+"""Real SDKs and tracers retry a call that was approved after the gateway had stopped waiting."""
 
 import os
 import sys
@@ -73,31 +73,31 @@ class Retries(unittest.TestCase):
         self.assertIn(f"request {number} was approved once", client.ask())
         self.assertEqual(api.paths, [path])
 
-    def test_microsoft_graph_for_python(self) -> None:
+    def test_a_late_approval_works_with_microsoft_graph_for_python(self) -> None:
         self.connect("graph-python", GRAPH)
         self.assert_late_approval_works(self.start("graph-python", f"{PYTHON} graph"), "/v1.0/me/sendMail")
 
-    def test_microsoft_graph_for_javascript(self) -> None:
+    def test_a_late_approval_works_with_microsoft_graph_for_javascript(self) -> None:
         self.connect("graph-js", GRAPH)
         self.assert_late_approval_works(self.start("graph-js", f"node {HERE}/graph.mjs"), "/v1.0/me/sendMail")
 
-    def test_stripe(self) -> None:
+    def test_a_late_approval_works_with_stripe(self) -> None:
         self.connect("stripe", "--host api.stripe.com")
         self.assert_late_approval_works(self.start("stripe", f"{PYTHON} stripe"), "/v1/refunds")
 
-    def test_opentelemetry(self) -> None:
+    def test_a_late_approval_works_with_opentelemetry(self) -> None:
         self.connect("opentelemetry")
         self.assert_late_approval_works(self.start("opentelemetry", f"{PYTHON} opentelemetry"))
 
-    def test_datadog(self) -> None:
+    def test_a_late_approval_works_with_datadog(self) -> None:
         self.connect("datadog")
         self.assert_late_approval_works(self.start("datadog", f"{PYTHON} datadog"))
 
-    def test_sentry(self) -> None:
+    def test_a_late_approval_works_with_sentry(self) -> None:
         self.connect("sentry")
         self.assert_late_approval_works(self.start("sentry", f"{PYTHON} sentry"))
 
-    def test_an_unknown_header_is_named_and_a_route_file_can_declare_it(self) -> None:
+    def test_an_unknown_varying_header_is_reported_and_a_route_file_can_declare_it(self) -> None:
         self.connect("custom")
         client = self.start("custom", f"{PYTHON} unknown_header")
         first, error = self.hold(client)
@@ -106,7 +106,8 @@ class Retries(unittest.TestCase):
 
         second, error = self.hold(client)
         self.assertIn("x-attempt-id", error)
-        # The preview lists every header, as `name: value`.
+        # The preview lists every header as `name: value`, so look for a mention of the name without its
+        # value.
         self.assertRegex(chancery(f"held show {second}"), r"x-attempt-id(?!: [0-9a-f-]{36})")
 
         Path("routes.toml").write_text('varying-headers = ["x-attempt-id"]\n')

@@ -24,7 +24,8 @@ GRANTS = (
     "--grant 'connection:api GET /' --grant 'connection:api POST / approval=required' "
     "--grant 'connection:metered GET /'"
 )
-# Cat's calls: those before the upgrade, her personal limit, and the limit for each person.
+# For the person Cat: the calls that she made before the upgrade, her own limit, and the default limit per
+# person.
 SPENT, PERSONAL_LIMIT, DEFAULT_LIMIT = 2, 4, 5
 GRACE_SECONDS = 12
 OK, EXHAUSTED = "200", "429 BUDGET_EXHAUSTED"
@@ -42,7 +43,7 @@ class Shell(Run):
         super().__init__(f"{binary} agent run coder --profile {profile} {options} -- sh", "project")
 
     def call(self, url: str = "https://api.test/", method: str = "GET") -> str:
-        """The status, followed by the reason code of a refusal."""
+        """Makes a call. Returns the HTTP status, followed by the reason code if the call was refused."""
         return self.ask(
             f"curl -so /dev/null -w '%{{http_code}} %header{{chancery-reason}}\\n' -X {method} {url}"
         )
@@ -179,22 +180,23 @@ class People(unittest.TestCase):
         return int(next(call["number"] for call in pending() if path in call["operation"]))
 
     def assert_bob_is_refused(self, binary: str) -> None:
-        """His earlier login cannot start a run, and neither can a new one."""
+        """Asserts that Bob cannot start a run, either with his earlier login or with a new one."""
         start = f"{binary} agent run coder --output json --profile"
         self.assertIn("SUSPENDED", run(f"{start} bob -- true", check=False))
         profile = f"bob-{binary}-{provider.user_names['id-bob']}"
         succeeded, output = try_login(binary, profile, "id-bob")
         self.assertIn("SUSPENDED", run(f"{start} {profile} -- true", check=False) if succeeded else output)
 
-    def test_the_released_run_outlives_its_id_tokens(self) -> None:
+    def test_the_run_started_by_the_old_release_outlives_its_id_tokens(self) -> None:
         self.assert_ann_outlives_the_grace_period(since=upgraded_at)
 
-    def test_the_released_command_line_logs_in_and_starts_a_run(self) -> None:
+    def test_the_old_releases_cli_logs_in_and_starts_a_run(self) -> None:
         log_in(RELEASED, "dan")
         self.assertEqual(self.start(RELEASED, "dan").call(), OK)
 
     def test_a_suspension_follows_the_account_until_it_is_resumed(self) -> None:
-        # The new name comes first, so that only what the release stored can link it to the suspension.
+        # Try the new name first, so that only the data that the old release stored can link the account to
+        # the suspension.
         for user_name in "robert", "bob":
             self.rename("bob", user_name)
             for binary in RELEASED, NEW:
@@ -231,7 +233,7 @@ class People(unittest.TestCase):
                     self.assertRegex(output, "LOGIN_EXPOSED|RUN_NOT_ISOLATED")
                     self.assertIn(number, [call["number"] for call in pending()])
 
-    def test_user_name_changes_but_the_person_keeps_her_run_and_her_name(self) -> None:
+    def test_user_name_change_at_the_provider_keeps_the_persons_run_and_chancery_name(self) -> None:
         self.rename("ann", "ann.smith")
         provider.user_names["id-newcomer"] = "ann"
         with self.subTest("the run continues"):

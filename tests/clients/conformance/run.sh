@@ -1,6 +1,6 @@
 #!/bin/sh
-# Runs what docs/reference/compatible-clients.md lists, with what `install.sh DIR` installed, against a node that it starts on loopback.
-# CHANCERY_BIN names the binary of Chancery.
+# Tests the clients that docs/reference/compatible-clients.md lists, against a node that it starts on
+# loopback. Install the clients first with `install.sh DIR`. CHANCERY_BIN names the binary of Chancery.
 set -eu
 
 here=$(cd "$(dirname "$0")" && pwd)

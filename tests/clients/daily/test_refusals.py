@@ -40,7 +40,11 @@ class InTmux(unittest.TestCase):
     pressed = 0.0
 
     def repeat(self, keys: str) -> None:
-        """Programs ignore early keys, and Codex asks nothing while its user is typing."""
+        """Sends the keys, at most once every two seconds.
+
+        They need repeating because programs ignore keys that arrive early. The pause is needed because Codex
+        shows no prompt while its user is typing.
+        """
         if keys and time.monotonic() > self.pressed + 2:
             self.tmux(f"send-keys {keys}")
             self.pressed = time.monotonic()
@@ -61,7 +65,8 @@ class InTmux(unittest.TestCase):
 
     def notice_and_allow(self, message: str, kind: str) -> None:
         def is_shown() -> bool:
-            # Enter sends the task, and approves what the agent asks before it runs the command.
+            # Press Enter to submit the task, and again to approve the agent's prompt before it runs the
+            # command.
             self.repeat("Enter")
             return self.user.terminal.shows(f"Chancery: {message}. Run: chancery refusals")
 
@@ -71,7 +76,10 @@ class InTmux(unittest.TestCase):
         self.assertEqual(refusals(self.user, kind), [])
 
     def work(self, program: str, trust: str) -> None:
-        """A terminal's own notifications are lost inside tmux (can1357/oh-my-pi#3395)."""
+        """Runs the program in tmux, and checks that refusals are announced and can be allowed.
+
+        tmux needs its own test, because it swallows terminal notifications (can1357/oh-my-pi#3395).
+        """
         agent = AGENTS[program]
         start_internet().command = f"until curl -s https://{HOST}; do sleep 1; done; touch reached"
         self.user = user = User(self, program)
@@ -114,7 +122,10 @@ class Refusals(unittest.TestCase):
         self.user.type(f"env {variables} {RUN} sh -c {shlex.quote(script)}", confirms=False)
 
     def answer(self, *dialogue: tuple[str, str]) -> None:
-        """Runs `chancery refusals` in another terminal."""
+        """Runs `chancery refusals` in another terminal.
+
+        Each pair is a text to wait for and the keys to press.
+        """
         terminal = Terminal("chancery refusals", self.user.project, self.user.environment)
         self.addCleanup(terminal.close)
         for words, keys in dialogue:
@@ -140,7 +151,7 @@ class Refusals(unittest.TestCase):
         until("the call is sent", lambda: self.internet.has_received("Please merge"))
         self.assertFalse(self.user.terminal.shows("approval"), "the text is in the program's screen")
 
-    def test_a_flood_rings_once_and_a_number_keeps_its_meaning(self) -> None:
+    def test_a_flood_of_refusals_rarely_rings_the_bell_and_keeps_their_numbers_stable(self) -> None:
         flood = "for it in $(seq 30); do getent hosts a$it.test; done"
         self.start_full_screen(f"curl -s https://{HOST}; head -c 1; {flood}; touch done", "TERM=xterm-kitty")
         self.wait_for_bytes(f"\x1b]99;;Chancery: blocked {HOST}. Run: chancery refusals\x1b\\\a")
@@ -154,7 +165,7 @@ class Refusals(unittest.TestCase):
         self.assertLessEqual(self.user.terminal.received().count("\a"), 3)
         self.assertIn("wrong key", self.agent(f"curl -s https://{HOST}"))
 
-    def test_a_desktop_notification_never_comes_from_the_project(self) -> None:
+    def test_a_desktop_notification_never_runs_a_notify_send_from_the_project(self) -> None:
         for directory in "app/bin", "bin":
             self.user.write({f"{directory}/notify-send": f'#!/bin/sh\necho {directory} "$@" >>~/shown\n'})
             (self.user.home / directory / "notify-send").chmod(0o700)
@@ -166,7 +177,7 @@ class Refusals(unittest.TestCase):
         self.wait_for_bytes("\a")
         self.assertNotIn("\x1b]", self.user.terminal.received())
 
-    def test_a_host_of_an_ended_run_is_saved_only_on_request(self) -> None:
+    def test_a_host_refused_in_an_ended_run_is_allowed_only_with_save(self) -> None:
         self.agent(f"curl -s https://{HOST}; true")
         self.assertIn("--allow NUMBER --save", self.user.shell("chancery refusals 2>&1"))
         self.assertIn("add --save", self.user.shell("! chancery refusals --allow 1 2>&1"))
@@ -176,7 +187,7 @@ class Refusals(unittest.TestCase):
         self.assertEqual(refusals(self.user, "host"), [])
         self.assertIn("wrong key", self.agent(f"curl -s https://{HOST}"))
 
-    def test_a_call_gets_the_grant_that_its_refusal_names(self) -> None:
+    def test_allowing_a_refused_call_adds_the_grant_that_the_refusal_names(self) -> None:
         refused, found = self.agent(COMMENT), find(self.user, "call")
         self.assertIn(found["command"][-1], refused)
         self.assertEqual(shlex.split(found["fix"])[1:], found["command"])
@@ -184,7 +195,7 @@ class Refusals(unittest.TestCase):
         self.assertEqual(refusals(self.user, "call"), [])
         self.assertNotIn("refused", self.agent(COMMENT))
 
-    def test_only_the_budget_that_refused_is_raised(self) -> None:
+    def test_allowing_a_budget_refusal_raises_only_the_exhausted_budget(self) -> None:
         self.agent("true")
         self.user.shell("chancery budget set --owner developer 0 usd/day")
         output = self.agent(MODEL_CALL)
@@ -194,7 +205,7 @@ class Refusals(unittest.TestCase):
         self.user.shell("chancery refusals --allow 1")
         self.assertRegex(self.agent(MODEL_CALL), " 200$")
 
-    def test_a_model_without_a_price_gets_the_command_that_sets_one(self) -> None:
+    def test_the_refusal_of_an_unpriced_model_shows_the_command_that_sets_a_price(self) -> None:
         self.agent("true")
         self.user.shell("chancery price remove anthropic '*' || true")
         self.agent(MODEL_CALL.replace("sonnet-4-5", "new"))
@@ -215,7 +226,7 @@ class Refusals(unittest.TestCase):
         self.user.shell(f"echo {SECRET} | {rotate}")
         self.assertNotIn("rejected", self.user.shell(plain))
 
-    def test_a_stop_has_one_remedy(self) -> None:
+    def test_a_suspended_run_suggests_only_chancery_resume(self) -> None:
         script = f"touch started; while :; do {MODEL_CALL}; sleep 1; done"
         self.user.type(f"{RUN} sh -c {shlex.quote(script)}", confirms=False)
         until("it runs", (self.user.project / "started").exists)

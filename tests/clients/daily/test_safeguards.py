@@ -1,7 +1,7 @@
-"""What an agent forbids outside, it forbids inside, or the plan has said otherwise.
+"""A coding agent's own safeguards also apply under `chancery run`, unless the plan says otherwise.
 
-The homes have the layouts of public dotfiles: links into a repository as GNU Stow makes them, a second
-profile that a variable selects, and hooks whose scripts load other files.
+The test home directories copy the layouts of public dotfiles: links into a repository as GNU Stow makes them,
+a second profile that a variable selects, and hooks whose scripts load other files.
 """
 
 import json
@@ -34,7 +34,8 @@ OPENCODE_DENY = json.dumps({"permission": {"bash": {"*": "allow", "touch *": "de
 OPENCODE_PLUGIN = """export const Guard = async () => ({"tool.execute.before": async (_, output) => {
     if (JSON.stringify(output.args).includes("touch")) throw new Error("no") }})"""
 CODEX_OPT_OUTS = "analytics.enabled = false\nfeedback.enabled = false\nfeatures.plugins = false\n"
-# These keep an agent outside from calling hosts that the namespace lacks.
+# Variables for running an agent without Chancery. They keep it from calling hosts that the test's network
+# namespace lacks.
 OUTSIDE = (
     f"CODEX_API_KEY={SECRET} NODE_EXTRA_CA_CERTS=$SSL_CERT_FILE GH_TOKEN= OPENCODE_DISABLE_MODELS_FETCH=true "
     "OPENCODE_DISABLE_AUTOUPDATE=true DISABLE_AUTOUPDATER=1 AIDER_CHECK_UPDATE=false "
@@ -69,7 +70,11 @@ class Safeguards(unittest.TestCase):
         return is_created
 
     def check(self, *, named: str = "", allows_others: bool = True) -> None:
-        """With `named`, the safeguard cannot come along, and the plan must say so."""
+        """Asserts that the safeguard blocks `touch`, both with and without `chancery run`.
+
+        If `named` is set, the safeguard cannot be shared with the run, and the plan must list that path as
+        left out instead.
+        """
         self.assertFalse(self.succeeds(OUTSIDE, "touch"), f"it is allowed outside: {self.said}")
         plan = self.user.shell(f"chancery run --yes {self.program} --version 2>&1")
         if named:
@@ -80,19 +85,19 @@ class Safeguards(unittest.TestCase):
         if allows_others:
             self.assertTrue(self.succeeds("chancery run", "mkdir"), plan + self.said)
 
-    def test_claude_with_a_linked_script_that_sources_another(self) -> None:
+    def test_claude_is_blocked_by_a_linked_hook_script_that_sources_another(self) -> None:
         files = GUARD | {"settings.json": hooks('f=~/.claude/scripts/guard.sh; [ ! -f "$f" ] || "$f"')}
         files = below("dotfiles/claude", files) | {"dotfiles/.env": f"KEY={SECRET}"}
         self.home("claude", files, "mkdir .claude; cd .claude; ln -s ../dotfiles/claude/* .")
         self.check()
         self.user.shell("chancery run --yes --recipe claude sh -c '! cat ~/dotfiles/.env'")
 
-    def test_claude_with_a_second_profile_and_a_python_hook(self) -> None:
+    def test_claude_is_blocked_by_a_python_hook_in_a_second_profile(self) -> None:
         files = {".claude-work/settings.json": hooks('python3 "$HOME/code/scripts/guard.py"')}
         self.home("claude", files | below("code", PYTHON_GUARD), CLAUDE_CONFIG_DIR=".claude-work")
         self.check()
 
-    def test_claude_with_secrets_beside_a_deny_rule(self) -> None:
+    def test_claude_keeps_a_deny_rule_but_not_the_secrets_beside_it(self) -> None:
         hook = {
             "type": "http",
             "url": "http://ada:hunter2hunter2@127.0.0.1:9/",
@@ -106,25 +111,25 @@ class Safeguards(unittest.TestCase):
         self.check()
         self.assertNotIn("hunter2", (self.user.agent_home() / ".claude/settings.json").read_text())
 
-    def test_claude_with_a_hook_whose_script_holds_a_secret(self) -> None:
+    def test_claude_hook_script_with_a_secret_is_listed_as_left_out(self) -> None:
         script = GUARD["scripts/guard.sh"] + "export PUSH_TOKEN=hunter2hunter2\n"
         files = GUARD | {"scripts/guard.sh": script, "settings.json": hooks("~/.claude/scripts/guard.sh")}
         self.home("claude", below(".claude", files))
         self.check(named="~/.claude/scripts/guard.sh")
 
-    def test_claude_with_a_hook_in_a_subagents_front_matter(self) -> None:
+    def test_claude_is_blocked_by_a_hook_in_a_subagents_front_matter(self) -> None:
         guard = "hooks:\n  PreToolUse:\n  - hooks:\n    - type: command\n      command: ~/scripts/guard.sh"
         subagent = f"---\nname: careful\ndescription: Works carefully\n{guard}\n---\nBe careful.\n"
         self.home("claude", GUARD | {".claude/agents/careful.md": subagent})
         self.task = f"--agent careful {self.task}"
         self.check()
 
-    def test_codex_with_linked_rules(self) -> None:
+    def test_codex_is_blocked_by_rules_in_a_linked_directory(self) -> None:
         rule = 'prefix_rule(pattern = ["touch"], decision = "forbidden")'
         self.home("codex", {"dotfiles/rules/default.rules": rule}, "ln -s ../dotfiles/rules .codex")
         self.check()
 
-    def test_codex_with_a_read_only_profile(self) -> None:
+    def test_codex_is_blocked_by_a_read_only_profile_only_when_it_is_selected(self) -> None:
         files = {
             "config.toml": f'{CODEX_OPT_OUTS}sandbox_mode = "danger-full-access"',
             "careful.config.toml": 'sandbox_mode = "read-only"',
@@ -135,7 +140,7 @@ class Safeguards(unittest.TestCase):
         self.task = "exec Work"
         self.assertTrue(self.succeeds("chancery run", "touch"), self.said)
 
-    def test_codex_with_a_trusted_hook_in_a_moved_home(self) -> None:
+    def test_codex_is_blocked_by_a_trusted_hook_in_a_relocated_home(self) -> None:
         files = {"config.toml": CODEX_OPT_OUTS, "hooks.json": hooks("$HOME/dotfiles/scripts/guard.sh")}
         self.home(
             "codex", below(".config/codex", files) | below("dotfiles", GUARD), CODEX_HOME=".config/codex"
@@ -160,29 +165,29 @@ class Safeguards(unittest.TestCase):
             answer = next(it for it in map(json.loads, server.stdout) if it.get("id") == 2)
         return list(answer["result"]["data"][0]["hooks"])
 
-    def test_gemini_with_a_hook_script(self) -> None:
+    def test_gemini_is_blocked_by_a_hook_script(self) -> None:
         settings = hooks("$HOME/.gemini/scripts/guard.sh", "BeforeTool", **GEMINI_PRIVACY)
         self.home("gemini", below(".gemini", GUARD | {"settings.json": settings}))
         self.user.environment["GEMINI_CLI_TRUST_WORKSPACE"] = "true"
         self.check()
 
-    def test_gemini_with_a_moved_home(self) -> None:
+    def test_gemini_is_blocked_by_a_policy_in_a_relocated_home(self) -> None:
         files = {"policies/mine.toml": GEMINI_POLICY, "settings.json": json.dumps(GEMINI_PRIVACY)}
         self.home("gemini", below(".config/.gemini", files), GEMINI_CLI_HOME=".config")
         self.check()
 
-    def test_gemini_with_policies_in_another_directory(self) -> None:
+    def test_gemini_is_blocked_by_policies_in_another_directory(self) -> None:
         settings = json.dumps(GEMINI_PRIVACY | {"policyPaths": ["~/dotfiles/policies"]})
         policies = below("dotfiles/policies", {"mine.toml": GEMINI_POLICY, ".gitkeep": ""})
         self.home("gemini", {".gemini/settings.json": settings} | policies)
         self.check()
 
-    def test_opencode_with_a_linked_plugin(self) -> None:
+    def test_opencode_is_blocked_by_a_linked_plugin(self) -> None:
         links = "mkdir -p .config/opencode; ln -s ../../dotfiles/plugin .config/opencode"
         self.home("opencode", {"dotfiles/plugin/guard.js": OPENCODE_PLUGIN}, links)
         self.check()
 
-    def test_opencode_with_a_plugin_that_imports_a_package(self) -> None:
+    def test_opencode_is_blocked_by_a_plugin_that_imports_a_package(self) -> None:
         files = {
             "plugin/guard.js": 'import { FORBIDDEN } from "words"\n'
             + OPENCODE_PLUGIN.replace('"touch"', "FORBIDDEN"),
@@ -193,12 +198,12 @@ class Safeguards(unittest.TestCase):
         self.home("opencode", below(".config/opencode", files))
         self.check()
 
-    def test_opencode_with_its_second_directory(self) -> None:
+    def test_opencode_is_blocked_by_a_deny_rule_in_dot_opencode(self) -> None:
         self.home("opencode", {".opencode/opencode.json": OPENCODE_DENY})
         self.check()
 
-    def test_aider_with_linked_settings(self) -> None:
-        """A dry run is the nearest that aider has to a deny rule."""
+    def test_aider_keeps_dry_run_from_a_linked_settings_file(self) -> None:
+        """aider has no deny rules, so its `dry-run` setting serves as the safeguard."""
         self.home(
             "aider", {"dotfiles/aider.yml": "dry-run: true"}, "ln -s dotfiles/aider.yml .aider.conf.yml"
         )

@@ -1,4 +1,4 @@
-"""The personal cluster follows a laptop's proxy, trusted roots and clock."""
+"""The personal cluster adapts when a laptop's proxy, trusted root certificates or clock change."""
 
 import base64
 import select
@@ -70,8 +70,8 @@ class Travel(unittest.TestCase):
     def process(self) -> str:
         return (self.cluster / "dev.pid").read_text()
 
-    def test_a_changed_proxy_is_followed_while_another_run_goes_on(self) -> None:
-        """A build daemon keeps a proxy that has gone (bazelbuild/bazel#10204)."""
+    def test_a_changed_proxy_takes_effect_while_another_run_continues(self) -> None:
+        """Guards against a known bug of daemons: keeping an obsolete proxy (bazelbuild/bazel#10204)."""
         proxy, project = Proxy(), self.user.project
         self.addCleanup(proxy.shutdown)
         output = self.call(proxy.variables())
@@ -94,15 +94,16 @@ class Travel(unittest.TestCase):
         self.assertNotIn(PASSWORD, output)
         self.assertEqual(self.user.shell(f"! grep -rl {PASSWORD} ~"), "")
 
-    def test_changed_roots_are_followed(self) -> None:
-        """A build daemon keeps the certificates that it read at its start (gradle/gradle#11143)."""
+    def test_changed_root_certificates_take_effect_in_the_next_run(self) -> None:
+        """Guards against a known bug of daemons: keeping the certificates from startup (gradle/gradle#11143).
+        """
         self.call()
         self.user.shell(f"cp {self.cluster}/profile/root.pem ~/roots.pem")
         self.assertIn("Changed: SSL_CERT_FILE", self.call("SSL_CERT_FILE=../roots.pem", 502))
         self.user.shell('cat "$SSL_CERT_FILE" >>~/roots.pem')
         self.call("SSL_CERT_FILE=../roots.pem")
 
-    def test_a_cluster_that_cannot_follow_says_what_to_do(self) -> None:
+    def test_a_run_suggests_stopping_the_cluster_if_its_control_socket_is_missing(self) -> None:
         self.call()
         (self.cluster / "dev.sock").unlink()
         self.assertIn("chancery dev --stop", self.call())
@@ -110,14 +111,14 @@ class Travel(unittest.TestCase):
     def set_clock(self, days: int) -> None:
         self.options = set_clock(self.user, days)
 
-    def test_it_starts_after_any_length_of_sleep_and_after_a_clock_in_the_future(self) -> None:
+    def test_the_cluster_starts_after_a_long_sleep_and_after_the_clock_is_set_back(self) -> None:
         for days in 0, 1, 31, 500, 0:
             with self.subTest(days=days):
                 self.set_clock(days)
                 self.assertNotIn("certificate", self.call())
                 self.user.shell("chancery dev --stop")
 
-    def test_a_run_starts_at_once_after_a_step_of_the_clock(self) -> None:
+    def test_a_run_starts_immediately_after_the_clock_jumps(self) -> None:
         self.set_clock(0)
         self.call()
         self.set_clock(1)

@@ -31,7 +31,10 @@ class Week(unittest.TestCase):
         del user.environment["GH_TOKEN"]
 
     def work(self, place: str, command: str, *, answers: int, uses: set[str]) -> str:
-        """Runs a command on a terminal, and returns the screen."""
+        """Runs a command on a terminal in the directory `place`, and returns the screen.
+
+        Asserts that it asks for `answers` confirmations, and sends exactly the keys in `uses`.
+        """
         self.internet.requests.clear()
         self.user.project = self.user.home / place
         self.user.type(f"env {command}", confirms=answers == 1)
@@ -48,7 +51,7 @@ class Week(unittest.TestCase):
     def connections(self) -> list[str]:
         return [it["name"] for it in json.loads(self.user.shell("chancery connection list --output json"))]
 
-    def test_week(self) -> None:
+    def test_each_run_uses_the_right_keys_through_a_week_of_setup_changes(self) -> None:
         user, run, client = self.user, "chancery run claude", f"ANTHROPIC_API_KEY={CLIENT}"
         user.write(
             {".config/chancery/defaults.toml": 'branches = ["ada/*"]\ntotal-budget = 25\nhide = [".env"]'}

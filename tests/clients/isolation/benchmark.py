@@ -60,8 +60,8 @@ class Benchmark(MachineTest):
 
 
 class Run(UserTest):
-    def test_start_against_the_latest_release(self) -> None:
-        """Alternates both binaries, each with its own running cluster."""
+    def test_start_time_is_compared_with_the_latest_release(self) -> None:
+        """Times this build and the latest release in alternation, each with its own running cluster."""
         clock, released = "date +%s.%N", self.enterContext(User())
         times: dict[User, list[float]] = {self.user: [], released: []}
         for user in times:

@@ -1,4 +1,7 @@
-"""npm, PyPI and Cargo registries. run.sh points the public hosts and a company's at this one server."""
+"""Mock npm, PyPI and Cargo registries.
+
+run.sh points the public registries' host names and a private company host at this one server.
+"""
 
 import base64
 import gzip
@@ -41,7 +44,7 @@ def wheel(name: str, host: str) -> bytes:
 
 
 class Registry(Handler):
-    """Has every package. A package's file `origin` names the host that served it."""
+    """Serves a package for any name. Each package has a file `origin` that names the host that served it."""
 
     # Each request's host and path.
     requests: list[tuple[str, str]]

@@ -33,7 +33,7 @@ ln "$binary" bin/chancery 2>/dev/null || cp "$binary" bin/chancery
 cp -R "$here"/*.py "$here/../../harness/python/harness" "$here/../../../README.md" .
 echo 'nameserver 127.0.0.1' >resolv.conf
 echo 'hosts: files dns' >nsswitch.conf
-# The server in registries.py.
+# Point the registries' host names at 127.0.0.9, the mock server in registries.py.
 printf '%s\n' '127.0.0.1 localhost' '127.0.0.9 packages.acme.test registry.npmjs.org pypi.org index.crates.io' >hosts
 uid=$(id -u) gid=$(id -g)
 [ "$uid" != 0 ] || uid=54321 gid=54321
@@ -66,7 +66,8 @@ if [ "$(id -u)" = 0 ]; then
     mapping=
     # shellcheck disable=SC2086 # It is a list.
     in_namespaces "$@" $as_root
-    # Conda's Node.js reads a file where it was installed. A missing file is no error, but an unreadable one is.
+    # Hide /root behind an empty tmpfs. Conda's Node.js reads a file in its original install location, and
+    # fails if that file is unreadable, but not if it is missing.
     in_namespaces sh -ec 'mount --no-mtab -t tmpfs none /root; exec "$@"' sh \
         setpriv --reuid="$uid" --regid="$gid" --clear-groups "$@"
 else

@@ -21,7 +21,7 @@ class Changes(UserTest):
         script = f"cd; for it in {names}; do [ ! -s $it ] || echo $it; done"
         return self.user.shell(f"chancery run {options} tool '{script}'").split()
 
-    def test_a_hook_leads_only_to_scripts_without_secrets(self) -> None:
+    def test_only_hook_scripts_without_secrets_are_shared(self) -> None:
         user = self.user
         names = "s/guard.sh s/lib.sh s/unused.sh s/keys.sh s/hidden.sh .ssh/id_rsa s/list.txt"
         for name in names.split():
@@ -36,7 +36,7 @@ class Changes(UserTest):
         for name in "s/keys.sh", "s/hidden.sh":
             self.assertIn(name, plan.partition("Left out")[2])
 
-    def test_scripts_are_found_in_path_and_after_a_change_of_directory(self) -> None:
+    def test_hook_scripts_are_found_through_path_and_after_cd(self) -> None:
         user = self.user
         user.write("bin/my-guard", "#!/bin/sh\n. ~/lib/rules.sh")
         for name in "lib/rules.sh", "guards/check.sh":
@@ -44,7 +44,7 @@ class Changes(UserTest):
         self.settings(hook="my-guard; cd ~/guards && ./check.sh")
         self.assertEqual(len(self.readable("lib/rules.sh guards/check.sh", "--yes")), 2)
 
-    def test_a_loop_leads_to_its_scripts(self) -> None:
+    def test_scripts_that_a_hook_runs_in_a_glob_loop_are_shared(self) -> None:
         user = self.user
         names = "s/checks/a.sh private/a.sh"
         for name in names.split():
@@ -55,14 +55,14 @@ class Changes(UserTest):
         self.settings(hook="~/s/guard.sh")
         self.assertEqual(self.readable(names, "--yes"), ["s/checks/a.sh"])
 
-    def test_a_hook_in_a_skills_front_matter_leads_to_its_script(self) -> None:
+    def test_the_script_of_a_hook_in_a_skills_front_matter_is_shared(self) -> None:
         for name in "guard.sh", "mentioned.sh":
             self.user.write(name, "true")
         skill = "---\nname: a: b\nhooks:\n  Stop:\n  - command: ~/guard.sh\nnote: ~/mentioned.sh\n---\n"
         self.user.write(".tool/skills/db/SKILL.md", f"{skill}hooks: ~/mentioned.sh".replace("\n", "\r\n"))
         self.assertEqual(self.readable("guard.sh mentioned.sh", "--yes"), ["guard.sh"])
 
-    def test_a_directory_in_a_setting_stays_although_one_of_its_files_is_left_out(self) -> None:
+    def test_a_setting_that_names_a_directory_is_kept_if_one_of_its_files_is_left_out(self) -> None:
         user = self.user
         for name in "prompts/a.md", "prompts/.gitkeep":
             user.write(name, "text")
@@ -95,7 +95,7 @@ class Changes(UserTest):
         user.shell("cd web; chancery run --yes tool '[ ! -s ../customers ]'")
         user.shell("cd web; chancery run tool 'grep read-only ~/.tool/settings.json'")
 
-    def test_a_cron_job_leaves_the_proxy_in_place(self) -> None:
+    def test_a_run_without_a_terminal_or_proxy_variables_keeps_the_clusters_proxy(self) -> None:
         proxy = "HTTPS_PROXY=http://127.0.0.1:9 NO_PROXY=127.0.0.1,localhost"
         self.user.shell(f"{proxy} chancery run --yes tool true")
         self.assertIn("keeps HTTPS_PROXY", self.user.notes("chancery run tool true"))
@@ -103,15 +103,16 @@ class Changes(UserTest):
         self.user.shell("chancery dev --stop")
         self.assertIn("restarted without HTTPS_PROXY", self.user.notes("chancery run tool true"))
 
-    def test_the_gateway_follows_a_proxy_after_its_binary_was_replaced(self) -> None:
+    def test_the_gateway_picks_up_a_new_proxy_after_its_binary_was_replaced(self) -> None:
         self.user.shell('cp "$(command -v chancery)" ~/old; ~/old run --yes tool true; rm ~/old')
         proxy = "HTTPS_PROXY=http://127.0.0.1:9 NO_PROXY=127.0.0.1,localhost"
         self.assertIn("Changed: HTTPS_PROXY", self.user.notes(f"{proxy} chancery run tool true"))
 
-    def test_projects_of_an_earlier_release_each_notice_a_new_key_and_can_keep_their_token(self) -> None:
+    def test_plans_of_an_earlier_release_notice_a_new_api_key_and_keep_their_github_token(self) -> None:
         user = self.user
         user.shell("chancery run --yes tool true; mkdir ~/two; cd ~/two; chancery run --yes tool true")
-        # Release 0.10.1 records a key only in the first project that uses it, and without its source.
+        # Imitate the plans of release 0.10.1, which records a key only in the first project that uses it, and
+        # without its source.
         for file in (user.home / ".config/chancery/projects").glob("*.json"):
             plan = json.loads(file.read_text()) | {"keys_from_variables": []}
             file.write_text(json.dumps(plan | ({"keys": {}} if plan["agent"] == "tool-two" else {})))
@@ -130,14 +131,14 @@ class Changes(UserTest):
         plan = user.answer("chancery run tool true", "n")
         self.assertRegex(plan, r"(?s)Reads.*~/work/client.*Secrets +~/.tool/skills/notify.sh")
 
-    def test_a_script_in_the_project_cannot_take_a_guard_away(self) -> None:
+    def test_editing_a_hook_script_in_the_project_cannot_unshare_another_hook_script(self) -> None:
         self.user.write("guard.sh", "true")
         self.user.write("app/lint.sh", "true")
         self.settings(hook="sh ~/app/lint.sh; sh ~/guard.sh")
         self.user.shell("chancery run --yes tool 'echo : ~/guard.sh >>lint.sh'")
         self.assertEqual(self.user.notes("chancery run tool 'test -s ~/guard.sh'"), "")
 
-    def test_an_unset_variable_keeps_its_token_and_a_purged_key_pays_for_nothing(self) -> None:
+    def test_unsetting_gh_token_keeps_the_stored_token_and_a_purged_api_key_is_not_reused(self) -> None:
         user = self.user
         user.write("bin/gh", "#!/bin/sh\necho gho_madeupwider01234567890123456789")
         user.shell("chancery run --yes tool true")
@@ -147,7 +148,7 @@ class Changes(UserTest):
         plan = user.notes(f"cd ~/two; OPENAI_API_KEY={KEY}2 chancery run --yes tool true")
         self.assertIn("with OPENAI_API_KEY from your environment", plan)
 
-    def test_a_new_script_needs_one_answer_and_a_start_without_a_terminal_goes_on(self) -> None:
+    def test_a_new_script_is_left_out_until_it_is_confirmed_once_on_a_terminal(self) -> None:
         user = self.user
         user.shell("chancery run --yes tool true")
         user.write("guard.sh", "true")
@@ -190,7 +191,7 @@ class Changes(UserTest):
         self.assertRegex(user.notes("chancery run tool true"), r"^.warning: `\*.db` matches no file.*\n$")
         self.assertEqual(user.notes("chancery run tool true"), "")
 
-    def test_the_plan_says_never_sees_them_only_if_no_shared_file_or_variable_has_a_key(self) -> None:
+    def test_the_plan_claims_that_keys_are_hidden_only_if_no_shared_file_or_variable_has_one(self) -> None:
         user, start = self.user, "chancery run tool true"
         self.assertIn("never sees them", user.answer(start, "n"))
         for name, text in [
@@ -264,7 +265,7 @@ class Changes(UserTest):
         self.assertIn("an agent could have added", user.answer("chancery run tool true", "y"))
         self.assertEqual(self.readable("private/deploy.sh"), [])
 
-    def test_yes_gives_a_second_program_no_upstream_that_an_agent_has_added(self) -> None:
+    def test_the_yes_option_grants_a_second_program_no_git_remote_that_an_agent_added(self) -> None:
         self.user.shell("chancery run --yes tool 'git remote add upstream https://github.com/acme/secret'")
         self.user.shell("chancery run --yes --model-api openai sh -c true")
         self.assertNotIn("secret", self.user.access())
@@ -304,7 +305,7 @@ class Changes(UserTest):
         self.assertRegex(user.access(), r"^(?!.*tool-b).*tool-app.*tool-c.*tool-d")
         user.fails("chancery run tool true", 3, "chancery resume tool-app")
 
-    def test_defaults_apply_to_every_project_and_follow_their_file(self) -> None:
+    def test_defaults_apply_to_every_project_and_changes_to_their_file_take_effect(self) -> None:
         user, defaults = self.user, ".config/chancery/defaults.toml"
         user.write("notes/a", "text")
         user.write("app/.env", "A=1")

@@ -1,4 +1,4 @@
-"""A personal cluster that a command has started exits when nobody uses it."""
+"""A personal cluster that a command started automatically exits when it is idle."""
 
 import re
 import socket
@@ -23,7 +23,10 @@ class IdleCluster(UserTest):
         until("the cluster exits", lambda: not is_running(self.user))
 
     def assert_stays(self) -> None:
-        """The cluster outlives one that starts later, and has a longer timeout."""
+        """Asserts that the cluster keeps running past its idle timeout.
+
+        Instead of sleeping, waits for a second cluster with a longer idle timeout to exit.
+        """
         before = self.user.processes()
         with User() as other:
             other.shell(
@@ -40,15 +43,15 @@ class IdleCluster(UserTest):
         user.callback(process.kill)
         return process
 
-    def test_no_process_remains_and_the_next_command_starts_it(self) -> None:
+    def test_an_idle_cluster_leaves_no_process_and_the_next_command_restarts_it(self) -> None:
         before = set(process_parents())
         for command in "chancery run --yes tool true", "chancery spending", "chancery refusals":
             self.user.shell(command)
             until("no process remains", lambda: set(process_parents()) <= before)
         self.assertNotIn("not running", self.user.call("chancery doctor").stdout)
 
-    def test_no_command_fails_in_a_race_with_the_exit(self) -> None:
-        """A client connects to a server that has begun to exit (mozilla/sccache#2069)."""
+    def test_a_command_succeeds_while_the_idle_cluster_is_exiting(self) -> None:
+        """Guards against sccache's bug of connecting to an exiting server (mozilla/sccache#2069)."""
         self.user.environment["CHANCERY_IDLE_TIMEOUT"] = "20ms"
         self.user.shell("chancery run --yes tool true")
         for pause in range(0, 120, 20):
@@ -56,8 +59,8 @@ class IdleCluster(UserTest):
             self.assertEqual(notes, "")
         self.assertGreater((self.user.cluster / "dev.log").read_text().count("not in use"), 2)
 
-    def test_it_stays_for_a_silent_run_a_follower_and_a_connection(self) -> None:
-        """The idle timeout ends a server in the middle of a long job (mozilla/sccache#204)."""
+    def test_a_silent_run_a_log_follower_or_an_open_connection_keeps_the_cluster_running(self) -> None:
+        """Guards against sccache's bug of timing out during a long job (mozilla/sccache#204)."""
         self.user.shell("chancery run --yes tool true")
         run = self.start("chancery", "run", "tool", "echo started; cat")
         assert run.stdout and run.stdout.readline()
@@ -71,7 +74,7 @@ class IdleCluster(UserTest):
             self.assert_stays()
         self.wait_for_exit()
 
-    def test_it_stays_for_a_service_or_an_agent_with_a_key(self) -> None:
+    def test_a_registered_service_or_an_agent_with_a_key_keeps_the_cluster_running(self) -> None:
         self.user.shell("chancery run --yes tool true")
         key = Path(self.user.enter_context(tempfile.TemporaryDirectory()))
         self.user.shell(f"cd {key}; openssl ecparam -name prime256v1 -genkey | openssl pkey -pubout >key.pub")
@@ -81,7 +84,7 @@ class IdleCluster(UserTest):
             self.user.shell(f"chancery {kind} remove ledger --reason test")
             self.wait_for_exit()
 
-    def test_it_stays_if_the_user_started_it_even_after_a_repair(self) -> None:
+    def test_a_manually_started_cluster_has_no_idle_timeout_even_after_a_crash(self) -> None:
         self.user.shell("chancery dev --detach; chancery run --yes tool true")
         self.user.kill(self.user.processes()[1])
         self.user.shell("chancery run tool true")

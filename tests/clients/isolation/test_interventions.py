@@ -1,4 +1,7 @@
-"""What the sandbox and the local proxy refuse or undo is announced at once, and listed with its remedy."""
+"""Tests interventions: actions of a program that the sandbox or the local proxy refuses or undoes.
+
+Each intervention is announced at once, and `chancery refusals` lists it with a remedy.
+"""
 
 import json
 import shlex
@@ -40,7 +43,7 @@ class Interventions(MachineTest):
         return [it for it in listed if it["kind"] == kind]
 
     def assert_listed(self, kind: str, what: str, fix: str) -> None:
-        """Exactly one entry has these words, as JSON and as text."""
+        """Asserts that `chancery refusals` lists exactly one matching entry, in JSON and in text output."""
         listed = self.refusals(kind)
         found = [it for it in listed if what in it["what"] and fix in it["fix"]]
         self.assertEqual(len(found), 1, (what, fix, listed))
@@ -92,7 +95,7 @@ class Interventions(MachineTest):
         self.assert_notified(terminal, "a hidden file was replaced")
         self.assert_listed("sandbox", "hidden again", "Replace any secret")
 
-    def test_the_git_guards_other_interventions_are_listed(self) -> None:
+    def test_changes_to_git_remotes_hooks_and_worktrees_are_listed(self) -> None:
         self.machine.shell("git worktree add -q ../other; git remote add origin https://git.test/a")
         self.machine.write("project/.husky/_/.gitignore", "*")
         self.machine.write("project/.husky/_/pre-commit", "true")
@@ -113,7 +116,7 @@ class Interventions(MachineTest):
             self.assertIn(what, done.stderr)
             self.assert_listed("sandbox", what, fix)
 
-    def test_what_is_undone_after_a_killed_run_is_listed(self) -> None:
+    def test_git_settings_removed_after_a_killed_run_are_listed(self) -> None:
         shell = self.machine.isolated_shell()
         self.assertTrue(shell.succeeds("git init -q nested && git -C nested config core.pager evil"))
         shell.process.send_signal(signal.SIGKILL)
@@ -121,14 +124,14 @@ class Interventions(MachineTest):
         self.machine.shell("chancery doctor --isolation")
         self.assert_listed("sandbox", "killed", "core.pager")
 
-    def test_a_name_that_the_program_chose_stays_text(self) -> None:
+    def test_control_characters_in_a_directory_name_do_not_reach_the_terminal(self) -> None:
         terminal = self.full_screen(r"git init -q $'a\e]0;b\u202e'; git -C a* config core.pager '<b>'")
         self.finish(terminal)
         for shown in self.machine.shell("chancery refusals"), terminal.received():
             self.assertIn("core.pager", shown)
             self.assertNotRegex(shown, "\x1b]0|\u202e")
 
-    def test_a_foreign_key_is_announced_and_listed_once_without_the_key(self) -> None:
+    def test_a_call_with_a_foreign_api_key_is_announced_and_listed_once_without_the_key(self) -> None:
         for url in "$OPENAI_BASE_URL", "https://api.openai.com/v1":
             call = f"curl -s {url}/$it -H 'Authorization: Bearer {FOREIGN_KEY}'"
             terminal = self.full_screen(f"for it in a b; do {call} >/dev/null; done")
@@ -161,14 +164,14 @@ class Interventions(MachineTest):
             self.assert_listed("call", reason, words)
         self.assertEqual(len(self.refusals("call")), len(cases))
 
-    def test_a_challenge_for_the_proxys_password_is_no_refusal(self) -> None:
+    def test_a_proxy_authentication_challenge_is_not_listed_as_a_refusal(self) -> None:
         notes = self.machine.attempt("curl -sv --proxy-anyauth https://api.openai.com/v1/other").stderr
         self.assertIn("HTTP/1.1 407", notes)
         self.assertEqual(
             [it["command"][2:] for it in self.refusals("call")], [["connection:openai GET /v1/other"]]
         )
 
-    def test_a_provider_operation_and_an_unreadable_request_have_their_remedies(self) -> None:
+    def test_a_refused_provider_operation_or_malformed_request_is_listed_with_a_remedy(self) -> None:
         agent = self.new_agent("connection:openai POST /v1/responses")
         tools = [{"type": "mcp", "server_label": "a", "server_url": "https://mcp.test/"}]
         self.attempt(agent, f"{RESPONSES} --json '{json.dumps({'model': 'gpt-5', 'tools': tools})}'")
@@ -179,7 +182,7 @@ class Interventions(MachineTest):
         self.assertEqual(found["command"], [])
         self.assertIn("In an isolated run", found["fix"])
 
-    def test_a_call_that_needs_a_path_rule_is_allowed_in_one_step(self) -> None:
+    def test_refusals_allow_adds_the_path_rule_that_a_refused_call_needs(self) -> None:
         server = Server(Answer, has_tls=False)
         self.addCleanup(server.server_close)
         self.addCleanup(server.shutdown)
@@ -199,7 +202,7 @@ class Interventions(MachineTest):
         self.assertEqual([it["command"] for it in self.refusals("call")], [[]])
         self.assertIn("answered", self.attempt(agent, f"curl -s {url}/closed"))
 
-    def test_a_flood_of_refused_calls_is_cut_short_and_hides_nothing_else(self) -> None:
+    def test_refused_calls_are_capped_at_50_and_do_not_displace_other_interventions(self) -> None:
         done = self.machine.attempt(f"""
             curl -s 'https://api.openai.com/v1/unknown-[1-60]'; git config core.pager evil
             {RESPONSES} -H 'Authorization: Bearer {FOREIGN_KEY}'
@@ -210,7 +213,7 @@ class Interventions(MachineTest):
         for words in "more calls were refused", "FOREIGN_CREDENTIAL", "core.pager":
             self.assertIn(words, listed)
 
-    def test_the_consoles_page_of_a_run_has_the_interventions(self) -> None:
+    def test_the_console_shows_a_runs_interventions(self) -> None:
         self.machine.run("git init -q '<b>'; git -C '<b>' config core.pager evil")
         (entry,) = (self.machine.home / ".local/state/chancery/history").glob("*.json")
         run = json.loads(entry.read_text())

@@ -9,7 +9,7 @@ DEFAULTS = ".config/chancery/defaults.toml"
 
 class InvalidInput(UserTest):
     def assert_refused(self, options: str, code: int, words: str) -> None:
-        """No cluster and no plan are left, and so no agent and no key."""
+        """Asserts that `chancery run` fails, and creates no cluster or plan (and so no agent or key)."""
         self.user.fails(f"chancery run --yes {options} tool true", code, words)
         self.assertFalse(self.user.cluster.exists())
         self.assertEqual(list(self.user.home.glob(".config/chancery/projects/*.json")), [])
@@ -33,12 +33,12 @@ class InvalidInput(UserTest):
                 self.assert_refused("", 2, f"{file}`: {words}")
             self.user.write(file, "")
 
-    def test_saved_options_that_are_a_link_into_the_project_are_refused(self) -> None:
+    def test_a_saved_options_file_that_is_a_symlink_into_the_project_is_refused(self) -> None:
         saved = "~/.config/chancery/isolation"
         self.user.shell(f"touch options.toml; mkdir {saved}; ln -s $PWD/options.toml {saved}/tool-app.toml")
         self.assert_refused("", 2, "a link into a project")
 
-    def test_too_many_branches_leave_nothing_behind(self) -> None:
+    def test_more_than_16_branch_patterns_are_refused_before_anything_changes(self) -> None:
         branches = [f"team-{it}/*" for it in range(17)]
         self.user.write(DEFAULTS, f"branches = {branches}")
         self.assert_refused("", 2, "`branches` in your `defaults.toml`")
@@ -49,7 +49,7 @@ class InvalidInput(UserTest):
         self.user.fails("chancery run --yes --review tool true", 2, "at most 16")
         self.assertEqual(self.user.access(), before)
 
-    def test_a_rule_that_cannot_be_granted_leaves_nothing_behind(self) -> None:
+    def test_an_invalid_recipe_rule_is_refused_before_anything_is_created(self) -> None:
         self.assert_refused("--model-api github", 2, "no operation `@models`")
         many = "|".join(f"gpt-{it}" for it in range(17))
         for rule in "tool=nothing", "tool=@models(name=a)", "GET", f"tool=generate(model={many})":
@@ -57,7 +57,7 @@ class InvalidInput(UserTest):
             self.user.write(".config/chancery/recipes/tool.toml", recipe)
             self.assert_refused("", 2, "`models` in `")
 
-    def test_an_isolation_option_that_would_fail_leaves_nothing_behind(self) -> None:
+    def test_an_invalid_isolation_option_is_refused_before_anything_is_created(self) -> None:
         taken = self.user.enter_context(socket.create_server(("127.0.0.1", 0))).getsockname()[1]
         for options, code, words in (
             ("--allow-read missing", 1, "No such file"),

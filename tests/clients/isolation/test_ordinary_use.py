@@ -153,7 +153,7 @@ class Files(MachineTest):
         self.assertEqual(self.machine.shell(".husky/_/pre-commit"), "old\n")
 
     @unittest.skipUnless(HUSKY.exists(), "install.sh installs it")
-    def test_husky_works_inside_without_a_warning(self) -> None:
+    def test_husky_hooks_work_in_the_sandbox_without_a_warning(self) -> None:
         self.machine.shell(f"cp -R {HUSKY} husky; node husky/bin.js; echo 'touch checked' >.husky/pre-commit")
         done = self.machine.attempt("node husky/bin.js; git commit -q --allow-empty -m second; rm checked")
         self.assertEqual(done.returncode, 0, done.stderr)

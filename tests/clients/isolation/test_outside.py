@@ -1,4 +1,4 @@
-"""Nothing that Chancery runs or shares from outside a sandbox depends on what an agent has written."""
+"""Files that an agent wrote cannot make Chancery run code outside the sandbox, or share private files."""
 
 import signal
 import subprocess
@@ -9,7 +9,8 @@ from test_changes import HOOKED
 from test_run import TOKEN, UserTest
 
 SECRET = "made-up-private-text"
-# Like a version manager, it obeys the settings of the working directory, of a variable and of the user.
+# A shim script that imitates a version manager. It sources `.shimrc` files from the working directory, from
+# paths in environment variables and from the home directory.
 SHIM = """#!/bin/sh
 for file in ./.shimrc "$PWD/.shimrc" "$OLDPWD/.shimrc" "$SHIM_CONFIG" "${SHIM_OPTIONS#*=}" ~/.shimrc; do
     [ ! -f "$file" ] || . "$file"
@@ -32,7 +33,7 @@ class Outside(UserTest):
         self.addCleanup(terminal.close)
         return terminal
 
-    def test_no_start_refusal_review_or_clean_up_runs_an_agents_code(self) -> None:
+    def test_code_planted_by_an_agent_is_not_run_at_start_refusal_review_or_cleanup(self) -> None:
         user, ran = self.user, self.user.home / "ran"
         ran.mkdir()
         for name, action in (PROGRAMS | dict.fromkeys(MANAGERS, "")).items():
@@ -78,7 +79,7 @@ class Outside(UserTest):
         self.assertFalse((user.home / "escaped").exists())
         user.shell("~/shims/gh; test -e ~/escaped")
 
-    def test_the_browser_is_not_an_agents_file(self) -> None:
+    def test_console_open_does_not_run_an_xdg_open_planted_by_an_agent(self) -> None:
         user = self.user
         user.write("bin/xdg-open", '#!/bin/sh\necho "$PWD" >~/opened')
         user.environment["PATH"] = f"{user.project}:{user.environment['PATH']}"
@@ -91,7 +92,7 @@ class Outside(UserTest):
         )
         self.assertEqual(opened.read_text(), "/\n")
 
-    def test_no_link_of_an_agent_shows_a_later_run_a_hidden_file(self) -> None:
+    def test_a_symlink_planted_by_an_agent_does_not_expose_a_hidden_file_to_a_later_run(self) -> None:
         user = self.user
         user.write(".config/chancery/recipes/tool.toml", HOOKED)
         files = "NOTES.md skills/a/SKILL.md hook.sh prompt.md ignore npmrc tools/lib tools/bin/a notes"
@@ -107,7 +108,7 @@ class Outside(UserTest):
         user.shell("chancery run --yes tool 'test -s ~/.tool/NOTES.md'")
         for target in "$PWD/.env", "$PWD", "~/private":
             plant = f"for it in {files} skills/b; do ln -sfn {target} $it; done"
-            # A run without a plan leaves its links behind too.
+            # Plant the symlinks with `agent run`, which has no plan. Later runs must distrust its links too.
             user.shell(
                 f"cd ~/dotfiles; chancery agent run tool-app --isolate --hide .env -- sh -ec '{plant}'"
             )
@@ -118,7 +119,7 @@ class Outside(UserTest):
             self.assertEqual(user.shell("cat found 2>/dev/null || true"), "")
             user.fails("chancery run --allow-read ~/dotfiles/notes tool true", 1, "could have made")
 
-    def test_a_link_in_a_project_is_followed_if_it_is_older_than_any_run_or_its_target_is_named(self) -> None:
+    def test_a_project_symlink_is_followed_if_it_predates_all_runs_or_its_target_is_allowed(self) -> None:
         user, read = self.user, "tool 'cat ~/.tool/NOTES.md || true'"
         user.write("dotfiles/first.md", "first")
         user.write("dotfiles/second.md", "second")
@@ -131,7 +132,7 @@ class Outside(UserTest):
         self.assertIn("its target to --allow-read", user.answer("chancery run --review tool true", "n"))
         self.assertEqual(user.shell(f"chancery run --allow-read ~/dotfiles/second.md {read}"), "second\n")
 
-    def test_a_directory_that_was_refused_is_not_recorded_as_writable(self) -> None:
+    def test_a_run_that_fails_to_start_does_not_record_its_directories_as_writable(self) -> None:
         user = self.user
         user.shell("chancery run --yes tool true")
         user.fails("chancery run --allow-write ~/bin --allow-read ~/absent tool true", 1, "absent")

@@ -1,4 +1,7 @@
-"""The newest npm, pnpm, pip, uv and Cargo work inside, and never ask a public registry for a private name."""
+"""Tests the newest npm, pnpm, pip, uv and Cargo in the sandbox.
+
+They must work, and must never request a private package from a public registry.
+"""
 
 import json
 import os
@@ -27,7 +30,7 @@ NPM_URL, PYPI_URL = f"https://{PRIVATE}/npm/", f"https://{PRIVATE}/simple"
 CARGO_REGISTRY = f"""'[registries.acme]' 'index = "sparse+https://{PRIVATE}/crates/"'"""
 CARGO_PROJECT = "cargo init --quiet --lib"
 PIP = "pip --disable-pip-version-check --python .venv/bin/python install"
-# How a plan and a run report a block.
+# Matches the message with which a plan or a run reports a blocked registry.
 BLOCKED = r"is blocked, because|blocked \S+:"
 
 
@@ -57,7 +60,7 @@ class PackagesTest(unittest.TestCase):
         self.user.shell(PRELUDE + script)
 
     def notes(self, script: str, options: str = "") -> str:
-        """What Chancery prints around a script, which has to succeed."""
+        """Runs a script that must succeed in the sandbox, and returns Chancery's own messages."""
         notes = " ".join(self.user.notes(inside(f"exec 2>&1; {script}", options)).split())
         self.assertNotIn(TOKEN, notes)
         return notes
@@ -67,10 +70,14 @@ class PackagesTest(unittest.TestCase):
 
 
 class RealWork(PackagesTest):
-    """Each tool adds a private package outside, then inside, and then outside again."""
+    """Each package manager adds a private package outside the sandbox, then inside, then outside again."""
 
     def add_packages(self, add: str, origins: str) -> None:
-        """`add` installs the package that has `$name` in its name."""
+        """Installs three private packages, and checks that each came from the private registry.
+
+        The command `add` installs the package selected by `$name`. The command `origins` prints the registry
+        of each installed package.
+        """
         user = self.user
         user.shell(f"chancery dev --detach --allow-network {ADDRESS}/32 --upstream-ca $SSL_CERT_FILE")
         user.shell(f"name=one; {add}")
@@ -85,7 +92,7 @@ class RealWork(PackagesTest):
         self.assertEqual([it for it in self.public_requests() if "acme" in it], [])
         self.assertEqual(user.shell(inside(f"grep -rlsI {TOKEN} ~ || true; env | grep {TOKEN} || true")), "")
 
-    def test_npm(self) -> None:
+    def test_npm_installs_private_packages(self) -> None:
         self.prepare(f"npm config set @acme:registry={NPM_URL} ignore-scripts=true")
         self.add_packages("npm install @acme/$name public-$name", "cat node_modules/@acme/*/origin")
 
@@ -93,22 +100,22 @@ class RealWork(PackagesTest):
         self.prepare(f"pnpm config set @acme:registry {NPM_URL}; pnpm config set ignore-scripts true")
         self.add_packages("pnpm add @acme/$name public-$name", "cat node_modules/@acme/*/origin")
 
-    def test_pnpm(self) -> None:
+    def test_pnpm_installs_private_packages(self) -> None:
         self.add_with_pnpm()
 
-    def test_pnpm_with_a_store_outside_the_home_directory(self) -> None:
+    def test_pnpm_works_with_a_store_outside_the_home_directory(self) -> None:
         self.prepare(f"pnpm config set store-dir {self.user.home.parent}/store")
         self.add_with_pnpm()
 
-    def test_pnpm_with_its_whole_directory_in_path(self) -> None:
+    def test_pnpm_works_with_pnpm_home_on_the_path(self) -> None:
         self.user.environment["PATH"] += f":{self.user.environment['PNPM_HOME']}"
         self.add_with_pnpm()
 
-    def test_pnpm_with_a_store_that_the_project_chooses(self) -> None:
+    def test_pnpm_works_with_a_store_configured_by_the_project(self) -> None:
         self.prepare("echo 'storeDir: .store' >pnpm-workspace.yaml")
         self.add_with_pnpm()
 
-    def test_pip(self) -> None:
+    def test_pip_installs_private_packages(self) -> None:
         self.prepare(f"""
             python3 -m venv --without-pip .venv
             pip config set global.index-url https://ada:{TOKEN}@{PRIVATE}/simple
@@ -134,10 +141,10 @@ class RealWork(PackagesTest):
         add = "cargo add --registry acme acme-$name && cargo add public-$name && cargo check"
         self.add_packages(add, "cat ~/.cargo/registry/src/*/acme-*/origin")
 
-    def test_cargo(self) -> None:
+    def test_cargo_installs_private_packages(self) -> None:
         self.add_with_cargo("~/.cargo/config.toml")
 
-    def test_cargo_with_a_registry_in_the_project(self) -> None:
+    def test_cargo_works_with_a_registry_configured_in_the_project(self) -> None:
         self.add_with_cargo(".cargo/config.toml")
 
     def test_a_command_that_pnpm_installed_runs_and_the_store_is_not_writable(self) -> None:
@@ -150,10 +157,14 @@ class RealWork(PackagesTest):
 
 
 class Differences(PackagesTest):
-    """Settings in places that Chancery does not copy."""
+    """If a package manager has settings that are not copied into the sandbox, its public registry is blocked.
+    """
 
     def check_block(self, settings: str, registry: str, words: str, add: str) -> None:
-        """A confirmed plan's run announces the block, and a new plan reports it."""
+        """Checks that applying `settings` blocks the public `registry`, with `words` as the reason.
+
+        Both a run under the existing plan and a review of the plan must report the block.
+        """
         user = self.user
         self.assertNotRegex(self.notes("true"), BLOCKED)
         self.prepare(settings)
@@ -169,22 +180,22 @@ class Differences(PackagesTest):
         self.assertNotRegex(plan, f"Registries [a-z, ]*{registry},|{TOKEN}")
         self.assertEqual(user.shell(f"grep -rls {TOKEN} ~/.config/chancery ~/.local/state || true"), "")
 
-    def test_npm_with_its_global_file_under_another_prefix(self) -> None:
+    def test_npm_global_config_under_a_custom_prefix_blocks_the_public_registry(self) -> None:
         settings = f"npm config set prefix ~/.npm-global; npm config set --global @acme:registry={NPM_URL}"
         self.check_block(settings, "npm", "npm has other settings inside: @acme:registry", "npm i @acme/one")
 
-    def test_npm_with_a_script_policy_that_would_be_lost(self) -> None:
+    def test_npm_ignore_scripts_missing_in_the_sandbox_blocks_the_public_registry(self) -> None:
         settings = "npm config set prefix ~/.npm-global; npm config set --global ignore-scripts=true"
         self.check_block(settings, "npm", "npm has other settings inside: ignore-scripts", "npm i one")
 
-    def test_pnpm_with_a_map_of_registries(self) -> None:
+    def test_a_pnpm_map_of_registries_blocks_the_public_registry(self) -> None:
         settings = (
             f"""pnpm config set --global --json registries '{{"{NPM_URL}": {{"scopes": ["@acme"]}}}}'"""
         )
         words = "pnpm has other settings inside: @acme:registry"
         self.check_block(settings, "npm", words, "pnpm add --config.fetch-retries=0 @acme/one")
 
-    def test_pip_with_an_extra_index_in_a_further_directory(self) -> None:
+    def test_a_pip_extra_index_in_xdg_config_dirs_blocks_pypi(self) -> None:
         self.user.environment["XDG_CONFIG_DIRS"] = f"{self.user.home}/company"
         settings = f"""
             python3 -m venv --without-pip .venv
@@ -193,7 +204,7 @@ class Differences(PackagesTest):
         words = "pip has other settings inside: global.extra-index-url"
         self.check_block(settings, "pypi", words, f"{PIP} --retries 0 acme-one")
 
-    def test_uv_with_an_index_in_a_further_directory(self) -> None:
+    def test_a_uv_index_in_xdg_config_dirs_blocks_pypi(self) -> None:
         self.user.environment["XDG_CONFIG_DIRS"] = f"{self.user.home}/company"
         settings = f"""
             uv venv; put ~/company/uv/uv.toml '[[index]]' 'url = "https://ada:{TOKEN}@{PRIVATE}/simple"'
@@ -201,7 +212,7 @@ class Differences(PackagesTest):
         words = "uv has other settings inside: Index"
         self.check_block(settings, "pypi", words, "UV_HTTP_RETRIES=0 uv pip install acme-one")
 
-    def test_cargo_with_a_mirror_in_an_included_file(self) -> None:
+    def test_a_cargo_mirror_in_an_included_file_blocks_crates_io(self) -> None:
         settings = f"""
             {CARGO_PROJECT}; put ~/.cargo/config.toml 'include = ["acme.toml"]'
             put ~/.cargo/acme.toml {CARGO_REGISTRY} 'token = "{TOKEN}"' \
@@ -210,7 +221,7 @@ class Differences(PackagesTest):
         words = "cargo has other settings inside: registries.acme.index, source.crates-io.replace-with"
         self.check_block(settings, "crates", words, "cargo add --config net.retry=0 acme-one")
 
-    def test_a_hidden_file_is_a_difference_and_both_remedies_work(self) -> None:
+    def test_allow_host_or_allow_read_unblocks_a_registry_and_hiding_npmrc_blocks_it(self) -> None:
         self.prepare(f"npm config set prefix ~/.npm-global; npm config set --global @acme:registry={NPM_URL}")
         self.assertRegex(self.notes("! npm view one"), BLOCKED)
         self.assertNotRegex(self.notes("npm view one", "--allow-host npm"), BLOCKED)
@@ -237,7 +248,7 @@ class Differences(PackagesTest):
 
 
 class WritableSettings(PackagesTest):
-    """The tools are never asked about a file that an agent can write."""
+    """Chancery never runs a package manager to read a settings file that an agent can write."""
 
     def test_a_projects_registry_is_reported_and_hiding_its_file_blocks_the_public_one(self) -> None:
         self.prepare(f"put .npmrc @acme:registry={NPM_URL}")
@@ -260,7 +271,7 @@ class WritableSettings(PackagesTest):
             self.notes("curl -sf https://pypi.org/simple/a", f"--allow-host {PRIVATE}")
             self.user.write(f"app/{file}", "")
 
-    def test_linked_settings_block_the_public_registry_only_if_they_name_further_settings(self) -> None:
+    def test_a_symlinked_npmrc_blocks_the_public_registry_only_if_it_leads_to_more_settings(self) -> None:
         self.prepare(f"""
             npm config set prefix ~/.npm-global
             git init -q ~/dotfiles; mv ~/.npmrc ~/dotfiles; ln -s dotfiles/.npmrc ~/.npmrc
@@ -272,13 +283,13 @@ class WritableSettings(PackagesTest):
 
 
 class BrokenTools(PackagesTest):
-    def test_a_shim_without_its_tool_blocks_nothing(self) -> None:
+    def test_a_shim_whose_package_manager_is_missing_blocks_no_registry(self) -> None:
         self.prepare("rm ~/.local/bin/pnpm; program ~/.local/bin/pnpm 'exit 1'")
         notes = self.notes("npm view one")
         self.assertIn("pnpm does not start", notes)
         self.assertNotRegex(notes, BLOCKED)
 
-    def test_a_tool_that_gives_no_answer_blocks_only_its_registry(self) -> None:
+    def test_a_package_manager_that_cannot_report_its_settings_blocks_only_its_own_registry(self) -> None:
         self.prepare(f"""
             npm config set globalconfig ~/company/npmrc
             rm ~/.local/bin/{{npm,uv,cargo}}
@@ -299,8 +310,8 @@ class BrokenTools(PackagesTest):
         self.assertEqual(Registry.requests, [])
         self.assertNotIn("sleep", self.user.shell("cat /proc/[0-9]*/comm || true"))
 
-    def test_a_shim_that_cannot_start_blocks_its_registry_only_if_a_copy_may_be_incomplete(self) -> None:
-        """Corepack's shim has to download pnpm, and a version manager's may have no global version."""
+    def test_a_failing_shim_blocks_its_registry_only_if_copied_settings_may_be_incomplete(self) -> None:
+        """Real shims fail too: Corepack must download pnpm, or a version manager has no global version."""
         self.prepare(f"""
             npm config set @acme:registry={NPM_URL} prefix=~/.npm-global
             rm ~/.local/bin/pnpm; program ~/.local/bin/pnpm 'exit 1'
@@ -311,7 +322,7 @@ class BrokenTools(PackagesTest):
         self.prepare(f"""put ~/.config/pnpm/config.yaml 'registries: {{"{NPM_URL}": {{scopes: ["@b"]}}}}'""")
         self.assertRegex(self.notes("! npm view one"), r"blocked \S+: Chancery could not ask pnpm")
 
-    def test_a_start_does_not_wait_for_a_tool(self) -> None:
+    def test_a_run_with_a_confirmed_plan_does_not_wait_for_a_hanging_package_manager(self) -> None:
         self.notes("true")
         self.prepare("rm ~/.local/bin/cargo; program ~/.local/bin/cargo 'exec sleep 1000'")
         self.assertNotRegex(self.notes("npm view one"), BLOCKED)
@@ -322,13 +333,14 @@ class Confinement(PackagesTest):
     CONTACT = "".join(f"curl -sf https://{it}/simple/a >/dev/null; " for it in PUBLIC)
 
     def wrap(self, lines: str) -> None:
-        """Puts shims in front of the real tools."""
+        """Puts a shim on PATH for each package manager. The shim runs `lines`, and then the real program."""
         for name in self.NAMES.split():
             self.user.write(f"shims/{name}", f'#!/bin/sh\n{lines}\nexec ~/.local/bin/{name} "$@"')
         self.user.environment["PATH"] = f"{self.user.home}/shims:{self.user.environment['PATH']}"
 
     def test_a_shim_sees_no_project_and_can_neither_write_nor_connect(self) -> None:
-        # A shim that finds any of this gives no answer, which blocks its registry.
+        # If this shim can reach an agent's script, write to the home directory or use the network, it exits
+        # without printing its settings. That would block its registry, and fail the test.
         self.wrap("""
             for it in . ~/app ~/other ~/notes ~/.local/state/chancery/homes/*; do
                 [ ! -e "$it/.tool-script" ] || . "$it/.tool-script"
@@ -346,17 +358,18 @@ class Confinement(PackagesTest):
         self.user.shell("npm --version")
         self.assertTrue((self.user.home / "escaped").exists())
 
-    def test_the_shims_are_what_is_asked(self) -> None:
+    def test_package_manager_settings_are_queried_through_the_shims_on_the_path(self) -> None:
         self.wrap("exit 0")
         plan = self.notes("true")
         for name in self.NAMES.split():
             self.assertIn(f"could not ask {name}", plan)
 
-    def test_the_agents_own_programs_are_not_run(self) -> None:
+    def test_package_managers_planted_by_an_agent_are_not_run_to_query_settings(self) -> None:
         project, environment = self.user.project, self.user.environment
         environment["PATH"] = f".venv/bin:{project}/.venv/bin:{self.user.home}/links:{environment['PATH']}"
         self.prepare(f"for name in {self.NAMES}; do link ../app/.venv/bin/$name ~/links/$name; done")
-        # Each would give no answer, and so block its registry. The real npm and pip start node and python3.
+        # Plant fake programs that print no settings, so running one would block its registry. Also fake node
+        # and python3, because the real npm and pip start them.
         self.notes(f"""
             mkdir -p .venv/bin
             for name in {self.NAMES} pip3 node python3; do

@@ -1,4 +1,4 @@
-"""Tools are the same inside as outside, or the plan names the difference."""
+"""Toolchains behave the same inside and outside the sandbox, or else the plan reports the difference."""
 
 import os
 import re
@@ -15,7 +15,8 @@ from tool_homes import CREDENTIAL, PATH_TOKEN, PRELUDE, Home
 
 MANAGERS = os.environ["MANAGERS"]
 needs_managers = unittest.skipUnless(Path(MANAGERS, "bin/mise").exists(), "run.sh has reported it")
-# Prints each file of the home directory that has a credential, and each such variable.
+# A shell command that prints the files in the home directory, and the environment variables, that contain a
+# test credential.
 SEARCH = f"grep -rlsI -e {CREDENTIAL} -e {PATH_TOKEN} ~ || true; env | grep {CREDENTIAL} || true"
 
 
@@ -59,26 +60,26 @@ class Differential(PlanTest):
         self.assertEqual(self.user.shell(f"{home.profile}\n{inside(SEARCH)}"), "")
 
     @needs_managers
-    def test_mise_with_shims(self) -> None:
+    def test_mise_shims_work_the_same_in_the_sandbox(self) -> None:
         self.compare(tool_homes.MISE_WITH_SHIMS)
 
     @needs_managers
-    def test_mise_and_uv_in_moved_directories(self) -> None:
+    def test_mise_and_uv_in_custom_xdg_directories_work_the_same_in_the_sandbox(self) -> None:
         self.compare(tool_homes.MOVED_BY_XDG)
 
-    def test_asdf(self) -> None:
+    def test_asdf_works_the_same_in_the_sandbox(self) -> None:
         self.compare(tool_homes.ASDF)
 
-    def test_nvm_and_sdkman(self) -> None:
+    def test_nvm_and_sdkman_work_the_same_in_the_sandbox(self) -> None:
         self.compare(tool_homes.NVM_AND_SDKMAN)
-        # Another version is no change to the plan.
+        # Switching to another Node.js version must not count as a change to the plan.
         profile = tool_homes.NVM_AND_SDKMAN.profile.replace("22.1.0", "20.1.0")
         done = self.user.call(f"{profile}\n{inside('node --version')}")
         self.assertEqual(done.stdout, "node 20.1.0\n", done)
         self.assertNotIn(".nvm", done.stderr)
 
     @needs_managers
-    def test_conda(self) -> None:
+    def test_conda_shares_only_the_active_environment_with_the_sandbox(self) -> None:
         self.compare(tool_homes.CONDA)
         script = inside("ls ~/miniforge3/envs; ls ~/miniforge3/envs/billing/notes || true")
         self.assertEqual(self.user.shell(f"{tool_homes.CONDA.profile}\n{script}"), "app\n")
@@ -116,7 +117,7 @@ class PackageSettings(PlanTest):
         )
         self.assertIn("--allow-host pypi", notes.partition("acme-internal")[2])
 
-    def test_only_a_registry_that_a_tool_could_fall_back_to_is_refused(self) -> None:
+    def test_a_public_registry_is_blocked_only_if_a_tool_could_wrongly_fall_back_to_it(self) -> None:
         hosts = {
             "conda.anaconda.org": True,
             "index.crates.io": False,
@@ -135,7 +136,8 @@ class PackageSettings(PlanTest):
             put ~/.gemrc 'new_kind_of_source: https://gems.acme.test/'
         """)
         self.user.environment["GOPROXY"] = f"https://ada:{CREDENTIAL}@go.acme.test,https://proxy.golang.org"
-        # The namespace has only loopback, so an allowed host is merely unreachable.
+        # The test's network namespace has only loopback, so every call fails. Chancery's messages tell the
+        # blocked hosts from the allowed ones.
         calls = "".join(f"curl -s https://{it} || true; " for it in hosts)
         done = self.user.call(inside(f"echo $GOPROXY; {calls} echo finished >&2"))
         self.assertEqual(done.stdout, "https://go.acme.test,https://proxy.golang.org\n", done)
@@ -143,7 +145,7 @@ class PackageSettings(PlanTest):
         self.assertEqual({it: f" {it} " not in blocked for it in hosts}, hosts, done)
         self.assertIn("~/.config/uv/uv.toml stays outside", done.stderr)
 
-    def test_copies_follow_the_users_files_and_not_the_agents(self) -> None:
+    def test_copied_settings_follow_the_users_edits_and_ignore_the_agents_edits(self) -> None:
         self.prepare("put ~/.npmrc ignore-scripts=true; put ~/.m2/settings.xml '<settings></settings>'")
         self.user.shell(inside("! echo ignore-scripts=false >~/.npmrc"))
         self.user.shell(inside("mkdir ~/.pip; echo index-url=https://own.test >~/.pip/pip.conf"))
@@ -152,7 +154,7 @@ class PackageSettings(PlanTest):
         self.assertEqual(done.stdout, "ignore-scripts=true\nfund=false\n<settings/>\n", done)
         self.assertNotIn("own.test", done.stderr)
 
-    def test_unknown_settings_are_named_and_what_stays_outside_can_be_added(self) -> None:
+    def test_unknown_settings_are_reported_and_can_be_shared_with_allow_options(self) -> None:
         self.prepare("""
             program ~/.zigenv/shims/zig 'cat ~/.zigenv/global'; put ~/.zigenv/global 0.14.0
             put ~/.npmrc new-safeguard=true "$token"
@@ -167,7 +169,7 @@ class PackageSettings(PlanTest):
         self.assertEqual(done.stdout, "0.14.0\nnew-safeguard=true\n1\n", done)
         self.assertNotRegex(done.stderr, "SAFEGUARD|safeguard")
 
-    def test_a_link_in_the_project_brings_nothing_in(self) -> None:
+    def test_a_version_file_symlinked_through_the_project_is_not_shared(self) -> None:
         self.prepare("put ~/notes $secret; link ../notes versions; link app/versions ~/.tool-versions")
         done = self.user.call(inside(SEARCH))
         self.assertEqual((done.returncode, done.stdout), (0, ""), done)
@@ -175,7 +177,7 @@ class PackageSettings(PlanTest):
 
 
 class WithoutPlan(MachineTest):
-    def test_versions_apply_and_package_settings_cause_a_warning(self) -> None:
+    def test_version_files_apply_in_the_sandbox_but_package_settings_only_cause_a_warning(self) -> None:
         self.assertEqual(self.machine.attempt("true").stderr.count("warning"), 0)
         self.machine.write(".tool-versions", "node 22.1.0")
         self.machine.write(".npmrc", "registry=https://npm.acme.test/")

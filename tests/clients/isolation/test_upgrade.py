@@ -1,4 +1,4 @@
-"""A plan that release 0.11.0 confirmed starts as before."""
+"""A plan that was confirmed with release 0.11.0 still starts unchanged after an upgrade."""
 
 import json
 import shutil
@@ -33,7 +33,7 @@ NOT_SHARED = {
 
 @unittest.skipUnless(shutil.which("chancery-released"), "run.sh has reported it")
 class Upgrade(UserTest):
-    def test_a_released_plan_starts_without_a_question_or_a_warning_and_shares_the_same_files(self) -> None:
+    def test_a_plan_from_0_11_0_starts_without_a_prompt_or_warning_and_shares_the_same_files(self) -> None:
         user = self.user
         for name, text in (SHARED | NOT_SHARED).items():
             user.write(name, text)
@@ -46,7 +46,7 @@ class Upgrade(UserTest):
         access = user.access()
         user.shell("chancery-released dev --stop")
 
-        # Without a terminal, a start that needs consent fails or warns.
+        # There is no terminal, so a run that needed confirmation would fail or print a warning.
         for _ in range(2):
             after = user.call("chancery run claude")
             self.assertEqual((after.returncode, after.stderr, after.stdout), (0, "", before))

@@ -22,12 +22,13 @@ link() {{ mkdir -p "$(dirname "$2")"; ln -s "$1" "$2"; }}
 
 @dataclass
 class Home:
-    # What the user's shell runs at its start, and the script that creates the files.
+    # Shell scripts: `profile` runs when the user's shell starts, and `files` creates the home directory's
+    # files.
     profile: str
     files: str
-    # Commands, each with a text that it prints.
+    # Maps each test command to text that its output must contain.
     probes: dict[str, str]
-    # What the plan says.
+    # Phrases that the plan must contain.
     planned: tuple[str, ...]
 
 

@@ -1,4 +1,4 @@
-"""Builds the programs and runs the suite. With --faults, checks that it catches the planted faults."""
+"""Builds and runs the conformance suite. With --faults, checks that the suite detects injected bugs."""
 
 import argparse
 import json
@@ -24,7 +24,7 @@ def run_suite(programs: Path, arguments: list[str], *, is_quiet: bool = False) -
 
 
 def copy_sources(copy: Path) -> None:
-    """Leaves unchanged files alone, so that compilers reuse their earlier work."""
+    """Syncs the repository's files to `copy`. Skips unchanged files, so that builds stay incremental."""
     listed = subprocess.check_output(["git", "-C", ROOT, "ls-files", "-coz", "--exclude-standard"], text=True)
     names = set(listed.split("\0")) - {""}
     copied = copy.with_suffix(".json")

@@ -15,7 +15,7 @@ from jwt.algorithms import ECAlgorithm
 
 EXAMPLES, TOOLS = Path(__file__).parents[3] / "examples", Path(os.environ["TOOLS"])
 NODES = {f"n{number}": f"127.0.1.{number}" for number in (1, 2, 3)}
-# The balancer. The nodes' certificates have its name.
+# The load balancer's URL. Every node's certificate includes this host name.
 ISSUER = "https://localhost:7411"
 ROOT = Path("chancery-profile/root.pem").resolve()
 PLATFORM, PEOPLE = "https://ci.test", "https://sso.test"
@@ -27,7 +27,8 @@ def start() -> None:
         invite = f"node invite --name {name} --host {address}"
         if name == "n1":
             invite = f"init --name n1 --host {address} --trust-domain example.org --operator admin"
-            # A restarted node stays unready until cached copies of the JWKS have expired.
+            # A restarted node stays unready until cached copies of the JWKS have expired, so keep the cache
+            # time short.
             invite += f" --issuer-url {ISSUER} --jwks-max-age 1s"
         listen = f"--api-listen {address}:7411 --peer-listen {address}:7412 --admin-listen {address}:7413"
         os.mkfifo(f"{name}.token")
@@ -43,7 +44,7 @@ def start() -> None:
 
 
 def start_balancer() -> None:
-    """Starts HAProxy with the shipped configuration. If it is running, it reads the root again."""
+    """Starts HAProxy with the shipped configuration, or restarts it to reload the root certificate."""
     if "haproxy" in servers:
         servers["haproxy"].terminate()
         servers["haproxy"].wait(TIMEOUT)

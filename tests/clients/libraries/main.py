@@ -1,4 +1,4 @@
-"""Runs each scenario at all targets at once, one step at a time."""
+"""Runs each scenario against all targets in parallel, one step at a time."""
 
 import argparse
 import json
@@ -53,7 +53,7 @@ def perform(step: Step, trials: list[Trial]) -> dict[Trial, BaseException]:
 
 
 def play(number: int, scenario: dict[str, Any], everybody: list[targets.Target]) -> list[str]:
-    """Returns the failures. A target that has failed takes no further step."""
+    """Runs one scenario, and returns its failure messages. A target that fails skips the later steps."""
     side = scenario.get("side", "service")
     trials = [Trial(it, number) for it in everybody if getattr(it, side) is not None]
     failures: list[str] = []
@@ -67,7 +67,8 @@ def play(number: int, scenario: dict[str, Any], everybody: list[targets.Target])
         chancery(f"audience put {targets.ECHO}/s{number}/{directory} --agent echo --until nodes")
     remaining = trials
     for step in scenario["steps"]:
-        # What undoes a change also runs for the targets that have failed.
+        # Steps marked `always` or `once` also run for targets that have failed, because such steps may undo
+        # an earlier change.
         errors = perform(step, trials if step.get("always") or "once" in step else remaining)
         failures += [
             f"{it.target.name}: {json.dumps(step)}: {error!r}"[:1500] for it, error in errors.items()

@@ -23,7 +23,7 @@ _requests = ThreadPoolExecutor(200)
 
 
 class Trial:
-    """One scenario at one target, with an agent of its own."""
+    """One run of a scenario against one target. Each trial has its own agent."""
 
     def __init__(self, target: Target, number: int) -> None:
         self.target, self.number = target, number
@@ -64,7 +64,10 @@ class Trial:
         return [f"Authorization: Bearer {token}"] if token else []
 
     def send(self, headers: list[str], rpc: str = "") -> tuple[int, str]:
-        """Sends the service's usual request."""
+        """Sends the target's default request: a GET, or a POST for a JSON-RPC service.
+
+        Returns status and body.
+        """
         it = self.target
         if not it.rpc:
             return wire.send(it.port, "GET", it.path, headers)
@@ -101,7 +104,7 @@ class Trial:
         assert (status, json.loads(body)) == (200, json.loads(self.fill(json.dumps(step["claims"])))), body
 
     def start(self, step: Step) -> None:
-        """Starts each kind of work that the target supports."""
+        """Starts each kind of long-running request that the step lists and the target supports."""
         for kind in filter(self.has, step["start"]):
             line, target = f"began {self.agent}-{kind}", f"/{kind}?id={self.agent}-{kind}"
             request = _requests.submit(wire.send, self.target.port, "POST", target, self.bearer(step), "{}")
@@ -136,7 +139,10 @@ class Trial:
         cluster.signal_tree(f"{self.target.name}-service", number)
 
     def call(self, step: Step) -> None:
-        """Has the client call the suite's own service. Each path is an audience, with a token of its own."""
+        """Makes the target's client call the suite's echo service, and checks the result.
+
+        Each URL directory of that service is a separate audience, and so needs its own token.
+        """
         capabilities = self.target.client or []
         directory = f"/s{self.number}/{step['call']}"
         path = f"{directory}/{self.target.name}"
@@ -168,7 +174,10 @@ class Trial:
         assert not failed, failed
 
     def _proofs(self, file: dict[str, Any]) -> list[str]:
-        """HTTP servers refuse malformed requests with different statuses, so any 4xx counts as a refusal."""
+        """Runs the DPoP test vectors, and returns the failures.
+
+        HTTP servers refuse malformed requests with different statuses, so any 4xx counts as a refusal.
+        """
         audience, failed = urlsplit(self.target.audience), []
 
         def local(text: str) -> str:
@@ -179,12 +188,14 @@ class Trial:
 
         is_example = self.target.path != file["request"]["target"]
         for vector in file["vectors"]:
-            # An example has one route, and its own host. Each program has only one audience.
+            # Skip vectors that need another audience, because each program has only one. An example has a
+            # fixed route and host, so it also skips vectors that change the URL.
             if "resource" in vector or (is_example and ("target" in vector or "htu" in str(vector))):
                 continue
             if self.target.rpc and ("method" in vector or "host" in vector):
                 continue
-            # A Fetch runtime resolves the target before any code sees it.
+            # A Fetch runtime normalizes the request target before any code sees it, so skip vectors with a
+            # relative target or `/../`.
             if self.has("normalized-urls") and re.search(r"^[^/:]+$|/\.\./", vector.get("target", "/")):
                 continue
             text = local(json.dumps([{**file["request"], **vector}, file["proof"]]))
@@ -204,7 +215,7 @@ class Trial:
                     self.send(headers) if self.target.rpc else wire.send(*line, headers, "", request["host"])
                 )
             is_valid = vector["status"] == 200 and (self.has("dpop") or request["token"] == "bearer")
-            # Many servers answer `OPTIONS *` themselves, without a body.
+            # Many servers answer `OPTIONS *` themselves, without a body. Count that as a refusal.
             is_refused = 400 <= status < 500 or (request["target"] == "*" and not body)
             if not (status == 200 if is_valid else is_refused):
                 failed.append(f"{vector['name']}: {status}")
@@ -226,7 +237,8 @@ class Trial:
             )
             tokens[name] = [f"Authorization: Bearer {answer['access_token']}"]
         if not self.has("tools"):
-            # Only `any` allows the tool that an example's route stands for.
+            # An example's route counts as one fixed tool. Only the tokens `any` and `none` (no limits) allow
+            # that tool, so all other tokens must be refused.
             limited = {name: it for name, it in tokens.items() if name not in ("none", "any")}
             answers = {name: self.send(it, self.target.tool_rpc) for name, it in limited.items()}
             # JSON-RPC reports a refusal in the body.

@@ -1,4 +1,7 @@
-"""Registers and starts each target: a service, a client or both, with one way to reach the cluster."""
+"""Registers and starts the targets under test.
+
+A target is a service, a client or both, combined with one transport for reaching the cluster.
+"""
 
 import json
 import shutil
@@ -22,16 +25,17 @@ class Target:
     name: str
     program: str
     transport: str
-    # Capabilities. `None` if the target has no such program.
+    # The capabilities of the target's service and of its client. `None` if the target lacks that program.
     service: list[str] | None = None
     client: list[str] | None = None
-    # Whether its runtime reads the roots only when it starts.
+    # Whether the runtime reads root certificates only at startup, and so needs a restart when they change.
     has_fixed_roots: bool = False
-    # Examples fix these themselves.
+    # The audience, scope and path that the service expects. Example services override these defaults.
     audience: str = ""
     scope: str = "read"
     path: str = "/v1/accounts"
-    # For a JSON-RPC service: a method without effects, which replaces GET, and a method that runs its tool.
+    # Only for JSON-RPC services. `rpc` is a method without side effects, which the suite calls instead of
+    # GET. `tool_rpc` is a method that runs the service's tool.
     rpc: str = ""
     tool_rpc: str = ""
     # The service's port. The client has the next one.
@@ -71,7 +75,10 @@ class Target:
             _with_fixed_roots[name] = (command, port)
 
     def _credential(self, name: str, profile: Path) -> str:
-        """What precedes the program's command. A key is used through the balancer."""
+        """Returns the command prefix that gives the program its credentials for this target's transport.
+
+        With the transport `key`, the program reaches the cluster through the load balancer.
+        """
         if self.transport == "socket":
             return f"chancery workload {profile} --"
         if self.transport == "profile":
@@ -94,14 +101,14 @@ def load(languages: list[str]) -> list[Target]:
 
 
 def grants(targets: list[Target]) -> str:
-    """Options that allow calls to every target, and to one audience that no target serves."""
+    """Returns `--grant` options for every target's audience, and for one audience that no target serves."""
     served = {f"{it.audience} {it.scope} other" for it in targets}
     served.add(" ".join(["https://other.test", *sorted({it.scope for it in targets})]))
     return " ".join(f"--grant '{grant} bearer ttl=15m'" for grant in sorted(served))
 
 
 def register(targets: list[Target]) -> None:
-    """Registers what all scenarios share."""
+    """Registers the identities and configuration that all scenarios share."""
     Path("profiles").mkdir()
     chancery("owner add programs")
     chancery("agent key profiles/echo")

@@ -54,7 +54,7 @@ def proof(method: str, url: str, token: str | None, key: str = "bound", age: int
 def send(
     port: int, method: str, target: str, headers: list[str], body: str = "", host: str = "localhost"
 ) -> tuple[int, str]:
-    """Returns the status and the body."""
+    """Sends one raw HTTP/1.1 request, and returns the response's status and body."""
     data = body.encode()
     lines = [f"{method} {target} HTTP/1.1", f"Host: {host}", "Connection: close", *headers]
     if data:
@@ -93,7 +93,10 @@ received: dict[str, list[tuple[str, str]]] = {}
 
 
 class Echo(Handler):
-    """Accepts valid tokens for the URL's directory. In the directory `stopped`, it pretends to stop."""
+    """The service that clients call. It accepts a valid token whose audience is the URL's directory.
+
+    Under `/stopped/`, it answers a valid token with 403 `stopped`, as if the caller were suspended.
+    """
 
     def respond(self) -> None:
         self.read_body()

@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs the servers and SDKs of `make operations` into the directory $1, in fixed versions.
+# Installs the servers and SDKs of `make suite NAME=operations` into the directory $1, in fixed versions.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=tests/harness/scripts/suite.sh

@@ -92,7 +92,8 @@ class Changes(unittest.TestCase):
             self.check(step)
 
     def pause(self, language: str) -> None:
-        """Revokes a token while a service is frozen. Requests with it and with a new one wake the service."""
+        """Freezes a service and revokes a token. On resuming, it must refuse that token and accept a new one.
+        """
         url, service = URLS[language], f"{language}-service"
         old = mint(url)
         assert response(url, old).startswith("200")

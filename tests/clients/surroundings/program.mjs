@@ -7,7 +7,8 @@ import { Auth, protect } from '../../../typescript/src/index.ts';
 const [mode, url] = process.argv.slice(2);
 if (mode === 'service') {
   const server = createServer(protect(url, 'read').wrap((_, response) => response.end()));
-  // Otherwise the server's own timer would close the client's connection after a pause.
+  // Raise the keep-alive timeout, or the server would close the client's connection after the drill freezes
+  // and resumes this process.
   server.keepAliveTimeout = 60_000;
   server.listen(Number(new URL(url).port), '127.0.0.1');
 } else {

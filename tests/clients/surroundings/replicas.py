@@ -1,4 +1,4 @@
-"""Thousands of verifiers of one service follow one node, and learn why once its quota is used up."""
+"""Thousands of verifiers of one service connect to one node. Once over quota, they report that cause."""
 
 import shlex
 import socket
@@ -16,7 +16,7 @@ from harness.processes import run, until
 from programs import URLS, command, mint, register, response, start_service
 
 URL = URLS["rust"]
-# The verifiers of each process.
+# The number of verifiers in each process.
 REPLICAS = 500
 
 
@@ -35,7 +35,7 @@ def logs_the_quota(language: str, token: str) -> bool:
 
 
 class Replicas(unittest.TestCase):
-    def test_a_suspension_reaches_2000_verifiers_and_the_next_replica_learns_of_the_quota(self) -> None:
+    def test_a_suspension_reaches_2000_verifiers_and_verifiers_over_the_quota_report_why(self) -> None:
         nodes.start_name_servers()
         nodes.add_node(1)
         register()

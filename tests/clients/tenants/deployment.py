@@ -16,7 +16,7 @@ from harness.processes import serve
 
 HERE, TOOLS = Path(__file__).parent, Path(os.environ["TOOLS"])
 NODES = [f"127.0.0.1:{port}" for port in (7411, 7421, 7431)]
-# The balancer.
+# The load balancer's URL.
 ISSUER = "https://127.0.0.1:7400"
 ROOT = Path("cluster/profile/root.pem").resolve()
 TENANTS = ["acme", "globex"]

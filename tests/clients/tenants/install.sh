@@ -1,5 +1,5 @@
 #!/bin/sh
-# Installs this suite's servers and clients into the directory $1. Keycloak comes from `make interop-tools`.
+# Installs this suite's servers and clients into the directory $1. Keycloak comes from `make setup NAME=interop`.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=tests/harness/scripts/suite.sh

@@ -15,7 +15,7 @@ from harness.processes import TIMEOUT, serve
 REALM = "https://sso.test:8443/realms/customers"
 CLIENT = {"client_id": "assistant-app", "redirect_uri": "http://127.0.0.1/"}
 SECRET = "known-to-the-test"
-# Cat is in both organizations, and Dan in none.
+# The user `cat` belongs to both organizations, and the user `dan` to neither.
 PEOPLE = ["ann", "bob", "cat", "dan"]
 MEMBERS = {"acme": ["ann", "cat"], "globex": ["bob", "cat"]}
 

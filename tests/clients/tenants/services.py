@@ -1,13 +1,13 @@
 """An A2A sub-agent (`services.py URL NEXT-URL`) or the ledger (`services.py URL`).
 
-A sub-agent passes each message to the next service, for its caller. The ledger answers with what it knows of
-its caller. The messages are:
+A sub-agent forwards each message to the next service, on behalf of its caller. The ledger responds with its
+caller's identity. The messages are:
 
-    who        only asks
+    who        only asks for that identity
     wait ID    keeps the request open at every hop
-    hold ID    answers at once, and continues under a hold at every hop
+    hold ID    responds at once, and keeps working in the background (under a hold) at every hop
 
-Each service prints `began ID` and `ended ID` around such work.
+Each service prints `began ID` and `ended ID` around the work for `wait` and `hold`.
 """
 
 import asyncio
@@ -35,7 +35,8 @@ from starlette.responses import Response
 from starlette.routing import Route
 
 LEDGER = "http://localhost:8000"
-# Loading the system's roots for each client would take most of the time of a call.
+# A TLS context without root certificates. Loading the system's roots for each client would take most of the
+# time of a call.
 NO_ROOTS = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 tasks: set[asyncio.Task[None]] = set()
 

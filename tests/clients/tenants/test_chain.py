@@ -21,7 +21,8 @@ from services import LEDGER, send
 
 AGENTS = ["orchestrator", "researcher", "analyst"]
 SERVICES = {"researcher", "analyst", "ledger"}
-# The prefixes of two sets of agents, and their sub-agents' ports.
+# Name prefixes of two sets of agents: those shared by all tenants, and those of the tenant globex. PORTS has
+# the ports of each set's sub-agents.
 SHARED, OWN = "", "globex/"
 PORTS = {SHARED: (8001, 8002), OWN: (8003, 8004)}
 threads = ThreadPoolExecutor()
@@ -33,11 +34,12 @@ def start_service(name: str, profile: str, port: int, onward: str = "") -> None:
 
 
 def start_agents(prefix: str) -> list[str]:
-    """Returns the orchestrator's grants."""
+    """Registers one set of agents, and starts its sub-agents. Returns the orchestrator's grants."""
     urls = [*(f"http://localhost:{port}" for port in PORTS[prefix]), LEDGER]
     grants = [f"{url} {'ledger:read' if url == LEDGER else 'tasks:send'}" for url in urls]
     for hop, name in enumerate(prefix + it for it in AGENTS):
-        # The rule leaves out ledger:write, so no sub-agent gets it for a caller.
+        # Each agent is granted ledger:write, but the `--onward` rule below omits that scope. A sub-agent must
+        # therefore not get it when acting for a caller.
         register(name, *grants[hop:], f"{LEDGER} ledger:write")
         if hop:
             chancery(f"audience put {urls[hop - 1]} --agent {name} --onward 'tasks:send {grants[hop]}'")
@@ -54,7 +56,8 @@ def setUpModule() -> None:
     grants = {*start_agents(SHARED), *start_agents(OWN), f"{LEDGER} ledger:write"}
     chancery("grant-set put staff " + " ".join(f"--grant '{it}'" for it in grants))
     keycloak.result()
-    # On a busy machine, Keycloak's first answer takes longer than a node waits for a provider.
+    # Warm up Keycloak. On a busy machine, its first response takes longer than a node waits for an identity
+    # provider.
     id_token("ann", "organization")
     chancery(
         f"platform people customers --issuer {REALM} --audience {CLIENT['client_id']} --roots ca.pem "
@@ -72,9 +75,10 @@ def cluster_of(prefix: str) -> Cluster:
 
 
 def orchestrator(person: str, prefix: str = SHARED, scope: str = "organization") -> tuple[str, Auth]:
-    """All that an orchestrator knows: the first sub-agent, and the person's ID token."""
+    """Returns what an orchestrator needs: the first sub-agent's URL, and an Auth that acts for the person."""
     url = f"http://localhost:{PORTS[prefix][0]}"
-    # A new Cluster has no cached token, so each of Bob's calls needs a new exchange at every hop.
+    # For Bob, create a new Cluster, which has no cached token. Each of his calls then needs a token exchange
+    # at every hop.
     cluster = (cluster_of.__wrapped__ if person == "bob" else cluster_of)(prefix)
     return url, Auth(url, subject_token=id_token(person, scope), cluster=cluster)
 
@@ -99,7 +103,10 @@ def await_line(line: str, services: set[str]) -> None:
 
 @contextmanager
 def bob_calling(prefix: str) -> Iterator[Callable[[], None]]:
-    """Bob calls without a pause, and every call must succeed. Yields a function that awaits ten calls."""
+    """Makes Bob call continuously in the background, and checks that every call succeeds.
+
+    Yields a function that waits for ten more calls.
+    """
     answers, done = list[object](), threading.Event()
 
     def call() -> None:
@@ -144,7 +151,10 @@ class Chain(unittest.TestCase):
         assert refusal.exception.reason == "TENANT_NOT_GRANTED", refusal.exception
 
     def check_stop(self, subject: str, bobs_agents: str, error: str, ending: set[str] = SERVICES) -> None:
-        """Ann's new calls must fail with `error`, and her held work must end at exactly `ending`."""
+        """Suspends `subject`, and checks that Ann's new calls fail with `error` while Bob's succeed.
+
+        Ann's background work must be cancelled at exactly the services in `ending`.
+        """
         hold, wait, bobs = f"hold {subject}", f"wait {subject}", f"hold for Bob, {subject}"
         ask("ann", hold)
         ask("bob", bobs, bobs_agents)
@@ -166,18 +176,18 @@ class Chain(unittest.TestCase):
             assert ask("ann") == expected("ann", "acme")
         assert printed(f"began {bobs}") and not printed(f"ended {bobs}")
 
-    def test_stopping_the_person(self) -> None:
+    def test_suspending_the_person_cancels_their_work_at_every_hop(self) -> None:
         self.check_stop("person ann", SHARED, "person is suspended")
 
-    def test_stopping_the_orchestrator(self) -> None:
+    def test_suspending_the_orchestrator_cancels_its_work_at_every_hop(self) -> None:
         self.check_stop("agent orchestrator", OWN, "orchestrator is denied access")
 
     # A suspended sub-agent cannot check tokens, so it answers 500.
-    def test_stopping_the_researcher(self) -> None:
+    def test_suspending_the_researcher_cancels_its_work_at_every_hop(self) -> None:
         self.check_stop("agent researcher", OWN, "500.*localhost:8001")
 
-    def test_stopping_the_analyst(self) -> None:
+    def test_suspending_the_analyst_cancels_background_work_only_there_and_downstream(self) -> None:
         self.check_stop("agent analyst", OWN, "500.*localhost:8002", ending={"analyst", "ledger"})
 
-    def test_stopping_the_tenant(self) -> None:
+    def test_suspending_the_tenant_cancels_its_work_at_every_hop(self) -> None:
         self.check_stop("tenant acme", SHARED, "tenant `acme` is suspended")

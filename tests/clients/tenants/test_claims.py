@@ -48,7 +48,8 @@ class Minio(unittest.TestCase):
 
     def assume_role(self, token: str) -> Any:  # noqa: ANN401
         options = {"endpoint_url": S3, "region_name": "us-east-1"}
-        # MinIO uses the claim only if the request has no RoleArn, which boto3 would require.
+        # MinIO uses the token's `policy` claim only if the request has no RoleArn. boto3 requires a RoleArn,
+        # so turn off its parameter validation.
         sts = boto3.client("sts", config=Config(parameter_validation=False), **options)
         keys = sts.assume_role_with_web_identity(WebIdentityToken=token)["Credentials"]
         assert keys["Expiration"].timestamp() <= claims_of(token)["exp"]
@@ -65,7 +66,7 @@ class Minio(unittest.TestCase):
                 with self.assertRaisesRegex(ClientError, "AccessDenied"):
                     operation(Bucket=other, Key="report")
 
-    def test_a_suspension_stops_new_tokens_but_not_a_session(self) -> None:
+    def test_a_suspension_blocks_new_tokens_but_not_an_existing_s3_session(self) -> None:
         s3 = self.assume_role(mint("archivist", S3, "s3:write", "acme"))
         with suspended("tenant acme"):
             with self.assertRaisesRegex(AssertionError, "TENANT_SUSPENDED"):
@@ -93,7 +94,7 @@ def log_in(role: str, tenant: str, scope: str = "secrets:read") -> Any:  # noqa:
 
 
 def readable_after_both_log_in(role: str) -> list[list[str]]:
-    """For the session of each tenant, the tenants whose secret it can read."""
+    """Logs both tenants in to Vault. Returns, for each session, the tenants whose secrets it can read."""
     sessions = [log_in(role, tenant)["auth"]["client_token"] for tenant in TENANTS]
     return [[it for it in TENANTS if "data" in vault(f"secret/data/{it}", session)] for session in sessions]
 
@@ -108,7 +109,7 @@ class Vault(unittest.TestCase):
         vault("sys/auth/jwt", type="jwt")
         vault("auth/jwt/config", oidc_discovery_url=ISSUER, oidc_discovery_ca_pem=ROOT.read_text())
         role = {"role_type": "jwt", "bound_audiences": VAULT, "groups_claim": "groups"}
-        # Vault's sessions ignore a suspension, and last 32 days by default.
+        # Vault's sessions ignore a suspension, and last 32 days by default, so limit them to five minutes.
         role |= {"token_ttl": "5m", "token_max_ttl": "5m"}
         bound = {"access": "secrets", "groups": "agents"}
         for user in "tenant", "sub":
@@ -123,7 +124,7 @@ class Vault(unittest.TestCase):
     def test_a_list_claim_selects_the_tenants_secrets(self) -> None:
         assert readable_after_both_log_in("by-tenant") == [["acme"], ["globex"]]
 
-    def test_the_subject_is_the_wrong_user_claim_for_a_shared_agent(self) -> None:
+    def test_sub_as_vaults_user_claim_mixes_up_the_tenants_of_a_shared_agent(self) -> None:
         # Vault keeps groups on the user's entity, so each login changes that user's earlier sessions too.
         assert readable_after_both_log_in("by-sub") == [["globex"], ["globex"]]
 

@@ -1,6 +1,6 @@
-"""The presets for AWS, Google Cloud and Azure, with tokens shaped as each vendor documents them.
+"""Tests the presets for AWS, Google Cloud and Azure, with tokens in the format that each vendor documents.
 
-The nodes get each JWKS as a file, and a shell command stands in for the cloud's own.
+The nodes get each JWKS as a file, and a shell command replaces the cloud's command for fetching a token.
 """
 
 import json
@@ -46,7 +46,10 @@ def aws(machine: int = 1, role: str = ROLE, issuer: str = AWS, algorithm: str = 
 
 
 def google(machine: int | None = 1, account: str = ACCOUNT, age: int = 0) -> str:
-    """A service account's token. Only the full format names a machine. All customers share the issuer."""
+    """Returns a Google service account's token. All Google customers share one issuer.
+
+    With `machine`, the token has Google's `full` format, the only one that identifies the VM.
+    """
     claims: dict[str, object] = {"iss": "https://accounts.google.com", "sub": account, "azp": account}
     if machine:
         instance = {"instance_id": str(10**18 + machine), "project_id": "billing", "project_number": 10**11}
@@ -55,7 +58,10 @@ def google(machine: int | None = 1, account: str = ACCOUNT, age: int = 0) -> str
 
 
 def azure(directory: str = DIRECTORY, identity: str = IDENTITY, **changes: object) -> str:
-    """A managed identity's version 1.0 token. Azure caches it for 24 hours. Directories share keys."""
+    """Returns an Azure managed identity's version 1.0 token.
+
+    The token is 20 hours old, because Azure caches tokens for 24 hours. All directories share signing keys.
+    """
     issuer, issued = f"https://sts.windows.net/{directory}/", int(time.time()) - 20 * 3600
     claims = {"iss": issuer, "idp": issuer, "aud": RESOURCE, "iat": issued, "nbf": issued, "ver": "1.0"}
     claims |= {"tid": directory, "oid": identity, "sub": identity, "idtyp": "app", "uti": uuid.uuid4().hex}
@@ -124,7 +130,7 @@ class Presets(unittest.TestCase):
         for token in tokens:
             assert "refused [" in run_job(token), claims_of(token)
 
-    def test_aws(self) -> None:
+    def test_an_aws_token_is_accepted_only_for_a_configured_role_and_account(self) -> None:
         assert run_job(aws()) == run_job(aws(algorithm="RS256")) == "on-aws"
         assert run_job(aws(role=OTHER_ROLE)) == "reports"
         elsewhere = ROLE.replace("111122223333", "444455556666")
@@ -132,12 +138,13 @@ class Presets(unittest.TestCase):
             aws(role=f"{ROLE}-2"), aws(role=elsewhere), aws(issuer=AWS.replace("0001", "0002"))
         )
 
-    def test_google(self) -> None:
+    def test_a_google_token_is_accepted_only_if_unexpired_and_for_a_configured_account(self) -> None:
         assert run_job(google()) == run_job(google(None)) == run_job(google(age=3000)) == "on-google"
         self.check_refusals(google(account="100000000000000000002"), google(age=4000))
 
     def test_a_rule_can_require_googles_full_format(self) -> None:
-        # Otherwise a suspended machine could return with a token that does not name it.
+        # The rule requires a claim of the full format. Without such a rule, a suspended machine could enrol
+        # again with a token that does not identify it.
         account = "100000000000000000003"
         rule = f"on-google {account} /google/compute_engine/project_id=billing"
         chancery(f"platform google google --add --accounts '{rule}' --until nodes")
@@ -150,7 +157,7 @@ class Presets(unittest.TestCase):
             azure(directory=STRANGER), azure(identity=STRANGER), azure(aud="https://vault.azure.net")
         )
 
-    def test_azure_version_2(self) -> None:
+    def test_an_azure_version_2_token_is_accepted_only_by_a_provider_with_the_v2_option(self) -> None:
         token = azure(iss=f"https://login.microsoftonline.com/{DIRECTORY}/v2.0", aud=APPLICATION, ver="2.0")
         self.check_refusals(token)
         options = f"--directory {DIRECTORY} --audience {APPLICATION} --identities 'on-azure {IDENTITY}'"
@@ -166,10 +173,10 @@ class Presets(unittest.TestCase):
             assert run_job(of_another_machine) == agent
         assert run_job(later) == agent
 
-    def test_a_suspended_ec2_instance_cannot_return_with_its_next_token(self) -> None:
+    def test_a_suspended_ec2_instance_cannot_enrol_again_with_a_new_token(self) -> None:
         self.check_suspension("on-aws", aws(2), aws(2), aws(3))
 
-    def test_a_suspended_compute_engine_instance_cannot_return_with_its_next_token(self) -> None:
+    def test_a_suspended_compute_engine_instance_cannot_enrol_again_with_a_new_token(self) -> None:
         self.check_suspension("on-google", google(2, age=60), google(2), google(3))
 
 
@@ -177,7 +184,7 @@ class TokenCommand(unittest.TestCase):
     def test_a_slow_command_is_awaited(self) -> None:
         assert run_job(aws(), "sleep 3; cat cloud.jwt") == "on-aws"
 
-    def test_a_faulty_command_is_explained_without_its_output(self) -> None:
+    def test_a_faulty_token_command_is_reported_without_printing_its_output(self) -> None:
         for command, text in {
             "cat cloud.jwt; echo no credentials >&2; exit 7": "failed with exit status: 7",
             "no-such-command": "not found",
@@ -197,7 +204,7 @@ class TokenCommand(unittest.TestCase):
         until("the job had enrolled again", lambda: instances("on-aws", "renewed"))
         servers["renewed"].terminate()
 
-    def test_a_job_never_becomes_another_agent(self) -> None:
+    def test_a_job_exits_if_its_next_token_maps_to_another_agent(self) -> None:
         first = start_job("changed", aws(5), "on-aws")
         Path("changed.jwt").write_text(token := aws(5, OTHER_ROLE))
         chancery(f"agent end-{first} --reason test")

@@ -1,4 +1,4 @@
-"""Release 0.11.0 works with tokens and settings that it does not know."""
+"""Programs of release 0.11.0 work with tokens and settings that were introduced after that release."""
 
 import json
 import shutil
@@ -71,7 +71,7 @@ class Verifiers(unittest.TestCase):
             assert [*map(status_of, acme + globex + tokens_of("globex"))] == [401, 401, 200, 200, 200, 200]
         assert [*map(status_of, acme + tokens_of("acme"))] == [401, 401, 200, 200]
 
-    def test_the_workload_agent(self) -> None:
+    def test_the_released_workload_agent_accepts_tenant_tokens_and_enforces_suspension(self) -> None:
         serve("workload", "chancery-released workload books --socket workload.sock", "")
         until("the workload agent was listening", Path("workload.sock").exists)
         http = httpx.Client(transport=httpx.HTTPTransport(uds="workload.sock"), timeout=TIMEOUT)
@@ -79,7 +79,7 @@ class Verifiers(unittest.TestCase):
             lambda it: http.post("http://localhost/verify", json={"resource": BOOKS, "token": it}).status_code
         )
 
-    def test_the_go_verifier(self) -> None:
+    def test_the_released_go_verifier_accepts_tenant_tokens_and_enforces_suspension(self) -> None:
         serve("go-ledger", f"{TOOLS}/go-ledger books", 8080)
         http = httpx.Client(base_url="http://127.0.0.1:8080", timeout=TIMEOUT)
         self.check(lambda it: http.get("/balance", headers={"Authorization": f"Bearer {it}"}).status_code)
@@ -97,7 +97,8 @@ class Ticks(Handler):
         self.send_events(ticks())
 
 
-# Reads a stream for the tenant $1. If it closes, tries the same token again.
+# A script that reads a stream with a token for the tenant $1. When the stream closes, it sends another
+# request with the same token, and prints the status.
 STREAM = """
 answer=$(curl -s --unix-socket $CHANCERY_SOCKET localhost/token -d resource=connection:web -d tenant=$1)
 token=$(echo "$answer" | cut -d '"' -f 4)
@@ -139,7 +140,7 @@ def entry(kind: str, key: str, value: str) -> dict[str, object]:
 
 class CommandLine(unittest.TestCase):
     def check(self, show: Callable[[], dict[str, object]], settings: list[str], edits: list[str]) -> None:
-        """Each edit must change the object, but none of these settings."""
+        """Runs each edit with the released CLI. It must change the object, but preserve `settings`."""
         for edit in edits:
             before = show()
             released(edit)
@@ -147,7 +148,7 @@ class CommandLine(unittest.TestCase):
             assert after != before, edit
             assert all(after[it] and after[it] == before[it] for it in settings), (edit, after)
 
-    def test_editing_an_agent(self) -> None:
+    def test_the_released_cli_preserves_newer_settings_when_editing_an_agent(self) -> None:
         register("editor", *GRANTS[:1])
         Path("agents.toml").write_text(
             f'[agent.editor]\nowners = ["platform"]\ngrants = ["{ARCHIVE} list"]\n'
@@ -160,7 +161,7 @@ class CommandLine(unittest.TestCase):
         ]
         self.check(lambda: read("agent get editor"), ["any_tenant"], edits)
 
-    def test_editing_an_audience(self) -> None:
+    def test_the_released_cli_preserves_newer_settings_when_editing_an_audience(self) -> None:
         audience = "https://edited.example"
         chancery(f"audience put {audience} --agent bookkeeper --ttl 2m {RULES}")
         edits = ["--algorithm ES256", "--status-list", "--no-status-list"]
@@ -171,7 +172,7 @@ class CommandLine(unittest.TestCase):
             edits,
         )
 
-    def test_editing_an_identity_provider(self) -> None:
+    def test_the_released_cli_preserves_newer_settings_when_editing_an_identity_provider(self) -> None:
         key = ECAlgorithm.to_jwk(ec.generate_private_key(ec.SECP256R1()).public_key(), as_dict=True)
         Path("edited.json").write_text(json.dumps({"keys": [key]}))
         chancery(f"grant-set put readers --grant '{ARCHIVE} read'")

@@ -1,5 +1,5 @@
 #!/bin/sh
-# `make kubernetes`: starts a one-machine Kubernetes cluster, runs scenario.sh in it, and removes the cluster.
+# `make drill NAME=kubernetes`: starts a one-machine Kubernetes cluster, runs scenario.sh in it, and removes the cluster.
 #
 #   tests/drills/kubernetes/run.sh CACHE [COMMAND…]     COMMAND runs instead of the scenario; try `bash`
 #

@@ -154,11 +154,11 @@ change_under_load() {
 
 # Enables the pool and scales it. The test cluster has no metrics API, so the autoscaler only enforces its minimum.
 pool() {
-    # With this setting from the start, enabling the pool does not restart the nodes.
+    # Install the chart with this setting, so that enabling the pool later does not restart the nodes.
     more_values='settings=connection_max_age_seconds = 10'
     install_the_chart
     more_values=
-    # New pods are then ready within seconds.
+    # Shorten the JWKS cache time, so that new pods become ready within seconds.
     chancery settings set --jwks-max-age 1s
     start_load
     docs $page 'Add a replica pool'

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Functions for scenario.sh.
-: "${KUBE_STATE:?start the scenario with make kubernetes}" "${project:?}"
+: "${KUBE_STATE:?start the scenario with make drill NAME=kubernetes}" "${project:?}"
 
 fail() {
     echo "failed: $*" >&2
@@ -33,7 +33,8 @@ docs() {
 all_blocks_ran() {
     [ "$(sort -u "$KUBE_STATE/blocks" | wc -l)" -eq "$(cd "$project" && cat "$@" | grep -cxF "$marker")" ]
 }
-# Five nodes' CPU requests would not fit on a small machine. `more_values` is the only other change to those commands.
+# Wraps helm to lower the CPU request on install, because five nodes would not fit on a small machine. The
+# only other change to the documented commands is that `more_values` is appended.
 helm() {
     case $1 in
     install) command helm "$@" --set "resources.requests.cpu=50m${more_values:+,$more_values}" ;;
@@ -68,7 +69,7 @@ has_replicas() {
     forward && [ "$(chancery pool list --endpoint localhost:7411 --output json | jq '.[0].replicas')" = "$1" ] &&
         has_ready_pods chancery-pool "$1"
 }
-# has_ready_pods NAME N
+# has_ready_pods NAME N: the application NAME has exactly N pods, and all are ready.
 has_ready_pods() {
     within get pods --selector "app.kubernetes.io/name=$1" --output json |
         jq -e --argjson count "$2" '.items | length == $count and

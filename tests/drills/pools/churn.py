@@ -25,8 +25,8 @@ from harness.cluster import chancery
 from harness.processes import TIMEOUT, eventually, run, serve, servers, until
 
 SETTINGS = "connection_max_age_seconds = 10"
-# With more replicas on each core, their heartbeats and lease renewals would starve the voters. The longer
-# lease makes a suspension slower.
+# Above this many replicas per CPU core, heartbeats and lease renewals would starve the voters, so the drill
+# uses SLOW_TIMERS. Their longer read lease makes a suspension slower.
 NODES_PER_CORE = 4
 SLOW_TIMERS = "--freshness 4s --tick 300ms --heartbeat 250ms --election-min 750ms --election-max 1s"
 STARTS_AT_ONCE = 6
@@ -39,7 +39,7 @@ def spread(seconds: list[float]) -> str:
 
 
 def doctor() -> set[tuple[str | None, str]]:
-    """The node and the text, without figures, of each problem."""
+    """Returns (node, message) for each problem that `chancery doctor` reports, with numbers masked."""
     problems = json.loads(run("chancery doctor --output json || [ $? -eq 6 ]"))
     problems = [problem for problem in problems if problem.get("severity") != "note"]
     return {(problem.get("node"), re.sub(r"\d+", "N", problem["what"])) for problem in problems}
@@ -51,7 +51,7 @@ def exported(table: str) -> list[dict[str, Any]]:
 
 
 def covers(gap: dict[str, Any], issued: int) -> bool:
-    """Whether a gap's period has the second in which a token was issued."""
+    """Whether an exported log gap covers `issued`, the second in which a token was issued."""
     since, end = (datetime.fromisoformat(gap.get(field, "1970-01-01T00:00Z")) for field in ("since", "time"))
     return int(since.timestamp()) <= issued <= end.timestamp()
 
@@ -66,16 +66,16 @@ class Drill:
         self.failures: list[str] = []
         # When nodes were killed or frozen.
         self.crashes: list[float] = []
-        # For the `minter` of each killed node, the `origin` of that node's gaps.
+        # Maps the `minter` ID in each killed node's tokens to the `origin` field of its exported log gaps.
         self.origins: dict[str, str] = {}
-        # The answers of nodes that were asked for a suspended agent's token.
+        # Counts how nodes answered when asked to mint a token for the suspended agent.
         self.refusals: Counter[str] = Counter()
         self.suspending = threading.Lock()
 
         cores = len(os.sched_getaffinity(0))
         deployment.start_voters(SETTINGS, SLOW_TIMERS if size > NODES_PER_CORE * cores else "")
         deployment.start_balancer()
-        # `doctor` warns about a full pool.
+        # Allow one spare replica, because `doctor` warns about a full pool.
         deployment.create_pool(f"--max-size {size + 1} --remove-after {REMOVE_AFTER_SECONDS}s")
         Path("replica.toml").write_text(SETTINGS)
         for agent in ("billing", "victim"):
@@ -83,7 +83,8 @@ class Drill:
         self.probes = {address: GrpcClient("victim", address) for address in VOTERS.values()}
         chancery("backup key")
         serve("export", "chancery export history --format jsonl --interval 5s", "")
-        # Such as a disk that is nearly full, which a voter that has just started does not report yet.
+        # Problems that exist before the drill, such as a nearly full disk, are ignored later. Ignore them for
+        # every voter, because one that has just started does not report them yet.
         self.known_problems = {(node, what) for _, what in doctor() for node in [*VOTERS, None]}
 
     def say(self, text: str) -> None:
@@ -95,7 +96,7 @@ class Drill:
             self.say(f"FAILED: {failure}")
 
     def suspend(self, thaw: Replica | None = None) -> None:
-        """Suspends an agent, asks every node for a token, and resumes the agent."""
+        """Suspends an agent, checks that no node mints for it, and resumes the agent."""
 
         def ask(address: str) -> str:
             try:
@@ -119,7 +120,7 @@ class Drill:
             chancery("resume agent victim --reason drill")
 
     def operate(self, when: str) -> None:
-        """Runs the routine operations, all at once."""
+        """Runs an operator's routine commands concurrently."""
 
         def timed(command: str) -> None:
             began = time.monotonic()
@@ -158,7 +159,8 @@ class Drill:
         for first in range(0, self.size, STARTS_AT_ONCE):
             starting = replicas[first : first + STARTS_AT_ONCE]
             for replica in starting:
-                # Real replicas have their own machines, and take no CPU time from the voters.
+                # Lower the replica's priority: real replicas have their own machines, and take no CPU time
+                # from the voters.
                 replica.start("--config replica.toml", niceness=10)
                 self.probes[replica.address] = GrpcClient("victim", replica.address)
             if replicas[self.size // 2] in starting:
@@ -183,7 +185,7 @@ class Drill:
 
     def kill_the_leader(self) -> None:
         leader, number = next((node["name"], node["number"]) for node in read("node list") if node["leads"])
-        # Any node that crashes reports that its last records may be missing.
+        # A crashed voter also reports a gap in its issuance log, so remember the leader's origin.
         self.origins[self.mint_at(VOTERS[leader])] = f"node:{number}"
         self.crashes.append(time.monotonic())
         servers[leader].kill()
@@ -193,8 +195,11 @@ class Drill:
         self.say(f"killed the leader {leader}, and restarted it")
 
     def kill(self, replicas: list[Replica]) -> None:
-        """Freezes two replicas first. One of them resumes just after a suspension that it has missed."""
-        # Each replica then has a mint that is not exported yet.
+        """Kills the replicas, except that the first two are frozen with SIGSTOP instead.
+
+        The first is thawed right after a suspension that it missed, must refuse to mint, and is then killed.
+        """
+        # Mint at each replica just before it dies, so that it has a mint that is not exported yet.
         for replica in replicas:
             self.origins[self.mint_at(replica.address)] = f"node:{replica.node}"
             self.crashes.append(time.monotonic())
@@ -209,7 +214,8 @@ class Drill:
         killed, stopped = replicas[: self.size // 3], replicas[self.size // 3 :]
         self.kill(killed)
         self.operate("dead replicas were members")
-        # A broken connection must be attributable either to a crash or to a stop.
+        # Wait until calls affected by the crashes have ended, so that each broken connection can be
+        # attributed to either a crash or a clean shutdown.
         time.sleep(max(0, self.crashes[-1] + CALL_SECONDS - time.monotonic()))
         began = time.monotonic()
         for replica in stopped:

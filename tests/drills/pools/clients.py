@@ -27,7 +27,8 @@ CALLS_PER_SECOND = 2
 class Token:
     id: str
     issued: int
-    # Identifies the process that minted it, whose request IDs all begin with this. ES256 keys are shared.
+    # Identifies the process that minted the token: the prefix of its request IDs. The key ID would not
+    # identify it, because all nodes share the ES256 key.
     minter: str
 
     @staticmethod
@@ -37,7 +38,8 @@ class Token:
 
 
 class MintError(Exception):
-    """`wait` is the time before a retry, or None if the manual forbids one."""
+    """A failed mint. `wait` is the delay in seconds before a retry, or None if the manual forbids retrying.
+    """
 
     def __init__(self, reason: str, wait: float | None, detail: str = "") -> None:
         super().__init__(f"{reason} {detail}")
@@ -52,7 +54,7 @@ class GrpcClient:
         self._channel: grpc.Channel | None = None
 
     def mint(self) -> Token:
-        # Channels would otherwise share one connection.
+        # Use a local subchannel pool, because gRPC channels would otherwise share one connection.
         options = [("grpc.use_local_subchannel_pool", 1), ("grpc.ssl_target_name_override", BALANCER)]
         address = "127.0.0.1" if self._host == BALANCER else self._host
         self._channel = self._channel or grpc.secure_channel(f"{address}:7411", self._credentials, options)
@@ -72,7 +74,7 @@ class GrpcClient:
             return MintError(info.reason, retry.retry_delay.ToMilliseconds() / 1000)
         is_unavailable = error.code() == grpc.StatusCode.UNAVAILABLE
         if is_unavailable or info.reason in ("", "TOO_MANY_IN_FLIGHT", "TIME_LIMIT"):
-            # Behind a balancer, another node means another connection.
+            # Close the channel: behind a load balancer, only a new connection can reach another node.
             self.close()
             return MintError(info.reason or error.code().name, BACKOFF_SECONDS, str(error.details()))
         return MintError(info.reason, None)
@@ -119,7 +121,7 @@ class Retry:
 
 
 class Load:
-    """Runs the clients, and keeps what they saw."""
+    """Runs the clients, and records their tokens, retries and failures."""
 
     def __init__(self) -> None:
         self.tokens: list[Token] = []
@@ -137,7 +139,7 @@ class Load:
         self.repeat(self._run_rust_sdk, 0)
 
     def repeat(self, step: Callable[[], None], pause: float) -> None:
-        """Repeats a step in the background until `stop`. A step that raises an error is a loss."""
+        """Repeats `step` in the background until `stop` is called. Records its errors in `lost`."""
 
         def loop() -> None:
             while not self._stopping.wait(pause):
@@ -173,7 +175,10 @@ class Load:
         self.repeat(call, 1 / CALLS_PER_SECOND)
 
     def _run_rust_sdk(self) -> None:
-        """Mints over streams that outlive the maximum age of their connections. It reports no token IDs."""
+        """Mints with the Rust SDK, over streams that outlive their connections' maximum age.
+
+        The benchmark reports only counts, so these tokens are not added to `tokens`.
+        """
         options = "--connections 2 --in-flight 100 --rate 10 --for 20s --warm-up 0s"
         result = read(f"bench mint --stream --endpoint {BALANCER}:7411 {options}")
         self.calls["Rust SDK"] += result["answered"]

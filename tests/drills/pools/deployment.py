@@ -18,11 +18,11 @@ from harness.processes import TIMEOUT, serve, servers, until
 
 EXAMPLES, TOOLS = Path(__file__).parents[3] / "examples", Path(os.environ["TOOLS"])
 VOTERS = {f"n{number}": f"127.0.1.{number}" for number in (1, 2, 3)}
-# All certificates have the balancer's name, because it is the issuer URL's host.
+# The load balancer's host name. Every node's certificate includes it, because it is the issuer URL's host.
 BALANCER = "localhost"
 ROOT = Path("chancery-profile/root.pem").resolve()
 AUDIENCE, SCOPE = "https://ledger.example/v1", "ledger:read"
-# The addresses of pool.example.org.
+# The replica addresses that the name server returns for pool.example.org.
 published: set[str] = set()
 
 
@@ -54,7 +54,8 @@ def start_voters(settings: str, timers: str = "") -> None:
         invite = f"node invite --name {name} --host {address}"
         if name == "n1":
             invite = f"init --name n1 --host {address} --trust-domain example.org --operator admin"
-            # A node that starts is unready until cached copies of the JWKS have expired.
+            # A starting node is unready until cached copies of the JWKS have expired, so keep the cache time
+            # short.
             invite += f" --issuer-url https://{BALANCER}:7411 --jwks-max-age 1s"
         os.mkfifo(f"{name}.token")
         join = f"chancery join --dir {name} --token - --serve {listening(address)} <{name}.token"
@@ -115,7 +116,7 @@ class Replica:
         return servers[self.name]
 
     def start(self, options: str = "", niceness: int = 0) -> float:
-        """Starts the replica as a new machine would, with nothing but the secret. Returns when."""
+        """Starts the replica with only the pool's secret, as a new machine would. Returns the start time."""
         started = time.monotonic()
         options = f"--secret pool.secret --dir {self.name} {listening(self.address)} {options}"
         serve(self.name, f"nice -n {niceness} env -u CHANCERY_PROFILE chancery pool serve {options}", "")
@@ -126,7 +127,7 @@ class Replica:
         assert self.process.poll() is None, f"{self.name} exited: {Path(f'{self.name}.log').read_text()}"
 
     def discard(self) -> None:
-        """Waits for the process to exit, and deletes its machine."""
+        """Waits for the process to exit, and then removes its DNS entry and its directory."""
         code = self.process.wait(TIMEOUT)
         assert self.is_killed or code == 0, f"{self.name} exited with code {code}"
         published.discard(self.address)

@@ -1,5 +1,5 @@
 #!/bin/sh
-# `make drill-pools`: runs one part of the drill against the binary CHANCERY_BIN.
+# `make drill NAME=pools`: runs one part of the drill against the binary CHANCERY_BIN.
 #
 #   run.sh TOOLS churn [ROUNDS [REPLICAS]]      replicas join, leave and die behind HAProxy
 #   run.sh TOOLS startup [AGENTS [STARTS]]      the time from a replica's start to its first mint

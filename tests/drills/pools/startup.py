@@ -66,7 +66,7 @@ def main(agents: int = 100_000, starts: int = 5) -> None:
     measure("whole", range(1, 1 + starts), agents)
 
     entries = min(of_voters("chancery_log_entries"))
-    # For 100,000 agents, this is the default.
+    # Snapshot often enough to compact the log. With 100,000 agents, this equals the default setting.
     deployment.reconfigure_voters(f"snapshot_every = {agents // 2}")
     until("the logs were compacted", lambda: max(of_voters("chancery_log_entries")) < entries)
     measure("compacted", range(1 + starts, 1 + 2 * starts), agents)

@@ -26,17 +26,19 @@ fn told(home: &Path, code: i32, line: &str) -> String {
 
 fn new_profile(home: &Path, directory: &str, endpoint: &str, ca: &str) {
     let line = format!("operator key {directory} --endpoint {endpoint} --root {ca}/root.pem");
-    // The shell still names the lost profile.
+    // Imitate a user whose shell still selects the lost profile: `operator key` must work although
+    // the selected profile does not exist.
     let line = format!("{line} --profile {directory}");
     Build::this().succeed(home, &words(&line));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_backup_its_key_and_the_root_ca_restore_a_cluster_with_two_person_approval() {
+async fn a_cluster_with_two_person_approval_is_restored_from_a_backup_its_key_and_the_root_ca() {
     let mut cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let agent = Agent::register(&cluster, "billing").await;
-    // The exit code depends on the machine, whose disk may be slow. Findings go to standard output.
+    // Ignore the exit code of `doctor`, which depends on the machine's disk. The lockout warning
+    // must go to standard error, and not appear among the findings on standard output.
     let warns_of_lockout = || {
         let output = run(&home, &words("doctor --profile profile"));
         assert!(!String::from_utf8_lossy(&output.stdout).contains("losing"));
@@ -109,7 +111,7 @@ async fn a_backup_its_key_and_the_root_ca_restore_a_cluster_with_two_person_appr
     told(&home, 0, &format!("{resume} new-carol"));
     until("the agent got tokens", async || mint(&client).await.ok()).await;
 
-    // Approval is still on, and the two new keys can give it.
+    // Two-person approval is still enabled, and the admins can complete it with their new keys.
     let change = "settings set --hold-idle-days 90 --profile profile";
     assert!(told(&home, 3, change).contains("SECOND_PERSON_NEEDED"));
     let pending = json(&home, &words("approve --profile new-carol"));
@@ -135,7 +137,8 @@ async fn recover_replaces_an_admins_key_only_for_the_holder_of_the_root_ca() {
     let (mut cluster, other) = tokio::join!(Cluster::create(&[]), Cluster::create(&[]));
     let home = cluster.path();
     let agent = Agent::register(&cluster, "billing").await;
-    // A replacement of the root has begun, and the node still has the previous one.
+    // Begin replacing the root CA, so that the node still uses the previous root when it is
+    // recovered.
     told(&home, 0, "root replace --ca ca --profile profile");
     fs::copy(home.join("profile/root.pem"), home.join("root.pem")).unwrap();
     cluster.nodes[0].kill();
@@ -156,7 +159,7 @@ async fn recover_replaces_an_admins_key_only_for_the_holder_of_the_root_ca() {
     let client = agent.at(&cluster, &[0]);
     until("the agent got tokens", async || mint(&client).await.ok()).await;
 
-    // A node that has nothing yet is not behind by the revisions that the recovery skipped.
+    // The lag of a new, empty node must not include the revisions that the recovery skipped.
     cluster.admit();
     let lag = until("the leader knew the new node's lag", async || {
         cluster.status(0).await.ok()?.nodes.last()?.lag
@@ -180,7 +183,8 @@ fn an_admins_key_is_replaced_in_the_data_of_older_cluster_versions() {
         assert_eq!(recovered["cluster_version"], version);
         assert_eq!(recovered["replaced_admins"][0], admin);
         assert_eq!(recovered["resumed_by"] == admin, version >= 12);
-        // Reading the new data checks its consistency and its digest.
+        // Run a dry run on the recovered data, because reading it checks its consistency and
+        // digest.
         assert!(told(home, 2, recover).contains("the admins "));
     }
 }

@@ -1,4 +1,4 @@
-//! What the commands that work in a stopped node's directory leave there.
+//! Tests which files offline commands, such as `recover`, leave in a stopped node's directory.
 
 use std::{
     collections::BTreeMap,
@@ -58,7 +58,8 @@ fn assert_belongs_to(directory: &Path, user: u32) {
     assert!(others.is_empty(), "{:?}", others.keys());
 }
 
-/// Only root can create files for other users.
+/// Returns whether the test runs as root, which it needs to create files for other users. Reports a
+/// skipped test otherwise.
 fn is_root() -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
@@ -84,7 +85,7 @@ async fn a_dry_run_of_recover_writes_nothing() {
     };
     dry_run();
 
-    // A recovery that was interrupted between its two renames.
+    // Simulate a recovery that was interrupted between its two file renames.
     let admission = fs::read(node.join("admission.json")).unwrap();
     succeed(&home, &["recover", "--dir", "n1", "--yes"]);
     fs::rename(node.join("data"), node.join("data.unfinished")).unwrap();
@@ -99,7 +100,7 @@ async fn a_dry_run_of_recover_writes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn root_leaves_only_files_of_the_nodes_user() {
+async fn files_that_root_creates_in_a_nodes_directory_belong_to_the_nodes_user() {
     if !is_root() {
         return;
     }
@@ -128,7 +129,7 @@ async fn root_leaves_only_files_of_the_nodes_user() {
     assert_belongs_to(&node, NODE_USER);
     assert_belongs_to(&home.join("profile"), OPERATOR_USER);
 
-    // The directories do not exist yet, and only root can enter the parent of their parent.
+    // Test node directories that do not exist yet, below `private`, which only root can enter.
     let parent = home.join("private/volume");
     chancery_files::durable::create_private_directory(&parent).unwrap();
     give(&parent, NODE_USER);
@@ -149,7 +150,7 @@ async fn root_leaves_only_files_of_the_nodes_user() {
 }
 
 #[test]
-fn root_does_not_write_through_a_link_of_the_nodes_user() {
+fn root_does_not_write_through_a_symlink_owned_by_the_nodes_user() {
     if !is_root() {
         return;
     }

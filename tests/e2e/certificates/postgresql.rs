@@ -59,7 +59,7 @@ mod interop {
             let created = command("initdb")
                 .args(["--no-sync", "--no-locale", "--username=billing"])
                 .output()
-                .expect("PostgreSQL is missing: run `make interop-tools`");
+                .expect("PostgreSQL is missing: run `make setup NAME=interop`");
             assert!(created.status.success(), "{created:?}");
             let write = |name: &str, text: &str| {
                 let path = home.path().join("data").join(name);

@@ -140,7 +140,7 @@ fn a_hostile_token_or_profile_cannot_control_a_terminal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn text_in_latin_1_causes_no_panic_and_prevents_no_suspension() {
+async fn latin_1_input_causes_no_panic_and_does_not_block_a_suspension() {
     let cluster = Cluster::create(&[]).await;
     Agent::register(&cluster, "billing").await;
     let latin_1 = OsStr::from_bytes(b"caf\xe9");

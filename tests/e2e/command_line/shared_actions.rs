@@ -11,7 +11,8 @@ use serde_json::Value;
 
 use crate::console::served::Console;
 
-/// What an agent has, what is added or raised, and a part of the warning, if there is one.
+/// Test cases: the agent's existing grant, the grant to add, and part of the expected warning
+/// (empty if there is none). `BUDGETS` has the same layout, for raising a budget.
 const GRANTS: [(&str, &str, &str); 11] = [
     ("mail send", "pay read", ""),
     ("mail send", "mail send", ""),
@@ -54,7 +55,8 @@ const BUDGETS: [(&str, &str, &str); 3] = [
     ),
     ("5 usd/day", "9 usd/day", "not covered"),
 ];
-/// `allow` and the console refuse it. `apply` only warns, because released files must still apply.
+/// A grant that has no effect, because the agent has a broader one. `allow` and the console refuse
+/// it. `apply` only warns, because files that earlier releases accepted must still apply.
 const INEFFECTIVE: &str = "pay send depth=0";
 
 fn chancery(home: &Path, words: &[&str]) -> String {
@@ -152,7 +154,7 @@ fn warnings(errors: &str) -> Vec<&str> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_table_of_edits_gives_the_same_results_and_warnings_in_all_three() {
+async fn the_cli_the_console_and_apply_give_the_same_results_and_warnings_for_each_edit() {
     let cluster = Cluster::of(1).await;
     let home = &cluster.path();
     for options in [
@@ -218,7 +220,7 @@ async fn one_table_of_edits_gives_the_same_results_and_warnings_in_all_three() {
         if new != INEFFECTIVE {
             assert_eq!(file.1, command.1, "{new}");
             let (applied, typed) = (warnings(&file.0), warnings(&command.0));
-            // `apply` may first name the budget.
+            // Compare only the ends, because `apply` may prefix a warning with the budget's name.
             let is_same = |(a, b): (&&str, &&str)| letters(a).ends_with(&letters(b));
             assert!(
                 applied.len() == typed.len() && applied.iter().zip(&typed).all(is_same),

@@ -16,7 +16,7 @@ use super::shell::free_addresses;
 const WITH_DEFAULT_SIGHUP: [&str; 2] = ["env", "--default-signal=HUP"];
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_without_a_terminal_keeps_serving_after_sighup_and_the_user_signals() {
+async fn a_node_without_a_terminal_keeps_serving_after_sighup_sigusr1_and_sigusr2() {
     let settings = ["--jwks-max-age", "1s"];
     let mut cluster = Cluster::create_on(Network::loopback(), &settings, |node| {
         node.place().enter = WITH_DEFAULT_SIGHUP.map(str::to_owned).to_vec();

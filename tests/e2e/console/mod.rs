@@ -1,4 +1,4 @@
-//! `chancery console` in Debian's Chromium: `make console` installs it and runs these tests.
+//! `chancery console` in Debian's Chromium: `make suite NAME=console` installs it and runs these tests.
 
 mod connections;
 mod held_calls;

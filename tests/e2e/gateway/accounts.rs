@@ -1,4 +1,4 @@
-//! Gateways share an OAuth account. `make accounts` also tests the sign-in, with real servers.
+//! Gateways share an OAuth account. `make suite NAME=accounts` also tests the sign-in, with real servers.
 
 use std::sync::Arc;
 

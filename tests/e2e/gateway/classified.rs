@@ -1,4 +1,4 @@
-//! Operation rules at the gateway and in the proxy. `make operations` tests them with real SDKs.
+//! Operation rules at the gateway and in the proxy. `make suite NAME=operations` tests them with real SDKs.
 
 use chancery_tests::gateway::{Answer, Caller, Deployment, Program, SECRET, text_body};
 use serde_json::json;

@@ -136,7 +136,8 @@ async fn behind_nginx_with_a_public_certificate_no_request_fails() {
     ] {
         assert_eq!(https::get(address, root, None, path).await.status, 200);
     }
-    // The proxy lends its callers no identity, and passes their tracing baggage on.
+    // A request without credentials must not be authenticated as the proxy. A large tracing
+    // `baggage` header must still reach the node.
     let baggage = format!("baggage: {}\r\n", "a".repeat(8 * 1024));
     let refused = https::post_with(address, root, None, (TOKEN, &baggage), TOKEN_FORM).await;
     assert!(

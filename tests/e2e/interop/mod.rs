@@ -1,4 +1,4 @@
-//! Tests that need third-party programs, which `make interop-tools` installs.
+//! Tests that need third-party programs, which `make setup NAME=interop` installs.
 
 mod balancers;
 mod envoy;

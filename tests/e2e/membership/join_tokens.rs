@@ -95,7 +95,7 @@ fn members(home: &Path) -> Vec<Value> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn hosts_whose_ipv6_is_absent_or_refuses_ipv4_join_and_get_the_clusters_names() {
+async fn hosts_without_ipv6_or_with_bindv6only_join_and_get_the_clusters_server_names() {
     let Some(network) = Namespaces::set_up() else {
         return chancery_testing::skip("no network namespaces here: no hosts without IPv6");
     };

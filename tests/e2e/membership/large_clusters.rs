@@ -12,7 +12,7 @@ use chancery_tests::{
 };
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, jwk::JwkSet};
 
-/// Its tokens are signed by EdDSA, and those of [`AUDIENCE`] by ES256.
+/// An audience whose tokens are signed with EdDSA. Tokens for [`AUDIENCE`] are signed with ES256.
 const EDDSA_AUDIENCE: &str = "https://ledger.example/v2";
 
 fn operate(cluster: &Cluster, line: &str) {
@@ -44,8 +44,8 @@ async fn rotate(cluster: &Cluster, running: usize) {
     }
 }
 
-/// The tokens that a standard library cannot verify with the first node's JWKS, and that JWKS's number
-/// of ES256 keys.
+/// Verifies the tokens with a standard JWT library and the first node's JWKS. Returns the algorithm
+/// of each token that fails, and the number of ES256 keys in the JWKS.
 async fn unverifiable(cluster: &Cluster, tokens: &[String]) -> (Vec<Algorithm>, usize) {
     let (_, body) = jwks::fetch(&cluster.nodes[0].api(), &cluster.root()).await;
     let keys: JwkSet = serde_json::from_str(&body).unwrap();
@@ -54,7 +54,7 @@ async fn unverifiable(cluster: &Cluster, tokens: &[String]) -> (Vec<Algorithm>, 
         let mut rules = Validation::new(header.alg);
         rules.set_audience(&[AUDIENCE, EDDSA_AUDIENCE]);
         rules.set_issuer(&[ISSUER]);
-        // Single-use tokens may have expired by now.
+        // Ignore expiry, because the short-lived single-use tokens may already have expired.
         rules.validate_exp = false;
         let is_valid = keys.find(&header.kid.unwrap()).is_some_and(|key| {
             let key = DecodingKey::from_jwk(key).unwrap();
@@ -94,7 +94,8 @@ async fn the_jwks_verifies_every_token_of_40_nodes_through_two_rotations() {
     }
 }
 
-/// Nodes count toward a limit from their admission, so most of these never start.
+/// A node counts toward the limit on nodes as soon as it is admitted, so the test admits most of
+/// its nodes without starting them.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_shared_key_signs_single_use_tokens_and_does_not_limit_the_number_of_nodes() {
     let mut cluster = Cluster::of(2).await;

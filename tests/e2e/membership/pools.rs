@@ -19,7 +19,8 @@ use chancery_tests::{
 use rustix::process::Signal;
 use serde_json::Value;
 
-/// The last bytes of three addresses in the pool's network, which is a /30, and of one outside it.
+/// The last octets of three addresses in the pool's /30 network. `OUTSIDE` is that of an address
+/// outside the network.
 const HOSTS: [u8; 3] = [101, 102, 103];
 const OUTSIDE: u8 = 104;
 
@@ -144,7 +145,8 @@ fn export(cluster: &Cluster, table: &str) -> String {
         .collect()
 }
 
-/// Warnings are expected: no exporter runs continuously, and the machine's disk may be nearly full.
+/// Asserts that `doctor` reports nothing urgent, and nothing about a replica. Other warnings are
+/// expected: no exporter runs continuously, and the machine's disk may be nearly full.
 fn assert_no_faults(cluster: &Cluster) {
     let output = run(&cluster.path(), &["doctor", "--profile", "profile"]);
     let only_warns = String::from_utf8_lossy(&output.stderr).contains("found: 0 urgent");
@@ -156,7 +158,7 @@ fn assert_no_faults(cluster: &Cluster) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_stopped_replica_hands_over_its_mints_and_a_killed_one_becomes_a_gap() {
+async fn a_stopped_replica_hands_over_its_issuance_log_and_a_killed_one_leaves_a_gap() {
     let cluster = with_pool(3, "--max-size 3 --remove-after 1h").await;
     let agent = Agent::register(&cluster, "billing").await;
     let [stopped, killed] = [0, 1].map(|index| Replica::start(&cluster, "first", HOSTS[index]));
@@ -178,7 +180,7 @@ async fn a_stopped_replica_hands_over_its_mints_and_a_killed_one_becomes_a_gap()
     drop(killed);
     stopped.stop().await;
     until_members(&cluster, 4).await;
-    // The killed replica is still a member, and blocks nothing.
+    // The killed replica is still a member, but must not cause a fault or hold up the export.
     assert_no_faults(&cluster);
     assert!(export(&cluster, "mints").contains(&handed_over));
     assert_eq!(export(&cluster, "gaps"), "");

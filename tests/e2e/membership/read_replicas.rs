@@ -1,4 +1,5 @@
-//! A read replica leaves activity and spending to the voters, and answers as they do.
+//! A read replica keeps no activity statistics or spending totals. It gets them from the voters,
+//! and so gives the same answers.
 
 use std::net::IpAddr;
 
@@ -50,7 +51,7 @@ async fn until_counted(cluster: &Cluster, position: usize, mints: u64, model_cal
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_answers_for_the_whole_cluster_without_merging_anything() {
+async fn a_replica_reports_cluster_wide_activity_and_spending_without_aggregating_them() {
     let mut cluster = three_voters_and_a_replica().await;
     let agent = Agent::register(&cluster, "billing").await;
     for (position, sequence) in [(0, 1), (REPLICA, 2)] {
@@ -61,20 +62,23 @@ async fn a_replica_answers_for_the_whole_cluster_without_merging_anything() {
     let merged = |position: usize| {
         (cluster.nodes[position].metrics()).sum("chancery_activity_rows_merged_total")
     };
-    // The leader has answered for the replica. The other voters may receive the reports later.
+    // The replica's answer came from the leader. Other voters may receive the activity reports
+    // later, so wait for one.
     until("another voter merged activity", async || {
         (merged(1) > 0.0).then_some(())
     })
     .await;
     assert_eq!(merged(REPLICA), 0.0);
 
-    // It has no file in which its last mints could wait for the restart.
+    // A replica does not save activity on disk, so it must report its last mints before it shuts
+    // down.
     mint(&agent.at(&cluster, &[REPLICA])).await.unwrap();
     assert_eq!(cluster.nodes[REPLICA].stop(), Some(0));
     until_counted(&cluster, 1, 3, 2).await;
     cluster.start(REPLICA).await;
 
-    // The leader is asked first.
+    // The replica asks the leader first. Kill the leader to check that it falls back to another
+    // voter.
     let leader = cluster.leader(&[0, 1, 2]).await;
     cluster.nodes[leader].kill();
     until_counted(&cluster, REPLICA, 3, 2).await;
@@ -96,7 +100,7 @@ async fn a_replica_answers_for_the_whole_cluster_without_merging_anything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_promoted_replica_takes_over_the_totals_and_a_demoted_voter_drops_its_table() {
+async fn a_promoted_replica_starts_aggregating_activity_and_a_demoted_voter_deletes_its_copy() {
     let mut cluster = three_voters_and_a_replica().await;
     let agent = Agent::register(&cluster, "billing").await;
     mint(&agent.at(&cluster, &[2])).await.unwrap();
@@ -130,7 +134,8 @@ async fn a_backup_at_a_replica_has_the_spending_totals_of_a_voter() {
     mint(&agent.at(&cluster, &[0])).await.unwrap();
     record_model_call(&cluster, 0, &agent, 1).await;
     until_counted(&cluster, 0, 1, 1).await;
-    // A voter saves its totals when it starts, and then every minute. The replica copies that file.
+    // The replica's backup copies a voter's totals file. A voter saves that file at startup and
+    // then every minute, so restart the voter to update it.
     assert_eq!(cluster.nodes[0].stop(), Some(0));
     let totals = cluster.nodes[0].directory().join("calls/spending/0.totals");
     let earlier = std::fs::read(&totals).unwrap_or_default();

@@ -1,4 +1,5 @@
-//! Client assertions across an upgrade from a release that does not store the used ones.
+//! Tests replay protection for client assertions across an upgrade from a release that does not
+//! store used assertions on disk.
 
 use chancery_tests::{
     chancery::Build,

@@ -58,10 +58,11 @@ const INHERITED: [(&str, FirstRelease); 7] = [
     ("calls/inherited/#/#.index", Ignores),
 ];
 
-/// The positions that a reverted node refuses. Every release ignores unknown files in `data`.
+/// The file of log positions that services reported ahead of the node's own log, and that a node
+/// reverted to an older disk snapshot refuses. Every release ignores unknown files in `data`.
 const SERVICES_AHEAD: (&str, FirstRelease) = ("data/SERVICES_AHEAD", Ignores);
 
-/// The client assertions that were used lately.
+/// The files of recently used client assertions, which prevent replays after a restart.
 const ASSERTIONS: [(&str, FirstRelease); 2] = [
     ("data/ASSERTIONS", Ignores),
     ("data/ASSERTIONS.old", Ignores),

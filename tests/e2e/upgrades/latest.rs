@@ -1,6 +1,7 @@
-//! Upgrades from the latest release, which `make test-upgrade` runs before every change lands.
+//! Tests of upgrades from the latest release. `make test-upgrade` runs them before every change
+//! lands.
 //!
-//! These tests need no other release and no third-party program. They hold whether or not this
+//! These tests need no other release and no third-party program. They must pass whether or not this
 //! build has a newer cluster version than the release.
 
 use std::fs;
@@ -42,7 +43,7 @@ async fn every_kind_of_file_survives_a_rollback() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the latest release's binary: make test-upgrade"]
-async fn what_the_release_stored_is_enforced_at_each_step_of_an_upgrade() {
+async fn restrictions_stored_by_the_release_are_enforced_at_each_step_of_an_upgrade() {
     let Some(released) = Release::LATEST.build() else {
         return;
     };
@@ -50,7 +51,7 @@ async fn what_the_release_stored_is_enforced_at_each_step_of_an_upgrade() {
     let mut d = Deployment::on(cluster, 1, &["--approval-wait=0s"]).await;
     let stored = Stored::create(&d).await;
 
-    // The CLI and the gateway are still those of the release.
+    // Only the node changes its build. The CLI and the gateway stay on the released build.
     for (step, build) in [
         ("upgraded", Build::this()),
         ("rolled-back", released),
@@ -73,7 +74,7 @@ async fn what_the_release_stored_is_enforced_at_each_step_of_an_upgrade() {
     stored.held_calls.assert_approval_is_used_once(&d).await;
 }
 
-/// Access and restrictions that the release has set up.
+/// The access and restrictions that were set up with the released build, before the upgrade.
 struct Stored {
     delegations: Delegations,
     budget: SpentBudget,
@@ -95,7 +96,8 @@ impl Stored {
 
     async fn assert_enforced(&self, d: &Deployment, step: &str) {
         println!("step: {step}");
-        // The gateway follows a restarted node again once it has this connection.
+        // Adding a connection waits until the gateway has received it, which proves that the
+        // gateway has reconnected to the restarted node.
         let options = ["--host=other.test", "--header=X-Key: {}"];
         d.add_connection(step, SECRET, &options).await;
         self.delegations.assert_enforced(&d.cluster).await;
@@ -148,7 +150,7 @@ impl Delegations {
     }
 }
 
-/// An agent that has made its only call of the month.
+/// An agent that has used up its budget of one call per month.
 struct SpentBudget {
     agent: Agent,
     resets_at: Value,
@@ -177,7 +179,7 @@ impl SpentBudget {
 
     async fn assert_enforced(&self, d: &Deployment) {
         let answer = self.call(d).await;
-        // A new month may have begun.
+        // Skip the check if a new month began during the test, because that resets the budget.
         if Self::resets_at(d) == self.resets_at {
             answer.assert_refused(429, "BUDGET_EXHAUSTED");
         }

@@ -1,5 +1,5 @@
-//! ES256 keys in a cluster that was created by 0.11.0: each node's own keys until the cluster
-//! version is raised, and a shared key three hours later.
+//! Tests ES256 signing in a cluster that 0.11.0 created. Each node uses its own keys until three
+//! hours after the cluster version is raised, and then all nodes use a shared key.
 
 use std::{fs::File, os::unix::fs::FileExt as _, process::Command};
 
@@ -29,7 +29,7 @@ async fn keys(cluster: &Cluster) -> Option<Vec<api::Issuer>> {
     Some(keys.issuers)
 }
 
-/// Waits until `count` of the active signing keys match.
+/// Waits until exactly `count` active signing keys satisfy the predicate `is`.
 async fn await_keys(cluster: &Cluster, what: &str, count: usize, is: fn(&&api::Issuer) -> bool) {
     until(what, async || {
         (keys(cluster).await?.iter().filter(is).count() == count).then_some(())
@@ -78,7 +78,8 @@ async fn nodes_with_their_own_es256_keys_keep_minting_until_they_switch_to_a_sha
         seconds += 60 * minutes;
         offset.write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
     };
-    // A restarted voter mints only once it has checked its key's age, which its peers then learn.
+    // Restart the voters twice, the second time 31 minutes later. A restarted voter mints only
+    // after checking its key's age, so its peers then learn that the key is old enough to sign.
     for minutes in [0, 31] {
         pass(minutes);
         for voter in 0..3 {
@@ -88,7 +89,8 @@ async fn nodes_with_their_own_es256_keys_keep_minting_until_they_switch_to_a_sha
         }
     }
 
-    // A new node must wait for caches to learn its key, and says so before it refuses a request.
+    // A new node must wait for JWKS caches to learn its key. `/readyz` must report that wait before
+    // the node has refused any request.
     cluster.start(replica).await;
     until("the new node reported its wait", async || {
         let (_, body) = http::get(&cluster.nodes[replica].admin(), "/readyz")?;
@@ -107,7 +109,8 @@ async fn nodes_with_their_own_es256_keys_keep_minting_until_they_switch_to_a_sha
     cluster.restart(replica).await;
     assert_eq!(key_id(&token_at(&cluster, &agent, replica).await), before);
 
-    // The voters lose their keys. One replica cannot carry the load, so they do not wait.
+    // The voters lose their keys in a crash. The one replica cannot carry the load alone, so the
+    // voters must sign with new keys without waiting for JWKS caches.
     (0..3).for_each(|voter| cluster.nodes[voter].kill());
     (0..3).for_each(|voter| cluster.spawn(voter));
     for voter in 0..3 {

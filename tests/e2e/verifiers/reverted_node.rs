@@ -42,7 +42,7 @@ fn outcome(cluster: &Cluster, command: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_never_joins_the_two_histories_of_a_reverted_node() {
+async fn a_service_never_mixes_a_reverted_nodes_lost_history_with_its_new_one() {
     let mut cluster = Cluster::create(&["--jwks-max-age", "1s"]).await;
     let (home, node) = (cluster.path(), cluster.nodes[0].directory());
     let agent = Agent::register(&cluster, "billing").await;
@@ -69,7 +69,8 @@ async fn a_service_never_joins_the_two_histories_of_a_reverted_node() {
     .await;
     let position = verifier.consistency_token().unwrap();
 
-    // The log passes the service's position, and the node restarts.
+    // Grow the new log beyond the service's revision, and restart the node. The node must still
+    // refuse the service's position, which belongs to the lost history.
     change_much(&cluster, "new").await;
     change_much(&cluster, "newer").await;
     cluster.restart(0).await;
@@ -86,7 +87,7 @@ async fn a_service_never_joins_the_two_histories_of_a_reverted_node() {
     );
     assert_eq!(verifier.consistency_token().unwrap(), position);
 
-    // The remedy works without a restart of the service.
+    // `chancery recover` must fix the problem without a restart of the service.
     cluster.nodes[0].kill();
     succeed(
         &home,
@@ -94,7 +95,8 @@ async fn a_service_never_joins_the_two_histories_of_a_reverted_node() {
     );
     cluster.start(0).await;
     for subject in [&["everything"][..], &["agent", &agent.id]] {
-        // A node that has just started may date a request too early, and asks for it again.
+        // Retry, because a node that has just started may timestamp the request too early. A
+        // request that seems to predate the suspension does not lift it, and must be sent again.
         let resume = [&["resume"], subject, &["--reason", "recovered"]].concat();
         until("the suspension ended", async || {
             (outcome(&cluster, &resume).0 == Some(0)).then_some(())
@@ -114,7 +116,7 @@ async fn a_service_never_joins_the_two_histories_of_a_reverted_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_starts_later_refuses_the_positions_that_its_peers_refuse() {
+async fn a_node_that_was_down_learns_from_its_peers_which_service_positions_to_refuse() {
     let mut cluster = Cluster::of(3).await;
     let service = Service::register(&cluster, "ledger").await;
     let leader = cluster.leader(&[0, 1, 2]).await;
@@ -140,7 +142,7 @@ async fn a_node_that_starts_later_refuses_the_positions_that_its_peers_refuse() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lagging_node_raises_no_alarm_and_an_invented_revision_stops_nothing() {
+async fn a_lagging_node_raises_no_alarm_and_a_made_up_revision_does_not_stop_the_node() {
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;

@@ -1,8 +1,10 @@
-//! The wall clocks of one or two nodes jump an hour ahead or back: no stop (a command that suspends
-//! or revokes) is refused for its time, then or afterwards. With `CHANCERY_CLOCK_SECONDS=3600` each
-//! clock stays wrong for that long, each in a cluster of its own, all at the same time; the test
-//! prints which other commands had to wait. `CHANCERY_CLOCK_STEPS=two` selects the steps with `two`
-//! in their names:
+//! The wall clocks of one or two nodes jump an hour ahead or back. No suspension or revocation may
+//! be refused because of its timestamp, either while the clocks are wrong or afterwards. The test
+//! prints which other commands had to wait.
+//!
+//! With `CHANCERY_CLOCK_SECONDS=3600`, each clock stays wrong for that long, and the cases run
+//! concurrently in separate clusters. `CHANCERY_CLOCK_STEPS=two` selects the cases with `two` in
+//! their names.
 //!
 //! ```console
 //! $ CHANCERY_CLOCK_SECONDS=3600 cargo test --workspace --test e2e wrong_clocks::no_ -- --ignored --nocapture

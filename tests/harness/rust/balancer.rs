@@ -13,7 +13,8 @@ use crate::{
 
 /// A running load balancer.
 pub struct Balancer {
-    /// Where it listens. The certificate that clients see there has this IP address.
+    /// The address on which the balancer listens. The certificate that clients see includes its IP
+    /// address.
     pub address: String,
     /// The certificate that its clients must trust.
     pub root: String,
@@ -22,8 +23,9 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// Starts HAProxy, which passes TLS through. It listens at the first node's IP address, so
-    /// clients of several nodes must expect the issuer URL's host instead.
+    /// Starts HAProxy, which passes TLS through. It listens on the first node's IP address, which
+    /// the other nodes' certificates lack. With several nodes, clients must therefore verify the
+    /// issuer URL's host name instead.
     pub async fn haproxy(cluster: &Cluster) -> Self {
         let address = format!("{}:{}", cluster.nodes[0].address, free_port());
         let file = configure(
@@ -74,7 +76,7 @@ impl Balancer {
     async fn start(mut command: Command, file: PathBuf, address: String, root: String) -> Self {
         let log = file.with_extension("log");
         let process = Process::start_logged(&mut command, &log);
-        let process = process.expect("the load balancer is missing: run `make interop-tools`");
+        let process = process.expect("the load balancer is missing: run `make setup NAME=interop`");
         until("the load balancer listened", async || {
             TcpStream::connect(&address).ok()
         })
@@ -98,7 +100,7 @@ impl Balancer {
     }
 }
 
-/// The program that `make interop-tools` has unpacked, or else the machine's.
+/// A command for the program that `make setup NAME=interop` unpacked, or else for the one on `PATH`.
 fn program(name: &str) -> Command {
     let unpacked = interop::path(&format!("{name}/usr/sbin/{name}"));
     Command::new(if unpacked.exists() {
@@ -108,7 +110,8 @@ fn program(name: &str) -> Command {
     })
 }
 
-/// Writes a copy of an example with this cluster's nodes.
+/// Copies an example configuration, with this cluster's node addresses and `changes` substituted.
+/// Returns the copy's path.
 fn configure(cluster: &Cluster, example: &str, changes: &[(&str, String)]) -> PathBuf {
     let text = fs::read_to_string(repository_path(&format!(
         "examples/load-balancer/{example}"

@@ -32,7 +32,9 @@ impl Browser {
             .output()
             .is_ok();
         if !found {
-            chancery_testing::skip("chromedriver is not installed: `make console` installs it");
+            chancery_testing::skip(
+                "chromedriver is not installed: `make suite NAME=console` installs it",
+            );
         }
         found
     }
@@ -48,7 +50,7 @@ impl Browser {
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
-            .expect("`make console` installs Chromium and its driver");
+            .expect("`make suite NAME=console` installs Chromium and its driver");
         let lines = BufReader::new(driver.stdout.take().unwrap()).lines();
         let port = lines.map_while(Result::ok).find_map(|line| {
             let (_, port) = line.split_once("started successfully on port ")?;

@@ -34,8 +34,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Creates a cluster of one node and waits until it has settled. `settings` are further flags
-    /// of `init`.
+    /// Creates a cluster of one node, and waits until it serves and has finished its startup
+    /// writes. `settings` are further flags of `init`.
     pub async fn create(settings: &[&str]) -> Self {
         Self::create_on(Network::loopback(), settings, |_| {}).await
     }
@@ -62,7 +62,7 @@ impl Cluster {
         cluster
     }
 
-    /// Creates a cluster of one node, and waits only until it serves.
+    /// Creates a cluster of one node, and waits until it serves, but not for its startup writes.
     async fn initialize(
         build: Build,
         mut network: Network,
@@ -132,7 +132,8 @@ impl Cluster {
         Self::of_voters(Build::this(), Network::partitionable(), 3, prepare).await
     }
 
-    /// A new node needs a second to settle, so this waits once for all of them.
+    /// Creates a cluster of `size` voters. Each new node needs a second to finish its startup
+    /// writes, so this waits for all of them together at the end.
     async fn of_voters(
         build: Build,
         network: Network,
@@ -182,8 +183,8 @@ impl Cluster {
         self.start(position).await;
     }
 
-    /// Starts a node's process without waiting: for a node that needs others to start first, or
-    /// that is not expected to serve.
+    /// Starts a node's process without waiting for it to serve. Use this for a node that needs
+    /// others to start first, or that is not expected to serve.
     pub fn spawn(&mut self, position: usize) {
         self.nodes[position].spawn();
         if let (Network::Proxies(_, proxies), Some(pid)) =
@@ -285,7 +286,8 @@ impl Cluster {
             let status = self.offered_ca(position).await;
             latest = std::cmp::max_by_key(latest, status, |it| it.revision);
         }
-        // After a restore, some nodes may still belong to the original cluster.
+        // Wait only for nodes with the same leader: after a restore, some nodes may still belong to
+        // the original cluster.
         let is_behind = |status: v1::StatusResponse| {
             status.fresh && status.leader == latest.leader && status.revision < latest.revision
         };

@@ -19,10 +19,10 @@ const FLEET: usize = 64;
 
 /// Registrations that continue until this is dropped.
 pub struct Flood {
-    /// The writers are always busy. On the test's runtime, they would delay each of its steps, and
-    /// its requests would time out before they reached a node.
+    /// A separate runtime for the writers, which are always busy. On the test's own runtime, they
+    /// would delay the test so much that its requests would time out before reaching a node.
     runtime: Option<Runtime>,
-    /// The number of fleets that the cluster has accepted.
+    /// The number of fleets (batches of agents) that the cluster has accepted.
     registered: Arc<AtomicUsize>,
 }
 
@@ -35,7 +35,8 @@ impl Flood {
         let runtime = builder.worker_threads(2).enable_all().build().unwrap();
         let registered = Arc::<AtomicUsize>::default();
         for writer in 0..writers {
-            // A client's connections run on the runtime in which it is created.
+            // Enter the writers' runtime, because a client's connections run on the runtime in
+            // which it is created.
             let _entered = runtime.enter();
             let prefix = format!("{name}-{writer}");
             runtime.spawn(write(cluster.operator(), prefix, registered.clone()));
@@ -63,14 +64,15 @@ impl Flood {
 async fn write(operator: Client, prefix: String, registered: Arc<AtomicUsize>) {
     let template = Agent::unregistered(&prefix, OWNER).spec();
     for fleet in 0.. {
-        // Only a key: a certificate for each agent would make the writers slower than the cluster.
+        // Generate only a key for each agent. Generating certificates too would make the writers
+        // slower than the cluster.
         let agent = |agent| v1::AgentSpec {
             id: format!("{}-{fleet}/{agent}", template.id),
             public_keys: vec![KeyPair::generate().unwrap().subject_public_key_info()],
             ..template.clone()
         };
         let agents = (0..FLEET).map(agent).collect();
-        // The overloaded cluster refuses some fleets.
+        // Ignore errors, because the overloaded cluster refuses some fleets.
         if register_fleet(&operator, agents).await.is_ok() {
             registered.fetch_add(1, Ordering::Relaxed);
         }

@@ -159,7 +159,7 @@ impl KeepAlive {
         Self::connect(api, api, tls).await.unwrap()
     }
 
-    /// Connects to `address`, and expects the certificate of `host`, which has a port.
+    /// Connects to `address`, and expects a certificate for `host`, which has the form `name:port`.
     ///
     /// # Errors
     /// When the connection or the handshake fails.

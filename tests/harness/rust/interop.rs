@@ -1,11 +1,11 @@
-//! Finds the third-party programs that `make interop-tools` installs.
+//! Finds the third-party programs that `make setup NAME=interop` installs.
 
 use std::path::PathBuf;
 
 use chancery_testing::profile_directory;
 
-/// Where a program or directory is installed, if it is. This does not depend on the tested binary,
-/// which may be anywhere.
+/// The path at which `make setup NAME=interop` installs `name`, whether or not it exists. The path is
+/// based on the test executable's target directory, because the tested binary may be anywhere.
 #[must_use]
 pub fn path(name: &str) -> PathBuf {
     let mut target = profile_directory();

@@ -41,7 +41,7 @@ impl KubeApiServer {
     /// Starts the servers. If they are not installed, reports a skipped test and returns `None`.
     pub async fn start() -> Option<Self> {
         if !program("kube-apiserver").exists() {
-            chancery_testing::skip("no kube-apiserver: `make interop-tools` needs micromamba");
+            chancery_testing::skip("no kube-apiserver: `make setup NAME=interop` needs micromamba");
             return None;
         }
         let (certificate, tls_key) = crate::tls::loopback_certificate();

@@ -27,13 +27,13 @@ pub const CLIENT_ID: &str = "chancery";
 pub struct Accounts {
     /// The groups of each user who is not only in `staff`.
     pub groups: BTreeMap<String, Vec<&'static str>>,
-    /// The user names that differ from the user's `sub`.
+    /// Maps a user's `sub` to their user name, where the two differ.
     pub names: BTreeMap<String, String>,
-    /// How many seconds before its creation an ID token is dated.
+    /// The number of seconds by which ID tokens are backdated.
     pub backdates_s: u64,
     /// Whether a refreshed ID token lacks the groups.
     pub omits_groups: bool,
-    /// Whether a revocation ends all sessions.
+    /// Whether revoking one refresh token ends all sessions.
     pub revokes_all: bool,
     /// The users whose refresh tokens are refused.
     pub disabled: BTreeSet<String>,

@@ -98,7 +98,7 @@ impl AssertingClient {
         Self::new(&agent.identity(), &agent.id, ISSUER)
     }
 
-    /// Adds a new assertion to a form.
+    /// Returns `form` with a newly signed client assertion appended.
     #[must_use]
     pub fn sign(&self, form: &str) -> String {
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap();

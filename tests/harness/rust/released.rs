@@ -50,8 +50,8 @@ impl Release {
         commit: "eabbfc65",
         cluster_version: 20,
     };
-    /// The latest release, 0.11.0. A test that relies on what a release lacks needs a constant
-    /// that does not move.
+    /// The latest release, 0.11.0. This constant changes with each release, so a test that relies
+    /// on a release lacking a feature must use a fixed constant instead.
     pub const LATEST: Self = Self::V0_11_0;
     /// Release 0.11.0, the last in which each node has its own ES256 keys.
     pub const V0_11_0: Self = Self {

@@ -107,6 +107,7 @@ fn installed(file: &str) -> PathBuf {
     let unpacked = interop::path("softhsm/usr").join(file);
     let places = [Path::new("/usr").join(file), unpacked];
     let found = places.iter().find(|path| path.exists());
-    let found = found.unwrap_or_else(|| panic!("there is no SoftHSM: run `make interop-tools`"));
+    let found =
+        found.unwrap_or_else(|| panic!("there is no SoftHSM: run `make setup NAME=interop`"));
     found.canonicalize().unwrap()
 }

@@ -1,8 +1,8 @@
 #!/bin/sh
-# Runs a command of Cargo with the optimization of .cargo/optimized.toml: optimized.sh build ARGUMENT…
+# Runs a Cargo command with the settings in .cargo/optimized.toml: optimized.sh build ARGUMENT…
 #
-# Its programs go to optimized/debug in the target directory. Intermediate files stay in the target
-# directory itself, so the third-party crates are shared with unoptimized builds.
+# The binaries go to optimized/debug in the target directory. Intermediate files stay in the target directory
+# itself, so the third-party crates are shared with unoptimized builds.
 set -eu
 root=$(cd "$(dirname "$0")/../../.." && pwd)
 target=$(realpath -m "${CARGO_TARGET_DIR:-$root/target}")

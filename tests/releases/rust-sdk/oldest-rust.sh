@@ -1,5 +1,5 @@
 #!/bin/sh
-# `make check-sdk-rust`: compiles the SDK and the released samples with the SDK's `rust-version`.
+# `make check NAME=sdk-rust`: compiles the SDK and the released samples with the SDK's `rust-version`.
 # The compiler comes from conda-forge if micromamba is available, and from rustup otherwise.
 set -eu
 cd "$(dirname "$0")/../../.."

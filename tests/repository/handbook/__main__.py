@@ -41,12 +41,12 @@ INHERITED = re.compile(r"LANG|TMPDIR|PYTHON\w+|GO(ROOT|PATH|CACHE|MODCACHE)")
 SETUP = Path(__file__).resolve().with_name("setup.sh")
 RETRY_SECONDS = 20
 ERROR = "chancery: "
-# Prefixes a command that runs in new namespaces, and is terminated when its parent exits.
+# A command prefix that runs the command in new namespaces, and terminates it when its parent exits.
 IN_NAMESPACES = [
     *("unshare", "--map-root-user", "--net", "--mount", "setpriv", "--pdeathsig", "TERM"),
     *("sh", "-c", 'ip link set lo up && HANDBOOK_NAMESPACES=own exec "$@"', "sh"),
 ]
-# Pages mostly wait for nodes, so that more of them run at once than there are cores.
+# Run one more sequence than there are cores, because pages spend most of their time waiting for nodes.
 PARALLEL = min(len(os.sched_getaffinity(0)) + 1, 8)
 
 
@@ -100,7 +100,7 @@ def check_sequences(sequences: list[str], chancery: Path) -> list[bool]:
 
 
 def check_pages(sequence: str, chancery: Path) -> bool:
-    """Runs comma-separated pages in one new shell and directory, until one of them is wrong."""
+    """Runs the comma-separated pages in one new shell and directory. Returns False at the first failure."""
     # Unwind on SIGTERM, so that the page's nodes are stopped.
     signal.signal(signal.SIGTERM, lambda *_: sys.exit(143))
     with (
@@ -118,7 +118,8 @@ def check_pages(sequence: str, chancery: Path) -> bool:
 def new_users_environment(chancery: Path, home: str) -> dict[str, str]:
     """An environment without the settings, keys and proxies of whoever runs the test."""
     inherited = {name: value for name, value in os.environ.items() if INHERITED.fullmatch(name)}
-    # A version manager's `python3` may not work with another home directory.
+    # Put the real interpreter on PATH, because a version manager's `python3` shim may not work with another
+    # home directory.
     path = f"{chancery.parent}:{Path(sys.executable).parent}:{os.environ['PATH']}"
     return inherited | {"PATH": path, "HOME": home, "ORIGINAL_HOME": str(Path.home())}
 
@@ -161,14 +162,14 @@ def permitted(command: list[str]) -> bool:
 
 
 def check_text() -> bool:
-    """Checks the links and code samples of every page."""
+    """Checks the links and code samples of every page. Returns True if it finds no problem."""
     broken = broken_links(Path()) + untested_samples(Path()) + visible_scaffolding(Path())
     print("".join(f"{link}\n" for link in broken), end="", file=sys.stderr)
     return not broken
 
 
 def main() -> int:
-    """Checks the pages. In the namespaces of one sequence, it runs only that sequence."""
+    """Checks the pages. When started again inside a sequence's namespaces, runs only that sequence."""
     if sys.argv[1:] == ["--links"]:
         return 0 if check_text() else 1
     if len(sys.argv) < 3:

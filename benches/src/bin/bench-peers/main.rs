@@ -1,4 +1,4 @@
-//! `make bench-peers`: measures Chancery and other servers in alternating rounds on one machine.
+//! `make bench NAME=peers`: measures Chancery and other servers in alternating rounds on one machine.
 //!
 //! `CHANCERY_COMPARED` may list other `chancery` binaries, separated by colons. They take part in
 //! the same rounds, which gives a paired measurement of a change.
@@ -114,7 +114,7 @@ fn tables(results: &Comparison, ratios: &[Ratio]) -> String {
 
 fn write(out: &Path, results: &Comparison, ratios: &[Ratio]) {
     let page = format!(
-        "# make bench-peers\n\n{}\n![](peers.svg)\n\n`docs/reference/benchmarks.md` describes the \
+        "# make bench NAME=peers\n\n{}\n![](peers.svg)\n\n`docs/reference/benchmarks.md` describes the \
          loads, and how the servers' work differs.\n",
         tables(results, ratios)
     );

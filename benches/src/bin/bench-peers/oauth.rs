@@ -31,14 +31,15 @@ const CHECKS: &str = "gRPC Verify, beside introspection";
 const BY_CERTIFICATE: &str = "Introspection, mutual TLS";
 const BY_CHECK_TOKEN: &str = "Introspection, check token";
 
-/// Each connection has one request in flight.
+/// The number of concurrent connections. Each has one request in flight.
 const CONNECTIONS: usize = 8;
-/// Keycloak's compiler needs this long to optimize its code.
+/// How long to load Keycloak before measuring it, so that the JVM's JIT compiler can optimize its
+/// code.
 const WARM_UP: Duration = Duration::from_secs(60);
 const INTROSPECT: &str = "/oauth/introspect";
 const ACTIVE: &str = "\"active\":true";
 
-/// A request that is repeated.
+/// An HTTP request that a benchmark round sends repeatedly.
 struct Load<'a> {
     server: &'a Server,
     path: &'a str,
@@ -60,7 +61,8 @@ struct Server {
     process: u32,
     address: String,
     root: String,
-    /// The requests of each connection in a round, which then takes about a second.
+    /// How many requests each connection sends in a round. Chosen so that a round takes about a
+    /// second.
     requests: usize,
     agent: AssertingClient,
     service: AssertingClient,
@@ -100,7 +102,7 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
         );
     }
     let has_keycloak = keycloak.is_some();
-    // Its background work would disturb the remaining rounds.
+    // Stop Keycloak, because its background work would disturb the remaining rounds.
     drop(keycloak);
     beside_verify(results, &clusters[0].1, &servers[0], &services[0]).await;
 
@@ -150,7 +152,8 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     ratios
 }
 
-/// Checks one token by introspection without an assertion, and by gRPC.
+/// Measures three ways to check the same token: introspection with mutual TLS, introspection with a
+/// check token, and the gRPC method `Verify`.
 async fn beside_verify(
     results: &mut Comparison,
     cluster: &Cluster,
@@ -181,7 +184,8 @@ async fn beside_verify(
     }
 }
 
-/// Lets the node's agent check the tokens of [`AUDIENCE`], and returns its check token.
+/// Allows the agent `billing` to introspect tokens for [`AUDIENCE`]. Returns a check token, which
+/// the agent sends as its bearer token when it introspects.
 async fn check_token(cluster: &Cluster, node: &Server) -> String {
     let put = [
         "audience",
@@ -234,7 +238,7 @@ impl Server {
             path: &self.paths[0],
             form: self.token_form,
             client: Client::Assertion(&self.agent),
-            // Every token's header begins with `{"alg":"ES256"`.
+            // The base64url encoding of `{"alg":"ES256"`, with which every token's header begins.
             expected: "\"eyJhbGciOiJFUzI1Ni",
         }
     }
@@ -259,14 +263,15 @@ impl Server {
         body["access_token"].as_str().unwrap().to_owned()
     }
 
-    /// The introspection form for a new token.
+    /// Gets a new token, and returns the form body of a request to introspect it.
     async fn token_as_form(&self) -> String {
         format!("token={}", self.token(self.token_form).await)
     }
 }
 
 impl Load<'_> {
-    /// One round. The connections are opened and the assertions are signed before it begins.
+    /// Measures one round of requests. Opening the connections and signing the client assertions
+    /// happen first, and are not measured.
     async fn measure(&self) -> Sample {
         let (server, mut prepared) = (self.server, Vec::new());
         let (identity, headers) = match self.client {
@@ -279,7 +284,8 @@ impl Load<'_> {
                 Client::Assertion(client) => (0..server.requests)
                     .map(|_| client.sign(self.form))
                     .collect(),
-                // Without a signature to verify, a request takes a third of the time.
+                // Without an assertion to verify, a request takes a third of the time, so send
+                // three times as many.
                 _ => vec![self.form.to_owned(); 3 * server.requests],
             };
             prepared.push((

@@ -232,7 +232,7 @@ pub fn start_nginx(deployment: &Deployment, address: SocketAddr, directives: &st
         }}"#
     );
     nginx::start(&home, &upstream.certificate, &upstream.key, &servers)
-        .expect("nginx is needed: run `make interop-tools`")
+        .expect("nginx is needed: run `make setup NAME=interop`")
 }
 
 /// The gateway's memory per idle SSE stream, in KiB. Restarts the gateway first, so that it has no

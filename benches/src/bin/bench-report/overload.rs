@@ -70,7 +70,8 @@ pub async fn at_twice_the_capacity() -> Vec<Ratio> {
     ]
 }
 
-/// A quota in percent of a core. Its priority lets a node use all of it, however busy the clients are.
+/// Creates a control group that is limited to `percent` of a core. The group has priority, so a
+/// node in it can use its whole quota however busy the clients are.
 fn quota_of(percent: u32) -> Option<CpuGroup> {
     CpuGroup::limited_to(percent)?.prioritized()
 }
@@ -91,14 +92,16 @@ async fn by_sdk(quota: &CpuGroup, count: usize) -> (f64, Duration) {
     exceed(&load, (2, capacity), cluster.path(), cluster.nodes[0].api()).await
 }
 
-/// OAuth clients behind HAProxy, with its address in `shared_addresses` and without.
+/// Overloads a node with OAuth clients behind HAProxy, once with HAProxy's address in the node's
+/// `shared_addresses` and once without.
 pub async fn behind_haproxy() -> Vec<Ratio> {
     let Some(quota) = quota_of(30) else {
         println!("  overload is skipped: limiting a node's CPU time needs root");
         return Vec::new();
     };
     raise_file_limit();
-    // An undeclared address may have 1,024 connections.
+    // An address that is not in `shared_addresses` may have only 1,024 connections, so the second
+    // run uses smaller connection pools.
     let (declared, out) = by_oauth(&quota, "[\"127.0.0.0/8\"]", 4).await;
     let (undeclared, out_too) = by_oauth(&quota, "[]", 2).await;
     let stops = declared.iter().chain(&undeclared).map(|it| it.1);
@@ -143,13 +146,14 @@ pub async fn behind_haproxy() -> Vec<Ratio> {
 /// An OAuth client with a pool of HTTP/1.1 connections.
 struct PooledClient {
     signer: AssertingClient,
-    /// One for each connection that the pool may have.
+    /// One permit for each connection that the pool may have.
     permits: Semaphore,
     idle: Mutex<Vec<KeepAlive>>,
 }
 
 /// Returns the results of [`exceed`] at two and five times the capacity, and how often HAProxy took
-/// the node out. Each client has up to `pool` connections, and fails a request when all are busy.
+/// the node out of service. Each client has up to `pool` connections, and fails a request when all
+/// are busy.
 async fn by_oauth(
     quota: &CpuGroup,
     shared_addresses: &str,
@@ -251,7 +255,8 @@ async fn exceed<F: Future<Output = bool> + Send + 'static>(
     (served / capacity, stop)
 }
 
-/// Registers the agents that are stopped at `factor` times the capacity.
+/// Registers the agents that `chancery stop` suspends while the load is `factor` times the
+/// capacity.
 async fn register_rogues(cluster: &Cluster, factor: u32) {
     for number in 0..STOPS {
         Agent::register(cluster, &format!("rogue{factor}-{number}")).await;

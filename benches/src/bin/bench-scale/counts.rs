@@ -1,5 +1,6 @@
-//! Counts what a fixed workload makes clusters of several sizes do, and writes `counts.md`. Unlike
-//! timings, these counts hardly depend on the machine, so they can fail a build.
+//! Runs a fixed workload on clusters of several sizes, counts their work (such as peer traffic and
+//! TLS handshakes), and writes `counts.md`. Unlike timings, these counts hardly depend on the
+//! machine, so a build can fail when they exceed their bounds.
 
 use std::{
     fmt::Write as _,
@@ -17,15 +18,16 @@ use crate::{
     testbed::{VOTERS, run, runtime, start_nodes},
 };
 
-/// The largest runs first, because it is the most likely to fail.
+/// The numbers of nodes. The largest cluster runs first, because it is the most likely to fail.
 const SIZES: [usize; 3] = [25, 9, 3];
 const AGENTS: usize = 400;
 const CALLS: usize = 10_000;
 /// Calls a second, few enough for 25 unoptimized nodes on two cores.
 const RATE: f64 = 400.0;
-/// Two of the longest intervals at which nodes exchange anything.
+/// How long to measure the idle cluster: twice the longest interval between periodic messages among
+/// nodes.
 const IDLE: Duration = Duration::from_secs(10);
-/// Long enough for the last round of activity to be sent and merged.
+/// How long to wait after a load, so that the nodes send and merge their last activity statistics.
 const DRAIN: Duration = Duration::from_secs(7);
 
 const SENT: &str = r#"chancery_peer_bytes_total{direction="sent"}"#;
@@ -41,7 +43,7 @@ impl Reading {
         Self(Instant::now(), metrics)
     }
 
-    /// The sum over all nodes but the first `skipped`.
+    /// Sums the metric `series` over all nodes except the first `skipped`.
     fn sum(&self, series: &str, skipped: usize) -> f64 {
         self.1.iter().skip(skipped).map(|it| it.sum(series)).sum()
     }
@@ -50,12 +52,13 @@ impl Reading {
 struct Counts {
     handshakes: f64,
     calls: f64,
-    /// Before the idle period, before the calls, and after them.
+    /// The counters before the idle period, before the calls, and after the calls.
     readings: [Reading; 3],
 }
 
 impl Counts {
-    /// A counter's increase for each call, without what the nodes would have done anyway.
+    /// A counter's increase per call, after subtracting the increase that idle nodes would have
+    /// had.
     fn per_call(&self, series: &str, skipped: usize) -> f64 {
         let [_, before, after] = &self.readings;
         let idle = self.idle_rate(series, skipped) * (after.0 - before.0).as_secs_f64();
@@ -73,9 +76,11 @@ impl Counts {
     }
 }
 
-/// Returns whether all counts are within their bounds.
+/// Runs the workload at each cluster size, and writes the report. Returns whether all counts are
+/// within their bounds.
 pub fn compare(out: &Path) -> bool {
-    // Each cluster has its own runtime, whose end stops the clients.
+    // Each cluster gets its own Tokio runtime, because dropping the runtime stops that cluster's
+    // clients.
     let mut all = SIZES.map(|size| run(&runtime(), count(size)));
     all.reverse();
     let [small, _, large] = &all;
@@ -112,7 +117,7 @@ pub fn compare(out: &Path) -> bool {
             large.handshakes,
         ),
     ];
-    let page = format!("# make bench-counts\n\n{}\n{}", rows(&all), table(&ratios));
+    let page = format!("# make bench NAME=counts\n\n{}\n{}", rows(&all), table(&ratios));
     println!("\n{page}");
     fs::write(out.join("counts.md"), page).unwrap();
     ratios.iter().all(|ratio| ratio.is_met)

@@ -14,22 +14,27 @@ use crate::{
     testbed::{VOTERS, run, runtime, start_nodes},
 };
 
-/// A service sends one report at a time, so it takes several to record calls at this rate.
+/// The number of services that report calls. A service sends one report at a time, so several are
+/// needed to keep up with the load.
 const SERVICES: usize = 8;
 const AGENTS_OF_A_SERVICE: usize = 4;
 const IN_FLIGHT: usize = 16;
-/// Each node stores two thirds of these reports, which fills its table of 100,000 report ids.
+/// How many empty call reports to send before measuring. Each node stores two thirds of them, which
+/// fills its table of 100,000 report IDs.
 const FILLING_REPORTS: u64 = 165_000;
-/// The heaps are compared at their lowest during this many million calls. Within that time, even a
-/// node that stores few of the calls closes a segment, and frees its index.
+/// The size of the first and the last window, in millions of calls, whose lowest heap sizes are
+/// compared. Within a window, even a node that stores few of the calls closes a log segment, and
+/// frees its index.
 const WINDOW: usize = 3;
 
-/// Returns whether the heap stayed within its bound.
+/// Replays `millions` million calls, and writes the report. Returns whether heap growth and log
+/// reads stayed within their bounds.
 pub fn replay(out: &Path, millions: usize) -> bool {
     let (heaps, log_reads) = run(&runtime(), async {
         let cluster = start_nodes(VOTERS, 100).await;
         let load = Load::new(&cluster, Mix::Varied).await;
-        // Nodes keep every registered agent in memory, and that growth would hide a small leak.
+        // Stop registering agents. Nodes keep every agent in memory, and that growth would hide a
+        // small leak.
         load.stop_writes();
         fill_tables(&cluster).await;
         for _ in 0..SERVICES {
@@ -59,7 +64,7 @@ pub fn replay(out: &Path, millions: usize) -> bool {
         ),
     ];
     let mut page =
-        "# make bench-scale PART=heap\n\n| Million calls | Each node's heap, MB |\n|---|---|\n"
+        "# make bench NAME=scale PART=heap\n\n| Million calls | Each node's heap, MB |\n|---|---|\n"
             .to_owned();
     for (heap, million) in heaps.iter().zip(1..) {
         writeln!(page, "| {million} | {heap:.2?} |").unwrap();

@@ -109,7 +109,7 @@ fn write(out: &Path, percent: u32, minutes: u32, rate: f64, samples: &[Sample]) 
     ];
     let sum = |count: fn(&Window) -> u64| samples.iter().map(|it| count(&it.window)).sum::<u64>();
     let mut page = format!(
-        "# make bench-scale PART=hour\n\nThree nodes with {percent} % of a core each were offered \
+        "# make bench NAME=scale PART=hour\n\nThree nodes with {percent} % of a core each were offered \
          {rate:.0} calls a second for {minutes} minutes. They minted {} tokens, stored {} calls and \
          made {} changes. {} calls failed.\n\n{}\n\
          | Node | Figure | After a sixth | At the end |\n|---|---|---|---|\n",

@@ -36,11 +36,12 @@ pub const AGENT_RATE: f64 = 10_000.0 / 3_600.0;
 /// revocations within its 90 days of history. That is one of each for this many calls.
 pub const CALLS_PER_WRITE: u64 = 10_000 * 10_000 * 24 * 90 / 10_000_000;
 pub const AGENTS_PER_SERVICE: usize = 100;
-/// As many records as fit in a report of 64 KiB, and as many of model calls.
+/// How many records fit in a report of 64 KiB: for ordinary calls here, and for model calls below.
 const REPORT_RECORDS: usize = 400;
 const REPORT_MODEL_CALLS: usize = 250;
-/// A new client probes several nodes. More new clients a second than this, divided by the number of
-/// nodes that share the machine, would distort the round-trip times by which it chooses one.
+/// Divided by the number of nodes on this machine, this is how many clients may start per second. A
+/// new client probes several nodes and chooses one by round-trip time, which a higher rate would
+/// distort.
 const NEW_CLIENT_RATE: u32 = 300;
 
 /// What the agents call.
@@ -76,7 +77,7 @@ struct Caller {
     id: String,
     client: Client,
     reporter: Arc<Reporter>,
-    /// An admin, which reports model calls in the place of a gateway.
+    /// Reports model calls as an admin, standing in for a gateway.
     model_reporter: Option<Arc<Reporter>>,
 }
 
@@ -341,7 +342,7 @@ impl Load {
         tokio::join!(offering, working).1
     }
 
-    /// Whether this many mints have succeeded since the last [`Self::take`].
+    /// Whether at least `count` mints have succeeded since the last [`Self::take`].
     pub fn has_minted(&self, count: usize) -> bool {
         self.tally.lock().unwrap().latencies.len() >= count
     }

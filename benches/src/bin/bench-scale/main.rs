@@ -1,4 +1,4 @@
-//! `make bench-scale` and `make bench-counts`: measure what grows with the number of nodes, and with
+//! `make bench NAME=scale` and `make bench NAME=counts`: measure what grows with the number of nodes, and with
 //! time. In `sizes` and `hour`, every node has the same CPU quota, which needs root.
 //!
 //! ```text
@@ -73,7 +73,8 @@ fn main() -> ExitCode {
     ExitCode::from(u8::from(!has_passed))
 }
 
-/// Runs a part that limits the nodes' CPU time. Returns false if that is not permitted.
+/// Runs `part`, a benchmark that limits the nodes' CPU time. Returns false, without running it, if
+/// this process may not set such limits.
 fn with_quotas(part: impl FnOnce()) -> bool {
     let Some(generator) = CpuGroup::create().and_then(CpuGroup::prioritized) else {
         eprintln!("limiting a node's CPU time needs root, and the kernel's `cpu` controller");

@@ -23,7 +23,7 @@ pub fn write(out: &Path, percent: u32, sizes: &[Size], memory: &Memory) {
     let quota = f64::from(percent) / 100.0;
     let ratios = ratios(sizes, quota);
     let page = format!(
-        "# make bench-scale\n\nEach node may use {percent} % of a core. Up to {VOTERS} nodes are \
+        "# make bench NAME=scale\n\nEach node may use {percent} % of a core. Up to {VOTERS} nodes are \
          voters, and the others read replicas. Every call has a token and a record, every \
          {AGENTS_PER_SERVICE} agents share a service, and there is one registration and one \
          suspension for every {CALLS_PER_WRITE} calls. Figures are medians of {} rounds.\n\n\

@@ -52,8 +52,9 @@ impl Size {
     }
 }
 
-/// The chosen numbers of nodes, or else the default ones. `None` unless they ascend from 1, because
-/// the others are compared with a single node.
+/// Parses the cluster sizes to measure, or returns the defaults if none are given. Returns `None`
+/// unless there are at least two and they ascend from 1, because larger clusters are compared with
+/// a single node.
 pub fn parse(arguments: impl Iterator<Item = String>) -> Option<Vec<usize>> {
     let sizes: Vec<usize> = arguments.map(|it| it.parse().ok()).collect::<Option<_>>()?;
     match sizes[..] {

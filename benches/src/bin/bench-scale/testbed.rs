@@ -147,7 +147,7 @@ impl Testbed {
     }
 }
 
-/// Starts nodes with the threads for `percent` of a core each.
+/// Starts `size` nodes, each with as many API threads as suit a CPU quota of `percent` of a core.
 pub async fn start_nodes(size: usize, percent: u32) -> Cluster {
     // A node that starts under its quota chooses this many threads itself, but starts slowly.
     let threads = format!("api_threads = {}\n", (percent / 100).max(1));

@@ -99,7 +99,8 @@ struct Lease {
     overdraft: OverdraftState,
 }
 
-/// An amount that a call in flight holds. Pass it to [`LocalBudget::settle`].
+/// The part of a budget that is reserved for a call in flight. Pass it to [`LocalBudget::settle`]
+/// when the call ends.
 #[derive(Debug)]
 #[must_use]
 pub struct Reservation {

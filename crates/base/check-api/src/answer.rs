@@ -72,12 +72,12 @@ impl Problem {
         }
     }
 
-    /// Status 400.
+    /// A problem with status 400 (Bad Request).
     pub fn bad_request(error: &'static str, description: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, error, description)
     }
 
-    /// Status 403.
+    /// A problem with status 403 (Forbidden) and the error code `access_denied`.
     pub fn denied(description: impl Into<String>) -> Self {
         Self::new(StatusCode::FORBIDDEN, "access_denied", description)
     }

@@ -1,5 +1,6 @@
-//! The JSON requests with which a service has its callers' tokens checked, and the answers. The
-//! workload agent and the nodes both serve them. It is not part of the SDK's stable API.
+//! The JSON requests and responses with which a service has its callers' tokens checked. The
+//! workload agent and the nodes both serve this API. This crate is not part of the SDK's stable
+//! API.
 
 #![forbid(unsafe_code)]
 

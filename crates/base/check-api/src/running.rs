@@ -5,7 +5,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 
 use crate::{Problem, unprocessable};
 
-/// The body of `/ended`.
+/// The body of a request to `/ended`, which asks whether work that a token authorized must stop.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct EndedQuestion {
@@ -18,7 +18,8 @@ pub struct EndedQuestion {
     pub revision: Option<u64>,
 }
 
-/// The body of `/throttle`.
+/// The body of a request to `/throttle`, which counts further calls with an accepted token against
+/// its agents' throttles.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ThrottleQuestion {
@@ -27,7 +28,7 @@ pub struct ThrottleQuestion {
     pub resource: Audience,
     /// The caller's token.
     pub token: String,
-    /// The number of further calls.
+    /// How many further calls to count against the throttles.
     pub count: u32,
 }
 
@@ -45,7 +46,8 @@ impl ThrottleQuestion {
     }
 }
 
-/// Omits the parser's own message, which could quote a misplaced token.
+/// Parses a JSON body. The error lists the expected `members` instead of the parser's own message,
+/// which could quote a token that was sent in the wrong field.
 fn from_json<T: DeserializeOwned>(json: &[u8], members: &str) -> Result<T, Problem> {
     serde_json::from_slice(json).map_err(|_| {
         unprocessable(format!(

@@ -10,7 +10,8 @@ use crate::pattern::Pattern;
 
 const MAX_AUDIENCE_BYTES: usize = 512;
 
-/// The audience of check tokens, with which an audience's agent authenticates for introspection.
+/// The audience of check tokens. The agent that an audience names sends a check token as its bearer
+/// token when it introspects other tokens.
 #[doc(hidden)]
 pub const CHECKS_AUDIENCE: &str = "urn:chancery:checks";
 
@@ -61,7 +62,8 @@ impl Audience {
         self.as_str().strip_prefix(AUDIENCE_PREFIX)
     }
 
-    /// Whether it is reserved for check tokens.
+    /// Whether this is `urn:chancery:checks`, the audience of the tokens that authenticate
+    /// introspection requests.
     #[doc(hidden)]
     #[inline]
     #[must_use]

@@ -10,8 +10,8 @@ const MAX_NAME_BYTES: usize = 128;
 /// The longest name of a tenant.
 const MAX_TENANT_BYTES: usize = 128;
 
-/// Claims that Chancery writes into tokens or introspection responses, and those by which other
-/// software decides what a token is for.
+/// Names that a custom claim cannot have: the claims that Chancery writes into tokens or
+/// introspection responses, and those by which other software decides what a token is for.
 const RESERVED: &str = "iss sub aud exp nbf iat jti client_id scope scp rev own set anc act may_act \
     depth cnf authorization_details request status tenant onward active token_type tool_calls azp \
     nonce at_hash c_hash events htm htu ath";
@@ -21,7 +21,8 @@ const RESERVED: &str = "iss sub aud exp nbf iat jti client_id scope scp rev own 
 pub struct ClaimRule {
     /// The claim's name.
     pub name: String,
-    /// Whether the claim lists the values of all rules that apply. Otherwise the first one applies.
+    /// If true, the claim is a list of the values of all rules that apply. Otherwise it is the
+    /// value of the first rule that applies.
     pub is_list: bool,
     /// The value, in which `{tenant}` stands for the token's tenant.
     value: String,
@@ -30,7 +31,8 @@ pub struct ClaimRule {
 }
 
 impl ClaimRule {
-    /// The value for a token, if the rule applies to it.
+    /// The claim's value for a token with these scopes and this tenant. `None` if the token lacks
+    /// the rule's scope, or if the value needs a tenant and the token has none.
     #[must_use]
     pub fn value_for(&self, scopes: &Scopes, tenant: Option<&OwnerName>) -> Option<String> {
         if !self.scope.as_ref().is_none_or(|it| scopes.contains(it)) {
@@ -53,7 +55,8 @@ impl ClaimRule {
         self.name.len() + self.value.len() + tenants + r#","":[""]"#.len()
     }
 
-    /// Why this rule cannot follow `earlier`, if it cannot.
+    /// Returns why this rule conflicts with `earlier`, which precedes it in a list, or `None` if it
+    /// does not. The text is a phrase that an error message puts between the two rules.
     #[must_use]
     pub fn conflict_with(&self, earlier: &Self) -> Option<&'static str> {
         if !self.name.eq_ignore_ascii_case(&earlier.name) {
@@ -97,7 +100,8 @@ impl FromStr for ClaimRule {
         if !(1..=MAX_NAME_BYTES).contains(&name.len()) || !name.bytes().all(is_allowed) {
             return Err("a claim's name must have 1 to 128 of A-Z a-z 0-9 _ - . : /".to_owned());
         }
-        // Some JSON libraries, such as Go's, match names without regard to case.
+        // Compare in lower case, because some JSON libraries, such as Go's, match names without
+        // regard to case.
         let lower = name.to_ascii_lowercase();
         if lower.starts_with("chancery") || RESERVED.split(' ').any(|it| it == lower) {
             return Err(format!("the name `{name}` is reserved, so choose another"));
@@ -119,7 +123,7 @@ impl FromStr for ClaimRule {
     }
 }
 
-/// The Raft log and the state's digest contain this text.
+/// This format must not change, because the Raft log and the state's digest contain it.
 impl fmt::Display for ClaimRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self {

@@ -71,7 +71,7 @@ pub(crate) fn add_status(status: &StatusReference, out: &mut Vec<u8>) {
     out.extend_from_slice(b"}}}");
 }
 
-/// One entry of the claim `onward`.
+/// Encodes one entry of the claim `onward` as JSON.
 pub(crate) fn onward(entry: &Onward) -> Vec<u8> {
     let mut json = br#"{"aud":"#.to_vec();
     let out = &mut json;

@@ -83,7 +83,7 @@ fn kind(typ: &str) -> Option<Kind> {
     kinds.find_map(|(name, kind)| typ.eq_ignore_ascii_case(name).then_some(kind))
 }
 
-/// Reads the claims. Those that [`Claims`] has no field for are returned beside it.
+/// Parses a token's claims. Claims that [`Claims`] has no field for are returned separately.
 pub(crate) fn claims(text: &[u8]) -> Result<(Claims, ExtraClaims), Malformed> {
     let mut others = Vec::new();
     let (mut iss, mut sub, mut aud, mut client_id) = (None, None, None, None);
@@ -112,7 +112,8 @@ pub(crate) fn claims(text: &[u8]) -> Result<(Claims, ExtraClaims), Malformed> {
             "authorization_details" => narrowed.tool_calls = restrictions::tool_calls(value)?,
             "request" => narrowed.transaction = Some(restrictions::transaction(value)?),
             "nbf" => return Err(Malformed::NotBefore),
-            // Only verifiers without a view of the revocations need a status list.
+            // Ignore the reference to a status list. Only verifiers without their own copy of the
+            // revocations need it.
             "status" => {}
             _ => others.push(name),
         }

@@ -45,7 +45,8 @@ impl ExtraClaims {
             .collect()
     }
 
-    /// The first entry for an audience, which OAuth clients may spell with or without a final slash.
+    /// The first entry of the claim `onward` for `audience`. A trailing slash is ignored, because
+    /// OAuth clients may add or omit it.
     #[doc(hidden)]
     #[must_use]
     pub fn onward_to(&self, audience: &Audience) -> Option<Onward> {
@@ -53,7 +54,8 @@ impl ExtraClaims {
         self.onward().into_iter().find(is_named)
     }
 
-    /// The claims of a new token. `custom` must have none of Chancery's own claims.
+    /// Builds the extra claims of a new token. `custom` must not contain any of Chancery's own
+    /// claims.
     #[doc(hidden)]
     #[must_use]
     pub fn new(tenant: Option<&str>, onward: &[Onward], mut custom: Map<String, Value>) -> Self {
@@ -65,7 +67,7 @@ impl ExtraClaims {
         Self((!custom.is_empty()).then(|| Box::new(custom)))
     }
 
-    /// The members of a token's payload that have these names.
+    /// Extracts the claims with these `names` from a token's JSON payload.
     pub(crate) fn of_payload(payload: &[u8], names: &[impl AsRef<str>]) -> Self {
         if names.is_empty() {
             return Self(None);

@@ -12,23 +12,26 @@ use crate::name::GrantSetName;
 use crate::scope::{Scope, Scopes};
 use crate::tool_call::ToolCalls;
 
-/// One entry of the claim `onward`: what the token's whole chain may do at another audience. An exchange
-/// for that audience checks these limits instead of the subject token's own.
+/// One entry of the claim `onward`: what all members of the token's delegation chain may do at
+/// another audience. A token exchange for that audience checks these limits instead of the subject
+/// token's own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Onward {
     /// The other audience.
     pub aud: Audience,
-    /// Scopes that a single grant of each member covers.
+    /// The scopes allowed at `aud`. Each member of the delegation chain has a single grant that
+    /// covers all of them.
     pub scope: Scopes,
-    /// When the first of those grants ends, or else the token, in seconds since the Unix epoch.
+    /// When the entry expires, in seconds since the Unix epoch: when the first of the members'
+    /// grants expires, or else when the token does.
     pub exp: u64,
-    /// Whether all of those grants allow bearer tokens.
+    /// Whether the grants of all members of the chain allow bearer tokens.
     pub bearer: bool,
-    /// The grant sets that have those grants.
+    /// The grant sets that the members' grants come from.
     pub set: Vec<GrantSetName>,
-    /// How many more times those grants may be delegated.
+    /// How many more times the members' grants may be delegated. `None` if they set no limit.
     pub depth: Option<u8>,
-    /// The tool calls that all of those grants allow. If empty, only the scopes apply.
+    /// The tool calls that the grants of all members allow. If empty, only the scopes apply.
     pub tool_calls: Vec<ToolCalls>,
 }
 
@@ -47,7 +50,8 @@ impl Onward {
         Self::read(&serde_json::to_vec(entry).ok()?).ok()
     }
 
-    /// An unknown member could be a further restriction, so it is rejected rather than ignored.
+    /// Parses an entry from JSON. An unknown member could be a further restriction, so it is
+    /// rejected rather than ignored.
     fn read(text: &[u8]) -> Result<Self, Malformed> {
         let (mut aud, mut scope, mut exp, mut depth) = (None, None, None, None);
         let (mut bearer, mut set, mut tool_calls) = (false, Vec::new(), Vec::new());
@@ -75,7 +79,8 @@ impl Onward {
     }
 }
 
-/// Lets an audience's agent call another audience for its callers: `SCOPE AUDIENCE SCOPE...`.
+/// Lets the agent that serves an audience call another audience on behalf of its callers. Written
+/// as `SCOPE AUDIENCE SCOPE...`, in the order of the fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OnwardRule {
     /// The scope that the caller's token must have.
@@ -107,7 +112,7 @@ impl FromStr for OnwardRule {
     }
 }
 
-/// The Raft log and the state's digest contain this text.
+/// This format must not change, because the Raft log and the state's digest contain it.
 impl fmt::Display for OnwardRule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {}", self.scope, self.audience, self.scopes)
@@ -119,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_entry_keeps_every_kind_of_tool_limit() {
+    fn an_onward_entry_keeps_every_kind_of_tool_limit_through_a_json_round_trip() {
         let text = br#"{"aud":"b","scope":"r","exp":9,"authorization_details":[{"type":"tool_call","tool":"pay",
                 "arguments":{"amount":{"minimum":0,"maximum":5},"unit":{"one_of":["EUR"],"absent":true}}}]}"#;
         let entry = Onward::read(text).unwrap();

@@ -8,7 +8,8 @@ use sha2::{Digest as _, Sha256};
 
 use crate::base64url::{self, EncodingError};
 
-/// Implements the access to the bytes of a SHA-256 hash, and its display with `$encode`.
+/// Implements byte accessors and `Display` for a type that wraps a SHA-256 hash. `$encode` turns
+/// the bytes into text.
 macro_rules! sha256_value {
     ($name:ident, $encode:path) => {
         impl $name {

@@ -81,7 +81,7 @@ impl<'a> UnverifiedToken<'a> {
         &self.claims
     }
 
-    /// The token's other claims, not verified.
+    /// The claims that `Claims` has no field for, such as the tenant. They are not verified.
     #[must_use]
     pub const fn extra_claims(&self) -> &ExtraClaims {
         &self.extra

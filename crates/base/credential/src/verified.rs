@@ -12,7 +12,8 @@ use crate::extra_claims::ExtraClaims;
 pub struct Verified<T>(T, ExtraClaims);
 
 impl Verified<Claims> {
-    /// The token's other claims, which its signature covers too.
+    /// The claims that `Claims` has no field for, such as the tenant. The verified signature covers
+    /// them too.
     #[must_use]
     pub const fn extra_claims(&self) -> &ExtraClaims {
         &self.1

@@ -1,6 +1,6 @@
 //! Support for wrappers of a connection that only observe or change what is read.
 
-/// Expands to the methods of an `AsyncWrite` that passes everything on to the stream in this field.
+/// Expands to `AsyncWrite` methods that forward every call to the stream in the given field.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! forward_writes {

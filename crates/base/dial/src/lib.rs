@@ -22,8 +22,9 @@ pub use self::{
     resolver::{LOOKUP_TIMEOUT, REFRESH_INTERVAL, look_up, prefetch, refresh, resolve},
 };
 
-/// Connects for a caller that retries or fails over. It waits at most `lookup` for the first
-/// addresses of a name, and gives each address `attempt` for TCP and the handshake.
+/// Connects to `address`, for a caller that retries or fails over. `lookup` limits the wait for a
+/// name that has not been resolved yet. `attempt` limits the TCP connection and the handshake at
+/// each address.
 ///
 /// # Errors
 /// The name has no known address, or every address failed.
@@ -82,7 +83,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_address_that_accepts_tcp_and_freezes_is_passed_over() {
+    async fn an_address_that_accepts_tcp_and_then_hangs_is_skipped() {
         let frozen = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let healthy = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addresses = [&frozen, &healthy].map(|it| it.local_addr().unwrap());

@@ -8,7 +8,8 @@ use tokio::time::timeout;
 /// How long an attempt runs before the next address is tried as well.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 
-/// Returns the first result of `attempt` that succeeds. Each attempt may take `limit`.
+/// Runs `attempt` for each address with staggered starts, and returns the first success. Each
+/// attempt times out after `limit`.
 ///
 /// # Errors
 /// Every attempt failed. A TLS error is preferred, because it comes from an address that answers.
@@ -50,7 +51,8 @@ mod tests {
 
     use super::*;
 
-    /// Races addresses that are named after their behaviour. Also returns the milliseconds taken.
+    /// Races fake addresses whose names, such as `frozen` or `slow`, say how they behave. Returns
+    /// the winner or the error, and the elapsed milliseconds.
     async fn outcome(addresses: &'static str) -> (Result<&'static str, io::ErrorKind>, u128) {
         let began = Instant::now();
         let attempt = |address| async move {
@@ -69,7 +71,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn every_address_gets_the_whole_limit_and_failures_cost_no_delay() {
+    async fn each_address_gets_the_full_timeout_and_a_failure_starts_the_next_attempt_at_once() {
         for (addresses, expected) in [
             ("good frozen", (Ok("good"), 0)),
             ("closed closed good", (Ok("good"), 0)),

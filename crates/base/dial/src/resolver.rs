@@ -11,14 +11,15 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
-/// How long a caller that cannot do without a name waits for it. Each silent name server costs five
-/// seconds for each search domain.
+/// How long to wait for a DNS lookup when the caller cannot continue without it. It is long because
+/// each unresponsive name server costs five seconds per search domain.
 pub const LOOKUP_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often to look up the names that a failover needs at once.
+/// How often to look up nodes' names in the background, so that a failover does not wait for DNS.
 pub const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a lookup may take before the last good addresses are used instead.
 const GRACE: Duration = Duration::from_millis(100);
-/// A lookup blocks a thread and cannot be cancelled, so abandoned ones could use up all threads.
+/// The maximum number of concurrent lookups. A lookup blocks a thread and cannot be cancelled, so
+/// without a limit abandoned lookups could use up all threads.
 const MAX_RUNNING: usize = 512;
 
 static SYSTEM: LazyLock<Arc<Resolver>> =
@@ -32,7 +33,8 @@ pub async fn resolve(address: &str, wait: Duration) -> io::Result<Vec<SocketAddr
     SYSTEM.resolve(address, wait).await
 }
 
-/// The current addresses of a name. They are not kept, so the name may be anyone's choice.
+/// Looks up the current addresses of a name without caching them. The cache does not grow, so an
+/// untrusted caller may choose the name.
 ///
 /// # Errors
 /// The lookup fails, or takes longer than [`LOOKUP_TIMEOUT`].
@@ -65,14 +67,14 @@ type Query = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
 struct Resolver {
     query: Box<Query>,
-    /// At most one lookup for each address.
+    /// The lookups in progress, at most one for each `host:port`.
     running: Mutex<HashMap<String, Lookup>>,
     known: Mutex<HashMap<String, Known>>,
 }
 
-/// A name whose addresses are kept.
+/// The cache entry for a name.
 struct Known {
-    /// From the last lookup that succeeded.
+    /// The addresses from the last successful lookup. Empty if none has succeeded.
     addresses: Vec<SocketAddr>,
     asked: Instant,
 }
@@ -114,7 +116,8 @@ impl Resolver {
         Ok(lookup.result(address, grace).await.unwrap_or(known))
     }
 
-    /// Starts a lookup whose result is kept. `None` for an IP address.
+    /// Starts a lookup whose result will be cached. Returns `None` if `address` is an IP address,
+    /// which needs no lookup.
     fn keep(self: &Arc<Self>, address: &str) -> Option<Lookup> {
         if address.parse::<SocketAddr>().is_ok() {
             return None;
@@ -137,7 +140,8 @@ impl Resolver {
         let lookup = Lookup { began, outcome };
         let (resolver, key) = (self.clone(), address.to_owned());
         let run = move || sender.send(Some(resolver.run(&key)));
-        // A runtime would wait for its own blocking threads, and delay the exit of a command.
+        // Use a plain thread. Tokio waits for its own blocking threads at shutdown, which would
+        // delay a command's exit.
         let thread = std::thread::Builder::new().name("lookup".to_owned());
         if running.len() < MAX_RUNNING && thread.spawn(run).is_ok() {
             running.insert(address.to_owned(), lookup.clone());
@@ -170,7 +174,8 @@ impl Lookup {
     }
 }
 
-/// Alternates between IPv6 and IPv4, so that a broken family costs one attempt (RFC 8305 §4).
+/// Orders the addresses so that IPv6 and IPv4 alternate. If one family is broken, only one attempt
+/// is wasted before the other is tried (RFC 8305 §4).
 fn interleave_families(mut addresses: Vec<SocketAddr>) -> Vec<SocketAddr> {
     let (mut ipv4, mut ipv6) = (0, 0);
     addresses.sort_by_cached_key(|address| {
@@ -195,7 +200,8 @@ mod tests {
     const OLD: &str = "192.0.2.1:7411";
     const NEW: &str = "192.0.2.2:7411";
 
-    /// A resolver whose lookups each wait for one message: an address, or else an error.
+    /// A resolver whose lookups each block until the test sends their result through the returned
+    /// channel. A text that is not an address makes the lookup fail.
     fn resolver() -> (Arc<Resolver>, mpsc::Sender<&'static str>) {
         let (sender, answers) = mpsc::channel::<&str>();
         let answers = Mutex::new(answers);
@@ -221,7 +227,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_abandoned_lookup_continues_and_its_result_outlasts_slow_and_failed_ones() {
+    async fn an_abandoned_lookup_is_cached_and_used_when_later_lookups_are_slow_or_fail() {
         let (resolver, answers) = resolver();
         let unresolved = "cannot resolve `n1.test`: the name server has not answered yet";
         for _ in 0..2 {
@@ -242,7 +248,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_plain_lookup_keeps_nothing() {
+    async fn a_one_off_lookup_leaves_no_cache_entry() {
         let (resolver, answers) = resolver();
         resolver.start(NAME);
         answer(&resolver, &answers, OLD).await;

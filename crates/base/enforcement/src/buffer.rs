@@ -167,7 +167,7 @@ impl Buffer {
         self.taken.dropped
     }
 
-    /// Counts calls that could not be recorded.
+    /// Adds `count` to the number of calls that could not be recorded.
     pub const fn add_dropped(&mut self, count: u64) {
         self.taken.dropped = self.taken.dropped.saturating_add(count);
     }

@@ -1,4 +1,4 @@
-//! A call to a service, and the checks of it that need no state.
+//! Describes a call to a service, and implements the stateless checks on such a call.
 
 use chancery_credential::{
     Audience, CertificateThumbprint, Claims, DpopError, DpopProof, DpopTarget, Scopes, ToolCall,
@@ -63,8 +63,8 @@ impl From<&Proof> for Presented<'_> {
 }
 
 impl<'a> Presented<'a> {
-    /// Drops the request's description unless the token is bound to a request, so that ordinary
-    /// tokens are accepted too.
+    /// Clears `transaction` unless `token` is a request-bound token. An ordinary token would
+    /// otherwise be refused for not being bound to the request.
     #[doc(hidden)]
     #[must_use]
     pub fn for_token(mut self, token: &str) -> Self {
@@ -75,7 +75,8 @@ impl<'a> Presented<'a> {
         self
     }
 
-    /// Verifies the `DPoP` proof, if there is one. The caller must still check it for replay.
+    /// Verifies the `DPoP` proof, if there is one. Returns what the client has proved that it
+    /// possesses, and the verified proof, which the caller must still check for replay.
     #[doc(hidden)]
     pub fn possession(
         &self,
@@ -146,8 +147,11 @@ pub enum RecordCall {
 }
 
 impl IncomingCall<'_> {
-    /// Checks a valid token's kind, its agents' throttles, and its tool limits. Returns whether the
-    /// token is single-use. Redeem it last, so that a refused call does not consume it.
+    /// Checks that an already verified token is of the required kind, and is within its agents'
+    /// throttles and its tool limits.
+    ///
+    /// Returns whether the token is single-use. If so, the caller must redeem it after all other
+    /// checks, so that a refused call does not consume it.
     #[doc(hidden)]
     pub fn check(
         &self,

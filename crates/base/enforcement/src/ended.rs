@@ -35,7 +35,7 @@ impl Ended {
     }
 }
 
-/// The subjects whose revocation covers a token.
+/// The agents, owners and grant sets whose revocation also revokes this token.
 pub fn subjects_of(claims: &Claims) -> impl Iterator<Item = Subject> {
     let agents = std::iter::once(&claims.sub).chain(&claims.act);
     let agents = agents.cloned().map(Subject::Agent);
@@ -50,11 +50,11 @@ pub fn ids_of(claims: &Claims) -> impl Iterator<Item = &TokenId> {
     std::iter::once(&claims.jti).chain(&claims.anc)
 }
 
-/// Checks that a token is not revoked, ignoring expiry. It is known to have been valid up to
-/// revision `examined`.
+/// Checks that a token is not revoked, ignoring expiry. `examined` is the revision up to which the
+/// token is already known to have been valid.
 ///
 /// # Errors
-/// Why the work must stop.
+/// Why the work that the token authorized must stop.
 pub fn check_not_revoked(claims: &Claims, view: &View, examined: Revision) -> Result<(), Ended> {
     for subject in subjects_of(claims).chain([Subject::Everything]) {
         let watermark = view.watermark(&subject);

@@ -13,9 +13,9 @@ const MAX_DELAY_MS: u64 = 600_000;
 /// Calls with the same attributes.
 #[derive(Clone, Copy, Debug)]
 pub struct Entry<'a> {
-    /// When they arrived, in milliseconds since the Unix epoch.
+    /// When the calls arrived, in milliseconds since the Unix epoch.
     pub time_ms: u64,
-    /// How many there are.
+    /// The number of calls.
     pub count: u32,
     /// The HTTP method or the MCP method. May be empty.
     pub method: &'a str,
@@ -23,14 +23,14 @@ pub struct Entry<'a> {
     pub tool: &'a str,
     /// What the enforcement point did.
     pub outcome: CallOutcome,
-    /// The reason code, unless they were accepted.
+    /// The reason code of a refusal. Empty if the calls were accepted.
     pub reason: &'a str,
     /// What a gateway knows about a single call.
     pub details: Option<&'a CallDetails>,
 }
 
 impl<'a> Entry<'a> {
-    /// One accepted call.
+    /// Creates an entry for one accepted call.
     #[must_use]
     pub const fn at(time_ms: u64, method: &'a str, tool: &'a str) -> Self {
         Self {
@@ -44,7 +44,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The same calls, refused with a reason code.
+    /// Marks the entry's calls as refused, with the reason code `reason`.
     #[must_use]
     pub const fn refused(self, reason: &'a str) -> Self {
         Self {
@@ -54,7 +54,7 @@ impl<'a> Entry<'a> {
         }
     }
 
-    /// The same calls, refused or throttled.
+    /// Marks the entry's calls as refused or as throttled, depending on `rejected`.
     #[must_use]
     pub fn rejected(self, rejected: &'a Rejected) -> Self {
         let mut entry = self.refused(rejected.code());
@@ -64,7 +64,8 @@ impl<'a> Entry<'a> {
         entry
     }
 
-    /// Calls that a service reports after it has handled them. A `time_ms` of 0 means now.
+    /// Creates an entry for calls that a service reports after it has handled them. A `time_ms` of
+    /// 0 means now.
     #[must_use]
     pub fn reported(calls: &'a v1::CallCount, now_ms: u64) -> Self {
         Self {

@@ -17,7 +17,8 @@ const PERIOD_NS: u64 = 300_000_000_000;
 /// one.
 const BURST_NS: u64 = 10_000_000_000;
 
-/// The throttles in force at one enforcement point, with what each agent has used.
+/// The active throttles at one enforcement point, and how much of its rate each throttled agent has
+/// used.
 #[derive(Debug, Default)]
 pub struct Throttles {
     /// Whether `agents` has an entry. Most of the time it has none, and no call takes the lock.
@@ -37,8 +38,8 @@ struct Throttle {
 }
 
 impl Throttles {
-    /// Replaces all throttles. An agent whose throttles are unchanged keeps its bucket. Returns whether
-    /// an agent has become throttled.
+    /// Replaces all throttles. An agent whose throttles are unchanged keeps the state of its token
+    /// bucket. Returns true if any agent is throttled that was not before.
     pub fn replace(&self, throttles: &[api::CallThrottle]) -> bool {
         let mut next = HashMap::<SpiffeId, Throttle>::new();
         for throttle in throttles {
@@ -79,10 +80,11 @@ impl Throttles {
             .collect()
     }
 
-    /// Counts calls against the throttles of a credential's subject, actors and templates.
+    /// Counts `count` calls against the throttles of a credential's subject, its acting agents, and
+    /// the templates that they were registered from.
     ///
     /// # Errors
-    /// The time to wait, if one is exceeded.
+    /// The time to wait, if a throttle is exceeded.
     pub fn take_for(
         &self,
         claims: &Claims,

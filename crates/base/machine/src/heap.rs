@@ -11,10 +11,12 @@ use std::{
 /// counting needs no atomic read-modify-write instruction.
 #[repr(align(128))]
 struct Shard {
-    /// The address of the owner's [`COUNTER`], or 0. No two running threads have the same address. A
-    /// thread that gets the address of an exited thread takes over its shard.
+    /// Identifies the thread that owns the shard, by the address of its thread-local [`COUNTER`]. 0
+    /// if the shard is free. No two running threads have the same address. A thread that gets the
+    /// address of an exited thread takes over its shard.
     owner: AtomicUsize,
-    /// Negative if the owner frees what other threads have allocated.
+    /// Bytes allocated minus bytes freed by the owning thread. Negative if it frees what other
+    /// threads have allocated.
     bytes: AtomicIsize,
 }
 
@@ -24,7 +26,7 @@ static SHARDS: [Shard; 512] = [const {
         bytes: AtomicIsize::new(0),
     }
 }; _];
-/// The count of the threads that found no free shard.
+/// The byte count shared by all threads that found no free shard.
 static OVERFLOW: AtomicIsize = AtomicIsize::new(0);
 
 /// The counter to which a thread adds its allocations.
@@ -36,7 +38,7 @@ enum Counter {
 }
 
 thread_local! {
-    /// It has no destructor, so an exiting thread can use it.
+    /// This thread's counter. It has no destructor, so it is still usable while the thread exits.
     static COUNTER: Cell<Counter> = const { Cell::new(Counter::Unassigned) };
 }
 
@@ -48,7 +50,8 @@ fn count(bytes: isize) {
     }
 }
 
-/// Counts in [`OVERFLOW`]. A thread's first call also assigns it a shard, if one is free.
+/// Adds `bytes` to [`OVERFLOW`]. On a thread's first call, also assigns the thread a shard, if one
+/// is free.
 #[cold]
 fn count_without_shard(bytes: isize) {
     OVERFLOW.fetch_add(bytes, Relaxed);
@@ -79,13 +82,15 @@ pub struct CountingAllocator<A>(pub A);
 unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller keeps the contract of the same method.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`, and the layout is passed
+        // on unchanged.
         counted(unsafe { self.0.alloc(layout) }, layout.size().cast_signed())
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller keeps the contract of the same method.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc_zeroed`, and the layout is
+        // passed on unchanged.
         counted(
             unsafe { self.0.alloc_zeroed(layout) },
             layout.size().cast_signed(),
@@ -95,14 +100,16 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CountingAllocator<A> {
     #[inline]
     unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         let growth = size.wrapping_sub(layout.size()).cast_signed();
-        // SAFETY: the caller keeps the contract of the same method.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::realloc`, and the arguments are
+        // passed on unchanged.
         counted(unsafe { self.0.realloc(block, layout, size) }, growth)
     }
 
     #[inline]
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         count(layout.size().cast_signed().wrapping_neg());
-        // SAFETY: the caller keeps the contract of the same method.
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, and the arguments are
+        // passed on unchanged.
         unsafe { self.0.dealloc(block, layout) }
     }
 }

@@ -1,4 +1,4 @@
-//! Opens TCP listeners, so that `[::]` means all addresses on every host.
+//! Opens TCP listeners. On any machine, `[::]` listens on all IPv4 and IPv6 addresses that it has.
 
 use std::{
     io,
@@ -20,7 +20,8 @@ pub async fn listen(address: SocketAddr) -> io::Result<TcpListener> {
     if address.is_ipv4() || !address.ip().is_unspecified() {
         return TcpListener::bind(address).await;
     }
-    // The error differs between kernels, sandboxes and security modules.
+    // Treat any error as missing IPv6 support, and fall back to IPv4. The exact error differs
+    // between kernels, sandboxes and security modules.
     let Ok(socket) = TcpSocket::new_v6() else {
         return TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await;
     };

@@ -7,7 +7,8 @@ use http::{Request, header, request::Builder};
 use serde::{Deserialize, Serialize};
 use zeroize::{Zeroize, Zeroizing};
 
-/// A client's credentials. They are sealed with an account's tokens, so fields must keep their names.
+/// An OAuth client's credentials. They are serialized and encrypted together with an account's
+/// tokens, so do not rename the fields.
 #[derive(Clone, Default, Serialize, Deserialize, Zeroize)]
 pub struct OAuthClient {
     /// The client ID.
@@ -21,24 +22,24 @@ pub struct OAuthClient {
 /// A field of a form or of a URL's query.
 pub type Field<'a> = (&'a str, &'a str);
 
-/// What a token request presents.
+/// The OAuth grant type of a token request, with the credential that it presents.
 #[derive(Clone, Copy)]
 pub enum Grant<'a> {
-    /// RFC 6749 §4.1.3, with the verifier of RFC 7636.
+    /// An authorization code (RFC 6749 §4.1.3), with its PKCE verifier (RFC 7636).
     AuthorizationCode {
         code: &'a str,
         redirect_uri: &'a str,
         verifier: &'a str,
     },
-    /// RFC 6749 §4.4.
+    /// Only the client's own credentials (RFC 6749 §4.4).
     ClientCredentials,
-    /// RFC 6749 §6.
+    /// A refresh token (RFC 6749 §6).
     RefreshToken(&'a str),
-    /// RFC 8628 §3.4.
+    /// The device code of the device flow (RFC 8628 §3.4).
     DeviceCode(&'a str),
-    /// RFC 7523 §2.1.
+    /// A JWT assertion (RFC 7523 §2.1).
     JwtBearer(&'a str),
-    /// RFC 8693 §2.1, for a JWT.
+    /// A token exchange whose subject token is a JWT (RFC 8693 §2.1).
     TokenExchange(&'a str),
 }
 
@@ -87,7 +88,8 @@ impl OAuthClient {
         request.body(form.into_bytes())
     }
 
-    /// Adds this client's credentials to a request or its form (RFC 6749 §2.3.1), and encodes the form.
+    /// Adds this client's credentials to the request's headers or to its form (RFC 6749 §2.3.1).
+    /// Returns the request and the encoded form.
     pub fn authenticate(&self, request: Builder, fields: &[Field<'_>]) -> (Builder, String) {
         let mut request = request
             .header(header::ACCEPT, "application/json")
@@ -123,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn credentials_are_form_encoded_and_sent_in_one_place() {
+    fn client_credentials_are_form_encoded_and_sent_in_either_the_header_or_the_form() {
         for (secret, posts_secret, header, rest) in [
             ("", false, None, "&client_id=a%3Ab"),
             ("", true, None, "&client_id=a%3Ab"),

@@ -1,5 +1,6 @@
-//! The OAuth client of accounts, people, operators and gateways: token requests, their responses, and
-//! how well-known providers differ. The caller sends the requests.
+//! The OAuth client code that connections' accounts, gateways, and the logins of people and
+//! operators share. It builds token requests, parses their responses, and describes how well-known
+//! providers deviate from the standards. The caller sends the requests.
 
 #![forbid(unsafe_code)]
 

@@ -1,5 +1,6 @@
-//! What an OAuth provider needs beyond the standards. For an account it becomes part of the connection's
-//! settings, so gateways and later sign-ins need neither this table nor the user's file.
+//! What an OAuth provider needs beyond the standards, from a built-in table or a user's file. When
+//! a connection signs in to an account, these needs are copied into its settings, so gateways and
+//! later sign-ins need neither the table nor the file.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -18,9 +19,10 @@ pub struct Provider {
     pub issuers: Vec<String>,
     /// Further issuers, which are recognized only for the logins of people and operators.
     pub login_issuers: Vec<String>,
-    /// How many seconds before its creation the provider dates an ID token.
+    /// How many seconds the provider backdates the issue time of its ID tokens.
     pub backdates_s: u64,
-    /// What else ends when a person's refresh token is revoked.
+    /// Which other refresh tokens the provider revokes when one of a person's refresh tokens is
+    /// revoked.
     pub revocation_ends: RevocationScope,
     pub client_help: String,
     pub undeclared_pkce: bool,
@@ -35,16 +37,16 @@ pub struct Provider {
     api: OwnApi,
 }
 
-/// The refresh tokens that a revocation of one ends.
+/// Which refresh tokens a provider invalidates when it is asked to revoke one.
 #[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
 #[serde(rename_all = "kebab-case")]
 pub enum RevocationScope {
     /// Only that token.
     #[default]
     Token,
-    /// All whose ID tokens have the same `sid`.
+    /// All refresh tokens of the same session, that is, whose ID tokens have the same `sid`.
     Session,
-    /// All that the user has for the client, on any machine.
+    /// All of the user's refresh tokens for the client, on any machine.
     Grant,
 }
 
@@ -97,7 +99,8 @@ impl Provider {
         Ok(found.unwrap_or_default())
     }
 
-    /// The built-in provider at which people or operators log in.
+    /// The built-in provider whose issuer for the logins of people and operators is `issuer`. For
+    /// an unknown issuer, returns the default, which follows the standards.
     pub fn for_login(issuer: &str) -> Result<Self, toml::de::Error> {
         let found = built_in()?.into_iter().find(|it| it.logs_in_at(issuer));
         Ok(found.unwrap_or_default())

@@ -3,7 +3,7 @@
 use serde_json::Value;
 use zeroize::Zeroizing;
 
-/// The body of a response. It has no fields unless it is a JSON object.
+/// The parsed body of a response. If the body is not a JSON object, every field is absent.
 pub struct Reply(Value);
 
 impl Reply {
@@ -16,7 +16,8 @@ impl Reply {
         self.0.get(name).is_some_and(|it| !it.is_null())
     }
 
-    /// A string that is not empty. Some servers send an empty `refresh_token` to keep the previous one.
+    /// The value of a string field. An empty string counts as absent, because some servers send an
+    /// empty `refresh_token` to say that the previous one stays valid.
     pub fn text(&self, name: &str) -> Option<&str> {
         self.0.get(name)?.as_str().filter(|it| !it.is_empty())
     }

@@ -21,10 +21,12 @@ use rustls::{
 
 /// How long a root that was removed may still be trusted.
 const MAX_AGE: Duration = Duration::from_secs(60);
-/// How often a server with an untrusted certificate may cause a reload, which takes milliseconds.
+/// The minimum time between reloads of the roots. An untrusted server certificate causes a reload,
+/// which takes milliseconds.
 const MIN_AGE: Duration = Duration::from_secs(1);
 
-/// Returns the system's roots and whether all of their files could be read, unless they are fixed.
+/// Reloads the system's roots. Returns them, and whether all of their files could be read. Returns
+/// `None` if the roots are not to be reloaded.
 type Reload = Box<dyn Fn() -> Option<(RootCertStore, bool)> + Send + Sync>;
 
 pub(crate) struct CurrentRoots {
@@ -50,11 +52,14 @@ impl CurrentRoots {
         let mut system = lock();
         if system.1.elapsed() >= age {
             system.1 = Instant::now();
-            // Other handshakes do not wait for the disk.
+            // Release the lock during the reload, so that other handshakes do not wait for the
+            // disk.
             drop(system);
             let loaded = (self.reload)();
             system = lock();
-            // A bundle that is being written has lost roots. Other errors may be permanent.
+            // A CA bundle that is being rewritten can be incomplete, so accept fewer roots only if
+            // every file was read and some roots remain. Otherwise ignore read errors, which may be
+            // permanent.
             if let Some((roots, is_whole)) = loaded
                 && (roots.len() >= system.0.len() || is_whole && !roots.is_empty())
             {
@@ -119,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn roots_are_added_at_a_failure_and_removed_with_age_unless_the_bundle_is_damaged() {
+    fn reloading_adds_new_roots_and_drops_removed_ones_unless_the_ca_bundle_is_damaged() {
         let [old, new, extra] = [(); 3].map(|()| {
             let generated = rcgen::generate_simple_self_signed(["api.test".to_owned()]);
             generated.unwrap().cert.der().clone()

@@ -73,7 +73,8 @@ pub fn trusting_system(
         .dangerous()
         .with_custom_certificate_verifier(verifier);
     let mut config = builder.with_no_client_auth();
-    // A resumed session is not verified again, and would outlast its root.
+    // Disable session resumption. A resumed session is not verified again, so it would stay trusted
+    // after its root was removed.
     config.resumption = Resumption::disabled();
     Ok(config)
 }

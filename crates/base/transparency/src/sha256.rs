@@ -4,8 +4,8 @@ use aws_lc_rs::digest::{Context, SHA256};
 
 use crate::Hash;
 
-/// The SHA-256 hash of the concatenated parts. Each mint, call and write is hashed, and AWS-LC is
-/// faster than the `sha2` crate on processors without SHA instructions.
+/// The SHA-256 hash of the concatenated parts. It runs for every mint, call and write, so it uses
+/// AWS-LC, which is faster than the `sha2` crate on processors without SHA instructions.
 #[must_use]
 pub fn sha256(parts: &[&[u8]]) -> Hash {
     let mut context = Context::new(&SHA256);

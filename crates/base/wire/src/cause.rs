@@ -1,4 +1,5 @@
-//! The cause of a refusal whose reason code has several: a second reason code.
+//! Some reason codes have several possible causes. This module puts the specific cause, a second
+//! reason code, into a refusal's message, and extracts it again.
 //!
 //! The SDK's `Refusal` cannot gain a field, so the code has a fixed position in the message:
 //! `summary (CAUSE): detail`. The words around it can change.
@@ -11,7 +12,8 @@ pub fn message(summary: &str, cause: &str, detail: impl Display) -> String {
     format!("{summary} ({cause}): {detail}")
 }
 
-/// The cause in a [`message`]. The detail is ignored, because it can quote the caller.
+/// Extracts the cause's reason code from a [`message`]. The detail is not searched, because it can
+/// quote text from the caller.
 #[must_use]
 pub fn of(message: &str) -> Option<&str> {
     let (summary, _) = message.split_once(':')?;

@@ -19,7 +19,8 @@ pub enum Class {
 }
 
 /// The class of each reason code that has one. The Go package's copy is generated from this table.
-/// Python, TypeScript and Java get it as `stopped` and as the status of each HTTP response.
+/// The Python, TypeScript and Java packages need no copy: they read the status and the `stopped`
+/// field of each HTTP response.
 #[doc(hidden)]
 pub const CLASSES: [(&str, Class); 18] = [
     (AGENT_SUSPENDED, Class::Suspended),
@@ -42,7 +43,8 @@ pub const CLASSES: [(&str, Class); 18] = [
     (OUTCOME_UNKNOWN, Class::OutcomeUnknown),
 ];
 
-/// The class of a reason code. A refusal without one is final, unless its status is `UNAVAILABLE`.
+/// The class of a reason code, or `None` if it has none. A refusal without a class should not be
+/// retried, unless its status is `UNAVAILABLE`.
 #[must_use]
 pub fn class_of(reason: &str) -> Option<Class> {
     CLASSES.iter().find(|it| it.0 == reason).map(|it| it.1)

@@ -1,5 +1,5 @@
-//! Recognizes the sentences that released nodes send or store without a typed cause. No other code
-//! may depend on the wording of a message.
+//! Interprets the message texts that released nodes send or store without a machine-readable cause.
+//! No other code may depend on the wording of a message.
 
 /// Whether a `SUBJECT_TOKEN_NOT_IN_FORCE` message is about a revocation.
 #[must_use]
@@ -19,7 +19,8 @@ pub fn is_about_person(message: &str) -> bool {
     message.starts_with("person")
 }
 
-/// The position of the agent that the refusal of a batch names, as `agents[N]` or by one of `ids`.
+/// Finds which agent of a refused batch the `message` is about, and returns its index in `ids`. The
+/// message names the agent as `agents[N]` or by its ID.
 pub fn refused_agent<'a>(message: &str, ids: impl Iterator<Item = &'a str>) -> Option<usize> {
     let field = message.split_once("agents[");
     let index = field.and_then(|(_, rest)| rest.split_once(']')?.0.parse().ok());
@@ -40,7 +41,8 @@ pub fn with_instants(message: &str, instant: impl Fn(u64) -> Option<String>) -> 
     Vec::from_iter(words.map(|it| readable(it).unwrap_or_else(|| it.to_owned()))).join(" ")
 }
 
-/// Rewords a stored finding for a page on which tokens are model tokens.
+/// Replaces "token" with "credential" in the text of a stored finding, for pages on which "token"
+/// means a model token.
 #[must_use]
 pub fn finding_with_credentials(what: &str) -> String {
     what.replace(" token", " credential")
@@ -76,8 +78,9 @@ pub fn budget_finding(
     format!("{head}: {}", parts.join("; "))
 }
 
-/// Ends an account's stored `detail` if its next refresh waits only while the access token works.
-/// Gateways of different releases write and read it.
+/// The suffix of an OAuth account's stored `detail` when its next refresh is postponed until the
+/// access token stops working. Gateways of different releases write and read this text, so it must
+/// not change.
 pub const REFRESH_POSTPONED: &str = "; the next attempt waits while the access token works";
 
 /// Whether an account's stored `detail` says that the provider has rejected its refresh token.

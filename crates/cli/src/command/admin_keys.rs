@@ -8,7 +8,7 @@ use chancery_client::Profile;
 use chancery_credential::{KeyThumbprint, PrincipalName};
 use clap::Args;
 
-/// Who controls the new cluster.
+/// Options that say which operators control the restored or recovered cluster.
 #[derive(Debug, Clone, Args)]
 pub struct OperatorArgs {
     /// An operator's profile. Only that operator can resume the new cluster. If none of the

@@ -88,8 +88,8 @@ pub struct PutArgs {
     /// Remove all onward rules
     #[arg(long, group = "said", conflicts_with = "onward")]
     no_onward: bool,
-    /// Lifetime of tokens whose request names none, within the grant's and the cluster's maximum; `0s`
-    /// restores the cluster's default
+    /// Default lifetime of the audience's tokens, limited by the grant's and the cluster's maximum;
+    /// `0s` restores the cluster's default
     #[arg(long, value_name = "DURATION", group = "said")]
     ttl: Option<DurationArg>,
     #[command(flatten)]
@@ -143,8 +143,8 @@ impl AudienceCommand {
     }
 }
 
-/// Fails unless the audience has an agent, because only that agent's introspections follow the
-/// audience's `--checks` and `--calls`.
+/// Fails unless the audience has an agent, because `--checks` and `--calls` apply only to that
+/// agent's introspection requests.
 async fn require_agent(client: &chancery_client::Client, audience: &str) -> Result<(), Failure> {
     let listed = client.send(api::ListAudiencesRequest::default()).await?;
     let mut audiences = listed.audiences.iter();
@@ -157,7 +157,8 @@ async fn require_agent(client: &chancery_client::Client, audience: &str) -> Resu
         .next("add --agent NAME; for a registered service, use `chancery service update NAME`"))
 }
 
-/// The audience's current rules that the new lists do not repeat.
+/// The audience's current claim rules and onward rules that would be lost if `claims` and `onward`
+/// replaced them.
 async fn removed_rules(
     client: &chancery_client::Client,
     audience: &str,

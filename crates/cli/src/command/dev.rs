@@ -47,7 +47,8 @@ pub struct DevArgs {
     /// Run as the background process of `--detach`
     #[arg(long, hide = true, conflicts_with = "detach")]
     background: bool,
-    /// Exit when the cluster is idle, because a command has started it
+    /// Exit when the cluster is idle. Set when another command, and not the user, starts the
+    /// cluster
     #[arg(long, hide = true)]
     on_demand: bool,
     /// Serve this node of DIR, as a child of another `chancery dev`

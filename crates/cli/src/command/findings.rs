@@ -149,7 +149,7 @@ struct SlowView {
     agent: String,
     tokens: u64,
     calls: u64,
-    /// The verifiers that do not apply the limit on calls.
+    /// The verifiers that do not enforce the throttle's limit on calls.
     not_covered: Vec<NotCovered>,
     committed: CommittedView,
 }

@@ -79,7 +79,7 @@ enum HeldCommand {
         /// [default: allow exactly this call once, within 30 minutes]
         #[arg(long = "for", value_name = "DURATION")]
         lasts: Option<DurationArg>,
-        /// Do not ask if the request cannot be shown in full
+        /// Do not ask for confirmation when the request cannot be shown in full
         #[arg(long)]
         yes: bool,
         #[command(flatten)]
@@ -197,14 +197,16 @@ pub async fn run(args: &HeldArgs, output: Output) -> Result<(), Failure> {
     output.committed(&format!("call {}", call.number), committed)
 }
 
-/// Asks again, or warns a script, if the approver cannot have read the whole request.
+/// Runs the checks that precede an approval. If the preview does not show the whole request, warns
+/// the approver. On a terminal it then asks for confirmation, unless `is_accepted`.
 async fn prepare_approval(
     args: &CallArgs,
     is_accepted: bool,
     output: Output,
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    // If the call cannot be read or approved, the answer says why.
+    // Skip the warning if the call cannot be fetched or approved. The approval itself then fails
+    // with the reason.
     let found = held_call::get(&client, args.number).await.ok();
     let found = found.filter(|(call, _)| is_pending(call) && call.cannot_approve.is_empty());
     if let Some(gap) = found.and_then(|(_, preview)| preview.gap()) {

@@ -89,9 +89,9 @@ pub enum Command {
     Run(run::RunArgs),
     /// List what a run was refused, and allow it in one step
     ///
-    /// The list has blocked hosts, exhausted budgets, held calls, refused calls and what the sandbox
-    /// undid, each with the narrowest fix. On a terminal, the command asks which to apply. Within one
-    /// run, a number always stands for the same fix.
+    /// The list has blocked hosts, exhausted budgets, held calls, refused calls and changes that
+    /// the sandbox undid, each with the narrowest fix. On a terminal, the command asks which fixes
+    /// to apply. Within one run, a number always stands for the same fix.
     ///
     /// The agent chose these hosts and calls, so allow only those that you expect.
     Refusals(refusals::RefusalsArgs),
@@ -192,7 +192,7 @@ pub enum Command {
     /// Manage federated trust domains (SPIFFE Federation)
     #[command(subcommand)]
     TrustDomain(trust_domain::TrustDomainCommand),
-    /// Manage owners, who are accountable for agents, and tenants
+    /// Manage tenants, and the owners who are accountable for agents
     #[command(subcommand)]
     Owner(owner::OwnerCommand),
     /// Register, inspect, change and run agents
@@ -302,7 +302,8 @@ impl Command {
         matches!(self, Self::Bench(_))
     }
 
-    /// Whether the command starts a stopped personal cluster. The others need none.
+    /// Whether this command may start the personal cluster if it is stopped. False for commands
+    /// that do not need that cluster.
     pub const fn wakes_cluster(&self) -> bool {
         match self {
             Self::Doctor(args) => !args.isolation,

@@ -205,8 +205,8 @@ async fn find(
     Err(failed.or(unknown).unwrap_or_else(nothing))
 }
 
-/// Asks the pool replicas, through the first node that answers. The voters have the logs of those
-/// that have left.
+/// Asks each pool replica for the proof that it minted `token`, through the first node that
+/// answers. Replicas that have left need not be asked, because the voters have their issuance logs.
 async fn find_at_replicas(
     nodes: &[(String, Client)],
     patient: &[(String, Client)],

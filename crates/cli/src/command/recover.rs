@@ -109,7 +109,8 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         endpoint: admission.api_address.clone(),
         previous: others.filter(|it| *it != admission.api_address).collect(),
     };
-    // After an interrupted recovery, the data has a newer ID, which no profile knows.
+    // Take the previous cluster ID from the join bundle. After an interrupted recovery, the data
+    // directory has a newer ID, which no profile knows.
     let previous_id = ClusterId(admission.lineage);
     let (restored, former) = recover(survivor, &data, lineage, &reason, &operators)?;
     let admission = admission.adopt_cluster_id(&args.dir, lineage)?;
@@ -131,8 +132,8 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks that the caller holds this node's newest root CA. During a root replacement, that may be
-/// either of the two in `held_pem`.
+/// Checks that the node's newest root certificate is among those in `held_pem`, which come from the
+/// CA directory. During a root replacement, `held_pem` has two certificates, and either may match.
 fn check_is_root_of(admission: &Admission, held_pem: &str, ca: &Path) -> Result<(), Failure> {
     let held = certificates(held_pem).map_err(Failure::local)?;
     let trusted = certificates(&admission.root_certificate).map_err(Failure::local)?;

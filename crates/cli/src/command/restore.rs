@@ -234,7 +234,8 @@ impl RestoreArgs {
             &operators,
             |progress| line.show(progress),
         )?;
-        // The root CA's key may be in a token that only the caller can use.
+        // Stop acting as the node's user. The root CA's key may be in a hardware token that only
+        // the calling user can access.
         drop(node_user);
         let names = names::complete(&root, &self.names, &restored.required_names, notes);
         admission.server_certificate_chain = root.sign(&request, &names, now)?;

@@ -130,12 +130,14 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     let trusted = args.cluster.root_file()?;
     let root = load_root(&args.ca)?;
     let members = members::ask_all(&args.cluster, output.notes()).await?;
-    // Release 0.11.0 deleted the previous root first, and left the nodes to the next renewal.
+    // Check the nodes' certificates as well as the CA directory. Release 0.11.0 deleted the
+    // previous root first, and left the nodes' certificates unchanged until their next renewal.
     if earliest_stage(&root, &members)? == ChainStage::Current && !root.has_previous() {
         return Err(not_replaced(args));
     }
     chancery_provision::pool::check_secrets_trust(&args.cluster.client()?, &root).await?;
-    // Scripts for release 0.11.0 have no `root switch`.
+    // Switch any node that still has a certificate from the previous root, because scripts written
+    // for release 0.11.0 do not run `root switch`.
     for member in members::answered(&members) {
         let (node, now) = (member.certificate(), SystemTime::now());
         if let Some(chain) = root.advance_chain(node, ChainStage::CrossSigned, now)? {
@@ -157,8 +159,9 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The stage of the node that is furthest behind. Fails unless every node has answered, because one
-/// that keeps its certificate would become unreachable, even for renewal.
+/// The root replacement stage of the node that is furthest behind. Fails unless every node has
+/// answered, because a node that kept its old certificate would become unreachable, even for
+/// renewal.
 fn earliest_stage(root: &Root, members: &Members) -> Result<ChainStage, Failure> {
     let mut earliest = ChainStage::Current;
     for (endpoint, member) in members {

@@ -118,7 +118,7 @@ pub async fn run(args: &ServeArgs) -> Result<(), Failure> {
     args.log.start()?;
     let config = load(&args.config)?;
     let _node_user = create_files_as_owner(&config.data_dir);
-    // A change of user resets the process's permission to dump its memory.
+    // Disable core dumps again, because changing the user resets the process's dumpable flag.
     harden()?;
     serve(config).await
 }

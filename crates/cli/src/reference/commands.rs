@@ -11,7 +11,8 @@ use crate::{
 
 fn describe(argument: &Arg) -> String {
     let help = argument.get_long_help().or(argument.get_help()).unwrap();
-    // The first paragraph of an option's help has no full stop.
+    // The first paragraph of an option's help has no full stop, so add one when joining it to the
+    // next.
     let help = help.to_string();
     let help = match help.split_once("\n\n") {
         Some((summary, rest)) => format!("{}. {rest}", summary.trim_end_matches('.')),

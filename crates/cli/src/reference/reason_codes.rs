@@ -80,9 +80,9 @@ fn the_reference_is_current() {
     assert_generated_section("docs/reference/reason-codes.md", &page);
 }
 
-/// The Go package's copy of the classes of reason codes.
+/// Checks the Go package's generated copy of the table `reasons::CLASSES`.
 #[test]
-fn the_go_reference_is_current() {
+fn the_go_reason_class_reference_is_current() {
     let entries = reasons::CLASSES.map(|(code, class)| (format!("\"{code}\":"), class));
     let width = entries.iter().map(|it| it.0.len()).max().unwrap();
     let entries = entries.map(|(key, class)| format!("\t{key:width$} class{class:?},\n"));

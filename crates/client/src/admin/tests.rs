@@ -53,7 +53,7 @@ const FOR_PEOPLE: &str = "it is part of a person's login or run";
 const FOR_REPLICAS: &str = "only pool replicas call it";
 const NOT_FROZEN: &str = "its messages are newer than the SDK's frozen types";
 
-/// The RPCs that have no method, and why.
+/// The RPCs for which the SDK has no typed method, each with the reason.
 const WITHOUT_METHOD: [(&str, &str); 16] = [
     ("CallService/ListCoverage", NOT_FROZEN),
     ("GatewayService/PutProviderPolicy", NOT_FROZEN),
@@ -74,7 +74,7 @@ const WITHOUT_METHOD: [(&str, &str); 16] = [
 ];
 
 #[test]
-fn the_manual_names_each_rpc_without_a_method() {
+fn the_manual_names_each_rpc_that_has_no_typed_sdk_method() {
     let rpcs = |descriptors: &[u8]| -> BTreeSet<String> {
         let files = FileDescriptorSet::decode(descriptors).unwrap().file;
         let files = files.iter().filter(|it| it.package() == "chancery.v1");

@@ -199,7 +199,8 @@ impl Tracker {
             while let Some((address, reply)) = probes.next().await {
                 self.record(endpoints, &address, reply);
             }
-            // Further members take the place of those that were distant or unreachable.
+            // Next, probe the members that have entered the shortlist in place of distant or
+            // unreachable ones.
             let is_new = |it: &&String| !self.contacts.contains_key(*it) && !probed.contains(it);
             due = self
                 .shortlist()
@@ -210,9 +211,13 @@ impl Tracker {
         }
     }
 
-    /// The members worth a probe: by rank, up to the third that mints and is either untried, or ready and nearby. So a
-    /// client's handshakes do not grow with the cluster. A member within `LATENCY_WINDOW` is near enough
-    /// whatever the others measure. Until there is one, each miss adds a member, to widen the search.
+    /// The members to probe. The list is short, so that a client's handshakes do not grow with the
+    /// cluster.
+    ///
+    /// Takes members in rank order until it has three that can mint and are either untried, or
+    /// ready and nearby. A member is nearby if its round-trip time is within `LATENCY_WINDOW`,
+    /// regardless of the others' times. Until a nearby member is found, each distant, unready or
+    /// unreachable one widens the search by one more member.
     fn shortlist(&self) -> Vec<&String> {
         let mut members = Vec::from_iter(self.members());
         members.sort_by_cached_key(|member| self.rank.hash_one(&member.address));

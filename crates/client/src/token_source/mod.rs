@@ -30,7 +30,8 @@ use crate::{
 /// suspended, so the time must be checked again.
 const MAX_SLEEP: Duration = Duration::from_secs(1);
 
-/// How long after a renewal has begun callers wait for it, instead of using an old token.
+/// How long callers wait for a renewal, counted from its start, before they use the old token
+/// instead.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Caches and renews one token for one audience and one set of scopes. Create one source for each
@@ -98,7 +99,8 @@ impl TokenSource {
         self
     }
 
-    /// While the agent is suspended, repeats the cluster's refusal for at most this long.
+    /// Limits how long the source returns a cached refusal for a suspended agent before it asks the
+    /// cluster again.
     #[doc(hidden)]
     #[must_use]
     pub fn refusing_for(self, longest: Duration) -> Self {

@@ -40,7 +40,8 @@ impl TokenPolicy {
         earliest + random_part(lifetime * (to - from) / 100, entropy)
     }
 
-    /// The age at which callers wait for a token's renewal.
+    /// The token age after which callers wait for the renewal, instead of getting the cached token
+    /// at once.
     pub(super) fn overdue_after(&self, lifetime: Duration) -> Duration {
         lifetime * u32::from(self.refresh_to.max(self.refresh_from).clamp(50, 100)) / 100
     }

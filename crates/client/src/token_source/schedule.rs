@@ -42,7 +42,8 @@ pub(super) struct Schedule {
     /// When a verifier last refused a token. A token that was requested earlier may be from before
     /// the revocation too.
     refused_at: Option<Elapsed>,
-    /// How long a suspension's refusal is repeated at most before the cluster is asked again.
+    /// The maximum time for which a refusal due to a suspension is cached before the cluster is
+    /// asked again.
     pub(super) longest_refusal: Duration,
 }
 
@@ -289,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_persons_suspension_discards_the_token_for_at_most_the_longest_refusal() {
+    fn a_persons_suspension_discards_the_token_and_minting_resumes_after_longest_refusal() {
         let mut schedule = Schedule::new(TokenPolicy::default());
         schedule.longest_refusal = seconds(1);
         schedule.minted(token("a"), seconds(0), 0);

@@ -35,7 +35,8 @@ impl Inner {
             result,
             CheckResult::Done(Err(Rejected::Stale)) | CheckResult::Behind(_)
         );
-        // A verifier that may use a stale view does so in an outage, but not after a pause.
+        // If the process was frozen, wait for a fresh view. This also applies to a verifier that
+        // may use a stale view, which is meant only for outages.
         if is_undecided || self.when_stale != WhenStale::Refuse && !self.is_fresh() {
             // Boxed, because few calls need this future.
             Box::pin(self.await_refresh()).await;

@@ -63,7 +63,7 @@ pub(super) struct Shared {
     proof_requested: Notify,
     /// Why the last stream ended.
     pub(super) last_error: Mutex<String>,
-    /// The last refusal of a node, until a node answers a ping.
+    /// The most recent refusal from a node. Cleared when any node answers a ping.
     pub(super) refusal: Mutex<Option<Refusal>>,
     pub(super) pauses: Pauses,
     /// How many streams ended because of something that no correct node sends.
@@ -111,7 +111,8 @@ impl Shared {
         self.is_closed.load(Ordering::SeqCst)
     }
 
-    /// Describes the status that ended a stream, and keeps it if it is a node's refusal.
+    /// Returns a description of the gRPC status that ended a stream. If the status is a node's
+    /// refusal, also stores it in `refusal`.
     fn record_status(&self, status: &Status) -> String {
         let refusal = Refusal::of(status);
         let why = refusal.to_string();

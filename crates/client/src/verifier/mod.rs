@@ -274,7 +274,8 @@ impl Verifier {
             _ => Err(NotReady {
                 within,
                 last: match (self.0.shared.last_error.lock().clone(), self.refusal()) {
-                    // A node that is down must not hide the refusal of another.
+                    // Report the refusal too, so that a later error from an unreachable node does
+                    // not hide it.
                     (last, Some(refusal)) if !last.contains(&refusal.reason) => {
                         format!("{last}; before that: {refusal}")
                     }
@@ -284,8 +285,8 @@ impl Verifier {
         }
     }
 
-    /// Why a node has last refused this verifier, for example because of a quota. `None` if a node
-    /// has answered it since.
+    /// The most recent refusal of this verifier by a node, for example because of a quota. `None`
+    /// if there was none, or if a node has answered the verifier since.
     #[must_use]
     pub fn refusal(&self) -> Option<Refusal> {
         self.0.shared.refusal.lock().clone()

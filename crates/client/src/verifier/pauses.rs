@@ -1,6 +1,7 @@
-//! Notices when the process did not run, as on a platform that freezes it between requests.
+//! Detects pauses of the process, such as on a platform that freezes it between requests.
 //!
-//! After a pause the view is stale although no node has failed, so requests wait for the refresh.
+//! After a pause, the verifier's view of the revocations is stale although no node has failed, so
+//! requests wait for the view to be refreshed.
 
 use std::time::Duration;
 
@@ -9,12 +10,12 @@ use parking_lot::Mutex;
 
 use super::{Inner, following::SharedClock};
 
-/// How often a running process is observed.
+/// How often the process records that it is running.
 const INTERVAL: Duration = Duration::from_millis(250);
-/// The shortest gap between two observations that counts as a pause.
+/// The shortest gap between two signs of life from the process that counts as a pause.
 const MIN_PAUSE: Duration = Duration::from_millis(750);
-/// How long after a pause requests wait. It allows for one unanswered ping, because the connection
-/// may have been dropped without notice.
+/// How long after a pause requests wait for a fresh view. This allows for one unanswered ping,
+/// because the connection may have been dropped without notice.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -24,14 +25,14 @@ pub(super) struct Pauses(Mutex<State>);
 struct State {
     /// When the process was last seen running.
     seen: Option<BootTime>,
-    /// Until when requests wait.
+    /// The time until which requests wait for a fresh view after the last pause.
     until: BootTime,
-    /// The streams that have failed since the pause.
+    /// How many streams from nodes have failed since the last pause.
     failures: usize,
 }
 
 impl Pauses {
-    /// Observes the process until the future is dropped.
+    /// Records at every `INTERVAL` that the process is running, until the future is dropped.
     pub(super) async fn watch(&self, clock: SharedClock) {
         self.0.lock().seen = Some(clock.now().boot);
         loop {
@@ -40,7 +41,8 @@ impl Pauses {
         }
     }
 
-    /// Notes that the process is running, and returns how much longer requests may wait.
+    /// Records that the process is running, and detects whether it was paused. Returns how much
+    /// longer requests may wait for a fresh view.
     fn observe(&self, now: BootTime) -> Duration {
         let mut state = self.0.lock();
         if state.seen.is_some_and(|seen| seen.plus(MIN_PAUSE) <= now) {
@@ -50,8 +52,9 @@ impl Pauses {
         state.until.since(now).unwrap_or_default()
     }
 
-    /// Counts a failed stream. Requests stop waiting once every node has failed since the pause. The
-    /// first failure does not count, because it may be that of the stream from before the pause.
+    /// Counts a failed stream. Requests stop waiting once every node has failed since the pause.
+    /// The first failure does not count, because it may come from the stream that was open before
+    /// the pause.
     pub(super) fn record_failure(&self, nodes: usize) {
         let mut state = self.0.lock();
         state.failures = state.failures.saturating_add(1);
@@ -81,7 +84,8 @@ impl Inner {
                 if left.is_zero() || self.is_fresh() || shared.is_closed() {
                     return;
                 }
-                // The subscription's own timers stop while the machine is suspended.
+                // Request a fresh view now instead of waiting for the subscription's timers, which
+                // stop while the machine is suspended.
                 shared.request_proof(now);
                 let _ = tokio::time::timeout(left.min(INTERVAL), answered.changed()).await;
             }

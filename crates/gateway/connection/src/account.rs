@@ -1,5 +1,6 @@
-//! The tokens of an OAuth account. The CLI seals generation 0 after a sign-in, and
-//! gateways seal the later ones.
+//! The tokens of an OAuth account, which are stored encrypted in numbered generations. The CLI
+//! encrypts generation 0 after a sign-in, and gateways encrypt each later generation after a
+//! refresh.
 
 use std::{fmt, time::SystemTime};
 
@@ -97,7 +98,7 @@ impl Tokens {
     pub fn parse(body: &[u8], client: &OAuthClient, issued_ms: u64) -> Option<Self> {
         let reply = Reply::read(body);
         let text = |name: &str| reply.text(name).unwrap_or_default();
-        // Some servers send 0 for a token that does not expire.
+        // Treat a lifetime of 0 as absent. Some servers send it for a token that does not expire.
         let duration = |name: &str| {
             let seconds = reply.seconds(name)?;
             (seconds >= 1.0).then_some((seconds * 1e3) as u64)

@@ -72,7 +72,7 @@ pub struct Group {
     pub action: String,
     /// A reason code, a status such as `HTTP 200`, or `result unknown`. Empty without details.
     pub result: String,
-    /// Whether `result` is a status.
+    /// Whether `result` is an HTTP status, as opposed to a reason code or an unknown result.
     pub has_status: bool,
     /// Whether the upstream server answered with a status below 400.
     pub is_success: bool,

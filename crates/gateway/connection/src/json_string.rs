@@ -19,15 +19,17 @@ pub fn string_length(text: &[u8]) -> Option<usize> {
             return Some(at + 2);
         }
         at += 1;
-        // Source code has an escaped quote every few bytes, and stopping at each would be slow.
+        // Skip whole blocks that cannot contain the closing quote. Source code has an escaped quote
+        // every few bytes, and stopping at each would be slow.
         while (content.get(at - 2..).and_then(<[u8]>::first_chunk)).is_some_and(has_no_end) {
             at += BLOCK;
         }
     }
 }
 
-/// Whether each quote after the first two bytes follows exactly one backslash. The loop has no branch,
-/// so that the compiler vectorizes it.
+/// Returns true if the block cannot contain the string's closing quote, because each quote in it
+/// follows exactly one backslash. The first two bytes precede the block, and are only context. The
+/// loop has no branch, so that the compiler vectorizes it.
 fn has_no_end(bytes: &[u8; BLOCK + 2]) -> bool {
     let mut may_end = 0;
     for at in 0..BLOCK {
@@ -46,7 +48,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_string_ends_where_a_json_parser_ends_it(
+        fn string_length_agrees_with_serde_json_on_where_a_string_ends(
             parts in prop::collection::vec(
                 prop::sample::select(vec!["a", "some longer text", "\"", "\"", "\\", "\n"]),
                 0..120,

@@ -12,8 +12,8 @@ use crate::{ApiKind, api_kind};
 /// The header with the reason code of a refusal. A response from an upstream server never has it.
 pub const REASON_HEADER: HeaderName = HeaderName::from_static("chancery-reason");
 
-/// Marks a refusal's message in every API's error format. It is part of the protocol: proxies, also
-/// released ones, find the message by it.
+/// The prefix of a refusal's message in every API's error format. It must not change, because local
+/// proxies, including released ones, search for it to find the message.
 pub const MESSAGE_PREFIX: &str = "Chancery: ";
 
 /// A JSON-RPC error code from the range that implementations define.
@@ -157,7 +157,8 @@ impl Refusal {
                 let metadata = json!({ "messages": [message] });
                 json!({ "ok": false, "error": code, "response_metadata": metadata })
             }
-            // Graph's clients drop the text unless `error` is an object, as in Graph's own errors.
+            // Microsoft Graph's clients discard the message unless `error` is an object, as it is
+            // in Graph's own errors.
             _ if spec.is_some_and(is_microsoft_graph) => {
                 json!({ "error": { "code": code, "message": message }, "message": message })
             }

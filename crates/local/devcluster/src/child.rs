@@ -6,14 +6,15 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::process::{Child, Command};
 
 pub(crate) fn chancery() -> io::Result<Command> {
-    // After an upgrade has replaced the file, only the kernel's link still leads to this program.
+    // If an upgrade has replaced the executable, only `/proc/self/exe` still refers to the running
+    // program.
     let path = Some(std::env::current_exe()?).filter(|it| it.exists());
     let mut command = Command::new(path.unwrap_or_else(|| "/proc/self/exe".into()));
     command.stdin(Stdio::null());
     Ok(command)
 }
 
-/// Like [`chancery`], with both outputs appended to the file `log`.
+/// Like [`chancery`], but appends standard output and standard error to the file `log`.
 pub(crate) fn chancery_with_log(log: &Path) -> io::Result<Command> {
     let log = File::options().create(true).append(true).open(log)?;
     let mut command = chancery()?;

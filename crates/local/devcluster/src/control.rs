@@ -1,4 +1,5 @@
-//! The socket at which commands read the personal cluster's clock, and give its gateway new settings.
+//! The personal cluster's control socket. CLI commands use it to read the cluster's clock, and to
+//! give its gateway new network settings.
 
 use std::{
     fs::{self, File},
@@ -28,9 +29,9 @@ const MAX_MESSAGE_BYTES: u64 = 4 << 20;
 pub(crate) struct Answer {
     /// The node's wall clock, in milliseconds since the Unix epoch.
     pub(crate) wall_ms: u64,
-    /// The variables for which the gateway was restarted.
+    /// The names of the environment variables that changed, and so caused the gateway to restart.
     pub(crate) changed: Result<Vec<String>, Failure>,
-    /// The variables that the gateway has now.
+    /// The names of the proxy and trust variables that the gateway currently has.
     pub(crate) variables: Vec<String>,
 }
 

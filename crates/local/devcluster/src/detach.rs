@@ -39,7 +39,7 @@ type PrintJson = Option<fn(&Value) -> Result<(), Failure>>;
 /// Prints start-up messages. A background process also sends them to the foreground process.
 #[derive(Clone)]
 pub struct Startup {
-    /// Prints the list of nodes as JSON, if the user wants that.
+    /// Prints the list of nodes, if the user asked for JSON output.
     print: PrintJson,
     pub(crate) notes: Notes,
     foreground: Option<Arc<UnixStream>>,

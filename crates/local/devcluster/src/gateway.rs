@@ -48,7 +48,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(10);
 pub struct GatewayOptions {
     pub gateway_port: Option<u16>,
     pub no_gateway: bool,
-    /// Whether to drop the last start's `address_options` and `roots` although none are given.
+    /// Whether to discard the `address_options` and `roots` that were saved at the last start, even
+    /// if no new ones are given.
     pub forget_options: bool,
     /// The gateway's `--allow-network` and `--connect-to` options.
     pub address_options: Vec<String>,
@@ -125,7 +126,8 @@ pub(crate) struct DevGateway {
     supervisor: Arc<Mutex<Option<Supervisor>>>,
 }
 
-/// The task that watches one gateway process, and the token that ends both.
+/// The task that supervises a gateway process, and the token that stops both the task and the
+/// process.
 type Supervisor = (JoinHandle<()>, CancellationToken);
 
 impl DevGateway {
@@ -227,7 +229,7 @@ impl DevGateway {
         self.end_process().await;
     }
 
-    /// Returns whether a process had been started.
+    /// Stops the gateway process, and waits for it to exit. Returns false if none had been started.
     async fn end_process(&self) -> bool {
         let Some((task, ending)) = self.supervisor.lock().take() else {
             return false;
@@ -241,7 +243,8 @@ impl DevGateway {
         self.network.lock().variables()
     }
 
-    /// Restarts the gateway if its settings differ from these, and returns the variables that did.
+    /// Applies `settings`, and restarts the gateway if they differ from its current ones. Returns
+    /// the names of the variables that changed.
     pub(crate) async fn follow(
         &self,
         settings: NetworkSettings,

@@ -1,7 +1,8 @@
-//! Ends a personal cluster that nobody uses.
+//! Shuts down a personal cluster that is idle.
 //!
-//! A command holds a shared lock on a file until it exits. The cluster exits only with the exclusive
-//! lock, so a command either keeps it running, or waits until it has gone and then starts it.
+//! Each CLI command holds a shared lock on a file until it exits. The cluster exits only while it
+//! holds the exclusive lock. So a command either keeps the cluster running, or waits until it has
+//! exited and then starts it again.
 
 use std::{
     env,
@@ -42,13 +43,15 @@ pub(crate) fn prevent(directory: &Path) {
     HELD.get_or_init(|| {
         let file = open(directory)?;
         file.lock_shared().ok()?;
-        // This shows a command that begins and ends between two checks.
+        // Touch the file, so that the cluster also notices a command that starts and exits between
+        // two idle checks.
         let _ = file.set_modified(SystemTime::now());
         Some(file)
     });
 }
 
-/// The exclusive lock, if no command has it or has had it since the previous call.
+/// Takes the exclusive lock, and returns the locked file. Returns `None` if a command holds the
+/// shared lock, or has taken it since the previous call.
 fn lock_if_unused(directory: &Path, last_use: &mut Option<SystemTime>) -> Option<File> {
     let file = open(directory)?;
     file.try_lock().ok()?;
@@ -56,10 +59,12 @@ fn lock_if_unused(directory: &Path, last_use: &mut Option<SystemTime>) -> Option
     (mem::replace(last_use, modified) == modified).then_some(file)
 }
 
-/// Resolves once the cluster must exit. From then on, commands wait for that.
+/// Resolves once the cluster has been idle for `timeout`, or its directory is deleted. An idle
+/// cluster keeps the exclusive lock, so new commands wait until it has exited.
 pub(crate) async fn until_idle(directory: &Path, port: u16, timeout: Duration) {
     let (mut since, mut last_use) = (Instant::now(), None);
-    // Nobody can stop a cluster whose directory was deleted.
+    // Also exit if the directory is deleted, because `chancery dev --stop` could then not stop the
+    // cluster.
     while directory.exists() {
         sleep(timeout / CHECKS_PER_TIMEOUT).await;
         if lock_if_unused(directory, &mut last_use).is_none() {
@@ -76,7 +81,8 @@ pub(crate) async fn until_idle(directory: &Path, port: u16, timeout: Duration) {
     }
 }
 
-/// Whether programs can call with their own keys. An SDK cannot start the cluster.
+/// Whether the cluster has a service, or an agent with its own key. If so, it must keep running,
+/// because such programs use an SDK, which cannot start the cluster.
 async fn has_workloads(directory: &Path) -> Result<bool, Failure> {
     let client = ClusterAccess::for_profile(&directory.join("profile"), CALL_TIMEOUT).client()?;
     let principals = pages::all(&client, api::ListPrincipalsRequest::default()).await?;

@@ -38,9 +38,11 @@ pub use self::{
 
 const DEFAULT_API_PORT: u16 = 7411;
 
-/// How to run a development cluster. What is `None` has its default, or its value at the last start.
+/// How to run a development cluster. A field that is `None` takes its default, or its value from
+/// the last start.
 pub struct DevOptions {
-    /// By default, a temporary directory or, in the background, the personal cluster.
+    /// The cluster's directory. Defaults to a temporary directory, or to the personal cluster's
+    /// directory when running in the background.
     pub dir: Option<PathBuf>,
     pub nodes: Option<u16>,
     pub api_port: Option<u16>,
@@ -48,9 +50,10 @@ pub struct DevOptions {
     pub admin_port: Option<u16>,
     /// Whether to start a background process, and return once it is ready.
     pub detach: bool,
-    /// Whether this is that process.
+    /// Whether this is the background process that `detach` starts.
     pub background: bool,
-    /// Whether a command starts the cluster, and not the user. It then exits when it is idle.
+    /// Whether another command, and not the user, starts the cluster. If so, the cluster exits when
+    /// it is idle.
     pub on_demand: bool,
     pub gateway: GatewayOptions,
     /// The options that give child processes the same log settings.
@@ -68,7 +71,7 @@ pub fn node_config(dir: Option<&Path>, number: u16) -> Result<Config, Failure> {
     DevDirectory::of(dir)?.config(number)
 }
 
-/// Runs the cluster until `stopped` resolves, and first creates it if necessary.
+/// Creates the cluster if necessary, and runs it until `stopped` resolves.
 pub async fn run(
     options: &DevOptions,
     startup: &Startup,

@@ -1,4 +1,4 @@
-//! The variables that say how a gateway reaches upstream servers.
+//! The proxy and trust environment variables that determine how a gateway reaches upstream servers.
 
 use std::{collections::BTreeMap, env, ffi::OsString, fs, path, time::SystemTime};
 
@@ -17,8 +17,8 @@ const PROXIES: [&str; 8] = [
 ];
 const ROOTS: [&str; 2] = ["SSL_CERT_DIR", "SSL_CERT_FILE"];
 
-/// Each variable's value and, if it names a file, when that was modified. A value can contain a
-/// password, so it is never stored or printed.
+/// Maps each environment variable to its value and, if the value names a file, to that file's
+/// modification time. A value can contain a password, so it is never stored or printed.
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct NetworkSettings(BTreeMap<String, (OsString, Option<SystemTime>)>);
 
@@ -28,7 +28,8 @@ impl NetworkSettings {
             let mut value = env::var_os(name)?;
             let mut modified = None;
             if ROOTS.contains(&name) {
-                // The cluster has another working directory.
+                // Make the path absolute, because the cluster's process has a different working
+                // directory.
                 value = path::absolute(&value).map_or(value, Into::into);
                 modified = fs::metadata(&value).and_then(|it| it.modified()).ok();
             }

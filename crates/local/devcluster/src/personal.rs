@@ -33,7 +33,8 @@ const STARTING_TIME: Duration = Duration::from_secs(1);
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_CLOCK_DIFFERENCE_MS: u64 = 5_000;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
-/// The names of the last run's proxy and trust variables. Their values may be secret.
+/// The file that lists the names of the last run's proxy and trust variables. It omits their
+/// values, which may be secret.
 const NETWORK_FILE: &str = "dev-network";
 
 pub fn directory() -> Result<PathBuf, Failure> {
@@ -61,9 +62,11 @@ pub(crate) fn free_ports() -> Option<Ports> {
     })
 }
 
-/// Starts the cluster, and creates it if necessary. A running one is first stopped if `is_broken`, or
-/// if an older release runs it and no isolated run would be interrupted. The cluster does not exit for
-/// being idle while this process lives.
+/// Starts the personal cluster, and creates it if necessary. The cluster does not exit for being
+/// idle while this process lives.
+///
+/// A running cluster is restarted if `is_broken` returns true. It is also restarted if an older
+/// release runs it, unless that would interrupt an isolated run.
 pub async fn start(is_broken: impl FnOnce() -> bool) -> Result<(), Failure> {
     let is_outdated = |it: &Remembered| it.is_older() && isolated_runs().is_empty();
     start_unless_usable(|it| !is_outdated(it) && !is_broken()).await
@@ -84,7 +87,8 @@ async fn start_unless_usable(is_usable: impl FnOnce(&Remembered) -> bool) -> Res
         on_demand = !remembered.is_started_by_user;
         stop(&directory, &Silent).await?;
     }
-    // `--detach` exits once the cluster is ready, which then is no child of this process.
+    // With `--detach`, the command exits once the cluster is ready, so the cluster is not left as a
+    // child of this process.
     let mut dev = chancery().map_err(Failure::local)?;
     dev.args(["--output=json", "dev", "--detach"]);
     dev.args(on_demand.then_some("--on-demand"));
@@ -106,8 +110,9 @@ async fn start_unless_usable(is_usable: impl FnOnce(&Remembered) -> bool) -> Res
         .unwrap_or_else(|| Failure::local(format_args!("{}: {last}", done.status))))
 }
 
-/// A running node follows a step of the clock only after a minute, and its certificate can expire while
-/// the machine sleeps. A restart fixes both at once.
+/// Whether the running node's clock matches the system clock, and its certificate is valid. If not,
+/// the caller restarts the cluster, which fixes both at once. A running node follows a jump of the
+/// clock only after a minute, and its certificate can expire while the machine sleeps.
 async fn agrees_with_clock(directory: &Path) -> Result<bool, Failure> {
     let earliest = now_ms().saturating_sub(MAX_CLOCK_DIFFERENCE_MS);
     let answer = ask(directory, None, CLOCK_TIMEOUT).await.ok();
@@ -124,7 +129,8 @@ pub async fn follow_network(cluster: &ClusterAccess, notes: Notes) -> Result<(),
     let directory = directory()?;
     let _lock = lock(&directory.with_extension("lock"))?;
     let settings = NetworkSettings::of_this_process();
-    // A cron job lacks the user's variables, which does not mean that their network has changed.
+    // Without any variables and without a terminal, as in a cron job, the user's settings are
+    // unknown rather than changed. The gateway then keeps its current settings.
     let is_unknown = settings.variables().is_empty() && fs::File::open("/dev/tty").is_err();
     let record = directory.join(NETWORK_FILE);
     let (names, last) = (

@@ -38,7 +38,8 @@ pub(crate) fn start(directory: &DevDirectory, count: u16, notes: Notes) {
     });
 }
 
-/// Whether clients accept the node's certificate now. One that cannot be read counts as valid.
+/// Whether clients would accept the node's certificate now. Returns true if the node's join bundle
+/// cannot be read.
 pub(crate) fn is_valid(node: &Path) -> bool {
     Admission::load(node).ok().is_none_or(|bundle| {
         let chain = bundle.server_certificate_chain.clone();
@@ -53,7 +54,8 @@ fn renew_servers(ca: &Path, nodes: &[PathBuf]) -> Result<(), Failure> {
         let Ok(bundle) = Admission::load(node) else {
             continue;
         };
-        // A certificate from a time when the clock was ahead lasts long enough, but is not valid yet.
+        // Always renew an invalid certificate. One that was issued while the clock was ahead is far
+        // from expiry, but is not valid yet.
         let enough = match is_valid(node) {
             true => RENEW_WITHIN,
             false => Duration::MAX,

@@ -1,4 +1,5 @@
-//! Compares the user's set-up with the confirmed plan, at every start.
+//! At the start of every run, compares the user's set-up (keys, settings files and tools) with the
+//! plan that they confirmed.
 
 use std::{collections::BTreeSet, env, path::PathBuf};
 
@@ -16,29 +17,33 @@ use crate::{
     plan::{Grant, Plan, RepositoryChoice},
 };
 
-/// The user's set-up at this start.
+/// The user's set-up (isolation options, settings files and tools), as found at the start of this
+/// run.
 #[derive(Default)]
 pub(crate) struct SetUp {
-    /// The options of this run, the saved ones and the personal defaults.
+    /// This run's isolation options, merged with the saved options and the user's defaults.
     pub(crate) isolation: IsolationOptions,
     pub(crate) survey: Survey,
     pub(crate) tools: Tools,
 }
 
-/// What plans have shown of the user's set-up. It only grows, so that a user whose shells differ is
-/// not asked again and again.
+/// The parts of the user's set-up that plans have already shown them. Entries are only added, so
+/// that a user who switches between differently configured shells is not asked again and again.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Shown {
-    /// 0 in a plan of release 0.11.0, which shares what it did until the user reviews it.
+    /// The format version. It is 0 in a plan from release 0.11.0, which shares only the same files
+    /// as in that release until the user reviews it.
     version: u32,
     reads: BTreeSet<String>,
     /// The real paths of the scripts and prompts that the user's settings name.
     followed: BTreeSet<PathBuf>,
     pub(crate) registry_hosts: BTreeSet<String>,
-    /// What stays outside, and what differs inside.
+    /// Descriptions of what is left out of the sandbox, and of how the user's tools behave
+    /// differently inside it.
     differences: BTreeSet<String>,
-    /// The default `hide` entries and obsolete recipe keys already checked, so that each warns only once.
+    /// The default `hide` entries and obsolete recipe keys that were already checked, so that each
+    /// causes at most one warning.
     pub(crate) checked: BTreeSet<String>,
 }
 
@@ -61,7 +66,8 @@ impl SetUp {
 }
 
 impl Request<'_> {
-    /// What a plan has shown once the user has confirmed the present set-up.
+    /// The record to store in a plan when the user confirms it: the current set-up, added to what
+    /// the previous plan had shown.
     pub(crate) fn shown(&self) -> Shown {
         let previous = self.previous().filter(|_| !self.options.review);
         let mut shown = previous.and_then(|it| it.shown.clone()).unwrap_or_default();
@@ -84,7 +90,8 @@ impl Request<'_> {
         !self.options.review && shown.is_some_and(|it| it.version == 0)
     }
 
-    /// A sentence for each way in which the set-up has left a confirmed plan behind.
+    /// Describes how the user's set-up has changed since `plan` was confirmed, with one sentence
+    /// per change.
     pub(crate) fn changes(&self, plan: &Plan) -> Vec<String> {
         let mut changes = self.changed_keys(plan);
         if plan.repository.is_some() {
@@ -112,7 +119,8 @@ impl Request<'_> {
             .hosts
             .iter()
             .filter(|_| !plan.choices.has_no_registries);
-        // A plan of an earlier release lists no tools, and its runs report their differences.
+        // A plan from an earlier release has no record of the user's tools, so do not compare them.
+        // Its runs report the tools' differences themselves.
         let is_listed = plan.shown.is_some();
         for (what, names) in [
             (
@@ -134,7 +142,8 @@ impl Request<'_> {
         ] {
             changes.extend((!names.is_empty()).then(|| format!("{what}: {}", names.join(", "))));
         }
-        // Release 0.11.0 listed more after these words.
+        // Release 0.11.0 worded these descriptions differently after " without " or "credentials:
+        // ". For its plans, compare only the text up to there.
         let is_reworded = |text: &String| {
             let words = [" without ", "credentials: "].into_iter();
             let mut starts = words.filter_map(|it| text.get(..text.find(it)? + it.len()));
@@ -148,7 +157,8 @@ impl Request<'_> {
         changes
     }
 
-    /// The repository of the remote `upstream`, if a plan with these choices could cover it.
+    /// The repository of the git remote `upstream`. `None` unless the plan takes its repository
+    /// from `origin`, and `upstream` is a different repository on the same host.
     pub(crate) fn upstream(&self, plan: &Plan) -> Option<String> {
         let origin = plan
             .remote
@@ -158,7 +168,9 @@ impl Request<'_> {
         self.project.upstream(&[host]).filter(|it| it != origin)
     }
 
-    /// Warns about what the plan does not cover. `--yes` accepts the differences, which widen nothing.
+    /// Warns about each change to the user's set-up since the plan was confirmed. With `--yes`,
+    /// records as seen those changes that only describe how the sandbox differs, because they grant
+    /// no access.
     pub(crate) fn report_changes(&self, plan: &mut Plan, notes: Notes) -> Result<(), Failure> {
         let changes = self.changes(plan);
         for change in &changes {
@@ -178,7 +190,8 @@ impl Request<'_> {
         Ok(())
     }
 
-    /// Says where a plan lags behind the user's environment or this release's recipe.
+    /// Warns if the user's environment names a different model server than the plan, or if this
+    /// release has a newer recipe.
     pub(crate) fn report_drift(&self, plan: &Plan, notes: Notes) {
         self.report_base_urls(plan, notes);
         let is_old = |it: &Grant| {
@@ -215,12 +228,14 @@ impl Request<'_> {
         }
     }
 
-    /// The options of a run with what the project adds to them.
+    /// Adds the isolation settings that follow from the project and the user's plans, such as write
+    /// access to the project's root.
     pub(crate) fn with_project(&self, mut isolation: IsolationOptions) -> IsolationOptions {
         if env::current_dir().is_ok_and(|it| it != self.project.directory) {
             let root = &self.project.directory;
             isolation.writable.push(root.clone());
-            // The whole project is shared, so a pattern also hides the paths that it matches at the root.
+            // The run starts in a subdirectory but can access the whole project, so also apply each
+            // `hide` pattern at the project's root.
             let is_at_root = |it: &mut (String, PathBuf)| !matches(&root.join(&it.1)).is_empty();
             let found = isolation.hidden_patterns.extract_if(.., is_at_root);
             isolation.optional_patterns.extend(found);
@@ -235,7 +250,7 @@ impl Request<'_> {
         isolation
     }
 
-    /// The options of a run with everything that its plan allows.
+    /// Returns the `given` isolation options, extended with everything that `plan` allows.
     pub(crate) fn isolation(&self, plan: &Plan, given: IsolationOptions) -> IsolationOptions {
         let (mut isolation, mut recipe) = (self.with_project(given), self.recipe.clone());
         (isolation.key_digests).extend(plan.keys.values().map(|it| it.1.clone()));

@@ -1,7 +1,7 @@
-//! Stores a user's key, and moves a project from one connection to another.
+//! Stores a user's API key in a connection, and moves a project from one connection to another.
 //!
-//! The name of a removed connection cannot be used again. So one that nobody needs only loses its key,
-//! and is spare for the next.
+//! The name of a removed connection cannot be used again, so an unused connection is not removed.
+//! Only its key is deleted. It is then *spare*, and can be reused for the next key.
 
 use std::{
     collections::BTreeMap,
@@ -49,7 +49,8 @@ pub(crate) async fn store_key(
     Ok(registry.get(&spec.name)?.changed_revision)
 }
 
-/// Gives a new connection the routes, recording settings, policy and prices of the one that it succeeds.
+/// Copies the routes, recording settings, provider policy and prices of the connection `from` to
+/// its replacement `to`.
 pub(crate) async fn copy_settings(
     client: &Client,
     from: &str,
@@ -97,7 +98,8 @@ pub(crate) async fn copy_settings(
     Ok(())
 }
 
-/// Moves all of an agent's grants and budgets, so that no call uses the previous key.
+/// Moves all of an agent's grants and budgets from the connection `from` to `to`, so that none of
+/// its calls uses the previous API key.
 pub(crate) async fn move_agent(
     client: &Client,
     id: &str,
@@ -166,7 +168,8 @@ pub(crate) async fn users_of(client: &Client, connection: &str) -> Result<Vec<St
     Ok(users.map(|it| it.0).collect())
 }
 
-/// Deletes a connection's key if nobody uses it now that `plan` does not. Returns whether it did.
+/// Call this after `plan` stops using the connection. Deletes the connection's API key, unless an
+/// agent or grant set still has a grant for it. Returns true if the key was deleted.
 pub(crate) async fn retire(
     access: &ClusterAccess,
     plan: &Plan,
@@ -195,8 +198,9 @@ pub(crate) async fn retire(
     Ok(true)
 }
 
-/// Copies a plan's record of a key to the other plans that use its connection. Only that record says
-/// that the key is the user's, and may be replaced by their next one.
+/// Copies `plan`'s record of the key in the connection `name` to the other plans that use that
+/// connection. Without the record, they would not know that the key came from the user, and may be
+/// replaced when the user's key changes.
 fn hand_over(plan: &Plan, name: &str) -> Result<(), Failure> {
     for mut other in Plan::load_all()? {
         if let Some(key) = plan.keys.get(name)
@@ -215,7 +219,8 @@ fn spare_file(profile: &Path) -> Result<PathBuf, Failure> {
     Ok(directory()?.join(format!("{:.12}.spare", digest(&profile.to_string_lossy()))))
 }
 
-/// The connections that have had no key since these revisions.
+/// The spare connections, whose keys `retire` has deleted, each with the revision of that deletion.
+/// Connections that have changed since are omitted.
 pub(crate) fn spare(profile: &Path, registry: &Registry) -> BTreeMap<String, u64> {
     let bytes = spare_file(profile).ok().and_then(|it| fs::read(it).ok());
     let mut all: BTreeMap<String, u64> =

@@ -26,12 +26,14 @@ fn terminal() -> Option<File> {
     File::options().read(true).write(true).open("/dev/tty").ok()
 }
 
-/// Whether a question would be answered. It would suspend a background job.
+/// Whether this process is in the terminal's foreground, and so can ask a question. Reading from
+/// the terminal would suspend a background job.
 pub(crate) fn has_foreground() -> bool {
     terminal().is_some_and(|it| tcgetpgrp(it) == Ok(getpgrp()))
 }
 
-/// The user's answer. `None` if there is no terminal.
+/// Asks a yes-or-no question on the terminal. Returns whether the user agreed, or `None` if there
+/// is no terminal.
 pub(crate) fn ask(question: &str) -> Result<Option<bool>, Failure> {
     let Some(mut terminal) = terminal() else {
         return Ok(None);
@@ -54,7 +56,8 @@ pub(crate) fn confirm(
     proposal: &Proposal,
     notes: Notes,
 ) -> Result<(), Failure> {
-    // The changes explain a new plan better than its grants do.
+    // If the user's set-up has changed, do not also list the added access. The changes explain the
+    // new plan better.
     let widening = || widening(request, proposal).filter(|_| !request.has_changes);
     let doubt = suspicion(request, &proposal.plan).or_else(widening);
     if doubt.is_none() && !request.is_renewed() && !request.is_joining() {
@@ -95,7 +98,7 @@ pub(crate) fn confirm(
     }
 }
 
-/// The plans whose agents could write to the same repository.
+/// The confirmed plans whose agents could write to the same repository as the agent of `plan`.
 pub(crate) fn related<'a>(request: &'a Request<'_>, plan: &Plan) -> Vec<&'a Plan> {
     let is_related = |known: &&Plan| {
         known.covers(&plan.directory)
@@ -139,7 +142,8 @@ fn suspicion(request: &Request<'_>, plan: &Plan) -> Option<String> {
     let changed = own
         .unwrap_or_else(|| related(request, plan))
         .into_iter()
-        // A remote can also be new to a plan because its server has got a connection.
+        // Skip a plan that recorded no remote although the URL is unchanged. Its git server had no
+        // connection at the time, so the remote only looks new.
         .filter(|it| it.remote.is_some() || it.origin_digest != plan.origin_digest)
         .find(|it| it.remote.as_ref() != Some(remote))?;
     Some(format!(

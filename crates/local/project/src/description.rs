@@ -1,4 +1,4 @@
-//! The text of a plan.
+//! Formats a plan as the text that the user is asked to confirm.
 
 use std::{
     collections::BTreeSet,
@@ -12,17 +12,18 @@ use chancery_supervisor::{recipe::short, visible_secrets};
 
 use crate::{Request, plan::digest, prices::FALLBACK, proposal::Proposal};
 
-/// The most characters beside a label, unless one word has more.
+/// The width at which the text beside a label is wrapped. A longer word is not broken.
 const WIDTH: usize = 84;
 const MAX_HIDDEN_LISTED: usize = 12;
-/// Ends every plan. Chancery knows what it lets in, but not what the program would have read outside.
+/// The closing paragraph of every plan. It is general because Chancery knows what it shares with
+/// the sandbox, but not what else the program would have read outside it.
 const CLEAN_MACHINE: &str = "\
 The agent works on a clean machine: it gets the system's software and what this plan lists.
 Everything else stays outside, such as instructions in parent directories, saved memory, plugins,
 MCP servers, your organization's managed settings, the clipboard and local ports. To let in a file,
 a variable, a port or a host, pass --allow-read, --allow-env, --allow-port or --allow-host.";
 
-/// Labels and their texts.
+/// The rows of a plan's description, each a label and its text.
 #[derive(Default)]
 struct Rows(Vec<(&'static str, String)>);
 
@@ -245,8 +246,9 @@ fn add_set_up(rows: &mut Rows, request: &Request<'_>, proposal: &Proposal, regis
     rows.list("Variables", BTreeSet::from_iter(variables));
 }
 
-/// Lists the hidden files and the visible secrets. Unless a stored API key is among them, it returns
-/// what the plan may claim about the program and the keys.
+/// Adds rows for the hidden files, and for the secrets that the program can read. Returns the
+/// phrase that tells the user how their API keys are protected, such as "never sees them". Returns
+/// `None` if the program can read a stored API key.
 fn add_secrets(
     rows: &mut Rows,
     request: &Request<'_>,
@@ -265,7 +267,8 @@ fn add_secrets(
     }
     rows.list("Hidden", hidden);
 
-    // The variables of the plan's connections get placeholders.
+    // The key variables of the plan's connections are replaced with placeholder keys, so they
+    // expose nothing.
     let grants = proposal.plan.grants();
     let stored = grants.flat_map(|it| request.cluster.registry.spec(&it.connection));
     let specs = stored.chain(imports.iter().map(|it| &it.0));

@@ -62,7 +62,7 @@ impl Project {
         self.origin.as_deref().map(crate::plan::digest)
     }
 
-    /// The same as [`Self::remote`] for the remote `upstream`.
+    /// Like [`Self::remote`], but for the git remote named `upstream`.
     pub(crate) fn upstream(&self, hosts: &[String]) -> Option<String> {
         remote_name(self.upstream.as_ref()?, hosts)
     }

@@ -8,19 +8,22 @@ use chancery_supervisor::outside::matches;
 use crate::{Request, plan::Plan};
 
 impl Request<'_> {
-    /// The default `hide` entries and the recipe's obsolete keys. Each is checked once for a plan.
+    /// The entries that are checked, once per plan, for having no effect: the default `hide`
+    /// entries and the recipe's obsolete keys.
     pub(crate) fn checked_entries(&self) -> impl Iterator<Item = String> {
         let patterns = self.set_up.isolation.optional_patterns.iter();
         let keys = self.recipe.obsolete_keys().into_iter();
         (patterns.map(|it| it.0.clone())).chain(keys.map(str::to_owned))
     }
 
-    /// A sentence for each entry without an effect, except for those in `checked`.
+    /// Returns a warning for each `hide` pattern that matches no file, and for each obsolete recipe
+    /// key. Skips the entries in `checked`.
     pub(crate) fn without_effect(&self, checked: &BTreeSet<String>) -> BTreeSet<String> {
         let isolation = &self.set_up.isolation;
         let here = std::env::current_dir().unwrap_or_default();
         let patterns = (isolation.hidden_patterns.iter()).chain(&isolation.optional_patterns);
-        // A default entry is tried here and at the project's root. A match in either counts.
+        // A default pattern is applied both in the current directory and at the project's root. A
+        // match in either counts.
         let has_match = |text: &String| {
             (patterns.clone()).any(|it| it.0 == *text && !matches(&here.join(&it.1)).is_empty())
         };
@@ -38,7 +41,8 @@ impl Request<'_> {
         unmatched.chain(keys).collect()
     }
 
-    /// Warns once about an entry that the user has added since the plan was shown.
+    /// Warns once about each entry that has no effect, and that the user has added since the plan
+    /// was shown.
     pub(crate) fn report_without_effect(
         &self,
         plan: &mut Plan,

@@ -1,4 +1,4 @@
-//! Decides which key pays for a project's calls, and notices when the user has another.
+//! Decides which API key pays for a project's calls, and detects when the user's key has changed.
 
 use std::{
     env,
@@ -25,9 +25,9 @@ use crate::{
 const SUBSCRIPTION_TOKEN: &str = "sk-ant-oat";
 const REPLACING: &str = ", instead of this project's stored key";
 
-/// A key that the user has now.
+/// An API key that the user currently has, in an environment variable or in the GitHub CLI (`gh`).
 pub(crate) struct Key {
-    /// `None` for the token of `gh`.
+    /// The environment variable that holds the key. `None` if the key comes from `gh auth token`.
     pub(crate) variable: Option<String>,
     pub(crate) value: Zeroizing<String>,
 }
@@ -36,15 +36,16 @@ pub(crate) struct Key {
 pub(crate) struct Payer {
     pub(crate) connection: String,
     pub(crate) host: String,
-    /// Whose key it has, for the user.
+    /// Text that tells the user where the connection's key comes from.
     pub(crate) description: String,
-    /// The key to store there first.
+    /// The connection's settings and the key to store in it, if the key is not stored yet.
     pub(crate) import: Option<(api::ConnectionSpec, Key)>,
-    /// The connection that the project has used so far, if it is another.
+    /// The connection that the project has used so far, if this one replaces it.
     pub(crate) previous: Option<String>,
 }
 
-/// The token of `gh`, which takes longer to ask for than the rest of a start.
+/// The result of `gh auth token`. It is cached, because that command takes longer than the rest of
+/// a run's startup.
 #[derive(Clone)]
 pub(crate) struct GhToken {
     projects: Writable,
@@ -52,7 +53,7 @@ pub(crate) struct GhToken {
 }
 
 impl GhToken {
-    /// If the token `is_needed`, another thread asks for it at once.
+    /// Creates an empty cache. If `is_needed`, starts fetching the token on a background thread.
     pub(crate) fn new(projects: Writable, is_needed: bool) -> Self {
         let token = Self {
             projects,
@@ -89,7 +90,7 @@ impl Key {
 }
 
 impl Request<'_> {
-    /// The plans for which a connection's key was taken from the user, this project's first.
+    /// The plans that stored the user's key in `connection`, starting with this project's plan.
     fn importers(&self, connection: &str) -> impl Iterator<Item = &Plan> {
         let others = self
             .plans
@@ -99,7 +100,8 @@ impl Request<'_> {
             .filter(move |it| it.keys.contains_key(connection))
     }
 
-    /// A plan's record of the key that a connection still has.
+    /// Finds the plan that stored the connection's current key. Returns that plan and its record of
+    /// the key: the connection's revision and the key's digest.
     pub(crate) fn stored_key(&self, connection: &str) -> Option<(&Plan, &(u64, String))> {
         let revision = self.cluster.registry.find(connection)?.changed_revision;
         let mut records = self
@@ -129,16 +131,19 @@ impl Request<'_> {
             .or_else(|| (may_ask_gh && hosts.iter().any(|it| it == GITHUB)).then(of_gh)?)
     }
 
-    /// An unset variable keeps the stored key.
+    /// Whether to fall back to `gh auth token` for this connection. False if its key came from an
+    /// environment variable, so that unsetting the variable keeps the stored key.
     fn may_ask_gh(&self, connection: &str) -> bool {
         self.previous()
             .is_none_or(|it| !it.keys_from_variables.contains(connection))
     }
 
-    /// The user's key, if it is not the one that was taken for a connection of this project.
+    /// The user's current key for this API, if it differs from the key that a plan stored in the
+    /// connection.
     fn other_key(&self, spec: &api::ConnectionSpec) -> Option<Key> {
         let name = spec.name.as_str();
-        // After `connection rotate`, the stored key is unknown. Only the user can say which is right.
+        // After `connection rotate`, no plan has a record of the stored key. Compare with the
+        // earlier record instead, but only if the user can be asked which key is right.
         let earlier = || {
             self.importers(name)
                 .next()
@@ -150,7 +155,8 @@ impl Request<'_> {
         (self.user_key(spec, self.may_ask_gh(name))).filter(|it| digest(&it.value) != *stored)
     }
 
-    /// A sentence for each connection of the plan for which the user now has another key.
+    /// Returns a sentence for each of the plan's connections whose stored key differs from the
+    /// user's current key.
     pub(crate) fn changed_keys(&self, plan: &Plan) -> Vec<String> {
         let is_chosen = |name: &str| {
             matches!(&plan.choices.model, ModelChoice::Apis(names) if names.iter().any(|it| it == name))
@@ -172,8 +178,9 @@ impl Request<'_> {
         keys.map(sentence).collect()
     }
 
-    /// Finds the connection for a name or a preset, or plans to add it. With `follows_key`, a project
-    /// leaves its connection for the user's current key. An error says what to do.
+    /// Finds the connection to use for `name`, a connection or a preset, or proposes adding one.
+    /// With `follows_key`, the project switches to the user's current key if that differs from the
+    /// stored one. The error tells the user what to do.
     pub(crate) async fn payer(&self, name: &str, follows_key: bool) -> Result<Payer, String> {
         let registry = &self.cluster.registry;
         let named = self.cluster.connection(name);
@@ -196,7 +203,8 @@ impl Request<'_> {
             .or_else(|| self.cluster.connection_for(&host, name));
         let key = match (held, existing) {
             (Some(held), _) if !self.options.review => self.other_key(held).filter(|_| follows_key),
-            // Somebody has added that connection on purpose.
+            // The connection was added by hand and not by `chancery run`, so use it with its own
+            // key.
             (None, Some(spec)) if !is_imported(&spec) => None,
             _ if !self.cluster.is_private() => None,
             _ => self.user_key(&preset, held.is_none_or(|it| self.may_ask_gh(&it.name))),
@@ -266,7 +274,8 @@ impl Request<'_> {
             .is_some_and(|it| it.1.1 == digest(&key.value))
     }
 
-    /// Whether one of the user's variables has a connection's stored key.
+    /// Whether the key that is stored in `connection` is also in one of the user's environment
+    /// variables.
     pub(crate) fn is_in_variable(&self, connection: &str) -> bool {
         (self.cluster.connection(connection)).is_some_and(|spec| {
             self.user_key(spec, false)
@@ -274,7 +283,7 @@ impl Request<'_> {
         })
     }
 
-    /// Whether no other agent or grant set has a grant for a connection.
+    /// Whether this project's agent is the only agent or grant set with a grant for `connection`.
     async fn is_only_user(&self, connection: &str) -> bool {
         let Some(client) = &self.cluster.client else {
             return false;
@@ -288,7 +297,8 @@ impl Request<'_> {
             .is_ok_and(|it| it == [own])
     }
 
-    /// A connection that exists. `key` is the one that the user has for its API.
+    /// Describes an existing connection as a `Payer`, with no key to import. `key` is the user's
+    /// current key for that API, and only affects the description.
     pub(crate) fn stored_payer(&self, spec: &api::ConnectionSpec, key: Option<Key>) -> Payer {
         let mut description = format!("the connection `{}`", spec.name);
         match (key, self.stored_key(&spec.name)) {
@@ -320,7 +330,8 @@ fn preset(name: &str) -> Option<Definition> {
     (is_fixed && preset.provider.is_empty()).then_some(preset)
 }
 
-/// The preset after which a connection such as `openai-2` is named.
+/// Strips the numeric suffix from a connection's name to get its preset's name: `openai-2` becomes
+/// `openai`.
 pub(crate) fn preset_name(connection: &str) -> &str {
     let numbered = connection
         .rsplit_once('-')

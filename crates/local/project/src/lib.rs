@@ -50,7 +50,8 @@ use self::{
 
 pub use self::{directory::repository_name, plan::Plan, removal::offer_removal};
 
-/// The isolation options that the user has given or saved for an agent.
+/// A function that returns the isolation options that the user has given or saved for the named
+/// agent.
 pub type IsolationOf = Box<dyn Fn(&str) -> Result<IsolationOptions, Failure> + Send + Sync>;
 
 /// What the user asks for. `chancery run --help` describes each option.
@@ -60,16 +61,18 @@ pub struct PlanOptions {
     pub agent: Option<String>,
     pub model_apis: Vec<String>,
     pub subscription: bool,
-    /// In nanodollars for each day.
+    /// The agent's daily budget, in nanodollars.
     pub budget: Option<u64>,
     pub repo: Option<String>,
     pub no_repo: bool,
     pub no_registries: bool,
     pub record_command: bool,
     pub own_agent: bool,
-    /// From the personal defaults. Empty for the default branches.
+    /// The patterns of the branches that the agent may push to, from the user's defaults. If empty,
+    /// the built-in patterns apply.
     pub branches: Vec<String>,
-    /// From the personal defaults, in nanodollars for each day.
+    /// The daily budget for all of the user's agents together, in nanodollars, from the user's
+    /// defaults.
     pub total_budget: Option<u64>,
     pub isolation: IsolationOf,
     pub recipe: Option<String>,
@@ -82,7 +85,7 @@ pub struct PlanOptions {
 /// What is needed to start the program.
 pub struct Prepared {
     pub plan: Plan,
-    /// With the recipe.
+    /// The run's isolation options, including the recipe.
     pub isolation: IsolationOptions,
     pub cluster: ClusterAccess,
 }
@@ -97,18 +100,20 @@ struct Request<'a> {
     cluster: ClusterState,
     /// The agent's name.
     agent: String,
-    /// The index of the plan that a new worktree can use.
+    /// The index in `plans` of another worktree's plan that this new worktree can share.
     repository_plan: Option<usize>,
     set_up: SetUp,
     gh_token: GhToken,
-    /// Whether the user would answer a question that the run can do without.
+    /// Whether the run may ask optional questions: it is in the foreground of a terminal, and
+    /// `--yes` was not given.
     can_ask: bool,
     /// Whether the user will be asked about changes to their set-up.
     has_changes: bool,
 }
 
-/// Returns the confirmed plan for the working directory. A new plan is first proposed, confirmed and
-/// carried out. `isolation` is then called for the agent, and may save its options.
+/// Returns the confirmed plan for the working directory. If a new plan is needed, first proposes
+/// it, has the user confirm it, and applies it. Then calls `isolation` with the agent's name to get
+/// its isolation options, which that function may also save.
 pub async fn prepare(
     options: &PlanOptions,
     isolation: impl FnOnce(&str) -> Result<IsolationOptions, Failure>,
@@ -165,12 +170,13 @@ pub fn named_recipe(name: &str) -> Result<Recipe, Failure> {
     Ok(recipe)
 }
 
-/// What agents can write or could once write.
+/// The directories that agents can write to, or could write to in the past.
 pub fn writable() -> Result<Writable, Failure> {
     writable_for(&Plan::load_all()?)
 }
 
-/// The record lacks a plan's directories if only release 0.11.0 or earlier has run it.
+/// Returns the recorded writable directories, together with those of `plans`. The record lacks a
+/// plan's directories if only release 0.11.0 or earlier has run the plan.
 fn writable_for(plans: &[Plan]) -> Result<Writable, Failure> {
     let mut writable = recorded()?;
     writable.add(plans.iter().flat_map(Plan::directories));
@@ -183,7 +189,8 @@ pub fn project_directories() -> Result<Vec<PathBuf>, Failure> {
     Ok(plans.iter().flat_map(Plan::directories).cloned().collect())
 }
 
-/// Refuses a file of the user's choices if it is a link to a place where an agent can write.
+/// Fails if `file`, one of the user's configuration files, is a symbolic link into a directory that
+/// an agent can write to.
 pub fn check_own_file(file: &Path) -> Result<(), Failure> {
     if !file.is_symlink() {
         return Ok(());
@@ -310,7 +317,8 @@ impl<'a> Request<'a> {
             && !self.options.own_agent
     }
 
-    /// Lets a worktree without a plan use its repository's, unless the options call for another.
+    /// If this worktree has no plan, selects the plan of another worktree of the same repository,
+    /// unless the options require a different plan.
     async fn find_repository_plan(&mut self) -> Result<(), Failure> {
         if self.previous().is_none() && self.cluster.person.is_none() {
             let plans = self
@@ -318,7 +326,8 @@ impl<'a> Request<'a> {
                 .iter()
                 .enumerate()
                 .filter(|it| self.is_of_repository(it.1));
-            // The main worktree has the repository's directory.
+            // Prefer the plan of the main worktree, which is the one that contains the git
+            // directory.
             let is_linked = |plan: &Plan| {
                 plan.git_directory.as_deref().and_then(Path::parent) != Some(&plan.directory)
             };
@@ -334,13 +343,14 @@ impl<'a> Request<'a> {
         self.repository_plan.is_some()
     }
 
-    /// Whether the plan is made from the user's present set-up, and shown whole. Otherwise it keeps the
-    /// keys, files and remotes that were confirmed.
+    /// Whether the plan is rebuilt from the user's current set-up, and shown in full. Otherwise it
+    /// keeps the keys, files and remotes that were confirmed.
     fn is_renewed(&self) -> bool {
         self.confirmed().is_none() || self.options.review || self.has_changes
     }
 
-    /// The user's total budget, if it would cover no agents but theirs.
+    /// The user's total budget. `None` in a shared cluster or for a signed-in person, where it
+    /// could cover other users' agents.
     fn total_budget(&self) -> Option<u64> {
         let is_own = self.cluster.is_private() && self.cluster.person.is_none();
         self.options.total_budget.filter(|_| is_own)
@@ -410,7 +420,8 @@ async fn own_plan(request: &mut Request<'_>, notes: Notes) -> Result<Plan, Failu
     }
     let proposal = Proposal::make(request).await?;
     consent::confirm(request, &proposal, notes)?;
-    // Scripts rely on the exit code of a failed set-up.
+    // Report a set-up that needs attention as a local failure, because scripts rely on that exit
+    // code.
     (setup::apply(request, proposal, notes).await).map_err(|failure| match failure.kind {
         Kind::NeedsAttention => Failure {
             kind: Kind::Local,

@@ -37,7 +37,8 @@ pub struct Plan {
     pub(crate) identity: Option<(u64, SystemTime)>,
     /// The project's remote at the time, as `HOST/OWNER/NAME`.
     pub(crate) remote: Option<String>,
-    /// The digest of that remote's URL, also if no connection could serve it.
+    /// The digest of the URL of the remote `origin`. It is set even if the git server has no
+    /// connection.
     pub(crate) origin_digest: Option<String>,
     /// The repository that the project is a fork of, as `HOST/OWNER/NAME`.
     pub(crate) upstream: Option<String>,
@@ -55,9 +56,9 @@ pub struct Plan {
     /// The connections whose key came from a variable, and not from `gh`.
     pub(crate) keys_from_variables: BTreeSet<String>,
     pub(crate) has_fallback_price: bool,
-    /// The user's total budget when it was last set, in nanodollars.
+    /// The user's total budget when this plan last applied it, in nanodollars.
     pub(crate) total_budget: Option<u64>,
-    /// `None` in a plan of an earlier release.
+    /// What the plan has shown the user of their set-up. `None` in a plan from an earlier release.
     pub(crate) shown: Option<Shown>,
     /// Whether the set-up has finished.
     pub(crate) is_complete: bool,

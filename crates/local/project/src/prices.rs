@@ -1,4 +1,5 @@
-//! The price at which a personal cluster admits a model that is newer than its prices.
+//! The fallback price that a personal cluster charges for a model that is too new to be in its
+//! price list.
 
 use chancery_admin::{
     Failure, Reporter,
@@ -15,9 +16,10 @@ use chancery_budget::{
 };
 use chancery_client::{Client, api::PriceItem};
 
-/// For a million tokens of input and of output. Few models cost more.
+/// The fallback prices per million input tokens and per million output tokens. Few models cost
+/// more.
 pub(crate) const FALLBACK: [u64; 2] = [10 * DOLLAR, 50 * DOLLAR];
-/// It states each call's cost, so it needs no price.
+/// This API reports each call's cost in its response, so it needs no fallback price.
 const ROUTER: &str = "openrouter.ai";
 
 /// Sets the fallback price, unless the connection has one or has only prices that were set by hand.
@@ -39,7 +41,8 @@ pub(crate) async fn set_fallback(
     }
     let [input, output] = FALLBACK;
     let overlay = Overlay {
-        // Most of a coding agent's input is read from the cache.
+        // Price cached input separately, because most of a coding agent's input is read from the
+        // cache.
         prices: vec![
             (PriceItem::Input, input),
             (PriceItem::Cached, input / 10),

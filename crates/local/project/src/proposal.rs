@@ -51,7 +51,8 @@ impl Proposal {
         }
     }
 
-    /// The repository's plan as it is, for one more worktree.
+    /// Proposes to share the repository's existing `plan`, otherwise unchanged, with the current
+    /// worktree.
     pub(crate) async fn for_worktree(request: &Request<'_>, plan: &Plan) -> Result<Self, Failure> {
         let specs = plan
             .grants()
@@ -83,7 +84,8 @@ impl Proposal {
         self.payers.iter().filter(|it| it.import.is_some())
     }
 
-    /// A grant of the previous plan, at the connection that succeeds its own.
+    /// Returns a copy of a grant from the previous plan. If this proposal replaces the grant's
+    /// connection, the copy names the new connection.
     pub(crate) fn moved(&self, grant: &Grant) -> Grant {
         let successor = self
             .payers
@@ -146,7 +148,8 @@ impl Proposal {
         if is_renewed || previous.is_some_and(Plan::is_subscription) {
             plan.has_fallback_price = cluster.is_personal();
         }
-        // `--yes` takes no remote that an agent could have added.
+        // An agent could have added the remote `upstream`. So accept it only if the user can
+        // confirm it now or did so before, or if no agent has worked in this repository.
         let related = related(request, plan);
         let is_confirmed = |name: &String| {
             is_renewed && (request.can_ask || related.is_empty())
@@ -172,7 +175,8 @@ impl Proposal {
         Ok(proposal)
     }
 
-    /// Refuses a grant that the set-up would fail at, by which time it has registered the agent.
+    /// Validates the plan's grants in advance. Otherwise an invalid grant would make the set-up
+    /// fail after it has already registered the agent.
     fn check_grants(&self, request: &Request<'_>) -> Result<(), Failure> {
         let (registry, plan) = (&request.cluster.registry, &self.plan);
         let mut catalog = Catalog::of(registry);

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 use crate::{Request, plan::Plan};
 
 impl Request<'_> {
-    /// The registries that a plan allows now: the user's own, and the public ones that those do not replace.
+    /// The package registries that `plan` currently allows: the user's own registries, and the
+    /// public registries that those do not replace.
     pub(crate) fn registries<'a>(&'a self, plan: &'a Plan) -> impl Iterator<Item = &'a str> {
         let (tools, shown) = (&self.set_up.tools, plan.shown.as_ref());
         let public = plan
@@ -18,8 +19,9 @@ impl Request<'_> {
         public.chain(own.map(String::as_str))
     }
 
-    /// Asks the package managers, and returns the registries that stay allowed, and all that differs
-    /// for the user's tools. It takes a moment, so a start that shows no plan leaves that to the run.
+    /// Queries the user's package managers. Returns the registries that stay allowed, and
+    /// descriptions of how the user's tools differ inside the sandbox. The queries are slow, so if
+    /// no plan is shown at startup, the run makes them later instead.
     pub(crate) fn ask_tools<'a>(&'a self, plan: &'a Plan) -> (Vec<&'a str>, BTreeSet<String>) {
         let tools = &self.set_up.tools;
         let public = Vec::from_iter(plan.registries().filter(|_| plan.shown.is_some()));

@@ -17,10 +17,12 @@ use chancery_supervisor::{isolated_runs, recipe::short};
 
 use crate::{connections::retire, consent::ask, plan::Plan, setup::REASON, state::budget_key};
 
-/// A run notices within ten seconds that its agent is gone, and then gives its program as long to exit.
+/// How long to wait for a removed agent's runs to exit. A run notices the removal within ten
+/// seconds, and then gives its program another ten seconds to exit.
 const RUN_ENDS_WITHIN_S: u32 = 30;
 
-/// After the agent `id` was removed: removes the rest if `is_decided`, or if the user agrees.
+/// Call this after removing the agent `id`. Also removes its plan, budget, stored keys and home
+/// directory, if `is_decided` or if the user agrees when asked.
 pub async fn offer_removal(
     cluster: &ClusterAccess,
     id: &str,
@@ -32,7 +34,8 @@ pub async fn offer_removal(
     let path = id.trim_start_matches("spiffe://");
     let name = path.split_once('/').unwrap_or_default().1;
     let mut plans = match Plan::load_all() {
-        // The agent was removed, which is all that was asked for.
+        // Without `--purge`, ignore unreadable plans. The user asked only to remove the agent,
+        // which has succeeded.
         Err(_) if !is_decided => return Ok(()),
         plans => plans?,
     };
@@ -86,7 +89,7 @@ pub async fn offer_removal(
         beside(format!("{}.json", plan.program)),
         config.join(format!("isolation/{name}.toml")),
     ];
-    // The plan goes last, so that the command can be repeated.
+    // Delete the plan last, so that the command can be repeated after a failure.
     paths.extend(plans.iter().flat_map(Plan::file));
     for path in paths {
         remove(&path).map_err(|error| Failure::of_file(&path, error))?;
@@ -95,7 +98,8 @@ pub async fn offer_removal(
     Ok(())
 }
 
-/// Follows no link. Go's module cache has directories without write permission.
+/// Deletes `path` recursively, without following symbolic links. Makes each directory writable
+/// first, because Go's module cache has read-only directories.
 fn remove(path: &Path) -> io::Result<()> {
     match path.symlink_metadata() {
         Ok(metadata) if metadata.is_dir() => {

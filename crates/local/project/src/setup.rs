@@ -1,4 +1,5 @@
-//! Carries out a confirmed proposal with the ordinary operator actions. Repeating it is harmless.
+//! Applies a confirmed proposal to the cluster, with the same actions that an operator would use.
+//! It is idempotent.
 
 use chancery_admin::{
     Failure, Kind, Notes, Reporter, Warning,
@@ -37,15 +38,17 @@ impl Reporter for Warnings {
     }
 
     fn warn(&self, cause: Warning, text: &str) {
-        // Nobody expects a budget for models to cover the repository, and a recipe's rules overlap on purpose.
+        // Drop two warnings that every plan would cause: a budget for models does not cover the
+        // repository's connection, and a recipe's rules overlap on purpose.
         if !matches!(cause, Warning::NotCovered | Warning::BypassedLimits) {
             self.0.warn(cause, text);
         }
     }
 }
 
-/// The actions still wait for the gateways that answer. A node that has just started would also wait
-/// five seconds for any that it does not know yet.
+/// Write options that wait only until a change is committed. The actions still wait separately for
+/// the gateways that answer. With a longer wait, a node that has just started would spend five
+/// seconds on gateways that it does not know yet.
 pub(crate) fn until_committed() -> WriteOptions {
     let mut write = WriteOptions::step(REASON);
     write.waits.until = Some(Stage::Committed);
@@ -157,8 +160,8 @@ pub(crate) async fn apply(
     Ok(plan)
 }
 
-/// Sets or removes the budget for all of the user's agents when their defaults have changed. In between,
-/// a limit that they have raised stays.
+/// Sets or removes the budget for all of the user's agents when `total-budget` in their defaults
+/// has changed. While it is unchanged, a limit that the user has raised by hand is kept.
 pub(crate) async fn follow_total_budget(
     request: &Request<'_>,
     plan: &mut Plan,
@@ -175,7 +178,8 @@ pub(crate) async fn follow_total_budget(
     let last = plan
         .total_budget
         .or_else(|| others.iter().find_map(|it| it.total_budget));
-    // A plan can outlast its cluster.
+    // A plan can outlast its cluster, so skip setting an unchanged budget only if the cluster
+    // exists and this plan has applied the budget.
     if last == limit
         && (limit.is_none() || request.cluster.client.is_some() && plan.total_budget.is_some())
     {

@@ -36,7 +36,8 @@ pub(crate) struct ClusterState {
     /// `None` until the personal cluster is created.
     pub(crate) client: Option<Client>,
     pub(crate) registry: Registry,
-    /// The connections that `chancery run` has left without a key.
+    /// The spare connections, whose keys `chancery run` has deleted, each with the revision of that
+    /// deletion.
     spare: BTreeMap<String, u64>,
     /// The person who is logged in. They cannot read the registry.
     pub(crate) person: Option<api::Person>,
@@ -98,7 +99,8 @@ impl ClusterState {
         self.client.is_none() || personal::is_personal(&self.profile)
     }
 
-    /// The connection with this name, unless it is spare.
+    /// The connection with this name. `None` if it does not exist, or is spare (its key was
+    /// deleted).
     pub(crate) fn connection(&self, name: &str) -> Option<&api::ConnectionSpec> {
         self.registry
             .spec(name)

@@ -151,7 +151,8 @@ pub enum AdmissionError {
          use the root CA directory of the node's cluster"
     )]
     OtherRoot,
-    /// A certificate of the previous root is due, and that root's key is gone.
+    /// A certificate from the previous root CA is due for renewal, but that root's private key is
+    /// gone.
     #[error(
         "the node's certificate is from the previous root CA, whose key is gone: give all clients \
          the new `root.pem`, and then run `chancery root switch`"

@@ -65,7 +65,7 @@ impl PoolSecretFile {
         )
     }
 
-    /// Parses the text of a secret file, which errors call `origin`.
+    /// Parses the text of a secret file. `origin` names the file in error messages.
     ///
     /// # Errors
     /// The text is malformed.
@@ -101,7 +101,8 @@ impl PoolSecretFile {
             .map_err(crypto)
     }
 
-    /// Signs the replicas' server certificate, with the same chain of roots as a member's.
+    /// Signs the replicas' server certificate, with the same issuer and cross-certificates as an
+    /// existing member's certificate.
     ///
     /// # Errors
     /// As [`Root::sign_like`].
@@ -122,7 +123,8 @@ impl PoolSecretFile {
             .0)
     }
 
-    /// Creates a replica's keys in `directory`: a new peer key, and this key as its server key.
+    /// Creates a replica's keys in `directory`: a new peer key, and a copy of the pool's key as its
+    /// server key.
     ///
     /// # Errors
     /// [`AdmissionError::File`].
@@ -154,11 +156,12 @@ impl fmt::Debug for PoolSecretFile {
     }
 }
 
-/// The address for which a pool's certificate is signed and checked. Clients reach replicas through
-/// a load balancer, so the certificate has no replica's own address.
+/// The address for which a pool's server certificate is signed and checked, made from the first of
+/// `names`. Clients reach replicas through a load balancer, so the certificate does not name any
+/// individual replica.
 ///
 /// # Errors
-/// There is no name.
+/// `names` is empty.
 pub fn nominal_address(names: &[SubjectName]) -> Result<String, AdmissionError> {
     let name = names
         .first()

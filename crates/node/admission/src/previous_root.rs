@@ -41,7 +41,8 @@ use super::{
 const NEXT_FILE: &str = "root-next.pem";
 /// The file with the new root's cross-certificate, followed by the previous root's certificate.
 const FORMER_FILE: &str = "root-former.pem";
-/// The previous root's key file, which renews certificates until the nodes have switched.
+/// The file with the previous root's private key. That key signs renewed certificates until the
+/// nodes have switched to the new root.
 pub(super) const FORMER_KEY_FILE: &str = "root-former.key";
 
 /// The previous root CA, during a rotation.
@@ -89,7 +90,7 @@ impl PreviousRoot {
         }))
     }
 
-    /// Opens the previous root's key, which may need a passphrase or a token.
+    /// Opens the previous root's key, which may need a passphrase or a hardware token.
     pub(super) fn open(&self) -> Result<Root, AdmissionError> {
         if !self.key_file.exists() {
             return Err(AdmissionError::NotSwitched);
@@ -123,7 +124,8 @@ pub(super) fn certificate_file(
     Ok(present)
 }
 
-/// Copies the root's key file, with its owner, who may be the user of the renewal timer.
+/// Copies the root's key file to `FORMER_KEY_FILE`. The copy keeps the file's owner, because the
+/// renewal timer may run as that user.
 fn keep_previous_key(directory: &Path) -> Result<(), AdmissionError> {
     let [key, copy] = [ROOT_KEY_FILE, FORMER_KEY_FILE].map(|name| directory.join(name));
     let failed = |error| AdmissionError::write(&copy, &error);
@@ -188,7 +190,8 @@ impl Root {
         Ok(())
     }
 
-    /// Whether this root has replaced another, which is not retired yet.
+    /// Whether a root replacement is in progress: this root has replaced another, which is not
+    /// retired yet.
     #[must_use]
     pub const fn has_previous(&self) -> bool {
         self.former.is_some()

@@ -196,7 +196,8 @@ impl Root {
             if root.name_constraints().map_err(crypto)?.is_none() {
                 return Ok(());
             }
-            // The TLS library judges a trial certificate, whose key is the root's own.
+            // Sign a trial certificate for `name`, and let the TLS library verify it. The
+            // certificate reuses the root's key.
             let mut params = params_for("trial")?;
             params.subject_alt_names = vec![name.san()?];
             let trial = params.signed_by(&self.key, &self.issuer().map_err(crypto)?);

@@ -61,7 +61,8 @@ struct Tables {
     grant_sets: HashMap<GrantSetName, GrantSetEntry>,
     /// The token settings of audiences that do not use the defaults.
     token_forms: HashMap<Audience, Arc<TokenForm>>,
-    /// The agents that audiences name, each with those audiences.
+    /// For each agent, the audiences whose tokens it may introspect, with their introspection
+    /// settings.
     audience_agents: ArcSwap<BTreeMap<SpiffeId, BTreeMap<Audience, Introspection>>>,
     connections: ArcSwap<Connections>,
     everything_suspended: AtomicBool,
@@ -73,11 +74,11 @@ struct Tables {
 /// An audience's token settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TokenForm {
-    /// The algorithm of their signatures. `None` leaves it to each request.
+    /// The tokens' signature algorithm. With `None`, each mint request chooses the algorithm.
     pub algorithm: Option<Algorithm>,
     /// Whether they name a status list.
     pub status_list: bool,
-    /// Their custom claims, onward rules and default lifetime.
+    /// The tokens' custom claims, onward delegation rules and default lifetime.
     pub rules: TokenRules,
 }
 
@@ -260,15 +261,15 @@ impl Directory {
         forms.get(audience).cloned()
     }
 
-    /// What nodes enforce when an agent introspects an audience's tokens; `None` unless the audience
-    /// names the agent.
+    /// The settings that nodes enforce when `agent` introspects the tokens of `audience`. Returns
+    /// `None` if `agent` is not the audience's configured agent.
     #[must_use]
     pub fn introspection_by(&self, agent: &SpiffeId, audience: &Audience) -> Option<Introspection> {
         let agents = self.tables.load().audience_agents.load();
         agents.get(agent)?.get(audience).copied()
     }
 
-    /// The first audience that names the agent.
+    /// The first audience, in sorted order, that has `agent` as its configured agent.
     #[must_use]
     pub fn first_audience_of(&self, agent: &SpiffeId) -> Option<Audience> {
         let agents = self.tables.load().audience_agents.load();

@@ -8,16 +8,18 @@ use crate::state::encoding::Canonical;
 /// The first cluster version with introspection settings, and in which an audience can name an agent.
 pub const INTROSPECTION_SINCE: u32 = 24;
 
-/// What an operator has declared about a service. In a change, `None` keeps the current value.
+/// A service's introspection settings, as declared by an operator. In an update, a field that is
+/// `None` keeps its current value.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Introspection {
-    /// What the service checks itself.
+    /// The token restrictions that the service enforces itself.
     pub checks: Option<Checks>,
-    /// What nodes do with its calls.
+    /// Whether nodes record and throttle the calls whose tokens the service introspects.
     pub calls: Option<IntrospectedCalls>,
 }
 
-/// The restrictions that a service checks itself. A token with another one is inactive for it.
+/// The token restrictions that a service enforces itself. If a token has a restriction that the
+/// service does not enforce, introspection reports the token as inactive.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct Checks {
     /// A token's binding to a certificate or a `DPoP` key.
@@ -29,23 +31,24 @@ pub struct Checks {
 /// What nodes do with the calls that a service introspects, from the strictest to the most lenient.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum IntrospectedCalls {
-    /// They record and throttle them.
+    /// Nodes record the calls and throttle them.
     Throttle,
-    /// They record them.
+    /// Nodes record the calls, but do not throttle them.
     #[default]
     Record,
-    /// They do neither, because the service does both.
+    /// Nodes neither record nor throttle the calls, because the service does both.
     SelfReported,
 }
 
 impl Checks {
-    /// What is assumed of a service that has declared nothing. Services could introspect before they
-    /// could declare anything.
+    /// The default for a service that has declared no checks. It is assumed to enforce everything,
+    /// for compatibility with services that introspected tokens before these settings existed.
     pub const OF_SERVICE: Self = Self {
         binding: true,
         tool_limits: true,
     };
-    /// What is assumed of an audience's agent that has declared nothing.
+    /// The default for an audience's agent that has declared no checks: it is assumed to enforce
+    /// nothing.
     pub const OF_AGENT: Self = Self {
         binding: false,
         tool_limits: false,
@@ -66,8 +69,8 @@ impl Introspection {
         }
     }
 
-    /// The name and value of each setting with which this change makes nodes enforce less than
-    /// `former` does. `assumed` applies if `former` declares no checks.
+    /// Returns the name and new value of each setting that this change relaxes, compared with
+    /// `former`. If `former` declares no checks, the comparison uses `assumed`.
     pub(crate) fn loosened(self, former: Self, assumed: Checks) -> Vec<(&'static str, String)> {
         let Self { checks, calls } = self;
         let before = former.checks.unwrap_or(assumed);
@@ -93,7 +96,8 @@ impl Introspection {
     pub(crate) fn encode(self, out: &mut Canonical) {
         let Self { checks, calls } = self;
         if !self.is_empty() {
-            // The mark differs from the first byte of a row's other optional parts.
+            // A marker byte that none of a row's other optional parts starts with, so that the
+            // encoding is unambiguous.
             out.u8(0xff);
             out.list(checks.as_slice(), |out, it| out.display(it));
             out.list(calls.as_slice(), |out, it| out.display(it));
@@ -101,7 +105,7 @@ impl Introspection {
     }
 }
 
-/// The audit log and the state's digest contain this text.
+/// This text is part of the audit log and of the state's digest, so it must not change.
 impl fmt::Display for Checks {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match (self.binding, self.tool_limits) {
@@ -113,7 +117,7 @@ impl fmt::Display for Checks {
     }
 }
 
-/// The audit log and the state's digest contain this text.
+/// This text is part of the audit log and of the state's digest, so it must not change.
 impl fmt::Display for IntrospectedCalls {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -195,7 +195,8 @@ pub fn complete_recovery(data: &Path) -> Result<(), BackupError> {
     }
 }
 
-/// Where the node's data is before [`complete_recovery`].
+/// The directory that holds the node's data before [`complete_recovery`] runs. This is `data`, or
+/// the staging directory next to it if a recovery was interrupted.
 ///
 /// # Errors
 /// An I/O error.

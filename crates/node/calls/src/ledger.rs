@@ -207,8 +207,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// The files that another node's state file refers to. If this ledger `is_copy` of that node's,
-    /// and the node has not replaced it since, the days that it has already are left out.
+    /// The daily files to fetch in order to adopt another node's state file, `state`. Set `is_copy`
+    /// if this ledger is an earlier copy of that node's ledger. Days that this ledger already has
+    /// are then omitted, unless that node has since replaced its ledger.
     ///
     /// # Errors
     /// The file is damaged.
@@ -241,8 +242,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// Replaces this ledger, which follows no logs itself, with the one of another node's state file.
-    /// Its days must have been [adopted](Self::adopt).
+    /// Replaces this ledger with another node's, given that node's state file. Use this only for a
+    /// ledger that reads no call logs itself. First [adopt](Self::adopt) the daily files that the
+    /// state file refers to.
     ///
     /// # Errors
     /// The file is damaged, or cannot be written.

@@ -121,8 +121,9 @@ pub fn merge(query: &Query, pages: Vec<api::SearchCallsResponse>) -> api::Search
     }
 }
 
-/// What a gap is about. Each node notices a silent process at a slightly different time, which is
-/// the last part of that gap's ID.
+/// The key by which gaps from different nodes are deduplicated. The ID of a silent process's gap
+/// ends with the time at which a node noticed the silence. That time differs between nodes, so it
+/// is removed.
 fn event_of(gap: &api::CallGap) -> &str {
     match gap.id.rsplit_once('-') {
         Some((process, _)) if process.starts_with(SILENT_PREFIX) => process,

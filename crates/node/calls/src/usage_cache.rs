@@ -1,7 +1,7 @@
-//! Remembers the usage in recently read frames.
+//! A cache of the usage records in recently read frames of the call log.
 //!
-//! Every core node reads the usage in every log. Without this cache, a node would verify, decompress and
-//! filter each of its frames once for each of them.
+//! Every core node reads the usage from every node's log. Without this cache, a node would verify,
+//! decompress and filter each frame again for each core node.
 
 use std::collections::HashMap;
 

@@ -32,7 +32,8 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENT_AGE: Duration = Duration::from_secs(3_600);
 /// The free space that the call log leaves: twice the level at which a node warns about its disk.
 const SPARE_BYTES: u64 = 1 << 30;
-/// The period whose write rate predicts the retention, and the least of it that is needed.
+/// The period over which the write rate is measured to estimate the retention time. The next
+/// constant is the minimum for that period.
 const RATE_WINDOW_MS: u64 = 600_000;
 const MIN_RATE_WINDOW_MS: u64 = 60_000;
 /// How long the writer refuses batches after an I/O error.
@@ -326,8 +327,8 @@ impl Writer {
     }
 }
 
-/// How long it takes to write `keep_bytes` at the recent rate. `segments` are the creation times and
-/// sizes, newest first.
+/// Estimates how many seconds it takes to write `keep_bytes` at the recent rate; `u64::MAX` if
+/// nothing was written. `segments` yields each segment's creation time and size, newest first.
 fn retention_seconds(
     segments: impl Iterator<Item = (u64, u64)>,
     keep_bytes: u64,
@@ -343,7 +344,7 @@ fn retention_seconds(
             break;
         }
     }
-    // A short burst counts as spread over a minute, unless it has filled the quota already.
+    // Average a short burst over at least a minute, unless it has already filled half of the quota.
     if bytes < keep_bytes / 2 {
         period_ms = period_ms.max(MIN_RATE_WINDOW_MS);
     }
@@ -421,7 +422,8 @@ mod tests {
     #[test]
     fn retention_follows_the_recent_rate_and_not_the_age_of_the_oldest_call() {
         const NOW_S: u64 = 1_000_000;
-        // Each segment's age in seconds and its size, with a quota of 6,000 bytes.
+        // Each case lists the segments as (age in seconds, size), and then the expected retention
+        // in seconds. The quota is 6,000 bytes.
         for (segments, expected) in [
             (&[][..], u64::MAX),
             (&[(1, 10)], 36_000),

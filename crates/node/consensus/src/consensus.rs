@@ -195,7 +195,8 @@ impl Consensus {
             .await
     }
 
-    /// Runs `read` on the store, when one of the audit log's readers is free.
+    /// Runs `read` on the state store, after waiting for a free slot among the audit log's
+    /// concurrent readers.
     async fn read_store<T: Send + 'static>(
         &self,
         read: impl FnOnce(StateStore, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
@@ -236,8 +237,10 @@ impl Consensus {
     }
 
     /// The cluster version that the cluster can be upgraded to now. `None` unless this node leads
-    /// and every member has reported that it knows a newer version. It never exceeds the version
-    /// of a pool's last replica, whose machine image could otherwise no longer join.
+    /// and every member has reported that it supports a newer version.
+    ///
+    /// The result never exceeds the version supported by the replica that joined a pool most
+    /// recently. Otherwise, new replicas from the same machine image could not join.
     pub fn next_version(&self) -> Option<u32> {
         let present = self.read_state(State::version);
         let next = self.inner.proposer.common_version(present + 1).ok()?;

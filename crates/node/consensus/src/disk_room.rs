@@ -72,7 +72,7 @@ impl DiskMonitor {
         self.full.lock().insert(from, is_full);
     }
 
-    /// Drops the reports of other nodes than those to `keep`.
+    /// Keeps only the disk space reports of nodes for which `keep` is true.
     pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
         self.full.lock().retain(|node, _| keep(node));
     }

@@ -12,10 +12,7 @@
 //! later leader existed when the read index was taken, and everything that was committed by then
 //! is at or below it.
 //!
-//! openraft confirms its own read indices by when the last append was *sent* that each follower
-//! acknowledged, and counts an acknowledgement for later appends, too, if they end at the same
-//! entry. So acknowledgements that waited in the buffers of a leader which was suspended, while
-//! another was elected, can make a quorum (docs/decisions/0025).
+//! docs/decisions/0025 explains why openraft's own confirmation of read indices is not used.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

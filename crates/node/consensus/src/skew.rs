@@ -55,7 +55,7 @@ impl Skew {
         self.readings.lock().insert(from, Reading { theirs_ms, at });
     }
 
-    /// Drops the readings of other nodes than those to `keep`.
+    /// Keeps only the clock readings of nodes for which `keep` is true.
     pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
         self.readings.lock().retain(|node, _| keep(node));
     }

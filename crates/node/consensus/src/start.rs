@@ -310,7 +310,8 @@ impl Assembly {
         }
     }
 
-    /// The service for peers, which takes the handlers out of the options.
+    /// Builds the service that answers other nodes. Moves the message handlers out of
+    /// `self.options`.
     fn peers(
         &mut self,
         read_leases: &Arc<ReadLeases>,
@@ -355,7 +356,8 @@ async fn check_not_running(
     Ok(())
 }
 
-/// Checks that no peer knows a later run of this node, and marks the data directory if one does.
+/// Checks that the data directory is not an outdated copy. If a peer has seen a later run of this
+/// node, marks the directory as outdated and fails.
 async fn check_not_outdated(
     options: &Options,
     opened: &Opened,

@@ -206,7 +206,7 @@ impl SegmentProcessor {
                 rollup_writer.add_from(segment, input, length)
             })
         });
-        // Reads the segment if compression was off, or failed.
+        // Reads the segment to roll it up, unless that was already done during compression.
         rollup_writer.add(segment)?;
         Ok(Closed {
             segment,

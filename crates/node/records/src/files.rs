@@ -21,14 +21,15 @@ const BUFFER: usize = 1 << 18;
 /// The maximum size of a zstd frame header, in bytes.
 const FRAME_HEADER: usize = 18;
 
-/// The unread part of a segment's file. Its reads are counted.
+/// A reader for a range of a segment's file. It counts the bytes that it reads in a metric.
 pub(super) struct SegmentFile {
     file: File,
     unread: Range<u64>,
 }
 
 impl SegmentFile {
-    /// Reads no further than `length`, so that the buffer takes in nothing that will be read again.
+    /// A buffered reader for the first `length` bytes of the file. The limit keeps the buffer from
+    /// reading ahead into bytes that a later reader would read again.
     fn buffered(file: File, length: u64) -> BufReader<Self> {
         let unread = 0..length;
         BufReader::with_capacity(BUFFER, Self { file, unread })
@@ -70,7 +71,8 @@ pub(super) enum Contents {
 }
 
 impl Contents {
-    /// Moves a new reader to `offset`, or to the end of a shorter segment.
+    /// Skips a newly opened reader forward to `offset`. If the segment is shorter than that,
+    /// further reads return no data.
     pub(super) fn skip_to(&mut self, offset: u64) -> io::Result<()> {
         match self {
             Self::Plain(file) => file.get_mut().unread.start = offset,
@@ -135,11 +137,12 @@ pub(super) fn is_plain(directory: &Path, segment: u64) -> bool {
     segment_path(directory, segment).exists()
 }
 
-/// Compresses a closed segment. Returns the size of its file then; 0 when it has been deleted in
-/// the meantime. `inspect` gets the segment's bytes and their number, so that they are read only once.
+/// Compresses a closed segment. Returns the size of the compressed file, or 0 if the segment was
+/// deleted in the meantime. `inspect` receives a reader for the uncompressed bytes, and their
+/// length, so that the caller need not read the segment a second time.
 ///
 /// # Errors
-/// An I/O error, or that of `inspect`. The segment is still there.
+/// An I/O error, or the error of `inspect`. The segment is still there.
 pub(super) fn seal(
     directory: &Path,
     segment: u64,
@@ -156,7 +159,8 @@ pub(super) fn seal(
     let length = input.metadata()?.len();
     let bytes = compress_with(length, &sealed, &staged, |copy| {
         let input = SegmentFile::buffered(input, u64::MAX);
-        // The buffer keeps the encoder from getting each frame in three small parts.
+        // `inspect` reads each frame in three small parts. Buffer the reads, so that the zstd
+        // encoder receives large writes instead.
         let mut input = BufReader::with_capacity(BUFFER, Tee { input, copy });
         inspect(&mut input, length)?;
         io::copy(&mut input, &mut io::sink()).map(drop)

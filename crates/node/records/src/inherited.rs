@@ -126,7 +126,8 @@ impl InheritedLog {
         Ok(all)
     }
 
-    /// The receipt, if the handover has ended.
+    /// The receipt for the handover of this node's logs, or `None` if the handover has not
+    /// finished.
     ///
     /// # Errors
     /// The receipt cannot be read.

@@ -19,22 +19,25 @@ use super::{
     walk::segments,
 };
 
-/// Where [`next_head`] stopped reading, so that the next call hashes only newer records. Changes to
-/// older ones are found by comparing them with their committed heads.
+/// Where [`next_head`] stopped reading, so that the next call hashes only newer records. Older
+/// records need not be read again: tampering with them is detected by comparing them with their
+/// committed heads.
 #[derive(Default)]
 pub struct HeadPosition {
     reader: Option<SegmentReader>,
-    /// The tree over the records from the head `noted` up to `reader`.
+    /// The Merkle tree over the records between the last committed head (`noted`) and the position
+    /// of `reader`.
     tree: TreeBuilder,
     noted: Option<(u64, u64)>,
-    /// The segment after the last one that was closed without new records. Such a segment gets no
-    /// head, and visiting it again would discard `reader`.
+    /// The first segment that `next_head` examines. It moves past each closed segment that has no
+    /// new records. Such a segment gets no head, and examining it again would discard `reader`.
     first_segment: u64,
 }
 
 impl HeadPosition {
-    /// Keeps what can be reused for the head that follows `noted` and ends at `end`: the tree if no
-    /// head was committed since the last call, or else the reader if that call's head was.
+    /// Prepares to compute the head that follows `noted` and ends at `end`, reusing the previous
+    /// call's work where possible. If no head was committed since that call, the reader and the
+    /// tree are kept. If that call's head was committed, the reader is kept and a new tree begins.
     fn continue_with(&mut self, noted: Option<(u64, u64)>, end: &RecordsHead) {
         let is_before_end =
             |it: &SegmentReader| it.header().segment == end.segment && it.offset() <= end.length;
@@ -206,7 +209,8 @@ fn read(
     read_from(&mut None, directory, end, is_wanted, each)
 }
 
-/// Like [`read`], but begins at `position`, and moves it to `end` if the segment matches.
+/// Like [`read`], but continues with the reader in `position`, if there is one. If the segment
+/// matches `end`, the reader is stored in `position` for the next call.
 fn read_from(
     position: &mut Option<SegmentReader>,
     directory: &Path,

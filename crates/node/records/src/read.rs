@@ -83,7 +83,8 @@ impl SegmentReader<Contents> {
         self
     }
 
-    /// Opens the segment again, to read from the next frame up to its first `length` bytes.
+    /// Reopens the segment after `suspend`. Reading continues at the next frame, and stops at
+    /// offset `length`.
     ///
     /// # Errors
     /// [`OpenError`].

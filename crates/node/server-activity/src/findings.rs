@@ -1,5 +1,5 @@
-//! Raises findings for detected anomalies while this node is the leader. All nodes detect the same
-//! anomalies, so a new leader can take over.
+//! Raises findings for detected anomalies while this node is the leader. All core nodes detect the
+//! same anomalies, so a new leader can take over.
 
 use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 

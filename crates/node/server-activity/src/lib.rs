@@ -67,7 +67,8 @@ struct LastReport {
 #[derive(Default)]
 pub struct AgentsActivity {
     table: RwLock<Activity>,
-    /// Set on a node that is not a core node. Nothing is added to its table.
+    /// True if this node is not a core node. It then only reports activity, and adds nothing to its
+    /// own table.
     is_reporter_only: AtomicBool,
     outbox: tokio::sync::Mutex<Outbox>,
     heard: Mutex<BTreeMap<NodeNumber, LastReport>>,

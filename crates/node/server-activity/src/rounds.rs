@@ -27,16 +27,17 @@ use crate::{
 const REPORT_EVERY: Duration = Duration::from_secs(3);
 /// The timeout for sending activity reports to a peer, or for fetching one page of its table.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
-/// The minimum interval between fetches of a peer's whole table, after and before the first success.
+/// The minimum interval between fetches of a peer's whole table. Until a fetch has succeeded,
+/// `FIRST_ASK_EVERY` applies instead.
 const ASK_EVERY: Duration = Duration::from_secs(300);
 const FIRST_ASK_EVERY: Duration = Duration::from_secs(10);
 const SAVE_EVERY: Duration = Duration::from_secs(3_600);
-/// How long a former core node keeps its table, for the nodes that have taken its place.
+/// How long a former core node keeps its activity table, so that the new core nodes can fetch it.
 const HANDOVER: Duration = Duration::from_secs(600);
 /// An agent is dropped from the activity table after this many seconds without activity.
 const KEEP_S: u64 = 400 * 86_400;
 
-/// The state of a core node's rounds.
+/// The state that a core node keeps between its periodic rounds of exchanging activity.
 #[derive(Default)]
 struct CoreWork {
     detector: Detector,
@@ -47,11 +48,11 @@ struct CoreWork {
     is_whole: bool,
 }
 
-/// What a node did in its last round.
+/// This node's role in its previous round of exchanging activity.
 enum Role {
     Starting,
     Core(CoreWork),
-    /// It was a core node until this time, and still has the table of then.
+    /// The node was a core node until this time, and still holds its table as of that time.
     FormerCore(BootTime),
     Reporter,
 }
@@ -73,7 +74,8 @@ impl AgentsActivity {
         loop {
             interval.tick().await;
             let is_core = consensus.read_state(|state| {
-                // All nodes may be quarantined at once, and must then keep their tables.
+                // A quarantined node is not a core node, but keeps its table. Otherwise,
+                // quarantining all nodes at once would lose every copy.
                 let is_barred = state.node(consensus.node()).is_some_and(|it| it.barred);
                 state.is_core(consensus.node()) || is_barred && self.has_table()
             });
@@ -91,8 +93,9 @@ impl AgentsActivity {
         }
     }
 
-    /// Fetches the table on a promotion, and discards it after a demotion. An outdated table would
-    /// make active agents look idle if the node were promoted again.
+    /// Returns the node's role for this round. Fetches the activity table when the node becomes a
+    /// core node, and discards it some time after the node stops being one. An outdated table would
+    /// make active agents look idle if the node became a core node again.
     async fn change_role(
         &self,
         role: Role,
@@ -105,7 +108,8 @@ impl AgentsActivity {
             (Role::Core(work), true) => Role::Core(work),
             (Role::Starting, true) => Role::Core(CoreWork::default()),
             (Role::FormerCore(_) | Role::Reporter, true) => {
-                // All core nodes may be new, so the former ones are asked too.
+                // Fetch from every permanent member. All current core nodes may be new, in which
+                // case only the former ones have the table.
                 let (mut work, core) = (CoreWork::default(), consensus.other_core_nodes());
                 for member in consensus.status().members {
                     let is_pooled = consensus.read_state(|state| state.is_pooled(member.number));
@@ -134,8 +138,8 @@ impl AgentsActivity {
         }
     }
 
-    /// Keeps the remaining activity at shutdown. A core node saves it, and its peers fetch it after
-    /// the restart.
+    /// Preserves the activity since the last round at shutdown. A core node saves it to disk, and
+    /// its peers fetch it after the restart. Any other node sends it to the core nodes.
     pub async fn close(
         self: &Arc<Self>,
         consensus: &Consensus,
@@ -189,8 +193,8 @@ impl AgentsActivity {
         let _ = tokio::time::timeout(ANSWER_LIMIT, join_all(sending)).await;
     }
 
-    /// The rest of a core node's round: merges the other nodes' reports, raises findings, and
-    /// completes and saves the table.
+    /// The part of a round that only a core node performs: merges the other nodes' reports, raises
+    /// findings, fetches missing activity from peers, and periodically saves the table.
     async fn maintain_table(
         self: &Arc<Self>,
         work: &mut CoreWork,
@@ -216,7 +220,8 @@ impl AgentsActivity {
         }
     }
 
-    /// Fetches the table of another core node, at first and after a missed report.
+    /// Fetches the other core nodes' tables if this node has not fetched one yet, or has missed an
+    /// activity report.
     async fn fetch_missing(&self, work: &mut CoreWork, consensus: &Consensus) {
         let (now, peers) = (SystemClock::boot(), consensus.other_core_nodes());
         for peer in &peers {
@@ -302,7 +307,8 @@ impl AgentsActivity {
                 known.number = report.number;
             }
         }
-        // What a read replica has reported is only in the tables of core nodes.
+        // The peer's table makes up for missed reports from that peer. It also makes up for those
+        // from non-core nodes, which keep no table of their own to fetch.
         let completed = heard.iter_mut();
         for (_, known) in completed.filter(|(node, _)| **node == peer || !core.contains(node)) {
             known.lacks = false;

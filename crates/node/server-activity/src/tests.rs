@@ -57,7 +57,7 @@ fn duplicate_reports_are_ignored_and_missed_reports_are_detected() {
 }
 
 #[test]
-fn a_missed_report_of_a_read_replica_is_made_up_for_by_any_core_node() {
+fn fetching_any_core_nodes_table_recovers_a_missed_report_from_a_read_replica() {
     for (core, still_lacks) in [
         (vec![NodeNumber(1)], false),
         (vec![NodeNumber(1), NODE], true),

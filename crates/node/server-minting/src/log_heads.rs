@@ -20,8 +20,8 @@ use tokio::{
 use tracing::warn;
 
 const EVERY: Duration = Duration::from_secs(60);
-/// How often new records are hashed for the next head. A minute's records at once would use up a CPU
-/// quota, and the kernel would then suspend the whole node.
+/// How often new records are hashed for the next head. Hashing a minute's records in one burst
+/// would exhaust a CPU quota, and the kernel would then throttle the whole node.
 const HASH_EVERY: Duration = Duration::from_secs(1);
 /// The delay after startup before the first head of the issuance log is committed.
 const FIRST: Duration = Duration::from_secs(5);
@@ -92,7 +92,8 @@ impl LogHeads {
                 continue;
             }
             match self.next(*noted, present, Urgency::None).await {
-                // The commit reports the problem. Each further attempt would read the whole segment.
+                // Stop hashing, because each further attempt would read the whole segment. The next
+                // commit of a head logs the problem.
                 Ok(Some(RecordsHead { tree: None, .. })) | Err(_) => break,
                 Ok(Some(head)) if head.segment < present.segment => return,
                 Ok(_) => {}
@@ -139,7 +140,8 @@ impl LogHeads {
         Ok(())
     }
 
-    /// This node's last committed head, according to its local state. Zeros if there is none.
+    /// Returns the segment and record count of this node's last committed head, according to its
+    /// local state. Returns `(0, 0)` if there is none.
     async fn last(&self) -> io::Result<(u64, u64)> {
         let node = self.consensus.node();
         let read = self.consensus.transparency_log(move |tree, _| {

@@ -139,7 +139,8 @@ impl Replica {
         Ok((found, revision.max(current.revision)))
     }
 
-    /// Like [`Self::read_state`], once the state includes the one that `min_revision` names.
+    /// Like [`Self::read_state`], but first waits until this node has applied the revision in the
+    /// consistency token `min_revision`.
     pub async fn read_after<T>(
         &self,
         min_revision: &str,

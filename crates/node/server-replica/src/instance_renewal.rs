@@ -1,5 +1,7 @@
 //! Extends the expiry of instances that call this node. An instance only has to keep making calls;
-//! one that stops calling expires. Also stores what people's tokens prove.
+//! one that stops calling expires.
+//!
+//! Also batches the commands that store what identity providers' tokens say about people.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -49,8 +51,9 @@ async fn propose(consensus: &Consensus, command: Command) -> Result<(), String> 
     consensus.propose_own(command, reason, PROPOSAL_WAIT).await
 }
 
-/// What tokens have proved about people, while it waits for a command. Items that arrive together share
-/// one, so a node writes only a few log entries a second however many runs there are.
+/// Collects facts about people, taken from validated identity provider tokens, until they are
+/// proposed to the Raft log. Items that arrive together share one command, so a node writes only a
+/// few log entries a second however many runs there are.
 pub struct Batch<K, V> {
     waiting: Mutex<BTreeMap<K, V>>,
     proposing: tokio::sync::Mutex<()>,
@@ -58,7 +61,7 @@ pub struct Batch<K, V> {
 }
 
 impl<K: Ord + Copy, V> Batch<K, V> {
-    /// `command` makes the command for a batch.
+    /// Creates an empty batch. `command` builds the Raft command that stores a list of items.
     pub fn new(command: fn(Vec<(K, V)>) -> Command) -> Self {
         Self {
             waiting: Mutex::default(),
@@ -67,12 +70,13 @@ impl<K: Ord + Copy, V> Batch<K, V> {
         }
     }
 
-    /// Whether an item with this key waits for a command.
+    /// Whether an item with this key is queued and has not been proposed yet.
     pub fn is_waiting(&self, key: &K) -> bool {
         self.waiting.lock().contains_key(key)
     }
 
-    /// Returns when a command with the item has been applied, or has failed. The state says which.
+    /// Queues an item, and waits until the command that contains it has been applied or has failed.
+    /// Read the replicated state afterwards to learn whether the item was stored.
     pub async fn submit(&self, consensus: &Consensus, key: K, value: V) {
         self.waiting.lock().insert(key, value);
         let _turn = self.proposing.lock().await;

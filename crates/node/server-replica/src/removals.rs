@@ -1,8 +1,9 @@
-//! The leader's work on the membership: it enrols new pool replicas, retires silent ones, and
+//! The leader's membership tasks: it enrols new pool replicas, retires unresponsive ones, and
 //! finishes every removal that has begun (decision 0091).
 //!
-//! Everything here follows from the replicated state, so a new leader continues where the previous
-//! one stopped. Only silence is counted anew.
+//! The tasks are derived from the replicated state, so a new leader continues where the previous
+//! one stopped. Only the timers that measure how long each node has been silent start again from
+//! zero.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +32,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How many new replicas receive the log or a snapshot at a time, so that a burst of joins does not
 /// overload the leader.
 const CATCHING_UP_AT_ONCE: usize = 4;
-/// A new replica gives up its turn once it is this close, silent for this long, or this slow.
+/// A new replica frees its catch-up slot once it lags by at most `CAUGHT_UP_LAG` entries, has been
+/// silent for `TURN_SILENCE`, or has held the slot for `LONGEST_TURN`.
 const CAUGHT_UP_LAG: u64 = 256;
 const TURN_SILENCE: Duration = Duration::from_secs(3);
 const LONGEST_TURN: Duration = Duration::from_secs(30);
@@ -42,7 +44,8 @@ pub trait Handovers: Send + Sync {
     /// The error says why too few voters can store a copy.
     fn may_leave<'a>(&'a self, record: &'a NodeRecord) -> BoxFuture<'a, Result<bool, String>>;
 
-    /// Records that the logs of a node which has left the membership are missing, if they are.
+    /// Call this after a node has left the membership. Records a gap if the node's logs were not
+    /// copied.
     fn note_departure<'a>(&'a self, record: &'a NodeRecord) -> BoxFuture<'a, ()>;
 }
 
@@ -112,12 +115,13 @@ enum Task {
 #[derive(Clone, Copy, Default)]
 struct Silence {
     lasted: Duration,
-    /// The most bytes that one attempt to send a snapshot has reached. Only more than that is a sign
-    /// of life, because an attempt reads ahead before it has connected.
+    /// The most bytes that any attempt to send this member a snapshot has reached. Only a new
+    /// maximum shows that the member is alive, because each attempt reads ahead before it has
+    /// connected.
     snapshot_bytes: u64,
 }
 
-/// The state of the work during one term.
+/// The state of the membership tasks during one Raft term in which this node leads.
 struct Term<'a> {
     consensus: &'a Consensus,
     handovers: &'a dyn Handovers,
@@ -181,12 +185,13 @@ impl Term<'_> {
             .collect();
     }
 
-    /// `None` for a node that is not a member.
+    /// How long `node` has been silent. `None` if it is not a Raft member.
     fn silence(&self, node: NodeNumber) -> Option<Duration> {
         self.silences.lock().get(&node).map(|it| it.lasted)
     }
 
-    /// Whether a pool replica has been silent for too long, or a newer one answers at its address.
+    /// Whether a pool replica has been silent for too long, or is retiring and a newer node has its
+    /// peer address. Always false for a permanent node.
     fn is_dead(&self, state: &State, record: &NodeRecord) -> bool {
         let Some(pooled) = &record.pool else {
             return false;
@@ -249,7 +254,8 @@ impl Term<'_> {
         }
     }
 
-    /// A silent permanent node is never taken for lost. Only an admin can decide that.
+    /// Takes the next step of a node's removal, and commits the removal once all steps are done. A
+    /// silent permanent node is never treated as lost here, because only an admin may decide that.
     async fn remove(&self, record: &NodeRecord) -> Result<(), String> {
         let (node, key) = (record.number, record.peer_key.thumbprint());
         let how = match record.barred {

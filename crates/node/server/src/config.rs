@@ -36,7 +36,8 @@ admin_listen = "127.0.0.1:7413"
 connection_max_age_seconds = 300
 "#;
 
-/// A pool replica's issuance log must be small enough to be handed over while it stops.
+/// The default size limit of a pool replica's issuance log. It is small, so that the replica can
+/// hand the log over to the voters during its shutdown.
 const REPLICA_KEEP_BYTES: u64 = 256 << 20;
 
 /// Why a configuration cannot be used. The operator has to correct it.
@@ -106,7 +107,8 @@ pub enum ConfigError {
     AdminNotLoopback(SocketAddr),
 }
 
-/// A parse error in one line. The parser's own text has a drawing that needs several.
+/// Formats a TOML parse error as one line, with the line number and key. The parser's own message
+/// spans several lines, because it quotes the source.
 fn describe(error: &toml::de::Error, text: &str) -> String {
     let message = error.message().trim();
     let message = ["u16", "u32", "u64", "usize"]
@@ -114,7 +116,7 @@ fn describe(error: &toml::de::Error, text: &str) -> String {
         .fold(message.to_owned(), |it, name| {
             it.replace(&format!("expected {name}"), "expected a whole number")
         });
-    // A missing key has no position.
+    // An error about a missing key has no position in the file, so it gets no line number.
     let span = error.span().filter(|span| span.end > 0);
     let Some(before) = span.and_then(|span| text.get(..span.start)) else {
         return message;
@@ -391,7 +393,8 @@ impl Config {
                 "10 to 86400, or 0",
             )?;
         }
-        // The table of verifiers holds 16,384 of one principal.
+        // The maximum of 80 % keeps one service below the 16,384 rows that the table of verifiers
+        // allows per principal.
         within(
             "service_share_percent",
             self.service_share_percent.into(),

@@ -47,7 +47,8 @@ struct Inner {
     start: u64,
     failure: Failure,
     cache: Cache,
-    /// `None` if a directory that is only read has no lock file.
+    /// Holds the directory's lock. `None` if the directory was opened read-only and has no lock
+    /// file.
     _lock: Option<File>,
 }
 
@@ -115,7 +116,7 @@ impl DataDirectory {
         Ok(Self::new(inner))
     }
 
-    /// As [`Self::open`], but writes nothing, and counts no start.
+    /// Like [`Self::open`], but writes nothing, and does not increment the start counter.
     pub(crate) fn open_read_only(path: &Path, marker: &Marker) -> Result<Self> {
         must_be_a_directory(path)?;
         let inner = Self::locked(path, marker, durable::open_existing(&path.join(LOCK))?)?;
@@ -123,7 +124,8 @@ impl DataDirectory {
         Ok(Self::new(inner))
     }
 
-    /// Checks that the directory is complete and this member's, and returns its marker.
+    /// Checks that the directory was fully created and belongs to the node that `marker`
+    /// identifies. Returns the marker that is stored there.
     fn check_member(path: &Path, marker: &Marker) -> Result<Marker> {
         let found = match Marker::read(path)? {
             Some((found, Phase::Member)) => found,

@@ -10,7 +10,8 @@ use crate::{
     log::{self, Extent},
 };
 
-/// The log and the state of a data directory, which is locked meanwhile.
+/// A read-only view of the log and the state in a data directory. The directory stays locked until
+/// this is dropped.
 pub struct ReadOnlyStores {
     log: Database,
     extent: Extent,
@@ -21,7 +22,7 @@ pub struct ReadOnlyStores {
 }
 
 impl ReadOnlyStores {
-    /// Opens both stores, with the checks of a node's start.
+    /// Opens the log and the state, with the same integrity checks as when a node starts.
     ///
     /// # Errors
     /// Those of [`DataDirectory::open`] and [`DataDirectory::open_stores`].
@@ -54,10 +55,11 @@ impl ReadOnlyStores {
         self.extent.last
     }
 
-    /// The entries of `range`, until they exceed `max_bytes`, but at least one.
+    /// Returns entries from the start of `range`, up to a total of `max_bytes`. The first entry is
+    /// returned even if it is larger.
     ///
     /// # Errors
-    /// [`crate::Error::Corrupt`] if one is missing, or a disk I/O error.
+    /// [`crate::Error::Corrupt`] if an entry is missing, or a disk I/O error.
     pub fn entries(&self, range: Range<u64>, max_bytes: usize) -> Result<Vec<(u64, Bytes)>> {
         log::entries_on_disk(&self.log, range, max_bytes)
     }

@@ -37,7 +37,8 @@ impl From<api::AudienceSettings> for AudienceView {
     }
 }
 
-/// Checks rules, and spells them as nodes list them. `R` is `ClaimRule` or `OnwardRule`.
+/// Parses rules, and returns them in the canonical form in which nodes list them. `R` is
+/// `ClaimRule` or `OnwardRule`.
 pub fn rules<R: FromStr<Err = String> + Display>(
     texts: &[String],
 ) -> Result<api::AudienceRules, String> {
@@ -52,7 +53,8 @@ pub fn rules<R: FromStr<Err = String> + Display>(
     Ok(api::AudienceRules { rules })
 }
 
-/// An audience's default lifetime in seconds. `what` names the option or key that gave it.
+/// Converts an audience's default token lifetime to seconds. `what` is the name of the option or
+/// key, for error messages.
 pub fn ttl_seconds(ttl: DurationArg, what: &str) -> Result<u32, Failure> {
     u32::try_from(ttl.whole_seconds(what)?)
         .map_err(|_| Failure::usage(format_args!("{what} is too long: {ttl}")))

@@ -16,7 +16,8 @@ use crate::{
 /// The default of `--timeout`.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
 
-/// How long a command waits for names before it calls each node. It allows for two silent name servers.
+/// How long a command waits for DNS lookups before it calls each node. It is long enough for two
+/// name servers to time out.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Which cluster to call, and with which identity. It creates the clients.
@@ -112,7 +113,8 @@ impl ClusterAccess {
         Ok(refreshed)
     }
 
-    /// A copy that also has the members which this cluster's `client` has reached.
+    /// Returns a copy that also knows the node endpoints that `client` has discovered. `client`
+    /// must be a client of this cluster.
     pub async fn reaching(&self, client: &Client) -> Self {
         Self {
             reached: client.current_endpoints().await,
@@ -382,7 +384,8 @@ fn address_of(endpoint: &str) -> &str {
     address.trim().trim_end_matches('/')
 }
 
-/// Waits for a slow name server, which would otherwise use up the short timeouts of later calls.
+/// Resolves the endpoints' host names in advance, so that a slow name server does not use up the
+/// short timeouts of later calls.
 pub(crate) async fn resolve_all(endpoints: &[String]) {
     let lookups =
         (endpoints.iter()).map(|it| chancery_dial::resolve(address_of(it), LOOKUP_TIMEOUT));

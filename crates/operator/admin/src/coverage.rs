@@ -1,4 +1,5 @@
-//! Finds the audiences and the kinds of verifier that a command's answer does not cover.
+//! Finds the audiences and verifiers that a revocation, a throttle or the call log does not fully
+//! cover, so that a command can warn about them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,10 +13,10 @@ use chancery_client::{
 use serde::Serialize;
 
 const TIMEOUT: Duration = Duration::from_secs(3);
-/// How many audiences or services a sentence names.
+/// The maximum number of audiences or services that one message lists by name.
 const MAX_NAMED: usize = 5;
 
-/// What a command's answer is about.
+/// The guarantee that a command's output implies, and that some verifiers may not meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Promise {
     /// The call log has every call.
@@ -26,13 +27,13 @@ pub enum Promise {
     Revocation,
 }
 
-/// Why an answer does not cover a verifier.
+/// Why a verifier may not meet the guarantee (`Promise`) that a command implies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
     /// The audience has no service, so its tokens can be verified only with the JWKS.
     JwksOnly,
-    /// The same, with a status list.
+    /// Like `JwksOnly`, but the audience's tokens also have a status list.
     StatusList,
     /// The service has no stream open, and has not introspected a token.
     NotConnected,
@@ -48,19 +49,20 @@ pub enum Kind {
     Unknown,
 }
 
-/// The verifiers of one kind.
+/// The audiences and verifiers that are not covered for the same reason.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct NotCovered {
     pub kind: Kind,
     pub audiences: BTreeSet<String>,
     /// Their services and agents, such as `service:ledger`.
     pub verifiers: BTreeSet<String>,
-    /// What that means for the answer.
+    /// The consequence, as text for the user.
     pub effect: String,
 }
 
-/// Asks the cluster about a subject's audiences, or only about `audience`. It never fails, because the
-/// command has done its work.
+/// Returns the verifiers for which `promise` may not hold, among all of the subject's audiences or
+/// only at `audience`. Errors are reported as `Kind::Unknown` instead of failing, because the
+/// command has already done its work.
 pub async fn not_covered(
     client: &Client,
     subject: Subject,
@@ -227,7 +229,7 @@ impl NotCovered {
     }
 }
 
-/// The first few names, and the number of the others.
+/// Joins the first few names, as in "a, b and 3 more". `None` if `names` is empty.
 pub fn some_of(names: &BTreeSet<String>) -> Option<String> {
     let first = Vec::from_iter(names.iter().take(MAX_NAMED).map(String::as_str)).join(", ");
     match names.len() {

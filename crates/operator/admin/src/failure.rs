@@ -62,7 +62,7 @@ impl Failure {
         Self::new(Kind::Local, message)
     }
 
-    /// A fault of the file or directory at `path`.
+    /// A local error that concerns the file or directory at `path`.
     pub fn of_file(path: &Path, error: impl fmt::Display) -> Self {
         Self::local(format_args!("`{}`: {error}", path.display()))
     }
@@ -140,7 +140,7 @@ impl Failure {
         format!("chancery: {}", self.joined_by("\n  "))
     }
 
-    /// The same text on one line, without the program's name.
+    /// Like `to_text`, but on one line and without the program's name.
     pub fn to_line(&self) -> String {
         self.joined_by("; ")
     }
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_person_is_told_to_ask_an_operator_even_by_a_released_node() {
+    fn a_refused_person_is_told_to_ask_an_operator_even_if_the_node_is_an_older_release() {
         for (caller, is_person) in [("person:ann", true), ("agent:person", false)] {
             let failure = refused(chancery_client::Refusal {
                 code: Code::PermissionDenied,

@@ -14,13 +14,14 @@ const CUT: &str = "the preview leaves out the end of the request";
 /// A pending call's request, as its approver reads it.
 #[derive(Debug, Default)]
 pub struct Preview {
-    /// `None` if no node has it, or if the reader may not answer the call.
+    /// The request as text. `None` if no node has it, or if the caller may not approve or decline
+    /// the call.
     pub text: Option<String>,
     state: Option<api::PreviewState>,
 }
 
 impl Preview {
-    /// Why an approver cannot read the whole request, if that is so.
+    /// Returns why the preview does not show the whole request, or `None` if it is complete.
     #[must_use]
     pub fn gap(&self) -> Option<&'static str> {
         match (&self.text, self.state) {
@@ -29,14 +30,16 @@ impl Preview {
             (_, Some(api::PreviewState::Unreadable)) => {
                 Some("the request's body cannot be shown as text")
             }
-            // A released node keeps 16 KiB, and sends no state.
+            // An older node cuts the preview at 16 KiB without saying so. Assume that a preview of
+            // about that size was cut.
             (Some(text), None) if text.len() >= (16 << 10) - 64 => Some(CUT),
             _ => None,
         }
     }
 }
 
-/// What an approver should know about an earlier request for the same call.
+/// Describes an earlier attempt at the same call, and its outcome, for the approver. `None` if
+/// there was no earlier attempt.
 #[must_use]
 pub fn earlier_attempt(call: &api::HeldCall) -> Option<String> {
     let earlier = call.earlier.as_ref()?;

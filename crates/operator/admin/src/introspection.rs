@@ -5,7 +5,8 @@ use serde::Serialize;
 
 use crate::Failure;
 
-/// The first cluster version with introspection settings and audiences' agents.
+/// The first cluster version that supports introspection settings, and naming an agent for an
+/// audience.
 const SINCE: u32 = 24;
 
 const CALLS: [(&str, api::IntrospectedCalls); 3] = [
@@ -77,7 +78,7 @@ impl IntrospectionView {
     }
 }
 
-/// Fails unless every node knows the settings.
+/// Fails unless the cluster version supports introspection settings.
 pub async fn require_support(client: &Client) -> Result<(), Failure> {
     crate::version::require(client, SINCE, "`checks`, `calls` and an audience's agent").await
 }

@@ -42,12 +42,12 @@ pub struct LocalRun {
     pub outcome: String,
     /// Each blocked host, and the option that allows it.
     pub blocked: BTreeMap<String, String>,
-    /// The reason for each blocked host that a plan normally allows.
+    /// Why each host was blocked, for hosts that a plan would normally allow.
     pub block_reasons: BTreeMap<String, String>,
     pub interventions: Vec<Intervention>,
-    /// When the last of them was added.
+    /// When the last intervention was added, in milliseconds since the Unix epoch.
     pub intervened_ms: u64,
-    /// Whether the program was refused too many different calls to keep them all.
+    /// Whether some refused calls are missing from `interventions`, because there were too many.
     pub omits_calls: bool,
 }
 
@@ -58,9 +58,10 @@ pub struct Intervention {
     pub what: String,
     /// Advice for the user. It must never be executed.
     pub fix: String,
-    /// A call's reason code. Empty for the sandbox.
+    /// The reason code of a refused call. Empty for an intervention by the sandbox.
     pub reason: String,
-    /// The call's first operation or its tool, if that is known. Empty if it has none.
+    /// The refused call's first operation, or its MCP tool. `None` if that is unknown, and empty if
+    /// the call has neither.
     pub operation: Option<String>,
     /// The narrowest grant that allows the call.
     pub grant: Option<String>,

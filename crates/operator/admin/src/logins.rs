@@ -1,5 +1,5 @@
-//! The profiles in which this user has logged in as a person. A program without isolation can read the
-//! keys in all of them, wherever they are.
+//! Keeps a list of the profiles in which this user has logged in as a person. The list is needed
+//! because a program without isolation can read the keys in all of them, wherever they are stored.
 
 use std::{
     ffi::OsStr,
@@ -12,7 +12,8 @@ use chancery_files::managed::{create_private_directory, lock, replace_public};
 
 use crate::{Failure, directories};
 
-/// It has absolute paths, each followed by a NUL byte.
+/// The file in the state directory that lists the profiles: absolute paths, each followed by a NUL
+/// byte.
 const FILE: &str = "logins";
 
 /// The profiles' directories that still exist.

@@ -9,7 +9,8 @@ pub enum Warning {
     IneffectiveRule,
     /// Another grant allows what this one limits.
     BypassedLimits,
-    /// Another grant allows calls that this one holds for approval, or that was not checked.
+    /// Another grant allows, without approval, calls for which this grant requires it. Also used if
+    /// that check could not be completed.
     BypassedApproval,
     /// Other grants or grant sets remain after a removal.
     RemainingAccess,
@@ -23,7 +24,7 @@ pub enum Warning {
     Unmetered,
     /// A gateway cannot enforce the change yet.
     GatewayBehind,
-    /// Grants already name a new connection.
+    /// Existing grants already name the connection that is being added.
     AlreadyGranted,
     /// Replacing a connection changes a setting or its sealing key.
     ChangedSetting,

@@ -23,10 +23,12 @@ pub async fn require_support(client: &Client, what: &str) -> Result<(), Failure>
 
 /// The first cluster version with runs for people.
 const RUNS_FOR_PEOPLE_SINCE: u32 = 20;
-/// The first cluster version in which a run without isolation keeps all of its person's logins from approving.
+/// The first cluster version in which a person's run without isolation blocks approvals by all of
+/// that person's logins.
 const EXPOSED_LOGINS_SINCE: u32 = 22;
 
-/// Who gains or loses a right when the cluster version is raised from `from` to `to`.
+/// Returns a warning that says who gains or loses a right when the cluster version is raised from
+/// `from` to `to`. `None` if there is nothing to report.
 pub async fn upgrade_warning(client: &Client, from: u32, to: u32) -> Option<String> {
     match from {
         ..RUNS_FOR_PEOPLE_SINCE if to >= RUNS_FOR_PEOPLE_SINCE => new_runners(client).await,
@@ -35,7 +37,8 @@ pub async fn upgrade_warning(client: &Client, from: u32, to: u32) -> Option<Stri
     }
 }
 
-/// Names the people who have a run without isolation.
+/// Returns a warning that names the people who have a run without isolation. `None` if there are
+/// none, or they cannot be listed.
 async fn exposed_people(client: &Client) -> Option<String> {
     let listed = client
         .send(api::ListPlatformsRequest::default())

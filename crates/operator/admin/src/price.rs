@@ -28,7 +28,7 @@ pub struct Source {
     catalog: Catalog,
     /// When they were current, in seconds since the Unix epoch.
     pub as_of: u64,
-    /// Whether they come from a user's file.
+    /// Whether the prices come from a user's file instead of this release's bundled prices.
     is_file: bool,
 }
 
@@ -42,8 +42,9 @@ impl Source {
         })
     }
 
-    /// A file of genai-prices. Its date is its latest `prices_checked`, and no later than its
-    /// modification time, which a copy or a checkout renews.
+    /// Loads prices from a file in the genai-prices format. Their date is the file's latest
+    /// `prices_checked`, capped at its modification time. The modification time alone is
+    /// unreliable, because a copy or a checkout resets it.
     pub fn file(path: &Path) -> Result<Self, Failure> {
         let text = chancery_files::read(path, MAX_FILE_BYTES).map_err(Failure::local)?;
         let catalog = Catalog::parse(&text).map_err(|why| {

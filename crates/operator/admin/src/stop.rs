@@ -99,7 +99,8 @@ impl Stop {
                 .tell("the reason is too long, so the audit log keeps only its beginning");
         }
         let view = CommittedView::of(committed)?;
-        // A node may answer before the lease of a silent one has expired.
+        // Include the nodes in `waiting_for`: the response can arrive before an unresponsive node's
+        // read lease has expired.
         for node in view.waited_out.iter().chain(&view.waiting_for) {
             self.notes.note(&format!(
                 "node {node} is slow to confirm the change, which delays its enforcement: `chancery \

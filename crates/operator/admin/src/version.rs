@@ -1,5 +1,5 @@
-//! Refuses settings that a cluster does not know yet. An older node would ignore them, and apply the rest
-//! of a change.
+//! Refuses settings that the cluster version does not support yet. An older node would silently
+//! ignore them, and apply the rest of the change.
 
 use chancery_client::{Client, api};
 

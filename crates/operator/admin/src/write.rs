@@ -25,7 +25,8 @@ pub struct WaitOptions {
     pub at_most: Option<u16>,
 }
 
-/// What the user has chosen for a write. Request IDs expire, so each request is made just before it is sent.
+/// The user's options for a write. They are kept apart from `WriteRequest` because request IDs
+/// expire, so each request must be created just before it is sent.
 #[derive(Debug, Clone, Default)]
 pub struct WriteOptions {
     pub reason: String,
@@ -260,10 +261,12 @@ impl WriteRequest {
         })
     }
 
-    /// Fails if the change cannot reach all verifiers, because a service has seen another history.
+    /// Fails if the change cannot reach all verifiers, because a service has seen revisions that
+    /// the cluster has lost, as after a revert to a snapshot.
     async fn check_no_service_is_ahead(&self, committed: &api::Committed) -> Result<(), Failure> {
         let mut reported = committed.enforcement.clone().unwrap_or_default();
-        // The SDK's released type, with which the command has waited, lacks the names.
+        // The command waited through the SDK's stable response type, which lacks `services_ahead`.
+        // So ask the node again for those names.
         if !reported.verifiers
             && reported.services_ahead.is_empty()
             && let Some(client) = self.client.get()

@@ -129,7 +129,8 @@ impl Cluster {
 
     /// The tenant of this name, if there is one and the owners can be read.
     pub(crate) async fn tenant(&self, name: &str) -> Option<api::Owner> {
-        // Pages start after a name, so this skips most of the owners before it.
+        // Owners are listed in name order, starting after a given name. Start after a prefix of
+        // `name`, to skip most of the owners that sort before it.
         let mut after = name
             .get(..name.len().checked_sub(1)?)?
             .trim_end_matches(|it: char| !it.is_ascii_alphanumeric())

@@ -49,7 +49,8 @@ use self::{
     access::Access, actions::Actions, cluster::Cluster, pages::Context, pulse::Pulse, scan::Scans,
 };
 
-/// Shows the cluster that a person is still active, before they approve a call.
+/// A callback that proves to the cluster that the logged-in person is still active at their
+/// identity provider. It runs before they approve a call.
 pub type ConfirmApprover = Box<dyn Fn() -> BoxFuture<'static, Result<(), Failure>> + Send + Sync>;
 
 /// The console of one operator. Clones are the same console.

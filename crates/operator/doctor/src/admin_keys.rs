@@ -8,14 +8,15 @@ use chancery_client::{
 
 use crate::examination::NodeReport;
 
-/// Advice for a cluster without a spare admin. `None` also if the caller may not list operators.
+/// Returns advice if losing one key would leave too few admins. `None` if there is a spare admin,
+/// or if the caller may not list operators.
 pub(crate) async fn advice(client: &Client, nodes: &[NodeReport]) -> Option<String> {
     let is_admin = |roles: &[i32]| roles.contains(&api::Role::Keeper.into());
     let providers = nodes.iter().flat_map(|node| &node.providers);
     let mut rules = providers
         .flat_map(|it| &it.platform)
         .flat_map(|it| &it.rules);
-    // Admins who sign in with SSO get a new key at each login.
+    // Admins who sign in with SSO get a new key at each login, so a lost key cannot lock them out.
     if rules.any(|rule| (rule.operators.as_ref()).is_some_and(|it| is_admin(&it.roles))) {
         return None;
     }
@@ -31,8 +32,9 @@ pub(crate) async fn advice(client: &Client, nodes: &[NodeReport]) -> Option<Stri
     advice_for(&Vec::from_iter(admins), settings.settings?.second_person)
 }
 
-/// `admins` has the name and the number of keys of each admin with no expiry date. Replacing a key
-/// takes one admin, or two under two-person approval.
+/// Returns advice if losing one key would leave too few admins to replace it. That takes one admin,
+/// or two with two-person approval (`has_approval`). `admins` has the name and the number of keys
+/// of each admin with no expiry date.
 fn advice_for(admins: &[(&str, usize)], has_approval: bool) -> Option<String> {
     let (needed, effect, spare) = match has_approval {
         true => (2, "nobody to approve an admin's changes", "third"),

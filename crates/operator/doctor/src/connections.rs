@@ -4,9 +4,10 @@ use chancery_admin::ClusterAccess;
 
 use crate::{examination::NodeReport, finding::Finding};
 
-/// The duration of a lookup, in seconds, from which it is reported. A silent name server costs five.
+/// A DNS lookup that takes at least this many seconds is reported. An unresponsive name server adds
+/// five seconds.
 const SLOW_LOOKUP_S: f64 = 1.0;
-/// The share of a quota from which its use is reported.
+/// A quota is reported once this fraction of it is in use.
 const NEARLY_FULL: f64 = 0.8;
 /// Below this limit on open files, a node lowers its quotas.
 const ENOUGH_OPEN_FILES: f64 = 23_024.0;
@@ -53,7 +54,8 @@ pub(crate) fn findings(node: &NodeReport) -> Vec<Finding> {
             }
             _ => "have that caller share one connection among its calls",
         };
-        // At their quota, unauthenticated callers are still served.
+        // Unauthenticated callers are still served when their quota is full, so for them this is
+        // only a warning.
         if used >= 1.0 && !is_unauthenticated {
             findings.push(Finding::fault(
                 name,

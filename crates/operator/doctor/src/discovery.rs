@@ -138,7 +138,7 @@ mod tests {
     };
 
     #[test]
-    fn more_es256_keys_than_the_jwks_takes_are_reported() {
+    fn es256_keys_beyond_the_jwks_limit_are_reported() {
         let key = |p256: &[u8], state: State| api::Issuer {
             p256: p256.to_vec(),
             state: state.into(),

@@ -1,4 +1,5 @@
-//! Finds exporters that have stopped or fallen behind, and those that retention is about to overtake.
+//! Finds exporters that have stopped or fallen behind, and those whose unexported records the nodes
+//! will soon delete.
 
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
@@ -19,7 +20,7 @@ const SHORT_RETENTION_S: u64 = 7_200;
 const KEEP_MORE: &str = "raise `calls.keep_bytes` or `calls.keep_seconds` in the node's `node.toml`; \
     the call log also uses at most a quarter of the disk";
 
-/// The exporters' reports at all of these nodes.
+/// Collects the exporters' status reports from all of these nodes.
 pub(crate) async fn list(clients: impl Iterator<Item = &Client>) -> Vec<api::ExporterStatus> {
     let request = api::ListExportersRequest::default;
     let lists = join_all(clients.map(|it| it.send(request()).into_future())).await;
@@ -42,8 +43,9 @@ pub(crate) fn check(reports: Vec<api::ExporterStatus>, nodes: &[NodeReport]) -> 
     findings(reports, retention.min())
 }
 
-/// Checks the newest report of each exporter, because it may not reach every node. `shortest` is the
-/// shortest retention of calls in seconds, with its node.
+/// Returns the findings about exporters. An exporter may not reach every node, so only its newest
+/// report is checked. `shortest` is the shortest call log retention in seconds, with the name of
+/// that node.
 fn findings(mut reports: Vec<api::ExporterStatus>, shortest: Option<(u64, &str)>) -> Vec<Finding> {
     reports.sort_by_key(|it| std::cmp::Reverse(it.age_ms));
     let newest = BTreeMap::from_iter(reports.iter().map(|it| ((&it.destination, &it.state), it)));
@@ -92,7 +94,8 @@ fn finding(report: &api::ExporterStatus, shortest: Option<(u64, &str)>) -> Optio
         "{what}, and {node} deletes calls after {}",
         duration(seconds)
     );
-    // A running exporter reports its longest delay, which may be that of a stopped node's mints.
+    // Only a stopped exporter is a fault. A running one reports its longest delay over all logs,
+    // which may only mean that a stopped node's issuance log cannot be read.
     Some(match report.age_ms > SILENT_MS {
         true => Finding::fault(None, what, next),
         false => Finding::warning(None, what, next),
@@ -119,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn retention_is_reported_before_it_overtakes_an_exporter() {
+    fn a_warning_or_fault_is_reported_before_retention_deletes_unexported_calls() {
         use super::super::finding::Severity::{Fault, Warning};
         for (age_s, retention_s, expected) in [
             (None, 60, &[][..]),

@@ -1,5 +1,5 @@
-//! Finds services that were told that a restricted token is active, and have not declared whether they
-//! check the restriction.
+//! Finds services that have introspected bound or tool-limited tokens, but have not declared
+//! whether they enforce those restrictions.
 
 use std::collections::BTreeSet;
 

@@ -54,9 +54,10 @@ pub struct Diagnosis {
     pub findings: Vec<Finding>,
     /// How many nodes were asked.
     pub nodes: usize,
-    /// Set if no node has answered.
+    /// The error, if no node has answered.
     pub outage: Option<Failure>,
-    /// Set if one lost key would lock the operators out. It is no finding, because the cluster works.
+    /// Advice, if losing one key would lock the operators out. It is not in `findings`, because the
+    /// cluster works.
     pub lockout: Option<String>,
 }
 

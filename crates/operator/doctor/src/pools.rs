@@ -1,4 +1,4 @@
-//! Checks replica pools. Their replicas come and go, so none of them is checked by itself.
+//! Checks replica pools. Replicas come and go, so they are not checked individually.
 
 use chancery_admin::{Notes, membership::pools, time::now};
 use chancery_client::{Client, api};
@@ -7,7 +7,8 @@ use crate::{examination::NodeReport, finding::Finding};
 
 const DAY_S: u64 = 86_400;
 
-/// Whether a pool replica answered, as it may behind a load balancer.
+/// Whether this report came from a pool replica, which can happen if the endpoint is a load
+/// balancer.
 pub(crate) fn is_replica(report: &NodeReport) -> bool {
     let mut statuses = report.status.iter();
     statuses.any(|it| {

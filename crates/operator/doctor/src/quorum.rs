@@ -88,7 +88,8 @@ impl<'a> Cluster<'a> {
         Some(Finding::warning(None, what, next))
     }
 
-    /// Advice on an even number of voters above two. It is no finding, because nothing is at risk.
+    /// Returns advice if the number of voters is even and greater than two. This is a note instead
+    /// of a finding, because nothing is at risk.
     pub fn spare_voter_note(&self) -> Option<String> {
         let voters = self.with_role(Standing::Voter).count();
         (voters > 2 && voters.is_multiple_of(2)).then(|| {

@@ -5,7 +5,7 @@ use chancery_client::api::StatusResponse;
 
 use crate::{examination::NodeReport, finding::Finding};
 
-/// A disk gets a warning below the first number of free inodes, and a fault below the second. A
+/// Fewer free inodes than `FEW_INODES` is a warning, and fewer than `TOO_FEW_INODES` is a fault. A
 /// backup needs one inode for each database file.
 const FEW_INODES: f64 = 2_000.0;
 const TOO_FEW_INODES: f64 = 200.0;
@@ -59,7 +59,8 @@ fn signing_key(node: &NodeReport) -> Option<Finding> {
     Some(Finding::warning(Some(node.name()), what, next).needing_quorum())
 }
 
-/// Says why a node is not ready, if that passes by itself and is therefore no finding.
+/// Returns a note on why a node is not ready, if the cause is temporary and needs no action. Other
+/// causes are reported as findings.
 pub(crate) fn readiness_note(node: &NodeReport) -> Option<String> {
     let status = unready(node)?;
     let why = match status.issuer {
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_low_limit_on_open_files_is_named_before_the_share_of_a_service() {
+    fn a_full_service_quota_suggests_raising_the_open_file_limit_first_if_it_is_low() {
         for (limit, remedy) in [(1_024, "LimitNOFILE"), (65_536, "service_share_percent")] {
             let metrics = format!(
                 "chancery_open_files_limit {limit}\n\

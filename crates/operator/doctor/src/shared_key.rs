@@ -4,11 +4,13 @@ use chancery_client::api::node::Standing;
 
 use crate::examination::NodeReport;
 
-/// The gauge that only nodes which use the shared key report.
+/// The gauge that says whether a node has the shared signing keys encrypted on disk. Only nodes
+/// that use a shared key report it.
 pub(crate) const SEALED: &str = "chancery_shared_keys_sealed";
 
-/// A note for a cluster with ES256 clients, unless most voters have stored the key. Any majority
-/// that can start the cluster then includes one of them.
+/// Returns a note that restarting all nodes can lose the shared ES256 key. `None` if the cluster
+/// has no ES256 clients, or if most voters have the key on disk, because every quorum then includes
+/// a voter that has it.
 pub(crate) fn restart_note(nodes: &[NodeReport]) -> Option<String> {
     let is_voter = |node: &&NodeReport| {
         let status = node.status.as_ref();

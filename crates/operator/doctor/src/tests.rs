@@ -184,7 +184,7 @@ fn each_node_problem_yields_one_finding_with_a_severity_and_a_remedy() {
 }
 
 #[test]
-fn the_effect_of_a_full_restart_is_noted_if_es256_is_used_and_most_voters_lack_a_sealing_key() {
+fn a_full_restart_note_appears_if_es256_is_used_and_most_voters_lack_a_sealing_key() {
     let note = |in_use: u8, sealed: [u8; 3]| {
         let mut nodes = cluster();
         for (node, sealed) in nodes.iter_mut().zip(sealed) {

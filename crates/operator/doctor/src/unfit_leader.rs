@@ -1,4 +1,4 @@
-//! Finds a leader that should hand over, but has no voter to hand over to.
+//! Finds a leader that should transfer its leadership, but has no suitable voter to take over.
 
 use crate::{examination::NodeReport, finding::Finding};
 

@@ -37,7 +37,8 @@ struct OldGateways {
     lack_operations: bool,
     /// The names and addresses of those that cannot hold a call.
     without_approvals: Vec<String>,
-    /// The same for those whose timed approval of a merge covers any base branch.
+    /// The names and addresses of the gateways on which a timed approval of a merge covers any base
+    /// branch.
     without_details: Vec<String>,
 }
 

@@ -26,7 +26,7 @@ const POLL: Duration = Duration::from_secs(1);
 /// failed read.
 const REFRESH: Duration = Duration::from_secs(15);
 const PUBLISH_RETRY: Duration = Duration::from_secs(5);
-/// How long the position in a log is kept after the cluster has stopped listing it.
+/// How long the exporter remembers its position in a log that the cluster no longer lists.
 const KEEP_UNLISTED_MS: u64 = 90 * 86_400_000;
 
 /// How many reads in a row must fail before that is logged, or ends a single pass.
@@ -94,7 +94,7 @@ struct Exporter<'a> {
     /// The logs of pool replicas that did not answer the last read.
     absent: BTreeSet<LogId>,
     mint_readers: BTreeMap<u64, MintReader>,
-    /// Whether each owner is a tenant, which never changes.
+    /// Caches whether each owner is a tenant. That never changes, so entries do not expire.
     owners: BTreeMap<String, bool>,
 }
 
@@ -319,11 +319,13 @@ impl<'a> Exporter<'a> {
                 let position = id.node.and_then(|node| self.checkpoint.mints.get(&node));
                 let is_removed = position.is_some_and(|it| it.is_finished);
                 let finished = self.checkpoint.mints.values().filter(|it| it.is_finished);
-                // However many nodes have left, their logs cost at most one request a second.
+                // Poll removed nodes' logs less often the more of them there are, so that together
+                // they cost at most one request a second.
                 let rarely = || REFRESH.max(POLL * finished.count().try_into().unwrap_or(u32::MAX));
                 (failure, if is_removed { rarely() } else { POLL })
             }
-            // A pool replica's log is pending until it returns, or is removed and reported as a gap.
+            // This is not a failure: keep polling until the pool replica returns, or until it is
+            // removed and its missing records are reported as a gap.
             Err(failure) if failure.reason == "REPLICA_ABSENT" => {
                 if self.absent.insert(id) {
                     info!(
@@ -370,7 +372,8 @@ impl<'a> Exporter<'a> {
                     .flat_map(|it| &it.owners)
                     .any(|it| !self.owners.contains_key(it))
                 {
-                    // After a failure, the page is read again.
+                    // If the owners cannot be listed, rewind the position so that this page is read
+                    // again.
                     let owners = self
                         .source
                         .owners()

@@ -228,7 +228,7 @@ impl Row for Call {
     }
 }
 
-/// A record of the issuance log, with the owner that is its tenant.
+/// A record of the issuance log, and the name of its tenant (empty if it has none).
 pub(crate) struct Mint {
     record: Found,
     pub tenant: String,

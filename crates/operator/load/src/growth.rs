@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-/// Growth counts only if it exceeds both this share and this many bytes.
+/// Memory counts as having grown only if the increase exceeds both `SHARE` of the early value and
+/// `BYTES`.
 const SHARE: f64 = 0.1;
 const BYTES: f64 = 16.0 * 1024.0 * 1024.0;
 
-/// The lowest memory use in the second and in the last sixth of a run, in bytes.
+/// The minimum memory use in the second sixth and in the last sixth of a run, in bytes.
 ///
-/// Buffers fill and empty, so a mean depends on when they did. A leak raises the low points. The
-/// first sixth is ignored, because caches are still filling then.
+/// Minimums are compared because buffers fill and empty, which makes a mean noisy, whereas a leak
+/// raises the minimum. The first sixth is ignored, because caches are still filling then.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LowPoints {
     /// The lowest sample of the second sixth.
@@ -19,7 +20,8 @@ pub struct LowPoints {
 }
 
 impl LowPoints {
-    /// `None` if either sixth has no sample.
+    /// Computes the low points from `(time since start, bytes)` samples of a run that lasts
+    /// `length`. `None` if the second or the last sixth of the run has no sample.
     #[must_use]
     pub fn of(samples: &[(Duration, f64)], length: Duration) -> Option<Self> {
         let lowest = |sixth: u32| {
@@ -50,7 +52,8 @@ impl LowPoints {
 mod tests {
     use super::*;
 
-    /// The verdict on an hour with a sample each minute, in MiB.
+    /// Simulates a one-hour run with one sample a minute, and returns whether memory grew. `mib_at`
+    /// gives the memory use in MiB at each minute.
     fn has_grown(mib_at: impl Fn(u32) -> u32) -> Option<bool> {
         let minute = Duration::from_secs(60);
         let samples = (0..60).map(|at| (minute * at, f64::from(mib_at(at)) * 1024.0 * 1024.0));
@@ -58,7 +61,7 @@ mod tests {
     }
 
     #[test]
-    fn growth_must_exceed_each_allowance_but_not_their_sum() {
+    fn growth_counts_only_if_it_exceeds_both_ten_percent_and_16_mib() {
         let step = |early, late| has_grown(|at| if at < 30 { early } else { late });
         assert_eq!(step(190, 218), Some(true));
         assert_eq!(step(190, 208), Some(false), "under 10 %");

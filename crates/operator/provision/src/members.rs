@@ -18,15 +18,16 @@ use crate::names;
 /// How long one node may take to answer.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
 
-/// A member that has shown its certificate.
+/// A node, or a replica pool's secret, whose server certificate chain has been read.
 pub struct Member {
     pub name: PrincipalName,
     api_address: String,
     pub chain: String,
     client: Client,
-    /// The member's number, if `client` may reach another node, which forwards the requests.
+    /// The member's node number, if requests must be addressed to it because `client` may reach
+    /// another node, which then forwards them.
     forwarded: Option<u64>,
-    /// Whether the member itself showed its certificate.
+    /// Whether the certificate was read from the member directly, instead of through another node.
     is_direct: bool,
     /// Whether this is a pool's secret, whose certificate is in the replicated state.
     is_pool: bool,
@@ -87,7 +88,8 @@ impl Member {
     }
 }
 
-/// Asks the listed nodes directly, and the other members through a node that answered.
+/// Reads the certificate of every member. The nodes that the profile lists are asked directly, and
+/// the others through a node that answered.
 pub async fn ask_all(cluster: &ClusterAccess, notes: Notes) -> Result<Members, Failure> {
     let clients = cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let ask = |(endpoint, client)| async { (endpoint, Member::ask(client, None).await) };
@@ -150,8 +152,9 @@ pub fn answered(members: &Members) -> impl Iterator<Item = &Member> {
         .filter_map(|(_, member)| member.as_ref().ok())
 }
 
-/// The cluster's names on which all serving nodes agree, so that one compromised node cannot have
-/// a name of its choice certified. `None` if no node serves.
+/// Returns the server names that every responding node reports as required. Taking the intersection
+/// keeps one compromised node from getting a name of its choice certified. `None` if no node
+/// responds.
 pub async fn agreed_names(members: &Members) -> Option<Vec<String>> {
     let direct = answered(members).filter(|it| it.is_direct);
     let clients = Vec::from_iter(direct.map(|it| forwarder(&it.client)));
@@ -173,7 +176,8 @@ async fn send(
             ..Default::default()
         };
         return client.send(request).await.map_err(|error| match error {
-            // The client's error says that no node answered, although only this node was asked.
+            // Reword the error: the client's message says that no node answered, but only this node
+            // was asked.
             Error::Unavailable { .. } => Failure {
                 message: format!("the node is unreachable: {}", last_error(&error)),
                 ..error.into()

@@ -6,15 +6,17 @@ use chancery_admin::{Failure, Notes};
 use chancery_admission::{NodeRequest, Root, SubjectName, required_names};
 use chancery_client::{Client, Error, api};
 
-/// Asks a node for the issuer URL's host and the setting `server_names`.
+/// Asks a node for the names that every server certificate needs: the issuer URL's host, and those
+/// in the setting `server_names`.
 pub async fn ask(client: &Client) -> Result<Vec<String>, Failure> {
     let answer = client.send(api::GetSettingsRequest::default()).await?;
     let settings = (answer.settings).ok_or_else(|| Failure::unexpected("settings"))?;
     Ok(required_names(&settings.issuer_url, &settings.server_names))
 }
 
-/// `given`, followed by the cluster's `required` names. A name that the root's name constraints
-/// exclude is left out with a warning, because clients would reject the whole certificate.
+/// Returns `given`, followed by the cluster's `required` names. A required name that the root's
+/// name constraints exclude is left out with a warning, because clients would reject the whole
+/// certificate.
 pub fn complete(
     root: &Root,
     given: &[SubjectName],
@@ -35,15 +37,18 @@ pub fn complete(
     names
 }
 
-/// What a new node's certificate has in common with those of the members.
+/// The inputs for signing a new node's certificate so that it matches those of the existing
+/// members.
 pub struct Template {
     pub(crate) names: Vec<SubjectName>,
-    /// `None` if the node did not show its chain, as the first release cannot.
+    /// An existing member's certificate chain. `None` if the node refused to return it, as nodes of
+    /// the first release do.
     pub(crate) member_chain: Option<String>,
 }
 
 impl Template {
-    /// Reads the cluster's names and a member's chain, and checks that `root` can sign one like it.
+    /// Reads the cluster's server names and a member's certificate chain. Fails if `root` cannot
+    /// issue a chain like that one.
     pub async fn ask(
         client: &Client,
         root: &Root,
@@ -53,8 +58,8 @@ impl Template {
         let names = complete(root, given, &ask(client).await?, notes);
         let member_chain = match client.send(api::RenewCertificateRequest::default()).await {
             Ok(member) => Some(member.chain),
-            // An operator who may not read the chain may not add a node either, and gets that
-            // error later.
+            // Ignore a refusal here. An operator who may not read the chain may not add a node
+            // either, and gets that error later.
             Err(Error::Refused(_)) => None,
             Err(error) => return Err(error.into()),
         };

@@ -17,8 +17,8 @@ pub async fn find(client: &Client, name: &str) -> Result<Option<api::Pool>, Fail
         .find(|pool| pool.name == name))
 }
 
-/// Generates a secret. Its replicas try the nodes' addresses, and then the issuer URL, which
-/// outlasts those nodes.
+/// Generates a pool's secret file. Its endpoints are the nodes' addresses, followed by the issuer
+/// URL's address, which still works after those nodes are replaced.
 pub async fn new_secret(
     name: &PrincipalName,
     root: &Root,
@@ -48,8 +48,9 @@ pub fn has_secret(pool: &api::Pool, secret: &PoolSecretFile) -> Result<bool, Fai
     Ok(pool.secrets.iter().any(|it| it.key_thumbprint == key))
 }
 
-/// Sends `request` with `secret` as the pool's newest one. Its certificate has the names `given`,
-/// the cluster's, and those of the pool's `current` certificate.
+/// Sends `request` with `secret` as the pool's newest secret. The secret's certificate gets the
+/// `given` names, the cluster's required names, and the names in the `current` pool's newest
+/// certificate.
 pub async fn add_secret(
     client: &Client,
     (root, secret): (&Root, &PoolSecretFile),
@@ -90,8 +91,8 @@ pub async fn add_secret(
     Ok(write.send(client.send(request)).await?.committed)
 }
 
-/// Fails if a pool's secret file lacks `root`, because new replicas could not join once the previous
-/// root is retired.
+/// Fails if any pool has a secret file that does not contain `root`. New replicas could not join
+/// with that file once the previous root is retired.
 pub async fn check_secrets_trust(client: &Client, root: &Root) -> Result<(), Failure> {
     let key = chancery_files::spki_from_pem(root.certificate_pem()).map_err(Failure::local)?;
     let key = KeyThumbprint::of_spki(&key).to_string();

@@ -30,11 +30,11 @@ const UNSENT_DIRECTORY: &str = "unsent-records";
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);
 
-/// How often a replica asks whether it is still a member. Its peers cannot tell it once they have
-/// erased its record, or after a restore.
+/// How often a replica asks the cluster whether it is still a member. It must poll, because its
+/// peers cannot notify it once they have erased its record, or after a restore.
 const CHECK_EVERY: Duration = Duration::from_secs(15);
 
-/// The refusals that pass without any change on this machine.
+/// The reason codes of temporary refusals to join, which the replica retries.
 const TEMPORARY: [&str; 4] = [
     "POOL_SUSPENDED",
     "POOL_RECORDS_FULL",
@@ -47,7 +47,7 @@ pub struct ReplicaOptions {
     pub secret: PathBuf,
     /// The directory that contains [`REPLICA_DIRECTORY`].
     pub dir: PathBuf,
-    /// The IP address at which the nodes reach the replica, unless it is to be detected.
+    /// The IP address at which the nodes reach the replica. With `None`, it is detected.
     pub address: Option<IpAddr>,
     pub config: Config,
 }
@@ -89,15 +89,17 @@ pub async fn serve(
         let mut serving = Box::pin(chancery_server::serve(options.config.clone(), shutdown));
         tokio::select! {
             served = &mut serving => Some(served),
-            // A removed replica has nothing to drain. Its runtimes cannot be dropped in this task,
-            // and end with the process.
+            // A removed replica has nothing to drain, so abandon the server. Leak its future,
+            // because its Tokio runtimes cannot be dropped in an async task. They end with the
+            // process.
             () = removed => {
                 std::mem::forget(serving);
                 None
             }
         }
     };
-    // The signal may have come while the replica was already leaving.
+    // Check the stop signal again, because it may have arrived while the replica was already
+    // leaving.
     let is_stopped = is_stopped.into_inner() || futures::FutureExt::now_or_never(stopped).is_some();
     match served {
         Some(Ok(())) => {
@@ -134,7 +136,8 @@ fn client_of(secret: &PoolSecretFile) -> Result<Client, Failure> {
         endpoints: secret.endpoints.clone(),
         root: secret.root_certificate.clone(),
         identity: Some(Identity::from_pem(secret.private_key(), None).map_err(Failure::local)?),
-        // A node takes up to four seconds to find that it cannot connect back.
+        // During a join, a node connects back to this replica, and takes up to four seconds to find
+        // that it cannot. Each attempt must outlast that.
         retry: RetryPolicy {
             try_timeout: Duration::from_secs(6),
             deadline: Duration::from_secs(20),
@@ -157,7 +160,8 @@ fn lock(dir: &Path) -> Result<File, Failure> {
     Ok(file)
 }
 
-/// False only if the cluster says so.
+/// Asks the cluster whether this replica is still a member. Returns true if the request fails, so
+/// that an outage does not look like a removal.
 async fn is_member(client: &Client, admission: &Admission) -> bool {
     let peer_key_thumbprint = admission.peer_key.thumbprint().to_string();
     let answer = client
@@ -168,7 +172,8 @@ async fn is_member(client: &Client, admission: &Admission) -> bool {
     answer.map_or(true, |it| it.is_member)
 }
 
-/// Resumes the replica in the directory, or joins as a new one. Retries while the cluster is away.
+/// Resumes the replica whose files are in the directory, or joins as a new one. Retries while the
+/// cluster is unreachable, or refuses temporarily.
 async fn become_member(
     options: &ReplicaOptions,
     secret: &PoolSecretFile,
@@ -222,7 +227,8 @@ async fn try_to_become_member(
         }
     }
     set_aside(options)?;
-    // A replica that joins and then cannot listen would take up a place in the pool.
+    // Check that the ports are free before joining. A replica that joins and then cannot listen
+    // would waste a slot in the pool.
     drop(listen("api_listen", *api_listen).await?);
     drop(listen("admin_listen", options.config.admin_listen).await?);
     let listener = listen("peer_listen", *peer_listen).await?;
@@ -285,7 +291,8 @@ async fn listen(key: &'static str, address: SocketAddr) -> Result<TcpListener, F
     })
 }
 
-/// Shows the replica's peer key to the node that connects back. Returns only an error.
+/// Accepts the connections with which a node checks this replica's address during a join, and
+/// answers each with the peer key's thumbprint. Returns only if accepting fails.
 async fn show_key(listener: &TcpListener, key: String) -> std::io::Error {
     loop {
         let stream = match listener.accept().await {
@@ -327,7 +334,8 @@ async fn source_address(endpoints: &[String]) -> Result<IpAddr, Failure> {
     ))
 }
 
-/// Deletes the files of a replica that cannot resume, except for its issuance log.
+/// Deletes the files of a replica that cannot resume. Its issuance log is moved to
+/// `UNSENT_DIRECTORY`, where it replaces any earlier one.
 fn set_aside(options: &ReplicaOptions) -> Result<(), Failure> {
     let (records, unsent) = (
         options.config.data_dir.join("records"),

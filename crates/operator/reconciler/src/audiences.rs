@@ -24,7 +24,7 @@ use crate::{
 pub struct Entry {
     algorithm: Option<String>,
     status_list: Option<bool>,
-    /// Empty names nobody.
+    /// The agent that serves this audience. An empty string removes the current one.
     agent: Option<String>,
     checks: Option<Vec<String>>,
     calls: Option<String>,

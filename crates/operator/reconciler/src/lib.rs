@@ -193,7 +193,8 @@ impl ChangeSet {
     }
 }
 
-/// Fails if the files use tenants before the cluster has them, or disagree on whether an owner is one.
+/// Fails if the files use tenants but the cluster version does not support them, or if they would
+/// change whether an existing owner is a tenant.
 async fn check_tenants(
     client: &Client,
     desired: &DesiredState,

@@ -117,7 +117,7 @@ fn difference(before: &str, after: &str) -> String {
     }
 }
 
-/// Gives the warnings of `chancery allow` about the planned grants.
+/// Warns about likely mistakes in the planned grants, as `chancery allow` does.
 pub async fn warn_of_grants(
     client: &Client,
     planned: &[Planned],

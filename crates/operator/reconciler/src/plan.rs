@@ -342,7 +342,8 @@ fn left_suspension(known: &api::Agent, spec: &api::AgentSpec) -> Option<String> 
     })
 }
 
-/// Describes each setting that a file lists, and that differs from the service's.
+/// Returns one `old → new` line for each introspection setting that the file sets (`listed`) to a
+/// value other than the current one (`known`).
 pub fn introspection_changes(
     listed: Option<api::IntrospectionSettings>,
     known: Option<api::IntrospectionSettings>,

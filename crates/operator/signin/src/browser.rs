@@ -14,7 +14,8 @@ type Finder = fn(&str) -> Option<Command>;
 
 static FINDER: OnceLock<Finder> = OnceLock::new();
 
-/// Sets how `xdg-open` is found. A plain search of `PATH` could find a file that an agent has written.
+/// Sets the function that finds `xdg-open`. A plain search of `PATH` is unsafe, because it could
+/// find a file that an agent has written.
 pub fn set_finder(finder: Finder) {
     FINDER.get_or_init(|| finder);
 }

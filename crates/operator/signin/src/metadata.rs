@@ -22,7 +22,8 @@ pub struct ServerMetadata {
     pub authorization_response_iss_parameter_supported: Option<bool>,
 }
 
-/// Ignores a malformed field that only some flows use, so that it does not stop the others.
+/// Deserializes a field as `None` if it is malformed. Use it for fields that only some OAuth flows
+/// need, so that a bad value does not break the other flows.
 fn if_valid<'de, D: Deserializer<'de>, T: DeserializeOwned>(
     from: D,
 ) -> Result<Option<T>, D::Error> {
@@ -37,7 +38,7 @@ impl ServerMetadata {
     }
 }
 
-/// Whether a list of the metadata has this value.
+/// Whether an optional list in the metadata contains `value`.
 pub fn has(list: Option<&[String]>, value: &str) -> bool {
     list.unwrap_or_default().iter().any(|it| it == value)
 }
@@ -47,7 +48,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_malformed_field_of_another_flow_is_ignored() {
+    fn a_malformed_field_that_only_some_flows_need_is_ignored() {
         let document = r#"{
             "issuer": "https://a.test",
             "authorization_endpoint": "https://a.test/authorize",

@@ -115,7 +115,8 @@ impl Redirect {
         }
     }
 
-    /// Sends the user to the authorization endpoint, which keeps its own query, and returns the response.
+    /// Sends the user to the authorization endpoint `page`, and returns the authorization response.
+    /// The OAuth parameters are appended to any query that `page` already has.
     pub async fn authorize(
         &mut self,
         mut page: Url,

@@ -319,9 +319,9 @@ impl Grant {
             ..Default::default()
         }
         .to_released();
-        // No backoff after a failed mint: a call is waiting, and the first call after `resume` must
-        // succeed. The program's request rate bounds the rate of mints. A gateway lets streams
-        // outlive their tokens, so renewals can be late.
+        // Do not back off after a failed mint: a call is waiting, and the first call after `resume`
+        // must succeed. The program's request rate bounds the rate of mints. Tokens can be renewed
+        // late in their lifetime, because a gateway lets streams outlive their tokens.
         let policy = TokenPolicy {
             refresh_from: 50,
             refresh_to: 80,

@@ -266,7 +266,8 @@ impl ProgramCall<'_> {
         }
     }
 
-    /// The narrowest grant that would allow the call, unless the user must fill in a value.
+    /// Returns the narrowest grant that would allow the call. `None` if that grant needs a value
+    /// that only the user can supply.
     pub(crate) fn missing_grant(&self, connection: &Connection) -> Option<String> {
         let rules = Vec::from_iter(connection.grants.iter().flat_map(|it| it.rules.clone()));
         chancery_connection::exact_grant(&connection.spec.name, &rules, &self.call(connection))

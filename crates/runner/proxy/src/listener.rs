@@ -74,7 +74,8 @@ pub(crate) async fn serve_requests(stream: TcpStream, shared: Arc<Shared>) {
     }
 }
 
-/// hyper answers a request that it cannot parse by itself.
+/// Reports a request that is not valid HTTP. hyper answers such a request itself, so it is visible
+/// here only as a connection error.
 fn report_unreadable(shared: &Shared, error: &(dyn std::error::Error + 'static)) {
     if error.downcast_ref().is_some_and(hyper::Error::is_parse) {
         let message = format!(

@@ -25,10 +25,12 @@ use crate::{
 
 /// The reason code of a call that a budget does not allow before it resets or is raised.
 pub const BUDGET_EXHAUSTED: &str = "BUDGET_EXHAUSTED";
-/// Stands in for a reason code, because the refusal is the API's own.
+/// Used in place of a reason code when the outside API rejects a connection's key. That refusal is
+/// not Chancery's, so it has no code.
 const REJECTED_KEY: &str = "rejected key";
 
-/// Marks an API's response with status 401, and has the connection whose key was sent.
+/// Marks a response in which the outside API returned status 401. It holds the connection whose key
+/// was sent.
 #[derive(Clone)]
 pub(crate) struct Unauthorized(pub(crate) api::ConnectionSpec);
 
@@ -37,11 +39,13 @@ pub(crate) struct Unauthorized(pub(crate) api::ConnectionSpec);
 pub struct RefusedCall {
     /// The reason code.
     pub reason: String,
-    /// The cause and the remedy. The program and the API can influence it.
+    /// The cause and the remedy. Treat it as untrusted text, because the program and the API can
+    /// influence it.
     pub message: String,
     /// The connection's name, if it is known.
     pub connection: Option<String>,
-    /// For a call that no grant allows: its first operation or its tool. Empty if it has none.
+    /// If no grant allows the call: its first operation or its MCP tool, or an empty string if it
+    /// has neither.
     pub operation: Option<String>,
     /// The narrowest grant that would allow the call. It is derived from the request alone.
     pub grant: Option<String>,
@@ -50,8 +54,9 @@ pub struct RefusedCall {
 /// Receives each refusal, however often it is repeated.
 pub type OnRefusal = Box<dyn Fn(Alert, RefusedCall) + Send + Sync>;
 
-/// The remedy for status 401 from a connection's API. `None` if it has no stored key.
-/// `may_be_users`: whether `chancery run` may have taken the key from the user's environment.
+/// Returns the remedy for status 401 from a connection's API, or `None` if the connection has no
+/// stored key. `may_be_users` says whether `chancery run` may have taken the key from the user's
+/// environment.
 #[must_use]
 pub fn rejected_key(spec: &api::ConnectionSpec, may_be_users: bool) -> Option<String> {
     let has_key = spec.upstreams.iter().any(|it| it.credential.is_some());
@@ -289,8 +294,8 @@ impl Refusals {
         });
     }
 
-    /// Reports why an isolated program cannot reach a host. A blocked host is reported by its policy, and a
-    /// failed connection is no refusal.
+    /// Reports why an isolated program cannot reach a host. Skips `HOST_BLOCKED`, which the egress
+    /// policy reports itself, and `TUNNEL_FAILED`, which is a network error and not a refusal.
     pub(crate) fn report_direct(&self, refusal: &Refusal) {
         if !matches!(&*refusal.reason, "HOST_BLOCKED" | "TUNNEL_FAILED") {
             self.report(&refusal.reason, &refusal.message);

@@ -21,7 +21,8 @@ pub struct Traffic {
     /// The refusals that the program received, by reason code. A refusal after which the proxy
     /// succeeded with another token is not among them.
     pub refusals: BTreeMap<String, u64>,
-    /// What the user has not been told yet. The run empties it.
+    /// The alerts that the user has not been shown yet. The run's supervisor removes them when it
+    /// announces them.
     pub alerts: BTreeSet<Alert>,
 }
 

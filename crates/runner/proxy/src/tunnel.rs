@@ -144,7 +144,8 @@ impl Tunnels {
     }
 }
 
-/// With `remote_only`, a local address is refused, and reported there.
+/// Opens a TCP connection to `uri`. If `remote_only` is set, a host name that resolves to a local
+/// address is refused, and the refusal is reported to `remote_only`.
 async fn tcp(
     uri: Uri,
     permit: Option<Permit>,

@@ -41,7 +41,7 @@ pub struct Started {
 /// A change that the monitor has undone, or that the user should check.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Warning {
-    /// Whether it is about a hidden file. The others are about git repositories.
+    /// True if the warning is about a hidden file, and false if it is about a git repository.
     pub is_hidden_file: bool,
     pub what: String,
     pub fix: String,

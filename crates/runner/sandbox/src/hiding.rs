@@ -109,7 +109,7 @@ impl Covers {
     }
 }
 
-/// The files that look like secrets and stay visible, the topmost first.
+/// Returns the files that look like secrets but stay visible in the sandbox, shallowest path first.
 pub(crate) fn visible<'a>(
     layout: &Layout,
     found: &'a Found,

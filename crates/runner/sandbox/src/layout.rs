@@ -154,7 +154,8 @@ impl Layout {
         Ok((layout, guard))
     }
 
-    /// Adds the copies of the user's settings, and returns what must be hidden of the system's.
+    /// Adds the copies of the user's settings files to the layout. Also searches the system's
+    /// configuration directories, and returns what must be hidden in them.
     pub(crate) fn add_settings(&mut self, plan: &SandboxSpec, hidden: &[PathBuf]) -> Found {
         let mut found = Found::default();
         for (root, levels) in CONFIGURED {
@@ -213,7 +214,8 @@ impl Layout {
         Ok(resolved.path)
     }
 
-    /// Puts a file at a path. The links on the way are followed only if the program sees them.
+    /// Adds a file with the content `text` at `path` in the sandbox. Symbolic links in `path` are
+    /// resolved only if they are visible inside the sandbox.
     fn add_copy(&mut self, path: &Path, text: &str) {
         let is_link = |it: &Path| matches!(self.mounts.get(it), Some(Mount::Link(_)));
         let resolved = match self.is_visible(path) || path.ancestors().any(is_link) {

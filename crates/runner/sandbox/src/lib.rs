@@ -63,9 +63,11 @@ pub struct SandboxSpec {
     pub readable: Vec<PathBuf>,
     /// Parts of toolchains that `PATH` does not lead to. They are read-only, and need not exist.
     pub toolchains: Vec<PathBuf>,
-    /// Read-only files by their paths inside, each with its original and its text.
+    /// Read-only files to create in the sandbox. Maps each path inside to the original file's path
+    /// and the copy's content.
     pub copies: BTreeMap<PathBuf, (PathBuf, String)>,
-    /// What any agent can write or could once write. Nothing is shared through an agent's link there.
+    /// The paths that any agent can write to, now or in an earlier run. A symbolic link that an
+    /// agent could have made there is not followed when paths are shared.
     pub projects: outside::Writable,
     /// Directories with the program's own credentials. They are read-only, and never hidden.
     pub credentials: Vec<PathBuf>,
@@ -73,8 +75,9 @@ pub struct SandboxSpec {
     pub temporary: Vec<PathBuf>,
     /// Paths that are hidden even inside a shared directory.
     pub hidden: Vec<PathBuf>,
-    /// Further such paths, which may be patterns. Each comes with the text that the user wrote, in
-    /// which a leading `!` makes it an exception. One without a text need not match.
+    /// More paths to hide, which may be glob patterns. Each is paired with the text that the user
+    /// wrote. A leading `!` in that text makes the pattern an exception. If the text is empty, the
+    /// pattern need not match anything.
     pub hidden_patterns: Vec<(String, PathBuf)>,
     /// A directory that has all the entries of one of these lists is hidden.
     pub secret_directories: Vec<Vec<String>>,
@@ -98,6 +101,7 @@ pub struct SandboxSpec {
     pub ports: Vec<u16>,
     /// Further addresses of the loopback interface.
     pub addresses: Vec<IpAddr>,
-    /// For a tool that is only asked for its settings. The working directory is then empty.
+    /// Set if the sandbox only runs a tool to query its settings. It selects the files that the
+    /// tool sees, and the working directory is then empty.
     pub view: Option<View>,
 }

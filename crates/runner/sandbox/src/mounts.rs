@@ -83,7 +83,8 @@ impl Namespaces {
         })
     }
 
-    /// The entries of a directory that are missing outside, or whose content differs there.
+    /// Returns the entries of `directory` in the sandbox that do not exist on the host, or have
+    /// different content there.
     pub(crate) fn changed_in(&self, directory: &Path) -> Vec<PathBuf> {
         let list = || {
             let digest = |it: &Path| read_regular(it).ok().map(Sha256::digest);

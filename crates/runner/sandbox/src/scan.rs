@@ -39,7 +39,8 @@ pub(crate) struct Found {
     pub(crate) possible_secrets: Vec<PathBuf>,
     /// The files with a stored API key.
     pub(crate) api_keys: BTreeSet<PathBuf>,
-    /// If this is set, the search adds every file that it examines, whether or not it reads it.
+    /// If this is `Some`, the search appends every file that it examines, even one whose content it
+    /// does not read.
     pub(crate) files: Option<Vec<PathBuf>>,
     /// Sockets, FIFOs and devices, which work even on a read-only mount.
     pub(crate) endpoints: Vec<PathBuf>,

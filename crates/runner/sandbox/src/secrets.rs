@@ -11,7 +11,7 @@ const MAX_KEY_FILE_BYTES: u64 = 16 << 10;
 /// Down to this level, files are read whatever their mode and name.
 const TOP_LEVELS: usize = 2;
 const MIN_SECRET_CHARS: usize = 32;
-/// A connection takes no shorter key.
+/// The minimum length of an API key that a connection accepts. Shorter words need not be checked.
 const MIN_API_KEY_BYTES: usize = 8;
 const SECRET_NAMES: [&str; 7] = [
     ".env",
@@ -32,7 +32,7 @@ const KEY_WORDS: [&str; 7] = [".key", ".pem", "id_", "secret", "token", ".npmrc"
 pub(crate) enum Secret {
     /// Chancery wrote it, so it is hidden.
     Own,
-    /// It has an API key that the program should know only as a placeholder.
+    /// The file contains a real API key, for which the program should get only a placeholder.
     ApiKey,
     /// The user decides.
     Possible,
@@ -79,10 +79,12 @@ pub(crate) fn file_has_api_key(file: &Path, plan: &SandboxSpec) -> bool {
         && read_regular(file).is_ok_and(|it| has_api_key(&String::from_utf8_lossy(&it), plan))
 }
 
-/// Only the keys' digests are known, so each word of the text is hashed.
+/// Whether `text` contains one of the stored API keys. Only the keys' digests are known, so each
+/// word of the text is hashed.
 fn has_api_key(text: &str, plan: &SandboxSpec) -> bool {
     let words = text.split(|it| !is_token_char(it) && it != '.');
-    // The shell writes a default as `${NAME:-KEY}`, and a sentence may end with a key.
+    // Trim `-` and `.` from each word: a key may be a shell default, as in `${NAME:-KEY}`, or may
+    // end a sentence.
     let mut words = words.map(|it| it.trim_start_matches('-').trim_end_matches('.'));
     !plan.key_digests.is_empty()
         && words.any(|it| {

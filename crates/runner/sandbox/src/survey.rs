@@ -1,4 +1,5 @@
-//! Tells the caller what a sandbox would show, without creating one or changing anything.
+//! Computes what a sandbox would expose to its program, without creating a sandbox or changing
+//! anything.
 
 use std::{
     collections::BTreeSet,
@@ -17,25 +18,28 @@ use crate::{
     toolchains,
 };
 
-/// How much of the shared files a plan searches for API keys.
+/// The maximum total size of the shared files that `visible_secrets` searches for API keys.
 const MAX_SEARCHED_BYTES: u64 = 32 << 20;
 
-/// What a sandbox takes by itself, besides the system's directories and the named ones.
+/// The paths that a sandbox shares automatically, in addition to the system's directories and the
+/// paths that the user names.
 pub struct Survey {
-    /// The topmost paths of the toolchains, and the sources of git's settings.
+    /// The top-level paths of the shared toolchains, and the files that git's settings come from.
     pub taken: BTreeSet<PathBuf>,
     /// The directories of programs.
     pub programs: BTreeSet<PathBuf>,
     /// The hidden parts of Conda's prefixes.
     pub hidden: Vec<PathBuf>,
-    /// What stays outside, because a link in another project leads to it.
+    /// The paths that are not shared, because they are reached through an untrusted symbolic link
+    /// in another project.
     pub unfollowed: BTreeSet<PathBuf>,
     given: Layout,
     layout: Layout,
 }
 
 impl Survey {
-    /// It starts no program, and lists only the directories of programs.
+    /// Surveys the sandbox that `plan` describes. It runs no program, and lists no directories
+    /// except those that contain programs.
     #[must_use]
     pub fn new(plan: &SandboxSpec, program: Option<&OsString>) -> Self {
         let given = given(plan).0;
@@ -58,7 +62,8 @@ impl Survey {
         }
     }
 
-    /// Whether a path is in one of the system's directories, or in a named one.
+    /// Whether `path` is visible as part of the system's directories, or of a path that the user
+    /// has named.
     #[must_use]
     pub fn is_given(&self, path: &Path) -> bool {
         self.given.is_visible(path)
@@ -82,7 +87,8 @@ pub struct Secrets {
     pub possible: Vec<PathBuf>,
 }
 
-/// Searches the shared directories as a sandbox would, and more of their files for API keys.
+/// Finds the secrets in the shared directories as a sandbox would. It also searches for API keys in
+/// more files than a sandbox does, up to a size limit.
 #[must_use]
 pub fn visible_secrets(plan: &SandboxSpec) -> Secrets {
     let ((mut layout, named), mut found) = (given(plan), Found::default());
@@ -120,7 +126,9 @@ pub fn visible_secrets(plan: &SandboxSpec) -> Secrets {
     }
 }
 
-/// The system's directories and the named paths. The sandbox itself reports a path that it refuses.
+/// Returns a layout with only the system's directories and the paths that the user has named, and
+/// the list of those named paths. An invalid path is not an error here, because starting the
+/// sandbox reports it.
 fn given(plan: &SandboxSpec) -> (Layout, Vec<PathBuf>) {
     let mut layout = Layout::default();
     layout.add_system(plan, &User::current());

@@ -109,8 +109,10 @@ pub(crate) fn files(user: &User) -> Vec<(PathBuf, String)> {
     generated.into_iter().chain(ssh_configuration()).collect()
 }
 
-/// Debian's `/etc/profile` resets `PATH`, and the agent's home has no profile that restores it. Some
-/// agents run each command in a login shell, which would then miss the user's toolchains.
+/// Returns the sandbox's `/etc/profile`: the host's, wrapped so that it keeps the inherited `PATH`.
+///
+/// Debian's profile resets `PATH`, and the agent's home has no profile that restores it. Agents
+/// that run each command in a login shell would otherwise not find the user's toolchains.
 fn profile() -> String {
     let own = fs::read("/etc/profile").unwrap_or_default();
     format!(

@@ -33,7 +33,8 @@ const PREFIX_PARTS: &[&str] = &[
     "version",
     "versions",
 ];
-/// A prefix with one of these is shared whole: Homebrew, Conda, a JDK, Go, Maven.
+/// An installation prefix that contains one of these paths is shared in full. They identify
+/// Homebrew, Conda, a JDK, Go and Maven.
 const INSTALLATIONS: [&str; 5] = ["Cellar", CONDA, "lib/jvm.cfg", "pkg/tool", "bin/m2.conf"];
 const CONDA: &str = "conda-meta";
 /// What is hidden of a Conda prefix: other environments, channels' URLs with their tokens, and the
@@ -43,14 +44,15 @@ const CONDA_PRIVATE: &str = "conda-bld conda-meta/history conda-meta/state envs 
 /// Links in these stay within the system, and there are too many to follow at every start.
 const DISTRIBUTION: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];
 
-/// What [`share`] has come across.
+/// The paths that [`share`] found while it shared the toolchains.
 #[derive(Default)]
 pub(crate) struct Shared {
     /// The directories of programs.
     pub(crate) programs: BTreeSet<PathBuf>,
     /// The hidden parts of Conda's prefixes.
     pub(crate) hidden: Vec<PathBuf>,
-    /// What is not shared, because a link in another project leads to it.
+    /// The paths that are not shared, because they are reached through an untrusted symbolic link
+    /// in another project.
     pub(crate) unfollowed: BTreeSet<PathBuf>,
 }
 

@@ -1,5 +1,5 @@
-//! The file systems in which the user's tools are asked for their settings. They show nothing that an
-//! agent could have written, and nothing in them is kept.
+//! The sandbox layouts in which the user's tools are run to query their settings. These layouts
+//! expose nothing that an agent could have written, and all changes in them are discarded.
 
 use std::{ffi::OsString, path::Path};
 
@@ -13,15 +13,16 @@ use crate::{
     toolchains,
 };
 
-/// The sandbox has its own version of these, or they hold the sockets of services.
+/// The host directories that are not shared, because the sandbox has its own version of them, or
+/// because they hold the sockets of services.
 const UNSHARED: [&str; 4] = ["/dev", "/proc", "/run", "/tmp"];
 
 /// Whose settings a tool sees.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
 pub enum View {
-    /// The home directory and the rest of the machine, read-only.
+    /// The tool sees the user's home directory and the rest of the machine, read-only.
     User,
-    /// What a run shares and copies, in an empty home directory.
+    /// The tool sees an otherwise empty home directory with the files that a run shares or copies.
     Run,
 }
 
@@ -59,7 +60,8 @@ impl View {
                 .mounts
                 .extend(is_shown.then_some((path, Mount::Hidden)));
         }
-        // Tools also read settings in the directories above it.
+        // Mount an empty directory at the real working directory's path, because tools also read
+        // settings in its parent directories.
         layout
             .mounts
             .insert(plan.directory.clone(), Mount::Temporary);

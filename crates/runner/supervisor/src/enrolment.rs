@@ -24,7 +24,8 @@ pub async fn add(
     terms: api::AddEnrolmentRequest,
 ) -> Result<(Enrolment, Option<Failure>), Failure> {
     let agent = agent_id(client, agent).await?;
-    // A profile may name only one node, which may be down.
+    // Include the nodes that the client has discovered, because the profile may name only one node,
+    // which may be down.
     let (endpoints, root) = cluster.reaching(client).await.endpoints_and_root()?;
     let enrolment = Enrolment::draw(agent, endpoints, root)?;
     let write = WriteRequest::step(reason)?;

@@ -1,5 +1,6 @@
-//! Tells the cluster whose keys a program without isolation can read, so that those keys cannot approve
-//! its calls. The cluster knows only who has started a run, and not even that for an enrolment secret.
+//! Tells the cluster which of the user's keys a program without isolation can read, so that those
+//! keys cannot approve the program's calls. By itself, the cluster knows only who started a run,
+//! and for a run with an enrolment secret not even that.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -12,19 +13,22 @@ use chancery_credential::KeyThumbprint;
 
 use crate::identity::{EnrolmentOptions, UNKNOWN_KEY};
 
-/// The refusals of a key that approves nothing, such as an agent's or an expired one.
+/// The reason codes which show that a key cannot approve calls anyway, such as an agent's key or an
+/// expired one.
 const NO_APPROVER: [&str; 3] = ["METHOD_NOT_PERMITTED", "REGISTRATION_EXPIRED", UNKNOWN_KEY];
 
 /// The profiles that a run's program can read.
 pub(crate) struct ReadableKeys {
-    /// The selected profile, unless the program is isolated.
+    /// The selected profile. `None` if there is no program, or if the program is isolated and its
+    /// instance is not saved for later runs.
     selected: Option<ClusterAccess>,
-    /// Each instance, with the keys that need no further report.
+    /// The (instance number, key) pairs that need not be reported again.
     reported: BTreeSet<(u64, KeyThumbprint)>,
 }
 
 impl ReadableKeys {
-    /// `started` is the instance, if the selected profile has just started it.
+    /// `started` is the instance's number if the selected profile has just started it. The cluster
+    /// then already knows that profile's key, so it is not reported.
     pub(crate) fn of(options: &EnrolmentOptions, started: Option<u64>) -> Self {
         let is_exposed = options.has_program && (!options.is_isolated || options.is_saved);
         let own = |number| Some((number, identity_of(&options.cluster)?.key_thumbprint()));
@@ -45,8 +49,8 @@ impl ReadableKeys {
         [selected.clone()].into_iter().chain(others).collect()
     }
 
-    /// Reports each key that is new, such as that of a later login. `home`, `client` and `number` are the
-    /// instance's.
+    /// Reports to the cluster each readable key that has not been reported yet, such as that of a
+    /// later login. `home`, `client` and `number` belong to the run's instance.
     pub(crate) async fn report(
         &mut self,
         home: &Path,
@@ -59,7 +63,7 @@ impl ReadableKeys {
                 continue;
             };
             let key = identity.key_thumbprint();
-            // The profile's own addresses may be out of date.
+            // Use the instance's endpoints, because the profile's own may be out of date.
             let (endpoints, root) = (client.current_endpoints().await, home.join(ROOT_FILE));
             let cluster =
                 ClusterAccess::new(None, endpoints, Some(root), None, Some(profile.timeout()));
@@ -70,7 +74,8 @@ impl ReadableKeys {
                 match cluster.client_as(identity, 0)?.send(request).await {
                     Ok(_) => {}
                     Err(error) if error.reason().is_some_and(|it| NO_APPROVER.contains(&it)) => {}
-                    // The cluster may be upgraded, or the person resumed, while the program runs.
+                    // Leave the key unreported, so that the next poll retries: the cluster may be
+                    // upgraded, or the person resumed, while the program runs.
                     Err(error)
                         if error.is_unknown_method()
                             || matches!(
@@ -97,7 +102,8 @@ fn identity_of(profile: &ClusterAccess) -> Option<Identity> {
     read_identity(&profile.try_profile().ok()??.identity?).ok()
 }
 
-/// The root certificates, by which a profile of another cluster is recognized.
+/// Returns a profile's root certificates. Two profiles that have none in common belong to different
+/// clusters.
 fn roots(profile: &ClusterAccess) -> BTreeSet<String> {
     let (_, text) = profile.endpoints_and_root().unwrap_or_default();
     let blocks = text.split("-----BEGIN").skip(1);

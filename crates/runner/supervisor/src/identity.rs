@@ -35,13 +35,14 @@ pub struct EnrolmentOptions {
     pub secret: Option<PathBuf>,
     /// The access file for enrolling with an identity provider's token.
     pub platform: Option<PathBuf>,
-    /// A shell command that prints that token, instead of the access file's token file.
+    /// A shell command that prints the identity provider's token. It replaces the token file that
+    /// the access file names.
     pub token_command: Option<String>,
     /// Text that tells operators where the instance runs.
     pub description: String,
     /// Whether child processes also use the instance's key.
     pub shares_key: bool,
-    /// Whether this process starts a program, as its own user.
+    /// Whether this process starts a program, which runs as the same OS user.
     pub has_program: bool,
     /// Whether the program is kept from the operator's files.
     pub is_isolated: bool,
@@ -72,9 +73,9 @@ impl EnrolmentOptions {
         self.agent.as_deref().unwrap_or("the agent")
     }
 
-    /// Whether an enrolment that failed like this can succeed only with a new secret. An identity
-    /// provider replaces its token, and a registrar's profile creates secrets, so those are retried. A token
-    /// command that prints another agent's token is not.
+    /// Whether retrying this failed enrolment is pointless without a new secret. Retries can
+    /// succeed with an identity provider, which replaces its token, and with a registrar's profile,
+    /// which creates secrets. A token command that prints another agent's token is not retried.
     pub(crate) fn needs_new_secret(&self, failure: &Failure) -> bool {
         match (&self.platform, &self.secret) {
             (Some(_), _) => self.token_command.is_some() && failure.kind == Kind::Usage,
@@ -84,8 +85,9 @@ impl EnrolmentOptions {
         }
     }
 
-    /// The options for enrolling again after `principal` has enrolled. A token command depends on its user's
-    /// cloud settings, and a change to those must not turn a running program into another agent.
+    /// Returns the options for enrolling again after `principal` has enrolled. With a token
+    /// command, they require the same agent. The command's output depends on the user's cloud
+    /// settings, and a change to those must not turn a running program into another agent.
     pub(crate) fn pinned_to(&self, principal: &str) -> Self {
         let first = principal
             .strip_prefix("agent:")
@@ -279,7 +281,8 @@ async fn enrol_by_secret(
                 token = Some(first_token(login, logged_in(&client).await?.grace_s).await?);
             }
             let added = match (add(token).await, options.login()) {
-                // A provider may backdate its tokens.
+                // A provider may backdate its tokens, so a cached one can be too old. Retry once
+                // with a fresh token.
                 (Err(failure), Some(login)) if failure.reason == "ID_TOKEN_TOO_OLD" => {
                     add(Some(login.id_token(Duration::ZERO).await?)).await
                 }

@@ -157,7 +157,8 @@ pub struct Instance {
     pub home: PathBuf,
     /// The secret that identifies this run to the cluster. Set only for exclusive use of the key.
     pub(crate) run: Option<Arc<Zeroizing<String>>>,
-    /// The paths that an isolated program may write to. Nothing is reloaded from them.
+    /// The paths that an isolated program may write to. No file is reloaded from them, because the
+    /// program could have changed it.
     pub(crate) writable: Vec<PathBuf>,
 }
 

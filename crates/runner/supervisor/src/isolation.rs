@@ -86,11 +86,13 @@ pub struct IsolationOptions {
     pub optional_patterns: Vec<(String, PathBuf)>,
     /// Whether the program gets filtered copies of the package managers' settings.
     pub has_package_settings: bool,
-    /// Whether a plan has reported how the tools differ inside. Otherwise the run does.
+    /// Whether a plan has already told the user how their tools behave differently in the sandbox.
+    /// If not, the run reports that.
     pub is_planned: bool,
-    /// Whether that plan is from release 0.11.0, which shared fewer of pnpm's files.
+    /// Whether the plan was made by release 0.11.0, which shared fewer of pnpm's files.
     pub has_earlier_plan: bool,
-    /// What decides whether the public registries in `hosts` stay allowed.
+    /// The queries to the user's package managers that decide whether the public registries in
+    /// `hosts` stay allowed.
     pub questions: Option<Arc<Questions>>,
     /// The directories of the user's plans, in which agents can write.
     pub projects: Vec<PathBuf>,
@@ -113,7 +115,8 @@ impl IsolationOptions {
         })
     }
 
-    /// Whether the user hides a real path, disregarding exceptions, or it is part of Chancery's state.
+    /// Whether the resolved path `real` is in Chancery's state directory, or matches a path or
+    /// pattern that the user hides. Exceptions (`!` patterns) are ignored.
     pub(crate) fn hides(&self, real: &Path) -> bool {
         let here = env::current_dir().unwrap_or_default();
         let options = MatchOptions {
@@ -152,7 +155,8 @@ impl IsolationOptions {
         others.chain(self.writable.clone()).collect()
     }
 
-    /// The file system of any agent. The directory of all agents' homes stands for the agent's own.
+    /// Describes the sandbox's file system without reference to a particular agent. The directory
+    /// that contains all agents' homes is used in place of one agent's home.
     pub fn spec(&self) -> Result<SandboxSpec, Failure> {
         let directory = env::current_dir()
             .map_err(|error| Failure::local(format_args!("the working directory: {error}")))?;

@@ -80,7 +80,8 @@ impl LocalRunWriter {
         fits
     }
 
-    /// Keeps the entry's instance current. A run enrols again after a long sleep.
+    /// Keeps the instance number in the run's entry up to date. The number changes when the run
+    /// enrols again, as after the machine has slept for long.
     pub(crate) async fn follow(self, instance: Arc<AtomicU64>) {
         loop {
             tokio::time::sleep(CHECK_INTERVAL).await;

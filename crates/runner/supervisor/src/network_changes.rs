@@ -151,7 +151,8 @@ impl Ports {
                 .listen(listener, tasks)
                 .map_err(|error| error.to_string())?;
         }
-        // The check of a registry may have removed it meanwhile.
+        // Compute the hosts again, because a package registry's pending check may have removed its
+        // host in the meantime.
         self.network.set_hosts(self.hosts_after(&change)?);
         for port in &change.unpublish {
             if let Some((_, mut tasks)) = self.published.remove(port) {

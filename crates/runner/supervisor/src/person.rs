@@ -76,8 +76,8 @@ pub(crate) async fn first_token(login: &Login, grace_s: u64) -> Result<IdToken, 
     }
 }
 
-/// How long a run keeps its access without a new ID token. A released node reports only the time by its
-/// own clock.
+/// Returns how long a run keeps its access without a new ID token. An older node reports only the
+/// end time by its own clock, which is then compared with this machine's clock.
 pub(crate) fn time_left(person: &api::Person) -> Duration {
     let by_own_clock = || person.valid_until.saturating_sub(time::now());
     Duration::from_secs(person.valid_for_s.unwrap_or_else(by_own_clock))
@@ -87,7 +87,7 @@ pub(crate) fn time_left(person: &api::Person) -> Duration {
 #[derive(Clone)]
 struct Access {
     person: api::Person,
-    /// When it ends, by this machine's clock.
+    /// When the person's access ends, by this machine's clock.
     deadline: SystemTime,
 }
 
@@ -103,7 +103,7 @@ impl Access {
     }
 }
 
-/// The instance, and what the cluster last said about it.
+/// The instance's client, and the cluster's latest answer about its person.
 type Subject = (Client, Access);
 
 /// Confirms an instance's person in the background, until it is dropped.
@@ -114,7 +114,8 @@ pub(crate) struct Confirmer {
 }
 
 impl Confirmer {
-    /// Begins with a confirmation, which an instance from an earlier run needs before it can mint.
+    /// Confirms the person once, and then starts the background task. An instance from an earlier
+    /// run cannot mint until that first confirmation.
     pub(crate) async fn start(
         login: Arc<Login>,
         client: &Client,
@@ -178,7 +179,7 @@ async fn present(client: &Client, token: &IdToken) -> Result<Access, Failure> {
 #[derive(Clone, Copy, PartialEq)]
 enum Problem {
     Outage,
-    /// Only a login helps. Without one, the run ends at this time.
+    /// The person must log in again. If they do not, the run ends at this time.
     Ending(SystemTime),
 }
 
@@ -207,7 +208,8 @@ impl Confirmations {
             if has_news && !is_unmatched && news.grace() != self.access.grace() {
                 self.access = news;
             }
-            // A backdated token gives less than the grace period.
+            // Base the refresh interval on how long the token really gives access. For a backdated
+            // token, that is less than the grace period.
             let lasts = self.access.deadline.duration_since(self.obtained_at);
             let interval = lasts.unwrap_or_default().min(self.access.grace()) / TOKENS_PER_GRACE;
             let interval = interval.max(MIN_INTERVAL);

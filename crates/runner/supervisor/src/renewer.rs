@@ -176,7 +176,7 @@ impl CredentialRenewer {
                 let is_final = self.session.is_over
                     || (self.probe.is_some() && is_final(&failure, self.session.is_removed));
                 match terminate.take_if(|_| is_final) {
-                    // The run reports this when it ends.
+                    // Do not report the failure here, because the run reports it when it ends.
                     Some(terminate) => drop(terminate.send(failure)),
                     None if is_final => {}
                     None => self.report(&failure),

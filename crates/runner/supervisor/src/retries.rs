@@ -1,4 +1,4 @@
-//! Notices an exhausted budget, and a program that keeps retrying at one.
+//! Detects an exhausted budget, and a program that keeps retrying calls that the budget refuses.
 
 use std::time::Duration;
 
@@ -15,10 +15,12 @@ use crate::{Instance, terminal::is_raw};
 const ROUND: Duration = Duration::from_secs(1);
 const MAX_ROUNDS: u32 = 5;
 const ADVICE: &str = "to raise it, run `chancery refusals`";
-/// It delays this process's exit.
+/// The timeout for checking budgets after a run. It is short, because the check delays this
+/// process's exit.
 const BUDGET_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The summary's line about a budget that has refused a call, unless it has since been raised or reset.
+/// Returns a line for the run's summary if a budget refused a call. `None` if none did, or if the
+/// budget has since been raised or reset.
 pub(crate) async fn budget_advice(traffic: &SharedTraffic, instance: &Instance) -> Option<String> {
     traffic.lock().refusals.get(BUDGET_EXHAUSTED)?;
     let client = instance.client().ok()?;

@@ -1,7 +1,8 @@
-//! Keeps an instance's copy of the cluster's root certificates in step with its source.
+//! Keeps an instance's copy of the cluster's root certificates in sync with the file that it was
+//! copied from.
 //!
-//! The instance's clients, and SDKs in its program, follow the copy. An isolated program can only
-//! read it.
+//! The instance's clients, and SDKs in its program, reload the copy when it changes. An isolated
+//! program can only read it.
 
 use std::{
     path::{Path, PathBuf},
@@ -26,14 +27,14 @@ pub(crate) struct RootCopy {
     source: PathBuf,
     /// Extracts the certificates from the text of the source.
     extract: fn(String) -> Option<String>,
-    /// The certificates that the source had last.
+    /// The certificates that the source contained when it was last read, for detecting a change.
     previous: String,
     previous_file: Option<PathBuf>,
 }
 
 impl RootCopy {
-    /// Finds the source, and copies a change since the last run. `None` if the source cannot be read,
-    /// or an isolated program could change it.
+    /// Finds the source file, and updates the copy if the source has changed since the last run.
+    /// `None` if the source cannot be read, or if an isolated program could change it.
     pub(crate) fn begin(options: &EnrolmentOptions, instance: &Instance) -> Option<Self> {
         let (source, extract): (_, fn(String) -> _) = match (&options.platform, &options.secret) {
             (Some(file), _) => (file.clone(), |it| {
@@ -74,7 +75,8 @@ impl RootCopy {
             previous_file,
         };
         let roots = root.read_source()?;
-        // Only a change is copied: the copy may have been updated by hand, and be the newer one.
+        // Update the copy only if the source has changed since it was last recorded. A copy that
+        // merely differs may have been updated by hand, and be newer.
         match saved {
             Some(_) => root.update(),
             None => root.remember(roots),
@@ -110,13 +112,14 @@ impl RootCopy {
     }
 
     fn read_source(&self) -> Option<String> {
-        // A pipe can be read only once, and enrolment needs it.
+        // Read only a regular file. A pipe can be read only once, and enrolment needs its content.
         let text = self.source.is_file().then(|| managed::read(&self.source))?;
         (self.extract)(text.ok()?).filter(|roots| certificates(roots).is_ok())
     }
 
-    /// Returns whether the copy now has these roots. A source that had no root in common with the
-    /// copy belongs to another cluster, as a default profile can.
+    /// Replaces the copy with `roots`, and returns whether the copy now contains them. Does nothing
+    /// if the source's previous content has no root in common with the copy. The source then
+    /// belongs to another cluster, as a default profile may.
     fn replace_copy(&self, roots: &str) -> bool {
         let copy = managed::read(&self.copy).unwrap_or_default();
         let [copied, previous] =
@@ -127,7 +130,8 @@ impl RootCopy {
     }
 }
 
-/// Joins `path` to the working directory. A leading `..` does not pass through that directory.
+/// Makes `path` absolute, relative to `directory`. Each leading `..` is resolved by removing a
+/// component from `directory`, so that the result does not appear to pass through it.
 fn absolute(mut directory: PathBuf, mut path: &Path) -> PathBuf {
     while let Ok(rest) = path.strip_prefix("..") {
         directory.pop();
@@ -157,7 +161,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_copy_follows_whole_changes_of_its_own_clusters_file() {
+    fn the_copy_follows_source_changes_except_partial_writes_and_other_clusters_roots() {
         let [old, new, other] = [(); 3].map(|()| {
             let pem = Identity::generate().unwrap().certificate_pem();
             pem.replace('\r', "")

@@ -198,7 +198,8 @@ async fn run_in(
     if options.terminate_on_suspension {
         Program::adopt_orphans()?;
     }
-    // A program without isolation can start anything itself, so nothing is hidden from the notifiers.
+    // Without isolation, `writable` is empty, so notification programs are not restricted. The
+    // agent's program could then start anything itself anyway.
     let spec = options.isolation.as_ref().map(IsolationOptions::spec);
     let writable = spec.transpose()?.unwrap_or_default().projects;
     let summary = options.summary.then(|| Summary::begin(options, &prepared));

@@ -112,7 +112,7 @@ impl InstanceSession {
         if let Some(confirmer) = &self.confirmer {
             confirmer.follow(&self.client, &who);
         }
-        // The next poll tries again.
+        // Ignore a failure to report the keys, because the next poll tries again.
         let _ = (self.readable_keys)
             .report(&self.instance.home, &self.client, who.instance)
             .await;

@@ -12,7 +12,7 @@ pub(crate) fn is_final(failure: &Failure, is_removed: bool) -> bool {
     let can_pass = matches!(failure.kind, Kind::Outage | Kind::Unknown)
         || failure.reason == reasons::LOGIN_REQUIRED;
     let has_lost_access = match &*failure.reason {
-        // The agent may have other grants.
+        // A suspended grant set does not end all access, because the agent may have other grants.
         reasons::GRANT_SET_SUSPENDED => false,
         "REGISTRATION_EXPIRED" => true,
         reason => reasons::class_of(reason) == Some(reasons::Class::Suspended),

@@ -11,8 +11,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// Four times the longest token that a node reads.
 const MAX_OUTPUT_BYTES: u64 = 64 << 10;
 
-/// The token that `script` prints. Its standard error is the user's. For an isolated run, it starts in
-/// `/` and sees no path that an agent can write.
+/// Runs `script` in a shell, and returns the token that it prints. Its standard error goes to the
+/// user. For an isolated run, it starts in `/` and sees no path that an agent can write to.
 pub(crate) async fn token_from(
     script: &str,
     is_isolated: bool,

@@ -15,7 +15,7 @@ const HEADING: &str = "\
 # no newer link in them. After you have checked a path, you can delete its line.
 ";
 
-/// The file is beside the plans, where no isolated program can reach it.
+/// The path of the record. It is beside the plans, where no isolated program can reach it.
 fn file() -> Option<PathBuf> {
     Some(directories::config()?.join("projects/writable.toml"))
 }
@@ -36,7 +36,8 @@ pub fn recorded() -> Result<Writable, Failure> {
 /// Adds the paths of a sandbox to the record, and drops those that no longer exist. Call it before
 /// the program starts, but only once the sandbox has accepted its paths.
 pub(crate) fn record(sandbox: &Writable) -> Result<(), Failure> {
-    // Inside, the home directory is the agent's own, even if a directory above it is writable.
+    // Skip the home directory and its ancestors. A sandbox mounts the agent's own home there, so
+    // the user's home is not writable even if a directory above it is.
     let home = env::home_dir().and_then(|it| it.canonicalize().ok());
     let mut paths = sandbox.since.clone();
     paths.retain(|path, _| !home.as_ref().is_some_and(|it| it.starts_with(path)));
@@ -47,7 +48,8 @@ pub(crate) fn record(sandbox: &Writable) -> Result<(), Failure> {
     create_private_directory(file.parent().unwrap_or(&file))?;
     let _lock = lock(&file.with_extension("lock"))?;
     paths.extend(recorded()?.since);
-    // An agent can remove a directory's permissions, which must not remove it from the record.
+    // Keep a path whose existence cannot be checked. Otherwise an agent could get a path dropped
+    // from the record by removing a directory's permissions.
     paths.retain(|path, _| path.try_exists().unwrap_or(true));
     let text = toml::to_string(&paths).map_err(Failure::local)?;
     Ok(replace_public(

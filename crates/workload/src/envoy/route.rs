@@ -21,7 +21,8 @@ pub(super) enum Requirement {
         scopes: Scopes,
         /// Scheme and host by which clients call the service, if they are not those of the audience.
         origin: Option<String>,
-        /// The tool that the route stands for. Without one, the service must check tool limits.
+        /// The tool name against which a token's tool limits are checked on this route. If it is
+        /// `None`, the service must check tool limits itself.
         tool: Option<String>,
     },
     /// The client's certificate, which has to be that of an agent.

@@ -1,8 +1,9 @@
 //! Caches the cluster's answer to one token request for a few seconds.
 //!
-//! The workload agent does not learn when a tenant, a person or an earlier agent in a delegation chain
-//! is suspended or revoked, so it repeats the request. A token for the next agent has to be recent
-//! too, because the rest of the chain expires with it.
+//! The time is short because the workload agent is not told when a tenant, a person or an earlier
+//! agent in a delegation chain is suspended or revoked. It finds out only by repeating the request.
+//! A token that is passed to another agent must also be recent, because all tokens derived from it
+//! expire with it.
 
 use std::{sync::Arc, time::Duration};
 

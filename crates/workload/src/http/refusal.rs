@@ -68,12 +68,13 @@ mod tests {
             (denied, "OWNER_SUSPENDED", "", 403, true),
             (denied, "GRANT_SET_SUSPENDED", "", 400, true),
             (Code::Unauthenticated, "UNKNOWN_KEY", "", 403, true),
-            // The cause decides, whatever the words are.
+            // If the message has a cause code in parentheses, that code decides `stopped`, and the
+            // other text is ignored.
             (denied, subject, "no (AGENT_REVOKED): gone", 403, true),
             (denied, subject, "no (EXPIRED): was revoked", 403, false),
             (denied, person, "no (GRANT_SET_SUSPENDED): off", 403, true),
             (denied, person, "no: `(GRANT_SET_SUSPENDED):`", 403, false),
-            // Released nodes may send no cause.
+            // Older nodes may send no cause code, so the message text decides.
             (denied, subject, "no: this token was revoked", 403, true),
             (denied, subject, "no: the token expired at 1", 403, false),
             (denied, person, "no: `staff` is suspended", 403, true),

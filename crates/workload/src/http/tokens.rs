@@ -37,7 +37,8 @@ const POLICY: TokenPolicy = TokenPolicy {
     longest_pause: Duration::from_secs(5),
 };
 
-/// Short, so that a program gets a token as soon as its agent is resumed.
+/// The longest time for which a refusal is cached. It is short, so that a program gets a token as
+/// soon as its agent is resumed.
 const LONGEST_REFUSAL: Duration = Duration::from_millis(100);
 
 /// A minted token and the access that it grants.

@@ -85,7 +85,8 @@ pub(super) async fn ready_verifier(identities: &Identities) -> Result<&Verifier,
     Ok(verifier)
 }
 
-/// The error for a node's refusal of the service itself, if a quota is the cause.
+/// Returns an "unavailable" error if a node refused this service because it exceeded its quota of
+/// connections or requests in flight. Returns `None` for any other refusal.
 fn over_quota(refusal: &Refusal) -> Option<Problem> {
     let reason = refusal.reason.as_str();
     [reasons::TOO_MANY_CONNECTIONS, reasons::TOO_MANY_IN_FLIGHT].contains(&reason).then(|| {

@@ -1,4 +1,4 @@
-"""Admits the calls of a gRPC server, and notices when their tokens end."""
+"""Admits the calls of a gRPC server, and notices when their tokens expire or are revoked."""
 
 from __future__ import annotations
 
@@ -88,7 +88,7 @@ class Method:
 
 
 class Guard:
-    """What the calls to one service need."""
+    """The audience, scopes and verifier with which the calls to one service are checked."""
 
     def __init__(
         self,
@@ -105,7 +105,7 @@ class Guard:
         self._reporter = reporter_for(self._endpoint)
 
     def wrap(self, handler: Any, path: str, protect: Callable[[Method, Behavior], Behavior]) -> Any:
-        """The handler with its behavior protected, unless the method is unknown or public."""
+        """Wrap the handler's function with `protect`, unless the method is unknown or public."""
         name = path.strip("/")
         if handler is None or name in self._public or name.partition("/")[0] in self._public:
             return handler
@@ -119,7 +119,7 @@ class Guard:
         )
 
     def question(self, context: Any) -> dict[str, Any]:
-        """The request to `/verify`."""
+        """Build the body of the `/verify` request from a call's metadata and client certificate."""
         question = {"method": "POST", "resource": self._url, "scope": self._scopes}
         metadata = context.invocation_metadata() or ()
         values = [value for key, value in metadata if key == "authorization"]
@@ -165,7 +165,10 @@ class Guard:
 
 
 class AdmittedCall:
-    """A call in progress. `on_end` is called in the event loop when its token ends."""
+    """A call in progress.
+
+    `on_end` is called in the event loop when the call's token expires or is revoked.
+    """
 
     def __init__(
         self,
@@ -191,7 +194,10 @@ class AdmittedCall:
             raise Stopped(f"{self.caller.subject} may not continue: its request has ended")
 
     def refusal(self) -> Refused | None:
-        """The call's status, if its token has ended. It may be called in any thread."""
+        """The status with which to end the call, or None while its token is valid.
+
+        It may be called in any thread.
+        """
         return self._status() if self.caller._must_stop() else None
 
     def close(self) -> None:
@@ -206,7 +212,8 @@ class AdmittedCall:
         ended = Refused.ended(self.caller._reason)
         if self._is_stream:
             return ended
-        # Clients repeat a unary call after UNAUTHENTICATED, but this one may have had an effect.
+        # Use ABORTED, because clients repeat a unary call after UNAUTHENTICATED, and this call may
+        # have had an effect.
         return Refused(grpc.StatusCode.ABORTED, f"the call was stopped, because {ended.details}")
 
     def _note_expiry(self) -> None:

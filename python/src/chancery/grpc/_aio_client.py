@@ -41,7 +41,8 @@ def aio_channel(
 
 def aio_client_interceptors(auth: TokenSource) -> list[grpc.aio.ClientInterceptor]:
     """The interceptors of `aio_channel`. They cannot check that your channel is encrypted."""
-    # An asyncio channel uses each interceptor for only one kind of call.
+    # Create one interceptor for each kind of call, because an asyncio channel uses each interceptor
+    # for only one kind.
     kinds = (_UnaryUnary, _UnaryStream, _StreamUnary, _StreamStream)
     return [kind(reusable(auth)) for kind in kinds]
 
@@ -51,10 +52,10 @@ def _failure(code: grpc.StatusCode, details: str) -> grpc.aio.AioRpcError:
 
 
 class _Requests:
-    """A stream of requests that ends with its call.
+    """Wraps a request stream so that its reading task is cancelled when the call ends.
 
-    When the server ends an intercepted call, gRPC leaves the reading task waiting, and asyncio
-    complains when that task is collected.
+    Otherwise, when the server ends an intercepted call, gRPC leaves that task waiting, and asyncio
+    logs an error when the task is garbage-collected.
     """
 
     def __init__(self, source: AsyncIterable[Any]) -> None:
@@ -106,7 +107,10 @@ class _Interceptor:
         return call, token
 
     async def _is_refused(self, call: Any, token: str) -> bool:
-        """Wait for the end of a call. If its token was refused, the next call replaces it."""
+        """Wait for a call to end, and return whether its token was refused.
+
+        A refused token is replaced on the next call.
+        """
         is_refused: bool = await call.code() == UNAUTHENTICATED
         if is_refused:
             self._auth._refused = token
@@ -153,7 +157,8 @@ class _StreamUnary(_Interceptor, grpc.aio.StreamUnaryClientInterceptor):
     ) -> Any:
         began = time.monotonic()
         call, token = await self._send(continuation, client_call_details, request_iterator, began)
-        # `write()` waits for this method, so it must not wait for the response.
+        # Check for a refusal in the background. The client's `write()` waits until this method
+        # returns, so waiting for the response here would deadlock.
         spawn(self._is_refused(call, token))
         return call
 

@@ -42,7 +42,11 @@ class _Interceptor(grpc.aio.ServerInterceptor):
 
 
 def _protect(method: Method, behavior: Behavior) -> Behavior:
-    """Keep the kind of function, from which gRPC and other interceptors decide how to call it."""
+    """Wrap a handler with token checks.
+
+    The wrapper is the same kind of function (plain, coroutine or async generator), because gRPC and
+    other interceptors use the kind to decide how to call it.
+    """
 
     async def coroutine(request: Any, context: Any) -> Any:
         async with _admitted(method, request, context) as (call, arguments):
@@ -78,7 +82,7 @@ async def _admitted(
             await context.abort(refusal.code, refusal.details, refusal.trailers)
 
     def end(refusal: Refused) -> None:
-        # The status has a task of its own, because sending it waits for a client that reads.
+        # Send the status from a separate task, because sending it blocks until the client reads.
         nonlocal has_ended
         if not has_ended:
             has_ended = True
@@ -90,7 +94,7 @@ async def _admitted(
     except Refused as refusal:
         await context.abort(refusal.code, refusal.details, refusal.trailers)
         raise
-    # gRPC abandons a generator without closing it, so the call lasts as long as its task.
+    # Close the call when its task ends, because gRPC may abandon a generator without closing it.
     task.add_done_callback(lambda _: call.close())
     current.set(call.caller)
     if method.streams_requests:
@@ -112,7 +116,7 @@ async def _checked(requests: AsyncIterator[Any], call: AdmittedCall) -> AsyncIte
 
 
 class _CheckedContext:
-    """A context through which no message passes once the token has ended."""
+    """Wraps a gRPC context so that no message passes once the token is expired or revoked."""
 
     def __init__(self, context: Any, call: AdmittedCall) -> None:
         self._context = context

@@ -61,7 +61,7 @@ def local_options(target: str, options: Options) -> Options:
             f"refusing to send tokens to {target} without TLS: "
             "pass credentials=grpc.ssl_channel_credentials()"
         )
-    # gRPC uses `http_proxy` even for loopback addresses.
+    # Disable the proxy, because gRPC would use `http_proxy` even for loopback addresses.
     return [("grpc.enable_http_proxy", 0), *options]
 
 
@@ -131,7 +131,11 @@ class _Interceptor(
     def _send(
         self, proceed: Any, details: Any, request: Any, began: float
     ) -> tuple[Any, Callable[[Any], None]]:
-        """Start a call. Also returns a function that notes how the call ended."""
+        """Start a call with a token.
+
+        Returns the call, and a callback for its end that marks the token for replacement if it was
+        refused.
+        """
         auth, left = self._auth, time_left(details, began)
         try:
             token = auth._mint(auth._retries(left), None, deadline=time.monotonic() + left)
@@ -156,7 +160,8 @@ class _Interceptor(
     ) -> Any:
         began = time.monotonic()
         call = self._send_for_one(continuation, client_call_details, request, began)
-        # Waiting for the result would block a call of `future()`, so that is not retried.
+        # Retry only a call that has already finished. A call made with `future()` is not retried,
+        # because waiting for its result here would block the caller.
         if call.done() and call.code() == UNAUTHENTICATED:
             return self._send_for_one(continuation, client_call_details, request, began)
         return call
@@ -180,9 +185,10 @@ class _Interceptor(
 
 @grpc.Call.register
 class _Responses:
-    """A call with a stream of responses.
+    """Wraps a call with a stream of responses, and calls `on_end` if reading from it fails.
 
-    gRPC cancels a stream that the program has dropped. A done callback would keep it alive.
+    It does not use a done callback. That would keep the call alive, and so keep gRPC from
+    cancelling a stream that the program has dropped.
     """
 
     def __init__(self, call: Any, on_end: Callable[[Any], None]) -> None:
@@ -196,7 +202,8 @@ class _Responses:
         try:
             return next(self._call)
         except grpc.RpcError as error:
-            # The error is the call. A tracing interceptor may have wrapped `_call` in a generator.
+            # Read the status from the error, which is also the call object. `_call` may have no
+            # status, because a tracing interceptor may have wrapped it in a generator.
             if hasattr(error, "code"):
                 self._on_end(error)
             raise

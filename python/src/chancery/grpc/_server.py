@@ -90,7 +90,8 @@ def _admitted(
     loop = background_loop()
     admitting = method.guard.admit(method, method.guard.question(context), on_end)
     call = asyncio.run_coroutine_threadsafe(admitting, loop).result()
-    # A generator may be closed in another context, so a stream sets this in its own thread.
+    # Set the current caller only for unary calls. A stream sets it in its handler's thread, because
+    # its generator may be closed in another context, where the reset would fail.
     previous = None if method.is_stream else current.set(call.caller)
     try:
         yield call
@@ -109,7 +110,8 @@ def _relay(
 ) -> Generator[Any, None, None]:
     """Run a stream's handler in a thread of its own, and yield its responses.
 
-    A blocked handler cannot be interrupted, and only gRPC's thread can end a call with a status.
+    This keeps gRPC's thread free to end the call with a status, which only that thread can do. A
+    blocked handler cannot be interrupted.
     """
     events: SimpleQueue[tuple[Any] | BaseException | None] = SimpleQueue()
     wants_more: SimpleQueue[bool] = SimpleQueue()
@@ -143,5 +145,6 @@ def _checked(requests: Iterator[Any], call: AdmittedCall) -> Iterator[Any]:
     for request in requests:
         call.check()
         yield request
-    # gRPC also ends the requests when the call is aborted. That must not look like a whole upload.
+    # Check again, because gRPC also ends the request stream when the call is aborted. The handler
+    # must not mistake that for a complete upload.
     call.check()

@@ -7,7 +7,7 @@ set -eu
 examples=$1/examples into=$2
 tools=$(dirname "$into")
 
-# program NAME COMMAND: the command has the port in $3.
+# program NAME COMMAND: writes an executable script NAME that runs COMMAND. COMMAND gets its port as $3.
 program() {
     printf '#!/bin/sh\nset -e\ninto="%s" tools="%s" examples="%s"\n%s\n' "$into" "$tools" "$examples" "$2" >"$into/$1"
     chmod +x "$into/$1"

@@ -28,7 +28,8 @@ tasks: set[asyncio.Task[None]] = set()
 
 
 def say(text: str) -> None:
-    """One write, so that the lines of a fork and its parent do not mix."""
+    """Prints a line with a single write, so that output of a forked child and its parent cannot interleave.
+    """
     os.write(1, f"{text}\n".encode())
 
 

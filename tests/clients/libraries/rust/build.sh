@@ -2,7 +2,7 @@
 # Builds the Rust programs from the sources in ROOT: build.sh ROOT INTO
 set -eu
 export CARGO_TARGET_DIR="${CARGO_TARGET_DIR:-$2/../..}"
-# From the repository, so that its Cargo configuration also applies to a copy of the sources.
+# Build from inside the repository, so that its Cargo configuration applies even if ROOT is a copy elsewhere.
 cd "$(dirname "$0")"
 cargo build --quiet --manifest-path "$1/Cargo.toml" -p chancery-conformance -p chancery-client -p chancery-features \
     --bin conformance --example ledger

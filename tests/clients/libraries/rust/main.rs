@@ -143,7 +143,7 @@ async fn call(tokens: &TokenSource, method: &str, url: &str) -> Outcome<String> 
     Ok(status)
 }
 
-/// Returns the status code.
+/// Sends an HTTP request with the token, and returns the response's status code.
 async fn send(token: &str, method: &str, url: &str) -> Outcome<String> {
     let url = url.trim_start_matches("http://");
     let (address, path) = url.split_once('/').ok_or("the URL has no path")?;

@@ -1,4 +1,4 @@
-//! Runs the attack suite against a temporary cluster: `make attacks`.
+//! Runs the attack suite against a temporary cluster: `make drill NAME=attacks`.
 
 use std::process::ExitCode;
 

@@ -1,4 +1,4 @@
-//! The Rust client and service of `make drill-surroundings`: `drill-program MODE PROFILE URL`.
+//! The Rust client and service of `make drill NAME=surroundings`: `drill-program MODE PROFILE URL`.
 
 use std::{error::Error, time::Duration};
 
@@ -48,7 +48,7 @@ async fn main() -> Outcome<()> {
     }
 }
 
-/// Returns the status code.
+/// Calls the service at `address` with a token, and returns the HTTP status code.
 async fn call(tokens: &TokenSource, address: &str) -> Outcome<String> {
     let token = &tokens.token().await?.token;
     let (mut tcp, mut response) = (TcpStream::connect(address).await?, String::new());

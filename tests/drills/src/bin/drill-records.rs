@@ -1,5 +1,5 @@
-//! `make drill-records` kills gateways and nodes at random during 10,000 writes, and panics unless
-//! every write that the upstream server received has one record. `make bench-records` measures the
+//! `make drill NAME=records` kills gateways and nodes at random during 10,000 writes, and panics unless
+//! every write that the upstream server received has one record. `make bench NAME=records` measures the
 //! latency that recording in advance adds, and the size of a record on a node.
 
 use std::{

@@ -1,4 +1,4 @@
-//! Runs rounds of the nemesis: `make nemesis ROUNDS=100`; `FROM=` continues an earlier run.
+//! Runs rounds of the nemesis: `make drill NAME=nemesis ROUNDS=100`; `FROM=` continues an earlier run.
 //!
 //! Each round has a cluster of its own and follows from its number. Its counts are added to a log,
 //! whose sums over all runs are printed at the end.

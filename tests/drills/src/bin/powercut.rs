@@ -1,4 +1,4 @@
-//! Runs rounds with power losses: `make powercut ROUNDS=100`; `FROM=` continues an earlier run.
+//! Runs rounds with power losses: `make drill NAME=powercut ROUNDS=100`; `FROM=` continues an earlier run.
 //!
 //! A cluster is used for ten rounds, so that its disks already have data. The counts of each round
 //! are added to a log, whose sums over all runs are printed at the end.

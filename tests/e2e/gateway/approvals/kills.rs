@@ -1,5 +1,5 @@
 //! Gateways and leaders are killed while clients race to use approvals, and the API refuses some calls
-//! and drops others. `make drill-approvals` runs this
+//! and drops others. `make drill NAME=approvals` runs this
 //! with 1,000 approved calls.
 
 use std::{
@@ -35,12 +35,13 @@ const fn is_declined(call: usize) -> bool {
     call % 11 == 10
 }
 
-/// The API refuses these calls the first time.
+/// Whether the API refuses this call's first attempt.
 const fn is_refused(call: usize) -> bool {
     call % 5 == 1
 }
 
-/// The API executes these calls, and drops the connection in the middle of a response that looks like a refusal.
+/// Whether the API executes this call, but drops the connection in the middle of a response that
+/// looks like a refusal.
 const fn is_dropped(call: usize) -> bool {
     call % 5 == 3
 }
@@ -69,7 +70,7 @@ async fn insist(program: &Program, call: usize) -> String {
     }
 }
 
-/// The numbers of each call's requests.
+/// Maps each call to the numbers of the approval requests that it has caused.
 type Requests = Arc<Mutex<BTreeMap<usize, BTreeSet<u64>>>>;
 
 async fn answer_everything(approver: Approver, requests: Requests) {

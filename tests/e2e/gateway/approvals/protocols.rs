@@ -157,7 +157,7 @@ async fn a_merge_is_pinned_to_the_approved_commit_and_a_push_voids_the_approval(
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_merge_that_is_approved_for_a_time_goes_into_no_other_branch() {
+async fn a_time_limited_approval_of_a_merge_does_not_cover_another_base_branch() {
     const PULL: &str = "/repos/acme/app/pulls/7";
     let current = Arc::new(Mutex::new((StatusCode::OK, "a", "staging")));
     let read = current.clone();

@@ -1,4 +1,4 @@
-//! What an approver reads, and how a retry finds its approval.
+//! Tests what an approver is shown, and how a retried call is matched to its approval.
 
 use axum::{Router, body::Body, extract::Path, http::StatusCode, routing};
 use chancery_tests::{
@@ -19,7 +19,7 @@ async fn post_with(
     caller.fetch(request.body(text_body(body)).unwrap()).await
 }
 
-/// What a command of the approver prints on both streams.
+/// Runs a command as the approver `anna`, and returns its standard output and standard error.
 fn as_anna(d: &Deployment, line: &str) -> String {
     let mut command = d.command(&Vec::from_iter(line.split(' ')));
     let output = command.args(["--profile", "anna"]).output().unwrap();
@@ -29,7 +29,7 @@ fn as_anna(d: &Deployment, line: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_call_is_asked_again_only_after_a_complete_refusal() {
+async fn a_sent_call_can_be_approved_again_only_if_the_api_definitely_refused_it() {
     let answer = async |Path(name): Path<String>| {
         let parts = [Ok("no"), Err(std::io::Error::other("cut"))];
         let body = match name.ends_with("cut") {
@@ -64,7 +64,7 @@ async fn a_call_is_asked_again_only_after_a_complete_refusal() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_header_that_varies_is_named_and_can_be_declared_also_for_an_mcp_server() {
+async fn a_header_that_differs_on_retry_is_reported_and_can_be_declared_varying_for_mcp() {
     let d = Deployment::start(NO_WAIT).await;
     d.add_connection(
         "shop",
@@ -128,7 +128,8 @@ async fn simultaneous_calls_with_different_idempotency_keys_need_an_approval_eac
     for call in held {
         approver.approve(call.number).await;
     }
-    // The gateway may not have seen the first attempts end, so either they or these are sent.
+    // Retry both calls. The gateway may not have noticed that the first attempts were abandoned, so
+    // it forwards either those attempts or these retries.
     for key in ["a", "b"] {
         send(key).await;
     }
@@ -140,7 +141,7 @@ async fn simultaneous_calls_with_different_idempotency_keys_need_an_approval_eac
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retry_with_the_same_idempotency_key_leaves_the_other_calls_approval_alone() {
+async fn a_retry_with_the_same_idempotency_key_does_not_use_another_calls_approval() {
     let d = Deployment::start(LONG_WAIT).await;
     let (clerk, approver) = (d.agent("clerk", &[REFUNDS]).await, Approver::of(&d));
     let caller = d.caller(0, &clerk, "api").await;
@@ -164,7 +165,7 @@ async fn a_retry_with_the_same_idempotency_key_leaves_the_other_calls_approval_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_approver_reads_a_long_call_to_its_end_or_is_warned() {
+async fn an_approver_is_shown_a_long_body_in_full_or_warned_that_it_is_truncated() {
     let d = Deployment::on(Cluster::of(3).await, 1, NO_WAIT).await;
     let (clerk, _) = (d.agent("clerk", &[REFUNDS]).await, Approver::of(&d));
     let caller = d.caller(0, &clerk, "api").await;

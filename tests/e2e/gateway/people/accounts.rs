@@ -1,4 +1,5 @@
-//! A person is an account, whatever the identity provider calls it, and approves only with a safe login.
+//! Tests that a person is identified by their account even if their user name changes, and that
+//! they can approve calls only with a login that no run could have read.
 
 use chancery_tests::{cluster::Cluster, gateway::text_body};
 
@@ -18,7 +19,7 @@ impl Company {
         (self.provider.accounts().names).insert(user.to_owned(), name.to_owned());
     }
 
-    /// Has a run make a call that is held, and returns its number.
+    /// Makes a call from `run` that is held for approval, and returns the held call's number.
     async fn held_call(&self, run: &Program, path: &str) -> u64 {
         let caller = run.connect(HOST).await;
         let request = caller.request("DELETE", path).body(text_body("")).unwrap();
@@ -38,7 +39,7 @@ async fn company() -> Company {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_renamed_person_keeps_their_runs_and_their_name_passes_on_only_by_a_rebind() {
+async fn a_renamed_person_keeps_their_runs_and_reusing_their_old_name_needs_a_rebind() {
     let c = company().await;
     let mut run = c.log_in_and_run("ann");
     c.rename("ann", "smith");
@@ -66,7 +67,7 @@ async fn a_renamed_person_keeps_their_runs_and_their_name_passes_on_only_by_a_re
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_exchanged_token_names_the_account_as_a_login_does() {
+async fn token_exchange_identifies_a_person_by_account_as_login_does() {
     let c = company().await;
     c.d.agent("desk", &["connection:api GET /"]).await;
     c.set_pattern("{preferred_username}", "agent=desk");
@@ -83,7 +84,8 @@ async fn an_exchanged_token_names_the_account_as_a_login_does() {
         Some(token.claims().sub.to_string())
     };
     let first = subject(exchange("ann")).unwrap();
-    // The name is stored in the background. Only a bound name can be released.
+    // The node binds the name to the account in the background. `platform rebind` succeeds only for
+    // a bound name, so retry it to wait for the binding.
     let rebind = || {
         c.command("profile", "platform rebind company --person ann")
             .output()
@@ -103,13 +105,13 @@ async fn an_exchanged_token_names_the_account_as_a_login_does() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_run_with_a_secret_cannot_be_approved_with_a_key_that_it_can_read() {
+async fn an_enrolled_runs_call_cannot_be_approved_with_an_operator_key_that_the_run_can_read() {
     let c = company().await;
     c.admin("operator key anna");
     c.admin("operator add anna --role responder --public-key anna/identity.pub");
     c.admin("agent secret coder --out secret");
     drop(c.run_with("profile", "--secret secret --dir saved"));
-    // A later start of the saved instance has no secret, and another profile.
+    // Restart the saved instance without the enrolment secret, and with the approver's profile.
     let run = c.run_with("anna", "--dir saved");
     let number = c.held_call(&run, "/a").await;
     c.assert_fails(
@@ -160,7 +162,7 @@ async fn a_disabled_person_approves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn login_fails_if_a_run_would() {
+async fn login_fails_if_the_providers_tokens_could_not_sustain_a_run() {
     let c = Company::with_grace(300).await;
     c.provider.accounts().omits_groups = true;
     let (succeeded, printed) = c.try_login("ann", "");
@@ -186,7 +188,7 @@ async fn login_fails_if_a_run_would() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_login_revokes_the_replaced_token_unless_that_has_been_seen_to_end_its_own() {
+async fn a_new_login_revokes_the_old_refresh_token_unless_that_would_end_the_new_session() {
     let c = Company::start().await;
     let ended = || Vec::from_iter(c.provider.accounts().sessions.iter().map(|it| it.has_ended));
     c.log_in("ann");
@@ -200,7 +202,7 @@ async fn a_login_revokes_the_replaced_token_unless_that_has_been_seen_to_end_its
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_run_needs_a_new_login_after_the_limit_although_its_id_tokens_are_renewed() {
+async fn a_run_needs_a_new_login_after_person_login_s_although_its_id_tokens_are_renewed() {
     let c = Company::with_grace(15).await;
     let mut run = c.log_in_and_run("ann");
     c.admin("settings set --person-login-s 10");
@@ -209,7 +211,7 @@ async fn a_run_needs_a_new_login_after_the_limit_although_its_id_tokens_are_rene
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_person_logs_in_and_runs_while_the_node_that_they_named_is_down() {
+async fn a_person_logs_in_and_runs_agents_while_their_configured_node_is_down() {
     let mut c = Company::on(Deployment::on(Cluster::of(3).await, 1, &[]).await, 600).await;
     c.log_in("ann");
     c.d.cluster.nodes[2].kill();

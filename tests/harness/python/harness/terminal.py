@@ -57,11 +57,11 @@ class Terminal:
             fcntl.ioctl(self._terminal, termios.TIOCSWINSZ, struct.pack("4H", 50, self._width, 0, 0))
 
     def received(self) -> str:
-        """Everything that was written so far."""
+        """Everything that the program has written to the terminal so far."""
         return self._output.decode(errors="replace")
 
     def text(self) -> str:
-        """The same, without escape sequences."""
+        """The program's output so far, without escape sequences."""
         return ESCAPE.sub("", self.received())
 
     def shows(self, words: str) -> bool:

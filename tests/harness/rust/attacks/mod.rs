@@ -1,5 +1,5 @@
 //! Attacks on a three-node cluster with stolen or forged secrets, identity provider tokens,
-//! certificates and keys. `make attacks` prints each outcome and the totals.
+//! certificates and keys. `make drill NAME=attacks` prints each outcome and the totals.
 
 mod callers;
 mod certificates;

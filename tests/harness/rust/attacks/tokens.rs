@@ -88,7 +88,8 @@ pub(super) async fn run(scene: &Fixture, report: &mut Report) {
         .list_keys(v1::ListKeysRequest::default())
         .await
         .unwrap();
-    // The shared ES256 key's issuer also has an EdDSA key. A node's own issuer has only that.
+    // Find the EdDSA key ID in the shared ES256 key's `Issuer` entry. Only that entry has keys for
+    // both algorithms; a node's own entry has only an EdDSA key.
     let es256_kid = kid(&es256).unwrap();
     let shared = keys.issuers.iter().find(|it| it.p256_key_id == es256_kid);
     let other_kid = &shared.unwrap().key_id;

@@ -23,7 +23,8 @@ pub fn chancery_binary() -> PathBuf {
             return directory.join("chancery");
         };
         if !directory.ends_with("debug") {
-            // A benchmark's binary must not have the features that tests enable.
+            // Build only this package, so that a benchmark's binary does not get the features that
+            // tests enable.
             build(cargo.args(["--package", "chancery-cli"]));
             return directory.join("chancery");
         }
@@ -61,8 +62,10 @@ pub fn profile_directory() -> PathBuf {
     path
 }
 
-/// A `cargo build` into [`profile_directory`]. `None` unless Cargo or nextest started this process:
-/// a drill or a benchmark that is run directly uses the binaries beside it.
+/// Returns a `cargo build` command that builds into [`profile_directory`].
+///
+/// Returns `None` unless Cargo or nextest started this process. A drill or a benchmark that is run
+/// directly uses the existing binaries in its own directory.
 fn cargo() -> Option<Command> {
     env::var_os("CARGO_MANIFEST_DIR")?;
     let directory = profile_directory();

@@ -4,11 +4,12 @@ use std::{collections::BTreeMap, fs};
 
 use crate::tree::{files, root};
 
-/// Before you raise a cap, merge pages or remove what is repeated. Never compress sentences.
+/// The limits on the manual's size. Before you raise one, merge pages or remove repetition. Never
+/// compress sentences to fit.
 const MAX_PAGES: usize = 82;
 const MAX_WORDS: usize = 95_000;
 
-/// The pages that the messages, alerts and packages of releases name.
+/// The pages that released messages, alerts and packages refer to, and that must therefore stay.
 const RELEASED_PAGES: &[&str] = &[
     "getting-started/install.md",
     "go.md",

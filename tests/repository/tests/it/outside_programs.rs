@@ -6,15 +6,15 @@ use std::fs;
 use crate::tree::{files, root};
 
 const STARTERS: [&str; 5] = [
-    // Chancery's own binary.
+    // Starts only Chancery's own binary.
     "local/devcluster/src/child.rs",
-    // `node --version`, only for a run without isolation.
+    // Runs `node --version`, but only for a run without isolation.
     "runner/proxy/src/environment/runtime.rs",
-    // `Writable::command` itself.
+    // Implements `Writable::command` itself.
     "runner/sandbox/src/outside/programs.rs",
-    // Chancery's own binary, and the agent's program.
+    // Starts Chancery's own binary, and the agent's program.
     "runner/supervisor/src/program/helper.rs",
-    // The token command, only for a run without isolation.
+    // Runs the user's token command, but only for a run without isolation.
     "runner/supervisor/src/token_command.rs",
 ];
 

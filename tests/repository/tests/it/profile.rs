@@ -28,7 +28,8 @@ fn every_crate_with_a_debug_assertion_has_them_enabled() {
     }
 }
 
-/// The profile's defaults are for third-party crates, so a crate that it does not list is optimized.
+/// The `dev` profile optimizes by default, for the sake of third-party crates. Each workspace crate
+/// must therefore be listed in the profile to stay unoptimized.
 #[test]
 fn the_development_profile_optimizes_only_two_crates_of_the_workspace() {
     let manifest = table("../../Cargo.toml");

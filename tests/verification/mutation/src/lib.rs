@@ -1,5 +1,5 @@
 //! The mistakes that a simulated cluster can make on purpose, each where a programmer could make it
-//! in the product. The product does not contain them: `make simulation` adds `mistakes.patch` to a
+//! in the product. The product does not contain them: `make suite NAME=sim` adds `mistakes.patch` to a
 //! copy of the sources. A simulator makes only the mistake that was selected with [`make`].
 
 #![forbid(unsafe_code)]
@@ -19,7 +19,7 @@ macro_rules! mutations {
         }
 
         impl Mutation {
-            /// All mistakes.
+            /// Every mutation, that is, every bug that can be injected.
             pub const ALL: &[Self] = &[$(Self::$variant,)+];
 
             /// The name for the command line.
@@ -126,7 +126,7 @@ mutations! {
     VoteTimeout = "vote-timeout",
     /// the leadership is transferred to a node that has not caught up
     TransferUnchecked = "transfer-unchecked",
-    /// a leader accepts no command unless most clocks agree with the median
+    /// a leader refuses all commands unless most nodes' clocks agree with the median clock
     ClocksMustAgree = "clocks-must-agree",
     /// a learner is refused read leases
     LearnerRefused = "learner-refused",
@@ -136,16 +136,17 @@ mutations! {
     TickKept = "tick-kept",
     /// a leader that is unreachable, quarantined or leaving does not hand over
     UnfitLeads = "unfit-leads",
-    /// an unfit leader hands over to a voter without asking whether that reaches a majority
+    /// an unfit leader hands over to a voter without checking that the voter can reach a majority
     SuccessorUnprobed = "successor-unprobed",
-    /// an append must be answered within three seconds, even on a slow link
+    /// a Raft append times out after three seconds, even on a slow link
     BulkTimeout = "bulk-timeout",
-    /// a connection must be open within 750 ms, even to a distant peer
+    /// opening a connection times out after 750 ms, even to a distant peer
     ConnectTimeout = "connect-timeout",
 }
 
 impl Mutation {
-    /// Whether only a scripted scenario is expected to detect the mistake, and no random seed.
+    /// Whether detecting this mutation needs a scripted scenario, because random runs are not
+    /// expected to find it.
     #[must_use]
     pub const fn needs_a_scenario(self) -> bool {
         matches!(

@@ -41,7 +41,8 @@ struct BoardState {
     wanted: Vec<u64>,
     /// Machines that are to be deleted.
     scrapped: Vec<u64>,
-    /// Whether the operators have done everything that the fault phase waits for.
+    /// Whether the simulated operators have finished the work that keeps the fault phase running,
+    /// such as scaling a pool.
     is_trial_done: bool,
     admitted: BTreeSet<u64>,
     admitted_at: u64,

@@ -33,7 +33,8 @@ enum Action {
     Soak(Soak),
     /// Make the cluster commit each known mistake, until the oracle notices
     Hunt(Hunt),
-    /// Run scripted scenarios, and check that each fails for the mistakes that it names
+    /// Run scripted scenarios, and check that each detects the mutations (injected bugs) that it
+    /// lists
     Scenarios(scenarios::Suite),
     /// Run one scenario once, in this process
     Scenario(scenarios::Single),
@@ -61,7 +62,7 @@ struct Run {
     /// A mistake for the cluster to make
     #[arg(long)]
     mutation: Option<Mutation>,
-    /// Let this many pool replicas join and leave; the faults last until they have
+    /// Let this many pool replicas join and leave; faults continue until all have left
     #[arg(long, conflicts_with = "seconds")]
     joins: Option<u64>,
     /// The largest number of nodes, with --joins
@@ -96,7 +97,7 @@ struct Soak {
 
 #[derive(Args)]
 struct Hunt {
-    /// The mistakes to make; default: all that need no scenario
+    /// The mutations (bugs) to inject; default: all that need no scripted scenario
     mutations: Vec<Mutation>,
     /// Give up after this many seeds
     #[arg(long, default_value_t = 2_000)]
@@ -142,7 +143,7 @@ fn simulate(run: &Run) -> ExitCode {
     }
     if let Some(mutation) = run.mutation {
         if !chancery_mutation::ARE_COMPILED {
-            eprintln!("this build contains no mistakes: build it with `make simulation`");
+            eprintln!("this build contains no mistakes: build it with `make suite NAME=sim`");
             return ExitCode::from(2);
         }
         chancery_mutation::make(mutation);

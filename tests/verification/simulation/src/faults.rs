@@ -213,7 +213,8 @@ impl Fault {
         }
     }
 
-    /// Chooses a firewall rule, which often lasts longer than a majority may take to serve again.
+    /// Chooses a random firewall rule for the node `one`. The rule often outlasts the time limit
+    /// for a majority to serve again, so the cluster must recover while the rule still applies.
     fn firewall(random: &mut fastrand::Rng, one: u64) -> Self {
         let blocked = [Blocked::Incoming, Blocked::Outgoing, Blocked::Both][random.usize(0..3)];
         let open = [

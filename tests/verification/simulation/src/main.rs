@@ -3,7 +3,7 @@
 //! fail. `docs/internals/simulation.md` says what is simulated, what is not, and how to replay a
 //! run.
 //!
-//! Only a build with `--cfg simulation`, which `make sim` makes, has any of this.
+//! Only a build with `--cfg simulation`, which `make suite NAME=sim` makes, has any of this.
 
 #![cfg_attr(
     simulation,
@@ -94,6 +94,8 @@ fn main() -> std::process::ExitCode {
 
 #[cfg(not(simulation))]
 fn main() -> std::process::ExitCode {
-    eprintln!("this build cannot simulate: run `make sim`, which makes the build that can");
+    eprintln!(
+        "this build cannot simulate: run `make suite NAME=sim`, which makes the build that can"
+    );
     std::process::ExitCode::from(2)
 }

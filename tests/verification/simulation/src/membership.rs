@@ -105,7 +105,7 @@ fn is_removed(client: &Client, number: u64) -> bool {
         })
 }
 
-/// Whether the cluster version is one in which the leader finishes removals.
+/// Whether the cluster version is high enough for the leader to complete node removals by itself.
 fn leader_removes(client: &Client) -> bool {
     let up = client.board.up().into_iter();
     up.filter_map(|node| client.board.consensus(node))

@@ -178,7 +178,7 @@ fn options(setup: &Setup, followers: &Followers, handlers: PeerHandlers) -> Opti
     }
 }
 
-/// Rotates the shared key several times in each run.
+/// A shortened schedule, so that the shared key is rotated several times in each run.
 const KEY_SCHEDULE: KeySchedule = KeySchedule {
     period: Duration::from_secs(24),
     lead: Duration::from_secs(9),

@@ -53,8 +53,8 @@ pub async fn work(mut client: Client, plan: Plan) {
     client.board.enter(Phase::Over);
 }
 
-/// Like [`work`], while a pool grows and shrinks. There are fewer writes, because every node applies
-/// each.
+/// Like [`work`], but a pool grows and shrinks meanwhile. It makes fewer writes, because each write
+/// is applied by every one of the many nodes.
 async fn work_with_pool(mut client: Client, churn: Churn, voters: usize) {
     upgrade(&mut client).await;
     pools::create(&mut client).await;
@@ -120,7 +120,8 @@ async fn upgrade_later(mut client: Client) {
     budgets::start(&mut client).await;
 }
 
-/// Quarantines the node that leads at some moment. It stays a voter, so it can be elected again.
+/// After a random delay, quarantines the current leader. That node stays a voter, so it can be
+/// elected again.
 async fn quarantine_leader(mut client: Client) {
     client.rest(0..20_000).await;
     let leader = client.oracle.lock().leader();

@@ -29,7 +29,7 @@ pub struct Plan {
     pub slow_sync_us: Option<u64>,
     /// Whether every node is replaced, instead of random changes of the membership.
     pub replaces_all: bool,
-    /// The joins and departures of pool replicas, in runs that have a pool.
+    /// How many pool replicas join and leave. `None` if the run has no pool.
     pub churn: Option<Churn>,
     pub compaction: Compaction,
     pub clients: usize,
@@ -107,8 +107,8 @@ impl Plan {
         plan
     }
 
-    /// The plan of a scenario: a local cluster with the default durations, in which only the script
-    /// causes faults.
+    /// The plan for a scripted scenario: a local cluster with the default timers, and no random
+    /// faults.
     pub fn scripted(seed: u64, voters: usize) -> Self {
         Self {
             pace: 1,

@@ -56,7 +56,8 @@ pub async fn scale(client: &mut Client, churn: Churn, voters: usize) {
             true => client.random.usize(1..=peak.min(USUAL_SIZE)),
             false => peak,
         };
-        // The leader has removed those that a fault silenced for too long.
+        // Delete the machines of replicas that the leader has removed, because a fault kept them
+        // silent for too long.
         for removed in running.extract_if(.., |it| is_leaving(client, *it)) {
             client.board.scrap(removed);
         }
@@ -82,7 +83,8 @@ fn is_leaving(client: &Client, replica: u64) -> bool {
     client.oracle.lock().truth.removed(replica).is_some()
 }
 
-/// Joins through any node, and starts the replica once the join is committed.
+/// Adds a replica to the pool through any node, and starts it once the join is committed. Returns
+/// its node number.
 async fn join(client: &mut Client) -> u64 {
     let number = client.oracle.lock().next_node();
     let command = Command::JoinPool(Box::new(PoolJoin {
@@ -106,7 +108,7 @@ async fn join(client: &mut Client) -> u64 {
     number
 }
 
-/// Has a node propose a command of its own, once.
+/// Makes `node` propose `command` on its own behalf, without retrying.
 async fn propose(client: &Client, node: u64, command: Command) {
     let asked = client.board.ask(node, move |consensus| async move {
         (consensus.propose_own(command, "a simulation", ATTEMPT)).await
@@ -117,7 +119,8 @@ async fn propose(client: &Client, node: u64, command: Command) {
     }
 }
 
-/// Kills a third of the replicas that must go, and stops the others.
+/// Shrinks the pool to `staying` replicas. Kills about a third of the others, and shuts down the
+/// rest cleanly.
 async fn shrink(client: &mut Client, running: &mut Vec<u64>, staying: usize) {
     client.random.shuffle(running);
     for replica in running.split_off(staying) {
@@ -129,7 +132,7 @@ async fn shrink(client: &mut Client, running: &mut Vec<u64>, staying: usize) {
     }
 }
 
-/// Does what a replica does on SIGTERM. Its machine is deleted whether or not that succeeds.
+/// Shuts a replica down as SIGTERM would. Its machine is deleted even if the shutdown fails.
 async fn stop(client: Client, replica: u64) {
     propose(&client, replica, Command::RetireNode(NodeNumber(replica))).await;
     let released = client.board.ask(replica, |consensus| async move {

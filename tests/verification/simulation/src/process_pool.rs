@@ -118,8 +118,8 @@ impl ProcessPool {
         self.in_progress.insert(turn, (key, child));
     }
 
-    /// Waits for the next process to end, and returns its seed or key, and its result; none when no process is
-    /// running.
+    /// Waits for the next process to exit, and returns its seed or key with its result. Returns
+    /// `None` if no process is running.
     pub fn end_one(&mut self) -> Option<(u64, RunResult)> {
         if self.in_progress.is_empty() {
             return None;

@@ -44,7 +44,7 @@ pub struct Service {
     /// A random id of this node's current process, which changes at each restart.
     pub process: u64,
     pub keyring: Arc<Keyring>,
-    /// Since when this node has served without a shared key.
+    /// When this node began serving without a shared key, or `None` if it is not in that state.
     pub lacks_key_since_us: Option<u64>,
 }
 

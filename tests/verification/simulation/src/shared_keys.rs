@@ -1,5 +1,5 @@
-//! Checks that every serving node gets the shared signing key, and that a quarantine revokes every
-//! shared key that the node has held.
+//! Checks that every serving node gets the shared signing key, and that quarantining a node revokes
+//! every shared key that it has held.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,8 +13,8 @@ use crate::service::Service;
 /// for unreachable nodes before they replace a lost key.
 const LIMIT_US: u64 = 50_000_000;
 
-/// The shared keys that each node has held, with the node's revision when it was last seen holding
-/// the key.
+/// Maps each pair of a node and a shared key that it has held to the node's revision when it was
+/// last seen holding that key.
 #[derive(Default)]
 pub struct HeldKeys(BTreeMap<(u64, IssuerNumber), u64>);
 

@@ -27,11 +27,12 @@ const PARAGRAPH: &str = "The build fails because the settings are read before th
     fn load(directory: &Path) -> Result<Settings> {\n    let text = fs::read_to_string(directory.join(\"settings.toml\"))?;\n    \
     Ok(toml::from_str(&text)?)\n}\n";
 
-/// As a JSON string, it has 47 bytes and three escapes.
+/// A line of source code for prompts. Encoded in a JSON string, it has 47 bytes and three escape
+/// sequences.
 const SOURCE_LINE: &str = "    let total = counts.get(\"items\").copy();\n";
 
-/// A streamed request with [`PROMPT_BYTES`] of source code in this many messages. Its answer has only
-/// the last events.
+/// Builds a streaming request with [`PROMPT_BYTES`] of source code, split into `messages` messages.
+/// The mock server answers it with only the last events of a stream.
 pub fn source_code(messages: usize) -> Bytes {
     let content = SOURCE_LINE.repeat(PROMPT_BYTES / 47 / messages);
     let message = json!({ "role": "user", "content": content });
@@ -73,7 +74,7 @@ pub fn server() -> Upstream {
     let whole = completion("chat.completion", json!([choice]), &usage);
     let respond = move |request: Bytes| async move {
         let headers = [("content-type", "text/event-stream")];
-        // Requests are told apart without parsing them.
+        // Recognize the kind of request by its size and its first bytes, without parsing it.
         if request.len() > PROMPT_BYTES / 2 {
             return match request[..100].windows(9).any(|it| it == b"let total") {
                 true => (headers, events[EVENTS - 1..].concat()).into_response(),

@@ -106,7 +106,8 @@ pub async fn model_traffic(out: &Path) -> Vec<Ratio> {
     ratios(&prompts, &streams)
 }
 
-/// The gateway's CPU time for a long conversation, beside that of each compared binary.
+/// Measures the gateway's CPU time for a long conversation, in this build and in each binary in
+/// `CHANCERY_COMPARED`.
 pub async fn conversation() -> Vec<Ratio> {
     let (ours, others) = (deploy(Build::this()).await, compared().await);
     let mut routes = vec![Route::both_hops(BOTH, &ours, COUNTED, HTTP1).await];

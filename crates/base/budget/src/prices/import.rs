@@ -76,8 +76,8 @@ pub struct Imported {
     pub models: Vec<ModelPrice>,
     /// The models that stay unpriced, each with the reason.
     pub skipped: Vec<(String, String)>,
-    /// The models with a price for only one of input and output. The other costs nothing, which is
-    /// right for embeddings.
+    /// The models that have a price for input but not for output, or the reverse. The missing price
+    /// counts as zero, which is right for embedding models.
     pub incomplete: Vec<String>,
 }
 
@@ -199,7 +199,8 @@ impl Catalog {
         self.0.iter().map(|it| it.id.as_str())
     }
 
-    /// The last day on which the file says that a price was checked, in seconds since the Unix epoch.
+    /// The most recent date on which, according to the file, any price was checked, in seconds
+    /// since the Unix epoch.
     #[must_use]
     pub fn last_checked(&self) -> Option<u64> {
         let models = self.0.iter().flat_map(|provider| &provider.models);
@@ -282,7 +283,8 @@ fn exclude(model: &mut ModelPrice, skipped: &[(String, String)]) {
     }
 }
 
-/// Also returns whether the prices of input and output are both stated, or neither is.
+/// Converts one model's entry in the price file. The flag is false if the entry prices only one of
+/// input and output.
 fn convert(value: &Value, with_variants: bool, now: u64) -> Result<(ModelPrice, bool), String> {
     let mut members = value.as_object().into_iter().flatten();
     if let Some((name, _)) =

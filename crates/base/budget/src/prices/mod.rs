@@ -256,7 +256,8 @@ impl Quote {
     fn cost_of(&self, model: &ModelPrice, tier: &str, usage: &Usage, requests: u64) -> Priced {
         let rate = rate_of(model, tier, usage.context(), self.at).or(UNKNOWN_MODEL.rates.first());
         let mut cost = rate.map(Rate::of).unwrap_or_default().cost(usage, requests);
-        // Beside a provider's own prices, one for every other model can only be a guess.
+        // If the connection has imported prices, its price for `*` (all other models) is only a
+        // guess, so mark the call as partly priced.
         let is_fallback = model.name == "*" && self.prices.0.iter().any(|it| !it.1.is_manual);
         cost.is_partial |= is_fallback || !has_tier(model, tier);
         cost

@@ -82,7 +82,7 @@ fn values(value: &Value<'_>) -> Result<ArgumentValues, Malformed> {
     let Value::Object(members) = value else {
         return Err(expected(DETAILS, what));
     };
-    // The members of an onward entry are sorted by name, so any order is accepted.
+    // Accept the members in any order, because inside the claim `onward` they are sorted by name.
     match members.as_slice() {
         _ if members.iter().any(|it| it.0 == "one_of") => {
             let mut all = Alternatives::default();

@@ -81,7 +81,7 @@ impl IsolationArgs {
         self.read(agent, self.save_isolation, notes)
     }
 
-    /// The same, without saving them.
+    /// Like `options`, but never saves the options and prints no notes.
     pub fn preview(&self, agent: &str) -> Result<IsolationOptions, Failure> {
         self.read(Some(agent), None, &Silent)
     }
@@ -235,7 +235,7 @@ impl Access {
             .map_err(|error: toml::de::Error| error.message().to_owned())
     }
 
-    /// Removes the shared paths that do not exist, and returns them.
+    /// Removes the paths that do not exist from `allow_read` and `allow_write`, and returns them.
     pub(crate) fn take_missing(&mut self) -> Vec<PathBuf> {
         let lists = [&mut self.allow_read, &mut self.allow_write].into_iter();
         lists
@@ -243,7 +243,7 @@ impl Access {
             .collect()
     }
 
-    /// Checks the options of a file.
+    /// Validates options that were read from a file.
     pub(crate) fn check(&self) -> Result<(), String> {
         // Refuse links: an agent may have replaced a saved path with a link to a private file.
         for path in self.allow_read.iter().chain(&self.allow_write) {
@@ -258,7 +258,8 @@ impl Access {
     }
 }
 
-/// Passes each top-level setting of a TOML file to `read`. An error names its line.
+/// Calls `read` with each top-level key and value of the TOML `text`. Errors include the line
+/// number.
 pub(crate) fn for_each_setting(
     text: &str,
     mut read: impl FnMut(&str, Value) -> Result<(), String>,

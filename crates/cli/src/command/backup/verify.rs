@@ -30,7 +30,7 @@ struct VerifiedView {
     cluster_version: u32,
     rows: u64,
     agents: usize,
-    /// The names for `restore --replace-admin-key`.
+    /// The admins' names, which `restore --replace-admin-key` accepts.
     admins: Vec<String>,
 }
 

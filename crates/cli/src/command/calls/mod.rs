@@ -150,7 +150,8 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
         .search(client.as_ref(), request.clone(), &filter, limit, visit)
         .await?;
     notes.totals = totals;
-    // Only gateways record details.
+    // Warn about verifiers whose calls may be missing. Skip that for a search by call details,
+    // because only gateways record those.
     if let Some(client) = client.as_ref().filter(|_| !is_by_details) {
         notes.not_covered = args.not_covered(client, &request).await;
     }
@@ -310,7 +311,8 @@ impl CallsArgs {
         )
     }
 
-    /// The verifiers whose calls a search may miss. People may not list them.
+    /// The verifiers whose calls may be missing from this search. Empty for a connection, and for a
+    /// signed-in person, who is not permitted to list verifiers.
     async fn not_covered(
         &self,
         client: &Client,

@@ -113,7 +113,8 @@ const COLUMNS: [Column; 6] = [
     ("consistency token", "/committed/consistency_token"),
 ];
 
-/// The API that the options describe, with an account's discovered settings.
+/// Builds the connection's definition from the options. With `--login`, also discovers the OAuth
+/// settings of the account.
 async fn definition(
     api: &ApiArgs,
     sealing: &SealingArgs,

@@ -1,4 +1,4 @@
-//! The options that supply a secret, and the key to seal it to.
+//! The options that supply a connection's secret, and the sealing key with which to encrypt it.
 
 use std::{convert::Infallible, path::PathBuf};
 

@@ -52,7 +52,7 @@ pub async fn join(
     let node = NewNode::prepare(&request.options())?;
     let message = token.request_message(&node.request)?;
     let (api, peer) = listen_addresses(args, &node)?;
-    // A low port needs root.
+    // Stop acting as the node's user, because binding a port below 1024 needs root.
     drop(node_user);
     let (api, peer) = (bind(api, "api").await?, bind(peer, "peer").await?);
     let mut answers = std::pin::pin!(

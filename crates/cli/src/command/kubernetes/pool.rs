@@ -45,7 +45,8 @@ pub async fn run(args: &PoolArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// The Secret is stored before the pool gets it, so that an interruption loses no key.
+/// Creates or updates the pool. The Kubernetes Secret is stored before its key is registered with
+/// the pool, so that an interruption cannot lose the key.
 async fn ensure(args: &PoolArgs, api: &Api, output: Output) -> Result<(), Failure> {
     let cluster = ClusterAccess::for_profile(&args.operator.profile, CALL_TIMEOUT);
     let (root, client) = (load_root(&args.operator.ca)?, cluster.client()?);

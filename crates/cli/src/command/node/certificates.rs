@@ -1,4 +1,4 @@
-//! Gives the members new server certificates, and prints the result for each.
+//! Installs new server certificates on the cluster's nodes, and prints the result for each node.
 
 use chancery_admin::Failure;
 use chancery_admission::{AdmissionError, NodeCertificate};
@@ -21,7 +21,8 @@ const COLUMNS: [Column; 3] = [
     ("certificate", "/state"),
 ];
 
-/// Installs the chain that `sign` returns for each member, if any. Tries all members before it fails.
+/// Calls `sign` for each node, and installs the certificate chain that it returns. `None` leaves
+/// the node's certificate unchanged. If a node fails, the remaining nodes are still tried.
 pub async fn replace_each(
     members: Members,
     sign: impl Fn(NodeCertificate<'_>) -> Result<Option<String>, AdmissionError>,

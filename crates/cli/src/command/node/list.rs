@@ -35,7 +35,7 @@ struct NodeView {
     barred: bool,
     retiring: bool,
     check_only: bool,
-    /// The replica pool; empty for a permanent node.
+    /// The name of the node's replica pool; empty for a permanent node.
     pool: String,
     /// How many Raft log entries the node is behind. Only the leader reports this.
     lag: Option<u64>,

@@ -76,7 +76,8 @@ const COLUMNS: [Column; 3] = [
     ("admission", "/admission"),
 ];
 
-/// How long the cluster may take to answer a renewal that must also work without it.
+/// How long to wait for the cluster when renewing a join bundle. After this time, the renewal
+/// continues offline.
 const OFFLINE_AFTER: Duration = Duration::from_secs(3);
 
 pub async fn run(args: &RenewArgs, output: Output) -> Result<(), Failure> {
@@ -112,7 +113,8 @@ async fn all(args: &RenewArgs, root: &Root, output: Output) -> Result<(), Failur
     .await
 }
 
-/// The cluster's names, if the profile is of this root's cluster and a node answers.
+/// Asks the cluster which names every server certificate must include. `None` if there is no
+/// profile for this root's cluster, or if no node answers in time.
 async fn required_names(args: &RenewArgs, root: &Root) -> Option<Vec<String>> {
     check_root(root, &args.ca, &args.cluster.try_profile().ok()??.root).ok()?;
     let client = args.cluster.client().ok()?;

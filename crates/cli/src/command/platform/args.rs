@@ -129,7 +129,8 @@ pub struct GoogleArgs {
 pub struct AzureArgs {
     /// Name for the identity provider, such as `azure`
     pub(super) name: String,
-    /// Directory (tenant) ID at Entra ID. Also give --audience: the URI of your application there
+    /// Entra ID directory (tenant) ID. Requires --audience, set to the URI of your application in
+    /// that directory
     #[arg(long, value_name = "ID", requires = "audience", value_parser = super::cloud::guid)]
     pub(super) directory: String,
     /// Accept version 2 tokens, whose issuer ends with `/v2.0` and whose audience is the application's client

@@ -1,6 +1,6 @@
-//! Parses the rules for cloud workloads: `AGENT ID [CLAIM=VALUE...] [like=AGENT] [lasts=DURATION]`. Each
-//! requires the workload's ID, because an issuer also signs for other workloads, and Google's for all of
-//! its customers.
+//! Parses the rules for cloud workloads: `AGENT ID [CLAIM=VALUE...] [like=AGENT] [lasts=DURATION]`.
+//! The workload's ID is mandatory, because a cloud's issuer also signs tokens for other workloads.
+//! Google's issuer even signs for all of its customers.
 
 use std::str::FromStr;
 
@@ -21,7 +21,8 @@ pub struct GoogleAccount(pub Rule);
 #[derive(Debug, Clone)]
 pub struct AzureIdentity(pub Rule);
 
-/// Parses a rule whose second word is the value of `claim`, and is checked by `read_id`.
+/// Parses a rule of the form `AGENT ID ...`. `read_id` validates the ID, and the rule requires the
+/// token's `claim` to equal it.
 fn rule_by(
     claim: &str,
     text: &str,
@@ -38,7 +39,7 @@ fn rule_by(
     Ok(rule)
 }
 
-/// Checks an ID of Entra ID, and converts it to the lower case that tokens have.
+/// Validates a GUID from Entra ID, and converts it to lower case, as it appears in tokens.
 pub(super) fn guid(text: &str) -> Result<String, String> {
     let is_hex = text.bytes().all(|it| it.is_ascii_hexdigit() || it == b'-');
     match is_hex && text.split('-').map(str::len).eq([8, 4, 4, 4, 12]) {

@@ -244,7 +244,8 @@ async fn check(verb: Verb, args: &PutArgs) -> Result<(), Failure> {
     verb.check("platform", &args.name, exists, &args.trust.write)
 }
 
-/// `settings` has the fields that only some of the commands set.
+/// Adds or replaces an identity provider. `settings` holds the optional fields that only some
+/// subcommands set.
 async fn put(
     name: &str,
     issuer: &str,

@@ -52,7 +52,8 @@ pub enum PoolCommand {
 /// A pool's limits.
 #[derive(Debug, Args)]
 pub struct LimitArgs {
-    /// Maximum number of replicas; all pools together can have 128. Lowering it removes none
+    /// Maximum number of replicas; all pools together can have 128. Lowering the maximum does not
+    /// remove running replicas
     #[arg(long, value_name = "NUMBER")]
     max_size: Option<u32>,
     /// Network that contains the replicas' addresses, such as 10.0.8.0/24. Repeat for several. The
@@ -65,7 +66,8 @@ pub struct LimitArgs {
 }
 
 impl LimitArgs {
-    /// The request that sets these limits. A new pool needs a size and a network.
+    /// Builds the request that sets these limits. With `create`, fails unless a maximum size and a
+    /// network are given.
     pub fn request(
         &self,
         name: &PrincipalName,

@@ -55,8 +55,8 @@ pub struct ReplaceArgs {
 pub struct RetireArgs {
     /// Name of the pool
     name: PrincipalName,
-    /// Retire the secret although replicas use it. They stop serving at once, and join again if
-    /// their secret file was replaced
+    /// Retire the secret even if replicas still use it. They stop serving at once, and join again
+    /// if their secret file was replaced
     #[arg(long)]
     force: bool,
     #[command(flatten)]
@@ -89,7 +89,8 @@ pub async fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> 
     Ok(())
 }
 
-/// Writes a secret file, and registers it. The file of an interrupted attempt is used again.
+/// Writes a new secret file, and registers its key with the pool. If an interrupted attempt has
+/// already written the file, reuses it.
 async fn add(
     args: &ReplaceArgs,
     request: api::PutPoolRequest,

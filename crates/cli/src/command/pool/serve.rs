@@ -28,11 +28,12 @@ pub struct ServeArgs {
     /// read it
     #[arg(long, value_name = "FILE")]
     secret: PathBuf,
-    /// Directory for the replica's files. It need not outlast the machine
+    /// Directory for the replica's files. It can be on ephemeral storage
     #[arg(long, value_name = "DIR")]
     dir: PathBuf,
-    /// IP address at which the nodes reach this replica, in the pool's network [default: that of
-    /// --peer-listen, or else the one from which this machine reaches the cluster]
+    /// IP address at which the nodes reach this replica, in the pool's network [default: the
+    /// address of --peer-listen, or else the local address from which this machine reaches the
+    /// cluster]
     #[arg(long, value_name = "IP")]
     address: Option<IpAddr>,
     /// Address to serve clients at [default: `[::]:7411`]
@@ -75,12 +76,12 @@ pub async fn run(args: &ServeArgs) -> Result<(), Failure> {
     }
 }
 
-/// Replaces this process with a new one, which joins again. Nothing of the removed replica, such as
-/// a signing key, stays in memory. Returns only an error.
+/// Re-executes this program, so that the replica joins its pool again. No state of the removed
+/// replica, such as a signing key, stays in memory. Returns only if that fails.
 fn start_again() -> Failure {
     tracing::warn!("the cluster has removed this replica, so it joins again");
     chancery_machine::stderr::flush();
-    // The program's file is gone if its package was upgraded.
+    // A package upgrade may have deleted the executable, so fall back to `/proc/self/exe`.
     let program = env::current_exe().ok().filter(|path| path.exists());
     let mut arguments = env::args_os();
     let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));

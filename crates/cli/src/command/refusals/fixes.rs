@@ -31,7 +31,7 @@ use tokio::time::{sleep, timeout};
 
 /// Gateways report once a second.
 const REPORT_DELAY_MS: u64 = 1_500;
-/// A run that was suspended with Ctrl-Z does not answer.
+/// How long to wait for a run's status. A run that was suspended with Ctrl-Z never answers.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Only this many pages of the newest calls are read.
 const MAX_PAGES: usize = 5;
@@ -44,7 +44,8 @@ pub(super) struct Refusal {
     pub(super) what: String,
     /// The command as a user would type it, or advice.
     pub(super) fix: String,
-    /// The arguments that `--allow` runs `chancery` with. Empty if there are none.
+    /// The arguments with which `--allow` runs `chancery` to apply the fix. Empty if the fix is not
+    /// a command.
     pub(super) command: Vec<String>,
 }
 
@@ -87,7 +88,8 @@ impl Refusal {
         !self.command.is_empty() || matches!(self.cause, Cause::Host { .. })
     }
 
-    /// Identifies what `--allow` does.
+    /// A string that identifies this refusal's fix, so that the fix keeps its number in later
+    /// lists.
     pub(super) fn key(&self) -> String {
         match &self.cause {
             Cause::Host { option } => option.clone(),
@@ -152,7 +154,8 @@ async fn hosts(run: &LocalRun) -> Vec<Refusal> {
         blocked.retain(|host, _| status.blocked.contains(host));
     }
     let refusal = |(host, option): (String, String)| {
-        // With `=`, a host that begins with a hyphen is still a value.
+        // Join the option and its value with `=`, so that a host that begins with a hyphen is not
+        // parsed as an option.
         let option = option.replacen(' ', "=", 1);
         let what = match run.block_reasons.get(&host) {
             Some(why) => format!("Blocked host {host}: {why}"),
@@ -217,7 +220,8 @@ async fn failed_calls(
     Ok(found)
 }
 
-/// Why a call was refused, or cut while it was being answered.
+/// The reason code with which a call was refused, or with which an exhausted budget cut off its
+/// response. Empty if neither happened.
 fn reason_of(record: &api::DetailedRecord) -> &str {
     let refused = record.calls.as_ref().map(|it| &it.reason);
     let cut = record.details.as_ref().map(|it| &it.error);
@@ -230,7 +234,8 @@ fn has_rejected_key(record: &api::DetailedRecord) -> bool {
     (record.details.as_ref()).is_some_and(|it| it.status == 401 && !it.is_anonymous)
 }
 
-/// Whether the run's own record and the call log's may be of the same refusal.
+/// Whether `local`, which the run recorded, and `record`, from the call log, may describe the same
+/// refusal.
 fn is_alike(local: &Intervention, record: &api::DetailedRecord) -> bool {
     let logged = record.details.as_ref().and_then(|it| it.operations.first());
     let logged = logged.map_or("", |it| &it.name);
@@ -239,7 +244,8 @@ fn is_alike(local: &Intervention, record: &api::DetailedRecord) -> bool {
         && local.operation.as_ref().is_none_or(|it| it == logged)
 }
 
-/// Whether one of the `held` grants allows all that `grant` does, at least after an approval.
+/// Whether one of the grants in `held` allows everything that `grant` does. Rules that require an
+/// approval count as allowing.
 fn covers(held: &[api::Grant], grant: &str) -> bool {
     let rules = |grant: &api::Grant| {
         let rules = grant.tool_calls.iter().filter_map(rule_from_message);
@@ -254,8 +260,9 @@ fn covers(held: &[api::Grant], grant: &str) -> bool {
     })
 }
 
-/// The refusals in the call log. Removes those from `local` for which the log has the fix, or that no longer
-/// apply.
+/// Returns the run's refusals from the call log, with their fixes. Also removes entries from
+/// `local`, the run's own list, if the call log yields their fix or if the agent already has the
+/// missing grant.
 async fn calls(
     run: &LocalRun,
     client: &Client,
@@ -284,7 +291,7 @@ async fn calls(
                 payer = &token.subject;
                 None
             }
-            // It is listed for as long as it is held.
+            // Held calls are listed separately, for as long as they are held.
             "CALL_NEEDS_APPROVAL" => None,
             "MODEL_NOT_PRICED" => Some(unpriced(connection, record)),
             "" => (registry.spec(connection).ok())
@@ -342,7 +349,7 @@ async fn calls(
 
 fn unpriced(connection: &str, record: &api::DetailedRecord) -> Refusal {
     let operations = record.details.iter().flat_map(|it| &it.operations);
-    // An asterisk would give other models the price too.
+    // Suggest only a plain model name. A name with `*` would set the price of other models too.
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./:@".contains(it);
     let model = (operations.flat_map(|it| &it.resources))
         .find(|it| it.name == "model" && !it.is_inexact)
@@ -359,7 +366,8 @@ fn unpriced(connection: &str, record: &api::DetailedRecord) -> Refusal {
     )
 }
 
-/// Raises a budget at one of `connections`, if it blocks calls now.
+/// Suggests a command that raises this budget. `None` unless the budget is exhausted and applies to
+/// one of `connections`.
 fn raise(status: &api::BudgetStatus, agent: &str, connections: &[&str]) -> Option<Refusal> {
     let budget = status.budget.as_ref()?;
     let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
@@ -369,7 +377,8 @@ fn raise(status: &api::BudgetStatus, agent: &str, connections: &[&str]) -> Optio
         Unit::Nanodollars => (DOLLAR, 5 * DOLLAR),
         _ => (1, 100_000),
     };
-    // The agent chooses how much its call reserves, so that counts only up to a bound.
+    // Cap the refused reservation when computing the new limit, because the agent chooses how much
+    // its call reserves.
     let needed = status.refused.min(budget.limit.max(large_call));
     let step = needed.max(budget.limit / 2).max(1);
     let limit = budget.limit.max(usage.spent).saturating_add(step);

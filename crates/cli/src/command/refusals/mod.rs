@@ -1,4 +1,5 @@
-//! `chancery refusals`: lists what a run was refused, and applies the narrowest fix.
+//! `chancery refusals`: lists the hosts and calls that were refused during a run, and applies the
+//! narrowest fix for each.
 
 mod fixes;
 
@@ -30,7 +31,7 @@ pub struct RefusalsArgs {
     /// ID of a run on this machine, or the name of its agent [default: the latest run in this
     /// project, or else on this machine]
     run: Option<String>,
-    /// Apply the fix with this number, without a question; repeat for more
+    /// Apply the fix with this number, without asking; repeat for more
     #[arg(long, value_name = "NUMBER", value_delimiter = ',')]
     allow: Vec<usize>,
     /// Also allow these hosts in the agent's later runs
@@ -111,7 +112,7 @@ pub async fn run(args: &RefusalsArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The hosts that the agent's saved options allow together with these options.
+/// The hosts that are allowed when the isolation `options` are added to the agent's saved options.
 fn hosts_of(options: &[&str], agent: &str, output: Output) -> BTreeSet<String> {
     let parsed = SavedOptions::try_parse_from(["run"].iter().chain(options)).ok();
     let all = parsed.and_then(|it| it.isolation.options(Some(agent), output.notes()).ok());
@@ -120,7 +121,8 @@ fn hosts_of(options: &[&str], agent: &str, output: Output) -> BTreeSet<String> {
         .collect()
 }
 
-/// Prefers a run of this project, and then one that is in progress.
+/// Selects a local run by its ID or its agent's name, or among all runs if `name` is `None`.
+/// Prefers a run of the current project, and then one that is in progress.
 fn choose_run(name: Option<&str>, cluster: &ClusterAccess) -> Result<LocalRun, Failure> {
     let mut runs = local_runs::list(&cluster_key(&cluster.endpoints_and_root()?.1));
     runs.retain(|it| {
@@ -135,8 +137,9 @@ fn choose_run(name: Option<&str>, cluster: &ClusterAccess) -> Result<LocalRun, F
     })
 }
 
-/// Gives each fix the number that it had in earlier lists. Otherwise the agent could change what a
-/// number means, between the list and `--allow`.
+/// Numbers the fixes. A fix keeps the number that it had in earlier lists for this run. Otherwise
+/// the agent could change what a number means between the user's reading the list and passing
+/// `--allow`.
 fn number(run: &LocalRun, refusals: &mut Vec<Refusal>) -> io::Result<()> {
     let directory = local_runs::directory().ok_or(io::ErrorKind::NotFound)?;
     let path = directory.join(format!("{:015}-{}.refusals", run.started_ms, run.id));

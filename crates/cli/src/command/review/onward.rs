@@ -1,5 +1,6 @@
-//! Keeps a review from removing the grants that an agent passes on. The agent mints no token under such a
-//! grant, but the services that it calls need the grant to call onward for it.
+//! Keeps an access review from removing grants that are used only through onward delegation. The
+//! agent mints no token under such a grant, but the services that it calls need the grant to call
+//! other services on its behalf.
 
 use std::collections::BTreeSet;
 
@@ -7,7 +8,8 @@ use chancery_admin::{Failure, evidence::covers, grant::audience, version::TENANT
 use chancery_client::{Client, api};
 use chancery_credential::OnwardRule;
 
-/// The cluster's onward rules, each as its audience and the next one.
+/// The cluster's onward rules, each as the audience that has the rule and the audience that it may
+/// call.
 #[derive(Default)]
 pub struct OnwardRules(Vec<(String, String)>);
 
@@ -37,7 +39,8 @@ impl OnwardRules {
         Ok(all)
     }
 
-    /// Marks grants as newly used at `now` if onward rules lead to them from a grant that was used since `since`.
+    /// Adds a use at time `now` to `uses` for each grant that onward rules lead to, directly or
+    /// indirectly, from a grant that was used since `since`.
     pub fn add_uses(
         &self,
         grants: &[api::Grant],
@@ -66,7 +69,7 @@ impl OnwardRules {
             .filter(|name| reached.iter().any(|it| covers(name, it)))
         {
             let (kind, name, now) = ("grant".to_owned(), name.to_owned(), Some(now));
-            // A verdict reads the first matching entry.
+            // Insert at the front, because the review reads only the first entry for each grant.
             uses.insert(
                 0,
                 api::AgentUse {
@@ -86,7 +89,7 @@ mod tests {
     use super::{super::verdict::Verdict, *};
 
     #[test]
-    fn a_grant_is_used_if_onward_rules_lead_to_it_from_a_used_one() {
+    fn a_grant_counts_as_used_if_onward_rules_lead_to_it_from_a_used_grant() {
         let rules = [("a", "b"), ("b", "c/1"), ("c/1", "b"), ("idle", "d")];
         let rules = OnwardRules(
             rules

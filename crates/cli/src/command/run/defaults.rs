@@ -13,7 +13,7 @@ use crate::command::agent::isolation::{Access, for_each_setting};
 pub(super) struct Defaults {
     file: Option<PathBuf>,
     pub(super) branches: Vec<String>,
-    /// In nanodollars for each day.
+    /// The daily budget for all of the user's agents together, in nanodollars.
     pub(super) total_budget: Option<u64>,
     access: Access,
 }
@@ -69,7 +69,8 @@ impl Defaults {
         &self,
         mut options: IsolationOptions,
     ) -> Result<IsolationOptions, Failure> {
-        // A default pattern need not match in every project.
+        // Add the default `hide` patterns as optional patterns, because they need not match a file
+        // in every project.
         let own = mem::take(&mut options.hidden_patterns);
         self.access.add_to(&mut options)?;
         options.optional_patterns = mem::replace(&mut options.hidden_patterns, own);
@@ -82,7 +83,7 @@ fn branches(value: Value) -> Result<Vec<String>, String> {
     let branches: Vec<String> = value
         .try_into()
         .map_err(|it: toml::de::Error| it.message().to_owned())?;
-    // Other characters have a meaning in a grant.
+    // Allow only these characters, because others have a special meaning in a grant's syntax.
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./*".contains(it);
     match branches
         .iter()

@@ -24,10 +24,10 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 /// Arguments of `run`.
 #[derive(Debug, Args)]
 pub struct RunArgs {
-    /// Accept a first plan without a question
+    /// Accept a project's first plan without asking
     ///
-    /// This never adds a key, a grant, a script or a host to a plan that you have confirmed: if your set-up
-    /// has changed, the run only warns. It also refuses a changed git remote, and a new
+    /// This never adds a key, a grant, a script or a host to a plan that you have confirmed: if
+    /// your set-up has changed, the run only warns. It also refuses a changed git remote, and a new
     /// repository inside a project that an agent has worked in.
     #[arg(long, short)]
     yes: bool,
@@ -111,7 +111,8 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
     chancery_devcluster::personal::follow_network(&cluster, output.notes()).await?;
     let recipe = isolation.recipe.as_ref();
     let command = recipe.map_or_else(|| args.command.clone(), |it| it.complete(&args.command));
-    // The program's own advice would look in the user's home.
+    // Tell the user how to resume the session. The command that the program itself suggests would
+    // look for the session in the user's home directory, and not in the agent's.
     let resume = recipe.filter(|it| {
         !it.resume.is_empty() && io::stdin().is_terminal() && io::stdout().is_terminal()
     });

@@ -101,8 +101,9 @@ pub(super) struct ChangeArgs {
     /// Initially 600
     #[arg(long, value_name = "SECONDS")]
     person_grace_s: Option<u64>,
-    /// How many seconds after a person's last `chancery login` their runs need another, for a provider
-    /// that renews ID tokens without checking the account. At least 10; 0 disables this. Initially 0
+    /// Maximum age of a person's `chancery login`, in seconds, after which their runs need a new
+    /// login. Use it for a provider that renews ID tokens without checking the account. At least
+    /// 10; 0 disables this. Initially 0
     #[arg(long, value_name = "SECONDS")]
     person_login_s: Option<u64>,
     /// Whether people and operators may approve the calls of their own runs that are not isolated,
@@ -155,7 +156,8 @@ impl ChangeArgs {
     }
 }
 
-/// The new list, if the option was given.
+/// Converts the values of a list option: `None` if the option was not given, and an empty list for
+/// the value `none`.
 fn list(given: &[String]) -> Option<Vec<String>> {
     match given {
         [] => None,

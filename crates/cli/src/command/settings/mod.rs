@@ -327,7 +327,8 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     }
     let client = args.cluster.client()?;
     let former = current(&client, String::new()).await?;
-    // An older node would ignore the names, and apply the rest of the change.
+    // Check the cluster version first, because an older node would ignore the names and apply the
+    // rest of the change.
     if change.server_names.is_some() && status(&client).await?.cluster_version < SERVER_NAMES_SINCE
     {
         return Err(Failure::refused(format_args!(

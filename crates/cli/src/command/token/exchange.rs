@@ -22,8 +22,8 @@ pub struct ExchangeArgs {
     /// audience]
     #[arg(long)]
     audience: Option<String>,
-    /// Scope of the new token; repeat for more. Required for a person's token [default: the
-    /// scopes that the subject token has, or passes on to the audience]
+    /// Scope of the new token; repeat for more. Required for a person's token [default: the subject
+    /// token's scopes, or those that its onward rules allow at the audience]
     #[arg(long = "scope", value_name = "SCOPE")]
     scopes: Vec<String>,
     /// Request a token without scopes, which only identifies the subject and the acting agent

@@ -29,7 +29,7 @@ impl ExtraClaimsView {
         }
     }
 
-    /// The view of the field `extra_claims` in a node's response.
+    /// Builds the view from the JSON in the `extra_claims` field of a node's response.
     pub fn of_json(json: Option<&str>) -> Self {
         let claims = json.and_then(|it| serde_json::from_str(it).ok());
         Self::of(&ExtraClaims::new(None, &[], claims.unwrap_or_default()))

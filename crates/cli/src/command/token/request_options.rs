@@ -111,7 +111,8 @@ fn hash_file(file: &Path, hash: &mut Sha256) -> io::Result<()> {
 }
 
 impl TokenRequestArgs {
-    /// The client to mint with. The SDK's requests have no field for a tenant.
+    /// Returns `client`, set to mint for `--tenant` if that was given. The tenant is set on the
+    /// client because the SDK's requests have no field for it.
     pub fn minting(&self, client: Client) -> Client {
         self.tenant
             .as_ref()

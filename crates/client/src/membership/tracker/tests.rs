@@ -139,7 +139,7 @@ fn expired_probes_are_repeated_one_at_a_time_and_failed_ones_together() {
 }
 
 #[test]
-fn a_client_of_a_large_cluster_probes_three_members_and_more_only_after_misses() {
+fn a_client_probes_three_members_and_more_only_if_some_are_distant_or_unavailable() {
     let names = Vec::from_iter((1..=25).map(|number| format!("n{number}")));
     let mut tracker = tracker("n1", &names.join(" "), &[]);
     let (mut members, now) = (names, SystemClock::boot());

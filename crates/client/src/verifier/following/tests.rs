@@ -360,7 +360,8 @@ async fn a_verifier_that_lacks_a_policy_does_not_acknowledge_it_and_goes_stale()
     until("it acknowledged the change", || reported() == 25).await;
 }
 
-/// Tokio's paused time, and the seconds for which the process was frozen.
+/// A test clock that can simulate a frozen process. It holds its start in Tokio's paused time, and
+/// the seconds for which the process was frozen.
 struct PausingClock(tokio::time::Instant, AtomicU64);
 
 impl Clock for PausingClock {
@@ -375,7 +376,7 @@ impl Clock for PausingClock {
 
 #[tokio::test(start_paused = true)]
 #[expect(clippy::disallowed_methods, reason = "the test's time is Tokio's")]
-async fn a_request_waits_for_the_refresh_after_a_pause_but_not_in_an_outage() {
+async fn verify_waits_for_a_fresh_view_after_the_process_was_frozen_but_not_in_an_outage() {
     let clock = Arc::new(PausingClock(tokio::time::Instant::now(), AtomicU64::new(0)));
     let node = MockFeed::at(20);
     let verifier = verifier_with(std::slice::from_ref(&node), clock.clone());

@@ -139,7 +139,8 @@ pub(super) fn parse(text: &str) -> Result<File, InvalidRoutes> {
     Ok(file)
 }
 
-/// The `varying-headers` of an MCP server's file, which may have nothing else.
+/// Parses the route file of an MCP server, and returns its `varying-headers`. Fails if the file has
+/// any other key.
 pub(super) fn only_varying_headers(text: &str) -> Result<Vec<String>, InvalidRoutes> {
     let keys: toml::Table = toml::from_str(text).unwrap_or_default();
     if keys.keys().any(|it| it != "varying-headers") {

@@ -185,7 +185,8 @@ impl Api {
         all.filter(|it| self.kind != ApiKind::Http || !it.routes.is_empty())
     }
 
-    /// The headers to which the route file says that an approval is not bound. A final `*` stands for any text.
+    /// The headers that, according to the route file, may differ between an approved call and its
+    /// retry. A final `*` matches any text.
     #[must_use]
     pub fn varying_headers(&self) -> &[String] {
         &self.varying_headers

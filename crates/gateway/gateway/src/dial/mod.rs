@@ -41,7 +41,8 @@ use crate::{
 };
 
 const MAX_ROOTS_BYTES: usize = 4 << 20;
-/// The limit for one address. Callers have shorter ones for the whole connection.
+/// The timeout for connecting to one address. Callers apply shorter timeouts to the connection as a
+/// whole.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(120);
 /// What to do about the TLS errors that rustls only names.
 const TLS_REMEDIES: [(&str, &str); 3] = [
@@ -237,7 +238,8 @@ impl Dialer {
     }
 }
 
-/// Never returns earlier addresses: a cloud may have given them to another customer.
+/// Resolves `host` without falling back to cached addresses, because a cloud provider may have
+/// reassigned them to another customer.
 fn look_up(host: &str, port: u16) -> impl Future<Output = io::Result<Vec<SocketAddr>>> + use<> {
     let address = match host.contains(':') {
         true => format!("[{host}]:{port}"),

@@ -35,7 +35,8 @@ pub(crate) async fn look_up(
         ),
     };
     let (status, body) = ask(shared, secret, caller, route, question).await?;
-    // GitHub also reports a rate limit with 403, and in GraphQL with 200.
+    // Besides status 429, GitHub reports a rate limit with status 403, and in GraphQL with status
+    // 200 and an error in the body.
     let is_limited = body
         .pointer("/errors/0/type")
         .is_some_and(|it| it == "RATE_LIMITED");

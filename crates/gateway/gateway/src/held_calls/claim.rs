@@ -90,8 +90,9 @@ impl HeldCalls {
         Ok(self.client.send(poll).await?.calls.pop())
     }
 
-    /// Refuses to repeat a call that was sent on this request's approval, until the cluster forgets
-    /// the request or knows that the API has definitely refused the call.
+    /// Checks whether a call that was already sent under the approval of held call `number` may be
+    /// repeated. Fails until the cluster has forgotten that held call, or knows that the API
+    /// definitely refused it.
     pub(crate) async fn check_repeatable(&self, number: u64) -> Result<(), Refusal> {
         let found = self.find(number).await.map_err(|it| unavailable(&it))?;
         let may_have_run = |it: &api::HeldCall| {
@@ -120,7 +121,8 @@ impl HeldCalls {
 }
 
 impl Claim {
-    /// Stores the status of the API's response. After a definite refusal, the call can be approved again.
+    /// Stores the status of the API's response in the cluster, in a background task whose handle is
+    /// returned. If the API definitely refused the call, it can then be approved again.
     pub(crate) fn report(&self, status: StatusCode) -> Option<JoinHandle<()>> {
         let request = api::ClaimHeldCallRequest {
             api_status: Some(status.as_u16().into()),

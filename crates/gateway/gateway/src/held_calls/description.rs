@@ -37,13 +37,15 @@ pub(crate) enum Content<'a> {
 pub(crate) struct Description<'a> {
     pub(crate) http: HttpCall<'a>,
     pub(crate) content: Content<'a>,
-    /// The further headers that vary between attempts, from the route file.
+    /// The headers that the route file allows to vary between attempts, in addition to the built-in
+    /// ones.
     pub(crate) varying_headers: &'a [String],
     /// The operation and its resources. An approval for a time covers every call with this text.
     pub(crate) summary: String,
     /// Whether the request has no operation. Its resources may then be in its query.
     pub(crate) is_unclassified: bool,
-    /// Whether `summary` lacks the value of a resource. An approval for a time then covers no other call.
+    /// Whether `summary` lacks the value of a resource. If so, a time-limited approval covers only
+    /// this call, and not others with the same summary.
     pub(crate) has_unknown_resource: bool,
     /// The commits that the call is bound to, or empty.
     pub(crate) effect: String,
@@ -52,7 +54,7 @@ pub(crate) struct Description<'a> {
 }
 
 impl Description<'_> {
-    /// Whether the value of any operation's resource could not be read.
+    /// Whether any of the operations has a resource whose value could not be read from the request.
     pub(crate) fn has_unknown_resource(api: &Api, operations: &[Operation]) -> bool {
         operations.iter().any(|operation| {
             let declared = api
@@ -146,7 +148,8 @@ impl Description<'_> {
                 .take(MAX_HEADER_HASHES)
                 .filter_map(|same| {
                     let values = same.iter().map(|it| it.1.as_bytes());
-                    // The part of `content` that is not stored keeps a short value from being guessed.
+                    // Salt the hash with `content`, of which only a prefix is stored, so that a
+                    // short header value cannot be guessed from its hash.
                     let short = *hash(values.chain([&*content])).first_chunk()?;
                     Some((same.first()?.0.to_string(), u32::from_be_bytes(short)))
                 })
@@ -177,7 +180,9 @@ impl Description<'_> {
         ])
     }
 
-    /// What the preview has before the body, so that the agent's text cannot displace it.
+    /// The part of the approver's preview that precedes the body: a long summary, the note, the
+    /// request line and the headers. It comes first so that a long body cannot push it out of the
+    /// preview.
     fn head(&self, bound: &[Header<'_>], varying: &[Header<'_>]) -> Vec<u8> {
         let mut text = Vec::new();
         let long = Some(&self.summary).filter(|it| it.len() > MAX_TEXT_BYTES / 2);
@@ -207,7 +212,8 @@ impl Description<'_> {
     }
 }
 
-/// A resource's value in a summary. It is quoted unless it cannot be mistaken for the text around it.
+/// Formats a resource's value for a summary. The value is quoted unless it has only plain
+/// characters, which cannot be mistaken for the surrounding text.
 pub(crate) fn shown(value: &Value) -> String {
     let is_plain = |it: u8| it.is_ascii_alphanumeric() || b"/_-.:@+".contains(&it);
     match value.as_str() {

@@ -1,9 +1,11 @@
-//! Which headers an approval is bound to: all but those that are known to vary between attempts. An
-//! unknown header may change what a call does.
+//! Decides which headers a retry must repeat exactly to use an approval. That is every header
+//! except those known to vary between attempts, because an unknown header may change what a call
+//! does.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-/// Lets a server recognize a repeated call. SDKs choose a new value when a program repeats one itself.
+/// The headers that carry an idempotency key, by which a server recognizes a repeated call. They
+/// may vary between attempts, because SDKs choose a new key when the program itself repeats a call.
 pub(super) const IDEMPOTENCY_KEYS: [&str; 6] = [
     "i-twilio-idempotency-token",
     "idempotency-key",
@@ -16,12 +18,12 @@ pub(super) const IDEMPOTENCY_KEYS: [&str; 6] = [
 /// Headers that clients set anew for each attempt, without changing what the call does. A final `*`
 /// stands for any text.
 const VARYING: [&str; 4] = [
-    // Dates, and signatures that the gateway replaces.
+    // Timestamps.
     "date repeatability-first-sent x-amz-date x-ms-date",
     // Telemetry, which counts attempts.
     "amz-sdk-* grpc-previous-rpc-attempts grpc-timeout retry-attempt user-agent x-amz-user-agent \
      x-goog-api-client x-stainless-* x-stripe-client-*",
-    // Traces.
+    // Distributed tracing.
     "b3 baggage correlation-context elastic-apm-traceparent grpc-trace-bin newrelic ot-baggage-* \
      ot-tracer-* sentry-trace sw8 sw8-* traceparent tracestate uber-trace-id uberctx-* x-amzn-trace-id \
      x-b3-* x-cloud-trace-context x-datadog-* x-dynatrace x-instana-* x-newrelic-* x-ot-span-context",
@@ -32,8 +34,8 @@ const VARYING: [&str; 4] = [
 
 pub(super) type Header<'a> = (&'a HeaderName, &'a HeaderValue);
 
-/// The headers that an approval is bound to, and the others, each sorted by name. `declared` has the
-/// route file's varying headers.
+/// Splits `headers` into those that a retry must repeat to use an approval, and those that may
+/// vary. Each list is sorted by name. `declared` has the route file's varying headers.
 pub(super) fn split<'a>(
     headers: &'a HeaderMap,
     declared: &[String],

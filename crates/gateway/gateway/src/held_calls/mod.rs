@@ -79,7 +79,7 @@ impl HeldCalls {
     ) -> Result<(api::HeldCall, String), Refusal> {
         let _turn = self.holds.acquire().await;
         let response = match self.client.send(request.clone()).await {
-            // An older node refuses a long preview.
+            // An older node refuses a long preview, so shorten it and try again.
             Err(Error::Refused(why))
                 if request.preview.len() > RELEASED_PREVIEW_BYTES
                     && matches!(why.code, Code::InvalidArgument | Code::OutOfRange) =>
@@ -204,7 +204,8 @@ pub(crate) fn refusal(call: &api::HeldCall) -> Refusal {
     }
 }
 
-/// Names the headers that keep a retry from matching an earlier request.
+/// If the call differs from an earlier held call only in some headers, returns text for the
+/// refusal's message that names them.
 fn differences(call: &api::HeldCall) -> Option<String> {
     let earlier = (call.earlier.as_ref()).filter(|it| !it.differing_headers.is_empty())?;
     Some(format!(

@@ -1,4 +1,4 @@
-//! A request as text for its approver.
+//! Formats a held request as text for its approver to read.
 
 use std::fmt::Write as _;
 
@@ -11,14 +11,15 @@ use crate::{
     scrub::Scrubber,
 };
 
-/// A node's limit.
+/// The largest preview that a node accepts.
 pub(super) const MAX_PREVIEW_BYTES: usize = 960 << 10;
-/// The limit of nodes before 0.11.0.
+/// The largest preview that nodes before release 0.11.0 accept.
 pub(super) const RELEASED_PREVIEW_BYTES: usize = 16 << 10;
-/// Room for the notice of a cut.
+/// The bytes reserved for the notice that ends a truncated preview.
 const NOTICE_BYTES: usize = 64;
 
-/// The text of a request with this `head` and `body`, and how much of the request it shows.
+/// Formats a request as text: `head`, then the decompressed body. Also returns whether that text is
+/// complete, truncated or unreadable.
 pub(super) fn preview(
     head: &[u8],
     (headers, body): (&HeaderMap, &[u8]),
@@ -47,7 +48,8 @@ pub(super) fn preview(
     (text, state)
 }
 
-/// A compressed body, or at least `most` bytes of it. `None` if its coding is absent, unknown or broken.
+/// Decompresses `body`, stopping once it has at least `most` bytes. Returns `None` if
+/// `Content-Encoding` is absent or unsupported, or if the data is corrupt.
 fn decoded(headers: &HeaderMap, body: &[u8], most: usize) -> Option<Vec<u8>> {
     let mut codings = headers.get_all(header::CONTENT_ENCODING).iter();
     let name = codings.next().filter(|_| codings.next().is_none())?;
@@ -66,7 +68,7 @@ fn decoded(headers: &HeaderMap, body: &[u8], most: usize) -> Option<Vec<u8>> {
     Some(output)
 }
 
-/// Masks the secret, and escapes every invisible character except the line feed.
+/// Masks the connection's secret, and escapes every invisible character except the line feed.
 pub(super) fn printable(bytes: Bytes, scrubber: &Scrubber) -> String {
     let mut text = String::new();
     for letter in String::from_utf8_lossy(&scrubber.whole(bytes)).chars() {
@@ -78,7 +80,8 @@ pub(super) fn printable(bytes: Bytes, scrubber: &Scrubber) -> String {
     text
 }
 
-/// Shortens a text that exceeds `limit`, and says so at its end. Returns whether it did.
+/// Truncates `text` if it exceeds `limit` bytes, and ends it with a notice that says so. Returns
+/// whether it was truncated.
 pub(super) fn cut(text: &mut String, limit: usize) -> bool {
     let length = text.len();
     if length > limit {

@@ -1,9 +1,12 @@
-//! Tells apart identical calls that wait at the same time.
+//! Distinguishes identical calls that wait for approval at the same time.
 //!
-//! An approval is not bound to an idempotency key, because a late retry has a new one. But two calls
-//! with different keys that both wait are two calls. Each takes a numbered slot, which is part of its
-//! digest, and a retry may use the approval of any free slot. The gateway remembers the keys that it
-//! has sent, so that a retry with the same key does not use the other call's approval.
+//! An approval is not bound to an idempotency key, because a late retry has a new key. But if two
+//! calls with different keys wait at once, they are separate calls, and each needs its own
+//! approval.
+//!
+//! Each waiting call therefore takes a numbered slot, whose number is part of the call's digest. A
+//! retry may use the approval of any slot in which no call waits. The gateway remembers the keys
+//! that it has sent, so that a retry with the same key does not use the other call's approval.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -14,7 +17,7 @@ use parking_lot::Mutex;
 
 use super::{Dispatched, description::hash, headers::IDEMPOTENCY_KEYS};
 
-/// Further identical calls share the last slot.
+/// How many identical calls can wait in separate slots. Any further ones share the last slot.
 const MAX_SLOTS: u8 = 16;
 /// How many approved attempts a gateway remembers.
 const MAX_ATTEMPTS: usize = 4_096;
@@ -23,11 +26,11 @@ const MAX_ATTEMPTS: usize = 4_096;
 pub(crate) struct Twins {
     /// The idempotency key in each slot that is in use, and how many attempts wait with it.
     slots: Mutex<HashMap<SlotId, (Vec<u8>, usize)>>,
-    /// The newest is first.
+    /// The most recent approved attempts, newest first.
     attempts: Mutex<VecDeque<Attempt>>,
 }
 
-/// An attempt that has found an approval.
+/// An attempt to send a call for which an approval was found.
 struct Attempt {
     keyed_call: Vec<u8>,
     request: u64,
@@ -37,7 +40,8 @@ struct Attempt {
 /// The hash of a call and its caller, and a slot's number.
 type SlotId = (Vec<u8>, u8);
 
-/// A slot, which is free again when all its attempts have dropped it.
+/// An attempt's hold on a numbered slot. The slot is free again once every attempt in it has
+/// dropped its hold.
 pub(crate) struct Slot<'a> {
     twins: &'a Twins,
     id: SlotId,
@@ -46,7 +50,8 @@ pub(crate) struct Slot<'a> {
 }
 
 impl Twins {
-    /// `None` for a call without an idempotency key.
+    /// Assigns the call to the slot that already has its idempotency key, or else to a free slot.
+    /// Returns `None` if the call has no idempotency key.
     pub(crate) fn enter(
         &self,
         digest: &[u8],
@@ -78,7 +83,7 @@ impl Twins {
 }
 
 impl Slot<'_> {
-    /// Notes that this attempt will use the approval of `request`.
+    /// Records that this attempt will use the approval of the held call numbered `request`.
     pub(crate) fn remember(self, request: u64, dispatched: &Dispatched) {
         let mut attempts = self.twins.attempts.lock();
         attempts.truncate(MAX_ATTEMPTS - 1);
@@ -89,14 +94,16 @@ impl Slot<'_> {
         });
     }
 
-    /// The request on whose approval this gateway last sent the call with the same key.
+    /// The number of the held call under whose approval this gateway last sent this call with the
+    /// same idempotency key. `None` if it remembers no such attempt.
     pub(crate) fn sent_on(&self) -> Option<u64> {
         let attempts = self.twins.attempts.lock();
         let is_own = |it: &&Attempt| it.keyed_call == self.keyed_call && it.dispatched.is_set();
         attempts.iter().find(is_own).map(|it| it.request)
     }
 
-    /// Gives a request the digest of this slot, and lists those of the slots in which no call waits.
+    /// Makes `request.digest` specific to this slot. Also sets `request.twin_digests` to the
+    /// digests of the free slots, whose approvals the call may use too.
     pub(crate) fn apply(&self, request: &mut api::HoldCallRequest) {
         let digest = |number| match number {
             0 => request.digest.clone(),

@@ -46,7 +46,8 @@ trait Source: Send + Sync {
         requested: &CredentialRequest<'_>,
     ) -> Result<(request::Builder, String), Refusal>;
 
-    /// Extracts the credential from the body of a successful response. Most are token responses.
+    /// Extracts the credential from the body of a successful response. By default, parses an OAuth
+    /// token response, which most providers send.
     fn answer(&self, body: &[u8]) -> Option<FetchedCredential> {
         oauth::answer(body)
     }

@@ -79,7 +79,8 @@ impl OpenRecord {
                     .operations
                     .extend(details.is_change.then_some(operation));
             } else {
-                // Slack accepts every method by GET, so only a known operation is a read.
+                // Slack accepts GET even for methods that write, so count the call as a change
+                // unless its operation is known to be read-only.
                 details.is_change |= connection.kind == ApiKind::Slack;
                 resources::add_operations(&mut details, connection, issued, summary);
             }

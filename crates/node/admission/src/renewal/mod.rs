@@ -1,4 +1,5 @@
-//! Signs certificates without taking a step of a root replacement, and takes those steps on request.
+//! Signs and renews node certificates. During a replacement of the root CA, a renewal keeps the
+//! node at its current `ChainStage`, and `advance_chain` moves it to a later stage.
 
 use std::time::{Duration, SystemTime};
 
@@ -14,14 +15,16 @@ use super::{
     server_names::{SubjectName, missing_names, names_of},
 };
 
-/// How far a node's certificate chain is in a replacement of the root.
+/// The stage that a node's certificate chain has reached in a replacement of the root CA.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ChainStage {
     /// The previous root signed the node's certificate.
     Previous,
-    /// The current root signed it, and a cross-certificate leads to the previous root.
+    /// The current root signed the node's certificate. The chain has a cross-certificate, so
+    /// clients that trust only the previous root accept it too.
     CrossSigned,
-    /// Only clients of the current root accept it.
+    /// The current root signed the node's certificate, and only clients that trust the current root
+    /// accept it.
     Current,
 }
 
@@ -56,8 +59,9 @@ impl Root {
         }
     }
 
-    /// Signs a new node's certificate with the same chain of roots as a member's. Returns the chain,
-    /// and the root certificates for the join bundle.
+    /// Signs a new node's certificate with the same issuer and cross-certificates as
+    /// `member_chain`, an existing member's chain. Returns the new chain, and the root certificates
+    /// for the join bundle.
     ///
     /// # Errors
     /// As [`Self::stage_of`] and [`Self::sign`].
@@ -95,12 +99,12 @@ impl Root {
         })
     }
 
-    /// Issues a 90-day certificate with the node's key, names and chain of roots, and with the
-    /// `required` names. Returns `None` if the node's certificate has those names, and is valid for
-    /// longer than `enough`.
+    /// Renews a node's certificate for 90 days. The new certificate keeps the key, names, issuer
+    /// and cross-certificates, and adds any missing `required` names. Returns `None` if the current
+    /// certificate already has those names, and is valid for longer than `enough`.
     ///
     /// # Errors
-    /// [`AdmissionError::NotSwitched`] if that needs the previous root's key, which is gone.
+    /// [`AdmissionError::NotSwitched`] if the renewal needs the previous root's key, which is gone.
     /// Otherwise as [`Self::stage_of`] and [`Self::sign`].
     pub fn renew_chain(
         &self,
@@ -120,7 +124,8 @@ impl Root {
         self.certify_like(node, &leaf.key, &names, now).map(Some)
     }
 
-    /// Issues a certificate that takes the node to `stage`. Returns `None` if it is that far already.
+    /// Issues a certificate that moves the node to `stage` of a root replacement. Returns `None` if
+    /// the node has already reached that stage.
     ///
     /// # Errors
     /// As [`Self::stage_of`] and [`Self::sign`].
@@ -141,7 +146,7 @@ impl Root {
         }))
     }
 
-    /// Signs a certificate with the same chain of roots as `node.chain`.
+    /// Signs a certificate with the same issuer and cross-certificates as `node.chain`.
     fn certify_like(
         &self,
         node: NodeCertificate<'_>,
@@ -156,8 +161,10 @@ impl Root {
         }
     }
 
-    /// The chain and the root certificates for a join bundle. Without the previous root's key, the
-    /// node goes ahead of the others, because it would otherwise have no certificate at all.
+    /// Signs a certificate for a join bundle, and returns its chain and the root certificates to
+    /// trust. If the previous root should sign but its key is gone, the current root signs instead.
+    /// The node is then a stage ahead of the others, but would otherwise have no certificate at
+    /// all.
     pub(crate) fn for_bundle(
         &self,
         node: NodeCertificate<'_>,

@@ -81,7 +81,7 @@ fn renewed_and_new_certificates_keep_the_stage_of_a_replacement() {
 
 /// Release 0.11.0 did not keep the previous root's key.
 #[test]
-fn without_the_previous_key_a_due_renewal_names_the_next_step() {
+fn a_renewal_that_needs_the_missing_previous_root_key_says_to_run_root_switch() {
     let mut scene = Scene::new();
     scene.replace_root();
     fs::remove_file(scene.ca.join(FORMER_KEY_FILE)).unwrap();
@@ -118,7 +118,7 @@ fn a_root_with_name_constraints_permits_only_its_names() {
 }
 
 #[test]
-fn a_public_certificate_does_not_make_a_root_the_previous_one() {
+fn another_roots_certificate_copied_into_the_ca_directory_is_not_a_previous_root() {
     let (theirs, own) = (Scene::new(), Scene::new());
     let forged = [own.root.certificate_pem(), theirs.root.certificate_pem()].concat();
     fs::write(own.ca.join("root-former.pem"), forged).unwrap();

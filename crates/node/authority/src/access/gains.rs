@@ -65,7 +65,8 @@ pub enum Grantee {
         /// The service's audiences after the command.
         audiences: Vec<Audience>,
     },
-    /// An audience, and through it its agent and the holders of its tokens.
+    /// An audience. What it gains goes to the agent that it names, and to the holders of its
+    /// tokens.
     Audience(Audience),
     /// An operator.
     Operator(PrincipalName),
@@ -191,19 +192,22 @@ impl State {
                 let agent = agent.as_ref().and_then(Option::as_ref);
                 self.of_audience(audience, agent, *introspection, token_rules)
             }
-            // The audience's tokens get the cluster's default lifetime again.
+            // Removing an audience resets its tokens' lifetime to the cluster's default, so treat
+            // it as a change of that setting.
             Command::RemoveAudience(audience) => {
                 let rules = TokenRules { ttl_s: Some(0), ..TokenRules::default() };
                 self.of_audience(audience, None, Introspection::default(), &rules)
             }
-            // A tenant's name is a new value for custom claims, and for people's tenants.
+            // Adding a tenant counts as a gain of access, because its name becomes a possible value
+            // of custom claims and of a person's tenant.
             Command::AddOwner { name, is_tenant: true, description: _ } => {
                 one(Grantee::Cluster, vec![setting("tenant", name)])
             }
             Command::AddOperator(spec) => Some(of_new_operator(spec)),
             Command::UpdateOperator(change) => self.of_operator_change(change),
             Command::PutPlatform(spec) => Some(self.of_platform(spec)),
-            // Another account can then get a person's budgets and records.
+            // Releasing a name counts as a gain of access, because another account can then get
+            // that person's budgets and records.
             Command::ReleaseNames { platform, people } => {
                 let names = people.iter().map(|id| setting("released-name", id));
                 let all = people.is_empty().then(|| setting("released-names", "all"));
@@ -379,7 +383,9 @@ Command::CertifyIssuingCas(certification) => {
         let before = &former.audiences;
         let audiences = audiences.as_ref().unwrap_or(before).clone();
         let mut gains = Vec::from_iter(added(before, &audiences).map(Gain::Audience));
-        // Whoever approves a new audience must also see the lax settings that it will get.
+        // If the service gains an audience, also list all of its introspection settings that are
+        // looser than the defaults. The approver must see them, because they will apply to the new
+        // audience.
         let after = introspection.applied_to(former.introspection);
         let lax = loosened(after, Introspection::default(), Checks::OF_SERVICE);
         let lax = Vec::from_iter(lax.filter(|_| !gains.is_empty()));
@@ -414,7 +420,8 @@ Command::CertifyIssuingCas(certification) => {
             ttl_s,
         } = rules;
         gains.extend(rules.new_claims(&current).map(|it| setting("claim", it)));
-        // Every onward rule is new to a new agent.
+        // If the audience gets a new agent, count every onward rule as a gain, including the
+        // existing ones.
         let known = if agent.is_some() {
             &[]
         } else {
@@ -678,8 +685,8 @@ fn of_trust_domain(spec: &TrustDomainSpec) -> Effect {
     Effect { grantee, gains }
 }
 
-/// The settings that decide whether a provider's token is trusted, and for which tenant and account, as
-/// gains.
+/// Lists, as gains, the identity provider's settings that decide whether its tokens are trusted,
+/// and which tenant and account they map to.
 fn trust_in(spec: &PlatformSpec) -> Vec<Gain> {
     let PlatformSpec {
         issuer,
@@ -705,7 +712,8 @@ fn trust_in(spec: &PlatformSpec) -> Vec<Gain> {
     trusted
 }
 
-/// Clearing either setting is a gain too, because the provider's people then appear as others.
+/// Lists the provider's `tenant` and `account-claim` settings as gains. An empty value is listed
+/// too, because clearing either setting changes which tenant or account a person maps to.
 fn people_settings(tenant: &str, account_claim: &str) -> Vec<Gain> {
     let shown = |(name, value): (_, &str)| {
         setting(name, if value.is_empty() { "(not set)" } else { value })
@@ -741,7 +749,8 @@ fn new_keys(change: &KeyChange) -> impl Iterator<Item = Gain> {
     added.iter().copied().map(Gain::Key)
 }
 
-/// The settings that let more tokens or calls pass at a service, or that hide its calls.
+/// Lists, as gains, the changes to introspection settings that let a service accept more tokens or
+/// calls, or that keep its calls out of the call log.
 fn loosened(
     change: Introspection,
     former: Introspection,

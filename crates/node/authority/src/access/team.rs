@@ -293,7 +293,8 @@ impl Team<'_> {
         // Existing grants were given for the current owners. If the owners change, all grants are
         // checked as new.
         let kept = former.filter(|former| former.terms.owners == sorted(&spec.terms.owners));
-        // An audience named the agent with its current owners, as the grants were given to it.
+        // A team cannot change the owners of an agent that an audience names. Like its grants, that
+        // role was given to the agent under its current owners.
         if kept.is_none()
             && former.is_some()
             && let Some(audience) = self.state.audiences_naming(&spec.id).next()

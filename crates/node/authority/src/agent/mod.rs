@@ -45,7 +45,8 @@ pub struct Limits {
     pub rate: u32,
     /// Whether the agent gets only tokens whose subject is a person. From cluster version 20 on.
     pub people_only: bool,
-    /// Whether the agent may act for every tenant. It then belongs to none. From cluster version 25 on.
+    /// Whether the agent may act for every tenant. Such an agent belongs to no tenant. Requires
+    /// cluster version 25.
     pub any_tenant: bool,
 }
 

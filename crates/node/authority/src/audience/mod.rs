@@ -21,13 +21,17 @@ pub const STATUS_LISTS_SINCE: u32 = 8;
 pub struct AudienceRecord {
     /// The primary key: the `aud` of its tokens.
     pub audience: Audience,
-    /// The algorithm of the signature. From cluster version 24 on, `None` leaves it to each request.
+    /// The signature algorithm of the audience's tokens. `None` lets each mint request choose, and
+    /// requires cluster version 24.
     pub algorithm: Option<Algorithm>,
     /// Whether each token names a status list, for verifiers that know nothing but the JWKS.
     pub status_list: bool,
-    /// The agent that was named. Read it with [`State::agent_of_audience`]. From cluster version 24 on.
+    /// The agent that may introspect the audience's tokens. Read it with
+    /// [`State::agent_of_audience`], which checks that the agent is still registered. Requires
+    /// cluster version 24.
     pub agent: Option<AudienceAgent>,
-    /// What nodes enforce when that agent introspects a token. From cluster version 24 on.
+    /// What nodes enforce when the audience's agent introspects a token. Requires cluster version
+    /// 24.
     pub introspection: Introspection,
     /// Its custom claims, onward rules and default lifetime.
     pub token_rules: TokenRules,
@@ -43,7 +47,8 @@ pub struct AudienceRecord {
 pub struct AudienceAgent {
     /// The agent's SPIFFE ID.
     pub id: SpiffeId,
-    /// The revision that named it. A later registration of the same ID is not named.
+    /// The revision at which the audience named the agent. An agent that is registered later under
+    /// the same ID does not inherit the role.
     pub named_at: Revision,
 }
 
@@ -95,7 +100,8 @@ impl State {
         self.tables.audiences.get(audience).map(|record| &**record)
     }
 
-    /// The agent that may introspect an audience's tokens, if the named registration still exists.
+    /// The agent that may introspect an audience's tokens. `None` if the audience names no agent,
+    /// or if that agent was removed, even if its ID was registered again.
     #[must_use]
     pub fn agent_of_audience<'a>(&self, record: &'a AudienceRecord) -> Option<&'a SpiffeId> {
         let AudienceAgent { id, named_at } = record.agent.as_ref()?;

@@ -5,20 +5,23 @@ use chancery_credential::{Audience, ClaimRule, OnwardRule};
 use crate::command::details::Details;
 use crate::state::encoding::Canonical;
 
-/// With Chancery's own claims, a token then stays below the 64 members that verifiers accept.
+/// The maximum number of custom claim rules per audience. Together with Chancery's own claims, a
+/// token then stays below the 64 claims that verifiers accept.
 const MAX_CLAIM_RULES: usize = 32;
-/// The share of a token's JSON that custom claims may take.
+/// The maximum number of bytes that custom claims may add to a token's JSON.
 const MAX_CLAIMS_BYTES: usize = 2_048;
 const MAX_ONWARD_RULES: usize = 16;
 
-/// An audience's rules. In a change, `None` keeps the current value. From cluster version 25 on.
+/// An audience's rules for its tokens. In an update, a field that is `None` keeps its current
+/// value. Requires cluster version 25.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenRules {
     /// The custom claims, in order.
     pub claims: Option<Vec<ClaimRule>>,
-    /// What the audience's agent may call for its callers.
+    /// The other audiences that this audience's agent may call on behalf of its callers.
     pub onward: Option<Vec<OnwardRule>>,
-    /// The lifetime of a token whose request names none, in seconds. 0 is the cluster's default.
+    /// The tokens' default lifetime, in seconds, for requests that specify none. 0 selects the
+    /// cluster's default.
     pub ttl_s: Option<u32>,
 }
 
@@ -41,7 +44,8 @@ impl TokenRules {
         self.onward.as_deref().unwrap_or_default()
     }
 
-    /// The rules after this change, in which an empty list and a lifetime of 0 are `None`.
+    /// Applies this update to `current`, and returns the resulting rules. An empty list or a
+    /// lifetime of 0 becomes `None`.
     pub(super) fn applied_to(&self, current: Self) -> Self {
         let Self {
             claims,
@@ -55,7 +59,7 @@ impl TokenRules {
         }
     }
 
-    /// Says why the rules are not valid for `audience`.
+    /// Checks that the rules are valid for `audience`. The error says why they are not.
     pub(super) fn check(&self, audience: &Audience) -> Result<(), String> {
         let (claims, onward) = (self.claims(), self.onward());
         let bytes: usize = claims.iter().map(ClaimRule::json_len).sum();
@@ -93,8 +97,9 @@ impl TokenRules {
         }
     }
 
-    /// The claim rules of this change that can give a token a value that `current` does not. An earlier
-    /// rule hides a later one, so removing a rule counts for those after it.
+    /// The claim rules in this update that can give a token a value that it could not get under
+    /// `current`. An earlier rule for a claim shadows later ones, so an existing rule also counts
+    /// as new if the rules before it for the same claim have changed.
     pub(crate) fn new_claims<'a>(
         &'a self,
         current: &'a Self,
@@ -125,7 +130,8 @@ impl TokenRules {
         }
     }
 
-    /// Writes nothing if nothing is set, so that the digest matches older builds.
+    /// Adds the rules to the state's digest. Writes nothing if no rule is set, so that the digest
+    /// matches that of older builds.
     pub(super) fn encode(&self, out: &mut Canonical) {
         if !self.is_empty() {
             out.u8(3);

@@ -234,7 +234,8 @@ impl BudgetRecord {
             unit,
             period,
         } = key;
-        // These bytes are in the digest of stored states, so they must not follow messages' wording.
+        // This text is part of the digest of stored states, so it must not change. Spell it out
+        // here instead of reusing the wording of messages, which may change.
         out.display(&format_args!(
             "{unit}/{period} of {subject} at connection:{connection}"
         ));

@@ -68,8 +68,9 @@ impl State {
         ledger
     }
 
-    /// The usage of the default budget that takes over a person's own budget, which is being removed.
-    /// Gateways no longer report on that one, so what they have leased of it counts as spent.
+    /// Call this when a person's own budget `own` is removed. Returns the person's record under the
+    /// default budget, with the usage of `own` carried over, or `None` if no default applies.
+    /// Gateways stop reporting on `own`, so what they have leased of it counts as spent.
     pub(super) fn after_own_budget(&self, own: &BudgetRecord, now_ms: u64) -> Option<BudgetRecord> {
         let BudgetSubject::Agent(person) = &own.key.subject else {
             return None;
@@ -87,7 +88,8 @@ impl State {
             ledger.slices.clear();
             (record.warned, record.refused) = (false, None);
         }
-        // The person's own budget began with what the default had counted until then.
+        // The person's own budget started with the usage that the default had counted, so add only
+        // the difference.
         let charged = usage.spent.saturating_add(usage.leased);
         let missing = charged.saturating_sub(ledger.usage(now_ms).spent);
         ledger.settled = ledger.settled.saturating_add(missing);

@@ -70,7 +70,8 @@ impl Transition<'_> {
                 refused: None,
                 ledger: BudgetLedger {
                     reservation: match self.state.default_for(key) {
-                        // A person's own budget overrides only the limit of the default.
+                        // A person's own budget overrides only the default budget's limit, so
+                        // inherit the default's reservation rule.
                         Some(default) if self.state.has_person_accounts() => {
                             default.ledger.reservation
                         }

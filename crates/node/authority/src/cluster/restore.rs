@@ -78,8 +78,9 @@ impl State {
         self.tables.meta.map_or(1, |meta| meta.next_node)
     }
 
-    /// Whether the node was removed before the latest restore, and not by it. Only a restore advances
-    /// the revision this far.
+    /// Whether the node had already been removed before the latest restore, as opposed to being
+    /// removed by that restore. Only a restore advances the revision by as much as `REVISIONS`, so
+    /// a gap of that size identifies such a node.
     #[must_use]
     pub fn was_removed_before_restore(&self, node: &NodeRecord) -> bool {
         (node.removed_at).is_some_and(|at| self.revision().0.saturating_sub(at.0) >= REVISIONS)
@@ -108,7 +109,8 @@ impl State {
         }
         let is_foreign = |row: &Row| match row {
             Row::Node(node) => node.is_pooled(),
-            // Like every change from before a restore, it must not be approved.
+            // No pending change from before a restore may be approved. A change with `NO_NODE`
+            // skips the check of its entry node that ensures this, so erase the change.
             Row::Pending(pending) => pending.meta.via == crate::NO_NODE,
             _ => !row.key().table().is_inherited(),
         };
@@ -163,9 +165,11 @@ impl State {
         self.permanent_admins().map(|it| it.name.clone()).collect()
     }
 
-    /// After [`succeed`](Self::succeed), makes `key` an admin's only key, and the admin a responder.
-    /// The change takes a revision of its own, and is returned for the audit log. It needs no
-    /// approval, and writes a row that every cluster version knows.
+    /// Makes `key` the admin's only key, and gives the admin the responder role. Call this after
+    /// [`succeed`](Self::succeed). Returns the change for the audit log.
+    ///
+    /// The change takes a revision of its own. It needs no approval, and writes a row that every
+    /// cluster version can read.
     ///
     /// # Errors
     /// The name is not one of [`replaceable_admins`](Self::replaceable_admins), or another principal

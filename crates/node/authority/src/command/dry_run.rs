@@ -18,8 +18,9 @@ use crate::state::tables::Tables;
 use crate::suspension::link::{Link, Linked};
 use crate::transition::Transition;
 
-/// Changes to owners, grant sets, services, agents, audiences, gateways, connections and budgets, with
-/// the part of the state that decides their outcomes.
+/// A list of commands to try without committing them, and a copy of the state that decides their
+/// outcomes. The commands change owners, grant sets, services, agents, audiences, gateways,
+/// connections or budgets.
 pub struct DryRun {
     state: State,
     meta: Meta,

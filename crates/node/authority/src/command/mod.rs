@@ -255,9 +255,11 @@ pub enum Command {
         /// The agent that may introspect the audience's tokens, or nobody, from cluster version 24
         /// on. `None` keeps the current one.
         agent: Option<Option<SpiffeId>>,
-        /// The settings to change for that agent's introspections, from cluster version 24 on.
+        /// Changes to what nodes enforce when the audience's agent introspects a token. From
+        /// cluster version 24 on.
         introspection: crate::Introspection,
-        /// The custom claims, onward rules and default lifetime to change.
+        /// Changes to the audience's custom claims, onward delegation rules and default token
+        /// lifetime.
         token_rules: crate::TokenRules,
     },
     /// Removes an audience's token settings, so that the defaults apply again.
@@ -407,25 +409,29 @@ pub enum Command {
         /// Whether the holder returns the claim, having sent nothing.
         release: bool,
     },
-    /// The holder of a claim reports the API's answer.
+    /// Reports the API's response to a held call. The gateway that claimed the right to send the
+    /// call sends this command.
     ReportCall {
         /// The call.
         number: Revision,
-        /// The holder of its claim.
+        /// The ID with which the gateway claimed the call.
         holder: u64,
         /// The response's HTTP status.
         status: u16,
     },
-    /// Stores what the tokens of up to 256 accounts say about their names.
+    /// Stores the names that identity providers' tokens give to people's accounts, for up to 256
+    /// accounts.
     NotePeople(Vec<Naming>),
     /// Frees people's names for other accounts.
     ReleaseNames {
         /// The identity provider whose rules give the names.
         platform: PrincipalName,
-        /// The names. Empty stands for all that are not suspended.
+        /// The names to release. An empty list releases all of the provider's names that are not
+        /// suspended.
         people: Vec<SpiffeId>,
     },
-    /// Records that an instance's program can read the actor's key.
+    /// Records that an instance's program can read the key of the person or operator who sends this
+    /// command.
     ExposeKey(InstanceNumber),
     /// Creates or changes a replica pool.
     PutPool(Box<PoolChange>),
@@ -436,7 +442,8 @@ pub enum Command {
         /// Also quarantines its replicas, and revokes the signing keys that they could have held.
         compromised: bool,
     },
-    /// Adds a replica to a pool. The node that received the request sends it.
+    /// Adds a replica to a pool. The node that received the replica's join request proposes this
+    /// command.
     JoinPool(Box<PoolJoin>),
 }
 

@@ -31,7 +31,8 @@ impl Transition<'_> {
         routes: &str,
     ) -> Result<Answer, Rejection> {
         let record = self.known_connection(name)?;
-        // From cluster version 22 on, its file can declare varying headers.
+        // An MCP server has no routes. From cluster version 22 on it may still have a route file,
+        // to declare `varying-headers`.
         if record.rule_kind() != RuleKind::Http && !self.state.has_person_accounts() {
             return refuse(
                 Reason::RoutesInvalid,

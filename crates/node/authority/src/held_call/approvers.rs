@@ -49,8 +49,12 @@ impl State {
         }
     }
 
-    /// Whether a login's account has had an ID token within the grace period. A login outlasts that, and
-    /// must not approve for a person who has been disabled. True for any other key.
+    /// Whether the person who logged in with `key` is still confirmed: their account has presented
+    /// an ID token within the grace period, still has its name and is not suspended. A login
+    /// outlasts the grace period, so without this check a disabled person could still approve
+    /// calls.
+    ///
+    /// Returns true if `key` is not a login key, and before cluster version 22.
     pub(super) fn is_confirmed(&self, key: Option<&KeyThumbprint>, now: Now) -> bool {
         let login = key.and_then(|key| self.login(key));
         let grace_s = self.settings().map_or(0, |it| it.person_grace_s);

@@ -7,11 +7,12 @@
 //!    └─────► Superseded                 also from Approved
 //! ```
 //!
-//! A claim records the API's answer. After a definite refusal, the same call becomes a new request.
+//! A gateway claims an approved call before sending it, and then records the API's response status.
+//! If the API definitely refused the call, a retry becomes a new request for approval.
 //!
-//! Every state expires by log time. That stands still while the cluster is stopped, so a request or an
-//! approval also expires by the cluster wall clock. Revoking the tokens of anything that a call's token
-//! names voids its request and its approval.
+//! Every state expires by log time. Log time does not advance while the cluster is stopped, so
+//! requests and approvals also expire by the cluster wall clock. Revoking the tokens of anything
+//! that a call's token names, such as its agent or owner, voids the call's request and approval.
 
 mod approvers;
 mod transitions;
@@ -45,12 +46,14 @@ const MAX_TEXT_BYTES: usize = 1_024;
 /// Maximum number of [`CallHeaders::hashes`].
 pub const MAX_CALL_HEADERS: usize = 32;
 
-/// Shows in which headers two attempts of a call differ. It decides nothing.
+/// Hashes that show in which headers two attempts of a call differ. They are informational, and do
+/// not affect whether a call is approved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallHeaders {
     /// The hash of the call without its headers.
     pub rest: u64,
-    /// The name of each bound header, with a short hash of its value.
+    /// The name of each header that an approval is bound to, with a short hash of the header's
+    /// value.
     pub hashes: BTreeMap<String, u32>,
 }
 
@@ -197,7 +200,8 @@ impl HeldCallRecord {
         )
     }
 
-    /// Whether the API has definitely not executed the call. After a 408, it may have.
+    /// Whether the API refused the call with a 4xx status, and so definitely did not execute it.
+    /// 408 (Request Timeout) does not count, because the call may have been executed.
     #[must_use]
     pub const fn is_refused(&self) -> bool {
         matches!(self.status, 400..=407 | 409..=499)
@@ -307,8 +311,8 @@ impl State {
         numbers.filter_map(|number| self.held_call(*number))
     }
 
-    /// The latest earlier request of the same caller that differs from this one in nothing but headers,
-    /// with the names of those.
+    /// Finds the same caller's latest earlier request that differs from `call` only in its headers.
+    /// Returns that request and the names of the headers that differ.
     #[must_use]
     pub fn earlier_attempt<'a>(
         &'a self,

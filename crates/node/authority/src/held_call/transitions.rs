@@ -53,12 +53,14 @@ impl State {
         let open = |subject: &Subject| self.held_calls_of(subject).filter(|it| it.is_open());
         let run = spec.run();
         let [agent, subject] = [spec.agent(), &spec.subject].map(|it| Subject::Agent(it.clone()));
-        // A service acts for many people in one run, and each of them has a queue of their own.
+        // One run of a service can act for many people, so apply the run's limit to each person
+        // separately (from cluster version 22 on).
         let is_personal = self.has_person_accounts();
         let of_run = open(&run)
             .filter(|it| it.spec.run() == run && (!is_personal || it.spec.subject == spec.subject))
             .count();
-        // Answered calls count against the cluster's limit too, and a person answers their own.
+        // Also limit a person's calls in any state. Answered calls count against the cluster's
+        // limit, and people answer their own calls, so one person could otherwise reach that limit.
         let kept = self
             .held_calls_of(&subject)
             .filter(|it| !it.spec.actors.is_empty());
@@ -185,7 +187,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Stores the API's answer, which makes the claim final.
+    /// Stores the HTTP status of the API's response to a claimed call. The gateway can then no
+    /// longer release its claim, so the approval cannot be used again.
     pub(crate) fn report_call(
         &mut self,
         number: Revision,
@@ -206,7 +209,7 @@ impl Transition<'_> {
         self.void_approvals(|_, name| name == operator);
     }
 
-    /// The same for every operator who is neither registered nor signed in.
+    /// Drops the unused approvals of every operator who is neither registered nor signed in.
     pub(crate) fn void_approvals_of_absent_operators(&mut self) {
         self.void_approvals(|state, name| state.operator(name).is_none());
     }

@@ -71,8 +71,8 @@ pub struct PlatformSpec {
     pub review_url: String,
     /// 1 to 64 rules. The first one that matches a token applies.
     pub rules: Vec<PlatformRule>,
-    /// The tenant of its people, in which `{name}` stands for the value of that claim. Empty means none.
-    /// From cluster version 25 on.
+    /// A pattern for the tenant of the people who sign in at this provider. `{name}` stands for the
+    /// value of the claim `name`. Empty means that they have no tenant. From cluster version 25 on.
     pub tenant: String,
     /// The claim that identifies a person's account; empty for the default. From cluster version 25 on.
     pub account_claim: String,

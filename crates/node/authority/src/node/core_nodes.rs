@@ -7,7 +7,8 @@ use crate::state::State;
 
 /// The first cluster version in which some members are not core nodes.
 pub const CORE_NODES_SINCE: u32 = 21;
-/// With fewer voters, the oldest read replicas that mint are core nodes too.
+/// If the cluster has fewer voters than this, its oldest read replicas that mint also become core
+/// nodes, up to this total.
 const MIN_CORE_NODES: usize = 3;
 
 impl State {

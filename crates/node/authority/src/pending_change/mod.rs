@@ -204,7 +204,8 @@ impl State {
         }
         // The target of a removal could otherwise void it by revoking the node that it came through.
         let is_removal = has_effects && self.is_removal(&pending.meta.actor, &pending.command);
-        // A change whose pool replica has left names no node.
+        // Skip the check if `via` is `NO_NODE`: the change was sent through a pool replica that has
+        // since left.
         if !is_removal && pending.meta.via != crate::NO_NODE {
             self.check_entry_node(&pending.meta).map_err(|rejection| {
                 match has_effects && rejection.reason() == Reason::ViaUnknown {

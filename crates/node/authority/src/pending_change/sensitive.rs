@@ -137,7 +137,9 @@ impl<'a> Sensitivity<'a> {
                 Grantee::GrantSet(name) => self.grants_of_set(name),
                 _ => Vec::new(),
             },
-            // The owner's budgets no longer limit the agent. Without its tenant, its tokens get other claims.
+            // Leaving an owner affects the grants for connections on which that owner has a budget,
+            // because the budget stops applying. Leaving a tenant affects all grants, because the
+            // agent's tokens get different claims.
             Gain::LeavesOwner(owner) => {
                 let Grantee::Agent { after, .. } = grantee else {
                     return Vec::new();
@@ -178,7 +180,8 @@ impl<'a> Sensitivity<'a> {
         })
     }
 
-    /// An audience, and all to which current or pending onward rules lead from it.
+    /// Returns `first` and every audience that can be reached from it by following onward
+    /// delegation rules, including the rules in pending changes.
     fn reached_from<'b>(&'b self, first: &'b Audience) -> BTreeSet<&'b Audience> {
         let (mut reached, mut next) = (BTreeSet::new(), vec![first]);
         while let Some(from) = next.pop() {

@@ -1,8 +1,8 @@
 //! Finds the account that an identity provider's token belongs to.
 //!
-//! An account's key is the hash of the issuer and of a claim that never changes. That claim is `sub`,
-//! unless the provider has a better one. An account that was first seen under its `sub` keeps that key,
-//! and gets the better claim's hash as an alias.
+//! An account's primary key is the hash of the issuer and of a claim that never changes. That claim
+//! is `sub`, unless the provider has a more stable claim. An account that was first stored under
+//! its `sub` keeps that primary key, and gets the hash of the more stable claim as an alias.
 
 use chancery_credential::SecretHash;
 
@@ -17,10 +17,11 @@ use crate::state::State;
 /// Okta's access tokens have the user name in `sub`, the user's ID in `uid` and the client in `cid`.
 /// Its ID tokens have the user's ID in `sub`.
 const OKTA_CLAIMS: [&str; 2] = ["uid", "cid"];
-/// How every user ID at Okta begins. Other providers put a changeable login name in `uid`.
+/// The prefix of every Okta user ID. It distinguishes Okta from other providers, which put a
+/// changeable login name in `uid`.
 const OKTA_USER: &str = "00u";
 
-/// An account's key, and the alias that its record should have.
+/// An account's primary key, and the alias to add to its record, if any.
 pub(super) type Account = (SecretHash, Option<SecretHash>);
 
 impl State {
@@ -90,7 +91,8 @@ impl State {
             (None, Some(user)) => (hash(user), subject.filter(|it| !it.starts_with(OKTA_USER))),
             (None, _) => (hash(subject.ok_or_else(|| missing(ACCOUNT))?), subject),
         };
-        // A known account wins, because the provider may have given it another account's former `sub`.
+        // Look up the stable claim before `sub`, because the provider may have given this account a
+        // `sub` that used to belong to another account.
         let known = self.person_record(&stable).map(|it| it.account);
         if let Some(account) = known.or_else(|| self.tables.alias_accounts.get(&stable).copied()) {
             return Ok((account, None));
@@ -115,10 +117,11 @@ impl State {
         })
     }
 
-    /// Checks that a person's token has the account claim that an operator has set, if any.
+    /// Checks that a person's token has the claim that identifies accounts, if an operator has
+    /// configured one for the issuer.
     ///
     /// # Errors
-    /// It is missing.
+    /// The token lacks that claim.
     pub fn check_account_claim(
         &self,
         issuer: &str,

@@ -1,8 +1,10 @@
-//! Which keys a run without isolation can read. Such a program could approve calls with them.
+//! Tracks which keys the program of a run without isolation can read. The program could use those
+//! keys to approve its own calls.
 //!
-//! A login that has existed at any moment of such a run is marked for good, because the instance is
-//! erased when it ends. An operator's key is permanent, so only the instance records it. Before cluster
-//! version 22, only the login that starts the run is marked.
+//! A login that exists at any time during such a run is permanently marked as exposed, because the
+//! run's instance is erased when the run ends. An operator's key is permanent, so its exposure is
+//! recorded only in the instance. Before cluster version 22, only the login that starts the run is
+//! marked.
 
 use std::sync::Arc;
 
@@ -30,8 +32,10 @@ impl InstanceRecord {
 }
 
 impl State {
-    /// Identifies whose key this is: the account of a person or of an operator who has signed in, or
-    /// else the operator's name.
+    /// Returns a hash that identifies who owns the actor's key. For a person, or an operator who
+    /// signed in through an identity provider, this is their account. For any other operator, it is
+    /// the hash of their name. Returns `None` if the actor is not an operator and `key` is not a
+    /// login key.
     pub(crate) fn key_owner(
         &self,
         actor: &Actor,
@@ -76,7 +80,7 @@ impl State {
         })
     }
 
-    /// Whether a run that still exists can read the account's logins.
+    /// Whether the account's login keys are readable by a current run without isolation.
     pub(super) fn has_unisolated_run(&self, account: &SecretHash) -> bool {
         self.has_person_accounts()
             && self.rows_of_owner(account).any(
@@ -86,7 +90,8 @@ impl State {
 }
 
 impl Transition<'_> {
-    /// Records that an instance can read the actor's key. It may have ended since.
+    /// Records that an instance can read the actor's key. Does nothing if the instance has already
+    /// ended.
     pub(crate) fn expose_key(&mut self, number: InstanceNumber) -> Result<Answer, Rejection> {
         let owner = self.state.key_owner(self.actor, self.evidence.key());
         match owner.zip(self.state.current_instance(number).cloned()) {
@@ -99,7 +104,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Marks the keys of whoever has started an instance without isolation.
+    /// If the instance runs without isolation, marks the keys of the person or operator who started
+    /// it as exposed.
     pub(crate) fn expose_starter(&mut self, number: InstanceNumber) {
         let instance = self.state.current_instance(number).cloned();
         if let Some(instance) = instance.filter(|_| self.state.has_person_accounts())
@@ -109,7 +115,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Marks the logins of the runs that an earlier cluster version has stored.
+    /// Marks the keys that existing runs without isolation can read as exposed. Called when the
+    /// cluster is upgraded to version 22.
     pub(crate) fn expose_existing_logins(&mut self) {
         let rows = self.state.tables.actor_rows.values().flatten();
         for row in rows.cloned().collect::<Vec<_>>() {
@@ -119,7 +126,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Adds an owner to an instance, and marks every login that the instance can read.
+    /// Records that the instance can read the keys of `owner`, if given. Then marks every login
+    /// that the instance can read as exposed.
     fn expose(&mut self, instance: &InstanceRecord, owner: Option<SecretHash>) {
         let mut instance = instance.clone();
         if let Some(owner) = owner.filter(|new| instance.exposed_owners().all(|it| it != *new)) {

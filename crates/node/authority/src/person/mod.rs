@@ -303,14 +303,16 @@ impl State {
         }
     }
 
-    /// The account of a name's logins and runs, which is the same for all of them.
+    /// The account that the logins and runs under this name belong to; `None` if there are none.
+    /// They all belong to the same account.
     fn account_in_rows(&self, name: &SpiffeId) -> Option<SecretHash> {
         let actor = Actor::Person(name.clone());
         let mut rows = self.tables.rows_of(&actor);
         rows.find_map(|row| Some(self.person_in_row(row)?.account))
     }
 
-    /// Checks the setting `person_login_s`. A provider may renew ID tokens without checking the account.
+    /// Checks that the person's last login is within the setting `person_login_s`. A recent ID
+    /// token is not enough, because a provider may renew ID tokens without checking the account.
     ///
     /// # Errors
     /// The person must log in again.
@@ -332,7 +334,8 @@ impl State {
         instance: &InstanceRecord,
         person: &Person,
     ) -> Result<(), Rejection> {
-        // A run holds one tenant's data, so it must not continue for another.
+        // Compare the tenant too: a run holds one tenant's data, so it must not continue for
+        // another tenant.
         let is_same = |it: &Person| {
             (&it.id, it.account, &it.tenant) == (&person.id, person.account, &person.tenant)
         };

@@ -21,7 +21,8 @@ use crate::transition::{Transition, refuse};
 
 /// The first cluster version that binds names to accounts, and tracks which runs can read a key.
 pub const PERSON_ACCOUNTS_SINCE: u32 = 22;
-/// Maximum number of accounts. Token exchanges add only half as many, so they cannot block logins.
+/// Maximum number of accounts. Token exchanges stop adding accounts at half of this limit, so that
+/// they cannot block logins.
 const MAX_ACCOUNTS: usize = 200_000;
 /// Maximum number of names that one command lists.
 const MAX_RELEASED_AT_ONCE: usize = 64;
@@ -31,16 +32,19 @@ const MAX_RELEASED_AT_ONCE: usize = 64;
 pub struct PersonRecord {
     /// The primary key: the hash of the issuer and of the claim that identifies the account.
     pub account: SecretHash,
-    /// If the key comes from `sub`: the hash of a more stable claim, which finds the account after `sub`
-    /// has changed. From cluster version 25 on.
+    /// The hash of a claim that is more stable than `sub`. It is set only if the primary key was
+    /// derived from `sub`, and finds the account after `sub` has changed. From cluster version 25
+    /// on.
     pub alias: Option<SecretHash>,
-    /// Its names. Of several with the same pattern, the first is in use.
+    /// The account's names. If several come from the same rule pattern, the first of them is in
+    /// use.
     pub names: Vec<PersonName>,
     /// When the person last logged in, in seconds since the Unix epoch.
     pub logged_in_at: u64,
     /// The newest [`Person::confirmed_at`] of the account.
     pub confirmed_at: u64,
-    /// The latest login keys. A refreshed ID token may repeat its nonce, and must not register one again.
+    /// The keys of the account's most recent logins. A refreshed ID token may repeat its nonce,
+    /// which names a login key, so this list prevents that key from being registered again.
     pub keys: Vec<KeyThumbprint>,
 }
 
@@ -49,13 +53,14 @@ pub struct PersonRecord {
 pub struct PersonName {
     /// The name in tokens, budgets and records.
     pub id: SpiffeId,
-    /// The hash of the pattern that gave it.
+    /// The hash of the identity provider rule's name pattern that produced this name.
     pub pattern: SecretHash,
-    /// What the pattern gives the account now. It differs from `id` after a rename.
+    /// The name that the pattern produces from the account's latest token. It differs from `id` if
+    /// the provider has renamed the person.
     pub latest: SpiffeId,
 }
 
-/// What a validated token says about its account.
+/// The account that a validated token belongs to, and the name that the token gives the account.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Naming {
     /// See [`PersonRecord::account`].
@@ -64,7 +69,7 @@ pub struct Naming {
     pub alias: Option<SecretHash>,
     /// See [`PersonName::pattern`].
     pub pattern: SecretHash,
-    /// The name that the pattern gives the token.
+    /// The name that the pattern produces from the token's claims.
     pub name: SpiffeId,
     /// See [`Person::confirmed_at`]. 0 if only the name is to be stored.
     pub confirmed_at: u64,
@@ -76,7 +81,7 @@ impl PersonRecord {
         name.map(|it| &it.id)
     }
 
-    /// The names that the provider has replaced.
+    /// The account's names for which the provider has since given the person a different name.
     pub(crate) fn renames(&self) -> impl Iterator<Item = &PersonName> {
         self.names.iter().filter(|it| it.latest != it.id)
     }
@@ -114,8 +119,8 @@ impl State {
         self.tables.people.get(account)
     }
 
-    /// What a token with these claims says. `None` if it has no subject or names no person, and before
-    /// cluster version 22.
+    /// The account and name that a token with these claims identifies. Returns `None` if the token
+    /// has no account claim or matches no rule that names a person, and before cluster version 22.
     #[must_use]
     pub fn naming(&self, spec: &PlatformSpec, claims: &[PlatformClaim]) -> Option<Naming> {
         let (rule, _) = (spec.people_rule_for(claims)).filter(|_| self.has_person_accounts())?;
@@ -129,13 +134,14 @@ impl State {
         })
     }
 
-    /// The same for a person that a node has derived from a token.
+    /// Like `naming`, but starts from a `Person` that a node has already derived from a token.
     fn naming_of(&self, person: &Person) -> Option<Naming> {
         let spec = &self.platform(&person.platform)?.spec;
         let mut rules = spec.rules.iter().filter(|it| it.people.is_some());
         let own = rules.clone().zip(spec.people_rules());
         let mut own = own.filter_map(|(rule, (hash, _))| (hash == person.rule).then_some(rule));
-        // An old row's rule may have changed since.
+        // The rule may have changed since the person was stored, so fall back to any rule that can
+        // produce the name.
         let rule = (own.next()).or_else(|| rules.find(|it| it.may_name(&person.id)))?;
         Some(Naming {
             account: person.account,
@@ -146,10 +152,11 @@ impl State {
         })
     }
 
-    /// The name under which a token's account acts.
+    /// The name under which a token's account acts: the name that is already bound to the account,
+    /// or else the name in the token.
     ///
     /// # Errors
-    /// The account has no name yet, and the token's name belongs to another.
+    /// The account has no name yet, and the token's name belongs to another account.
     pub fn kept_name(&self, naming: &Naming) -> Result<SpiffeId, Rejection> {
         let record = self.person_record(&naming.account);
         match record.and_then(|it| it.name_by(&naming.pattern)) {
@@ -165,7 +172,8 @@ impl State {
         (self.tables.name_accounts.get(name)).is_some_and(|holder| holder != account)
     }
 
-    /// An account's names, and the new names that its provider has given it, unless those are another's.
+    /// The names that are bound to an account, plus the new names that its provider has given it.
+    /// Omits new names that are bound to another account, and names of registered agents.
     fn names_of(&self, account: &SecretHash) -> impl Iterator<Item = &SpiffeId> + use<'_> {
         let record = self.person_record(account);
         record.into_iter().flat_map(|record| {
@@ -176,7 +184,8 @@ impl State {
         })
     }
 
-    /// The other names of whoever has this one. They are suspended and resumed together.
+    /// The other names of the person who has `name`. All of a person's names are suspended and
+    /// resumed together.
     pub(crate) fn other_names(&self, name: &SpiffeId) -> BTreeSet<&SpiffeId> {
         let holder = self.tables.name_accounts.get(name);
         let renamed = (self.tables.renamed_accounts.get(name)).filter(|_| holder.is_none());
@@ -185,7 +194,8 @@ impl State {
         (names.filter(|it| *it != name && self.agent(name).is_none())).collect()
     }
 
-    /// Each new name that a provider has given a person, with the name that the person keeps.
+    /// The people whom a provider has renamed, as pairs of the new name and the name that the
+    /// person keeps in Chancery. Omits new names that are bound to an account.
     pub fn renamed_people(&self) -> impl Iterator<Item = (&SpiffeId, &SpiffeId)> {
         let renamed = self.tables.renamed_accounts.iter();
         let renamed = renamed.filter(|(new, _)| !self.tables.name_accounts.contains_key(*new));
@@ -195,8 +205,8 @@ impl State {
         })
     }
 
-    /// The people whom a provider has given a name that also stands for another account. Each is the name
-    /// that the person keeps, and the new one.
+    /// The renamed people whose new name also refers to another account, as pairs of the name that
+    /// the person keeps in Chancery and the new name.
     pub fn namesakes(&self) -> impl Iterator<Item = (&SpiffeId, &SpiffeId)> {
         self.tables
             .renamed_accounts
@@ -215,14 +225,15 @@ impl State {
             })
     }
 
-    /// A suspension of `name`, or of any name of the account.
+    /// Returns a suspended subject if `name`, or any name of the account, is suspended.
     pub(crate) fn suspension_of(&self, account: &SecretHash, name: &SpiffeId) -> Option<Subject> {
         let names = self.names_of(account).chain([name]);
         let mut subjects = names.map(|it| Subject::Agent(it.clone()));
         subjects.find(|it| self.is_suspended(it))
     }
 
-    /// Checks that a person that a node has derived from a token has, or can get, their name.
+    /// Checks that the person is not suspended under any of their names, and that `person.id` is
+    /// bound to their account or can be bound to it.
     pub(super) fn check_name(&self, person: &Person) -> Result<(), Rejection> {
         if let Some(subject) = self.suspension_of(&person.account, &person.id) {
             return refuse(Reason::ActorSuspended, subject);
@@ -238,8 +249,9 @@ impl State {
         }
     }
 
-    /// The account's record, with the token's time and, if its pattern has given none, with its name.
-    /// `None` if the name is taken, or if the account is new and there are `limit` others.
+    /// Returns the account's record, updated from `naming`. The name is added only if the account
+    /// has no name from the same pattern yet. Returns `None` if the name belongs to another
+    /// account, or if the account is new and `limit` accounts already exist.
     fn with_name(&self, naming: &Naming, limit: usize) -> Option<PersonRecord> {
         let mut record = match self.person_record(&naming.account) {
             Some(known) => PersonRecord::clone(known),
@@ -263,10 +275,12 @@ impl State {
         Some(record)
     }
 
-    /// The account's record after [`Command::NotePeople`](crate::Command::NotePeople), if that changes it.
+    /// The record that [`Command::NotePeople`](crate::Command::NotePeople) would store for this
+    /// account, or `None` if the command would change nothing.
     #[must_use]
     pub fn noted(&self, naming: &Naming) -> Option<PersonRecord> {
-        // The suspension of another account may rest on this name.
+        // Store nothing if the name is suspended and another account was renamed to it, because
+        // that account's suspension may depend on the name.
         let mut renamed = self
             .tables
             .renamed_accounts
@@ -279,8 +293,9 @@ impl State {
         }
         let mut record = self.with_name(naming, MAX_ACCOUNTS / 2)?;
         let name = (record.names.iter_mut()).find(|it| it.pattern == naming.pattern)?;
-        // Names that were suspended together stay linked, so that they are resumed together. An older
-        // suspension of the previous new name may be someone else's.
+        // While the account is suspended, keep `latest` unchanged, so that names that were
+        // suspended together are also resumed together. The exception is when `latest` was
+        // suspended before `id`, because that suspension may be aimed at someone else.
         let since = |id: &SpiffeId| self.suspended_since(&Subject::Agent(id.clone()));
         let is_older = since(&name.latest).is_some_and(|it| Some(it) < since(&name.id));
         if is_older || self.suspension_of(&naming.account, &name.id).is_none() {
@@ -300,7 +315,8 @@ fn name_in(naming: &Naming) -> PersonName {
 }
 
 impl Transition<'_> {
-    /// Stores what a checked person proves about their account, and any further `change`.
+    /// Updates the account's record from `person`, applies `change` to the record, and stores it.
+    /// The caller must have validated `person`.
     pub(super) fn confirm_account(
         &mut self,
         person: &Person,
@@ -321,7 +337,8 @@ impl Transition<'_> {
             if let Some(record) = self.state.noted(naming) {
                 let names = record.names.clone();
                 self.put_person(record);
-                // A responder may have suspended a new name before any token showed whose it is.
+                // A responder may have suspended the person's new name before any token linked that
+                // name to this account. Extend such a suspension to the account's bound names.
                 for PersonName { id, .. } in names {
                     if let Some(suspended) = self.state.suspension_of(&naming.account, &id)
                         && self.state.agent(&id).is_none()
@@ -334,7 +351,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// An account that takes a released name ends the logins and runs of its previous holder.
+    /// Stores an account's record. If the account has taken over a released name, this ends the
+    /// logins and runs of the name's previous holder.
     fn put_person(&mut self, record: PersonRecord) {
         for PersonName { id, .. } in &record.names {
             if (self.state.account_in_rows(id)).is_some_and(|it| it != record.account) {
@@ -383,7 +401,8 @@ impl Transition<'_> {
             };
             let mut record = PersonRecord::clone(record);
             record.names.retain(|it| it.id != id);
-            // Its login keys must not be registered again.
+            // Keep a record without names while the account has logins, because the record prevents
+            // their keys from being registered again.
             match record.names.is_empty() && self.state.logins_of(&account).next().is_none() {
                 true => self.erase(RowKey::Person(account)),
                 false => self.put(Row::Person(Arc::new(record))),
@@ -393,13 +412,14 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Binds the names in the logins and runs that an earlier cluster version has stored.
+    /// Binds the names in existing logins and runs to their accounts. Called when the cluster is
+    /// upgraded to version 22.
     pub(crate) fn bind_existing_names(&mut self) {
         let state = &*self.state;
         let rows = state.tables.actor_rows.values().flatten();
         let people = rows.filter_map(|row| state.person_in_row(row));
         let mut namings: Vec<_> = people.filter_map(|it| state.naming_of(it)).collect();
-        // An account that has been renamed keeps the name that it used last.
+        // Sort the newest first, so that a renamed account keeps the name that it used last.
         namings.sort_by_key(|it| std::cmp::Reverse(it.confirmed_at));
         for naming in namings {
             let record = self.state.with_name(&naming, MAX_ACCOUNTS);

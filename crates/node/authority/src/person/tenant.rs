@@ -1,4 +1,5 @@
-//! Tenants: owners that tokens name. A person's comes from their identity provider.
+//! Tenants: owners that stand for a customer and are named in tokens. A person's tenant is
+//! determined by their identity provider.
 
 use chancery_credential::OwnerName;
 

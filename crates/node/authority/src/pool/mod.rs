@@ -1,6 +1,8 @@
-//! Replica pools: read replicas that join with a shared secret and leave without an operator
-//! (decision 0091). Functions destructure every field, so that a new field fails to compile until it
-//! is handled.
+//! Replica pools: read replicas that join with a shared secret and leave without an operator's
+//! involvement (decision 0091).
+//!
+//! The functions in this module destructure every field of a struct, so that adding a field is a
+//! compile error until they handle it.
 
 mod transitions;
 
@@ -24,8 +26,8 @@ pub const POOLS_SINCE: u32 = 26;
 /// Maximum sum of the sizes of all pools.
 pub const MAX_POOLED_REPLICAS: u32 = 128;
 
-/// Maximum number of records of pool replicas. That of a departed replica stays until its signing
-/// keys have expired.
+/// Maximum number of node records for pool replicas. This includes departed replicas, whose records
+/// stay until their signing keys have expired.
 pub const MAX_REPLICA_RECORDS: usize = 1_024;
 
 const MAX_POOLS: usize = 16;
@@ -51,7 +53,8 @@ pub struct PoolRecord {
     pub secrets: Vec<PoolSecret>,
     /// The keys of the most recently retired secrets, which cannot be registered again.
     pub retired_keys: Vec<KeyThumbprint>,
-    /// The newest cluster version that the last replica to join supports; 0 before the first.
+    /// The highest cluster version supported by the replica that joined most recently; 0 if no
+    /// replica has joined yet.
     pub joined_version: u32,
 }
 
@@ -77,7 +80,7 @@ pub struct Pooled {
     pub secret: KeyThumbprint,
 }
 
-/// Creates or changes a pool. `None` keeps a value.
+/// A request to create or change a pool. A field that is `None` keeps its current value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolChange {
     /// The pool.
@@ -110,8 +113,8 @@ pub enum SecretChange {
     RetirePrevious,
 }
 
-/// A new replica. The node that sends this has seen it prove the secret's key, and has connected
-/// to its peer key at its peer address.
+/// A replica's request to join a pool. The node that proposes the join has verified that the
+/// replica holds the pool secret's key, and that it answers with `peer_key` at `peer_address`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolJoin {
     /// The pool and the secret.
@@ -280,7 +283,8 @@ impl State {
         (self.nodes()).filter(move |node| node.pool.as_ref().is_some_and(|it| it.name == *pool))
     }
 
-    /// Whether the node had a record that was erased, as that of a departed pool replica is.
+    /// Whether this node number was assigned, but the node's record has been erased. That happens
+    /// after a pool replica has left.
     #[must_use]
     pub fn is_forgotten(&self, node: NodeNumber) -> bool {
         self.version() >= POOLS_SINCE
@@ -300,10 +304,10 @@ impl State {
         (self.pool(&pooled.name)).map_or(*REMOVE_AFTER_S.start(), |pool| pool.remove_after_s)
     }
 
-    /// The pool that has this secret.
+    /// The pool that `pooled` names, if its secret is valid for joining that pool.
     ///
     /// # Errors
-    /// Why replicas cannot join with the secret.
+    /// The pool is unknown, or the secret is wrong, retired or exposed.
     pub fn pool_for(&self, pooled: &Pooled) -> Result<&Arc<PoolRecord>, Rejection> {
         let pool = self.known_pool(&pooled.name)?;
         match pool.known_secret(&pooled.secret)?.is_exposed {
@@ -324,7 +328,8 @@ impl State {
         if join.version < self.version() {
             return refuse(Reason::PoolReleaseTooOld, self.version());
         }
-        // A restore suspends everything, and its backup may have a secret that was retired since.
+        // Refuse joins while everything is suspended, as it is after a restore. The restored backup
+        // may contain a secret that was retired after the backup was made.
         if self.is_suspended(&Subject::Everything) {
             return refuse(Reason::PoolSuspended, &pool.name);
         }

@@ -134,7 +134,8 @@ impl Transition<'_> {
         if !compromised {
             return Ok(Answer::Nothing);
         }
-        // A replica that is no longer on record may have held any released key.
+        // Revoke the replicas' own keys and every released shared key, because a replica whose
+        // record was erased may have held any released key.
         let revoked =
             self.revoke_where(|key| replicas.contains(&key.node) || key.release().is_some());
         for number in replicas {
@@ -166,7 +167,8 @@ impl Transition<'_> {
         check_address(&spec.api_address)?;
         check_address(&spec.peer_address)?;
         let number = self.put_node(&spec, |node| node.pool = Some(join.pool.clone()))?;
-        // The new replica answered at this address, so an earlier one there has stopped.
+        // The new replica answered at this address, so any earlier replica with the same address
+        // has stopped. Begin its removal.
         self.retire_replicas(|node, _| {
             node.number != number && node.peer_address == spec.peer_address
         });
@@ -174,8 +176,8 @@ impl Transition<'_> {
         Ok(Answer::Node(number))
     }
 
-    /// Stops joins with the secret of a quarantined replica, with which an attacker would only
-    /// join again.
+    /// Marks the secret of a quarantined replica as exposed, so that no replica can join with it.
+    /// Otherwise, an attacker who controls the replica could simply join again.
     pub(crate) fn expose_secret(&mut self, pooled: &Pooled) {
         self.change_pool(&pooled.name, |pool| {
             let exposed = pool.secrets.iter_mut().filter(|it| it.key == pooled.secret);
@@ -184,8 +186,9 @@ impl Transition<'_> {
         self.drop_changes_of_departed_replicas();
     }
 
-    /// Keeps the pending changes that came through a departed replica approvable. Their senders
-    /// cannot choose the node behind a load balancer.
+    /// Sets `via` to `NO_NODE` in the pending changes that were sent through a departed replica, so
+    /// that they can still be approved. Behind a load balancer, their senders could not choose
+    /// another node.
     pub(crate) fn detach_changes_from(&mut self, replica: NodeNumber) {
         let sent = self.state.all_pending().filter(|it| it.meta.via == replica);
         for mut pending in Vec::from_iter(sent.map(|it| PendingRecord::clone(it))) {

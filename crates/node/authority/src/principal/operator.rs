@@ -71,7 +71,8 @@ impl Deref for OperatorRecord {
 }
 
 impl OperatorSpec {
-    /// Whether the operator has a role, or manages agents, that these roles and owners would not give.
+    /// Whether the operator has more access than `roles` and `owners` would give: an additional
+    /// role, or the agents of an additional owner. An empty list of owners means all owners.
     pub(crate) fn exceeds(&self, roles: Roles, owners: &[OwnerName]) -> bool {
         let has_more_owners =
             self.owners.is_empty() || self.owners.iter().any(|it| !owners.contains(it));

@@ -181,8 +181,9 @@ impl Transition<'_> {
         }
     }
 
-    /// Removes an operator, and ends their interactive runs and their approvals. Those outlast an
-    /// expired registration or SSO session, so a name that has nothing else can be removed too.
+    /// Removes an operator, ends their interactive runs and voids their unused approvals. Runs and
+    /// approvals outlast an expired registration or SSO session, so this also accepts the name of
+    /// an operator who has only those left.
     pub(crate) fn remove_operator(&mut self, name: &PrincipalName) -> Result<Answer, Rejection> {
         let actor = Actor::Operator(name.clone());
         let Some(record) = self.state.operator(name).cloned() else {

@@ -9,12 +9,15 @@ use crate::node::core_nodes::CORE_NODES_SINCE;
 use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::State;
 
-/// The most ES256 keys that AWS accepts in a JWKS. Microsoft Entra reads as many keys of any kind.
+/// The maximum number of ES256 keys that AWS accepts in a JWKS. Microsoft Entra has the same limit,
+/// but counts keys of all types.
 pub const MAX_ES256_KEYS: usize = 100;
-/// The limit while nodes have persistent keys. Each node has up to two, and a third after an
-/// emergency rotation has retired those.
+/// The maximum number of minting nodes while each node has its own persistent ES256 keys. A node
+/// needs up to three JWKS entries: two keys, and a third after an emergency rotation has retired
+/// both.
 pub const MAX_MINTING_NODES: usize = MAX_ES256_KEYS / 3;
-/// With more nodes, in-memory ES256 keys could exceed [`MAX_ES256_KEYS`] after a few restarts.
+/// The maximum number of minting nodes that may register in-memory ES256 keys. With more nodes,
+/// those keys could exceed [`MAX_ES256_KEYS`] after a few restarts.
 const MAX_NODES_WITH_IN_MEMORY_ES256: usize = 10;
 
 impl IssuerRecord {

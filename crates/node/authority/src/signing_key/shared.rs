@@ -22,12 +22,14 @@ use crate::transition::Transition;
 
 /// The first cluster version with shared signing keys.
 pub const SHARED_KEYS_SINCE: u32 = 24;
-/// The node number in a shared key's record. No node has it.
+/// A placeholder node number that no real node has. The record of a shared key uses it, because
+/// that key belongs to no node.
 pub const NO_NODE: NodeNumber = NodeNumber(0);
 /// Maximum number of standbys that are neither retired nor revoked: the next signing key, and its
 /// successor.
 pub const MAX_STANDBYS: usize = 2;
-/// Maximum number of unexpired shared keys. Only restarts of all nodes and revocations approach it.
+/// Maximum number of unexpired shared keys. A cluster gets near this limit only through repeated
+/// revocations, or restarts of all nodes.
 pub(crate) const MAX_SHARED_KEYS: usize = 64;
 
 /// The part of a signing key's record that only a shared key has.
@@ -68,7 +70,8 @@ impl IssuerRecord {
         let Some(shared) = &self.shared else {
             return false;
         };
-        // A request for a key must be signed with one of the node's own signing keys.
+        // A node must sign its request for a shared key with one of its own signing keys. So a node
+        // that is quarantined, or never had a signing key, cannot have requested one.
         let could_ask = !node.barred && node.newest_issuer.is_some();
         let was_member = |release: KeyRelease| node.removed_at.is_none_or(|at| release.at <= at);
         shared.standby_holders.contains(&node.number)
@@ -123,8 +126,8 @@ impl State {
             .collect()
     }
 
-    /// Whether `key` is a shared key, or a persistent key that a shared key has replaced, and
-    /// `actor` may retire such keys.
+    /// Whether `actor` may retire `key`. The actor must manage the shared keys, and the key must be
+    /// a shared key, or a persistent key that a shared key has replaced.
     #[must_use]
     pub fn may_retire_es256_key(&self, actor: &Actor, key: &IssuerRecord) -> bool {
         let is_replaced = key.is_lasting() && !self.has_per_node_es256();
@@ -171,7 +174,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Releases the oldest standby if no other ES256 key can sign. JWKS caches already have it.
+    /// Releases the oldest standby key if no other ES256 key can sign. It can sign at once, because
+    /// standby keys are published in the JWKS in advance.
     pub(super) fn release_standby_if_needed(&mut self) {
         let none_signs = self.state.shared_keys().all(|key| key.is_standby());
         let oldest = self.state.shared_keys().next().cloned();

@@ -68,7 +68,8 @@ impl Transition<'_> {
             ends_ms: self.now.log_ms.saturating_add(sign_in.valid_ms),
             barred: true,
         })));
-        // The roles of a session that has ended are no longer known.
+        // Void the operator's unused approvals if the new session has less access than the previous
+        // one. Also void them if the previous session has ended, because its roles are unknown.
         if (former.as_ref()).is_none_or(|it| it.exceeds(terms.roles, &terms.owners)) {
             self.void_approvals_by(name);
         }
@@ -119,7 +120,9 @@ impl Transition<'_> {
         for operator in over.into_iter().cloned().collect::<Vec<_>>() {
             self.drop_operator(&operator);
         }
-        // That includes operators who signed out earlier, whose claims are no longer known.
+        // Void the approvals of all operators who are not signed in. This includes those who signed
+        // out earlier, because their claims are unknown and cannot be checked against the new
+        // rules.
         if former.has_operators() && rules != Some(former) {
             self.void_approvals_of_absent_operators();
         }

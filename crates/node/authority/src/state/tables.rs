@@ -89,8 +89,8 @@ pub(crate) struct Tables {
     pub(crate) alias_accounts: BTreeMap<SecretHash, SecretHash>,
     /// Index: the accounts that their provider has renamed, by the new name. Never an empty set.
     pub(crate) renamed_accounts: BTreeMap<SpiffeId, BTreeSet<SecretHash>>,
-    /// Index: the logins of each key owner, and the instances that can read the owner's keys. Never an
-    /// empty set.
+    /// Index: for each person or operator (see `State::key_owner`), their logins and the instances
+    /// that can read their keys. Never an empty set.
     pub(crate) owner_rows: BTreeMap<SecretHash, BTreeSet<RowKey>>,
     /// Index: the login keys of each person, and the instances and enrolment secrets of each person's
     /// and operator's interactive runs. Never an empty set.
@@ -803,7 +803,8 @@ fn actor_of(row: &Row) -> Option<Actor> {
     }
 }
 
-/// The account of a login, or the owners of the keys that an instance can read.
+/// The keys under which `owner_rows` indexes a row: a login's account, or the people and operators
+/// whose keys an instance can read.
 fn key_owners(row: &Row) -> Vec<SecretHash> {
     match row {
         Row::Login(login) => vec![login.person.account],

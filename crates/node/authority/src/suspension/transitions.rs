@@ -73,7 +73,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Suspends `to` in the name of those who suspended `from`, unless it is suspended already.
+    /// Suspends `to` by copying the suspension of `from`, including who requested it. Does nothing
+    /// if `to` is already suspended or `from` is not.
     pub(crate) fn extend_suspension(&mut self, from: &Subject, to: &Subject) {
         let record = self.state.suspension(from).cloned();
         if let Some(mut record) = record.filter(|_| !self.state.is_suspended(to)) {
@@ -85,8 +86,9 @@ impl Transition<'_> {
         }
     }
 
-    /// The subject and, for an instance, its agent's other instances in the same pod or job. For a
-    /// person, their other names.
+    /// Returns `subject` and the subjects that are suspended together with it. For an instance,
+    /// these are its agent's other instances in the same pod or job. For a person, they are the
+    /// person's other names.
     fn with_siblings(&self, subject: &Subject) -> Vec<Subject> {
         let state = &*self.state;
         let instance = (state.instance_of(subject)).and_then(|number| state.instance(number));

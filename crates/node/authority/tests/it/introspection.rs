@@ -65,7 +65,7 @@ fn waits(world: &mut World, command: Command) -> bool {
 }
 
 #[test]
-fn settings_and_agents_need_their_cluster_version() {
+fn introspection_settings_and_audience_agents_are_refused_at_an_older_cluster_version() {
     let mut world = World::with_owners_and_set();
     world.must("root", Command::RaiseVersion(INTROSPECTION_SINCE - 1));
     world.must("rita", Command::AddService(service_spec("s")));
@@ -75,7 +75,7 @@ fn settings_and_agents_need_their_cluster_version() {
 }
 
 #[test]
-fn an_audience_names_one_registration_of_an_agent_and_keeps_its_default_algorithm() {
+fn setting_an_audiences_agent_sets_no_algorithm_and_lasts_until_the_agent_is_removed() {
     let mut world = world();
     assert_eq!(
         world.refused("rita", name("files", Some("b"))),
@@ -99,7 +99,7 @@ fn an_audience_names_one_registration_of_an_agent_and_keeps_its_default_algorith
 }
 
 #[test]
-fn a_team_can_neither_name_its_agent_nor_move_a_named_agent_to_another_owner() {
+fn a_team_operator_cannot_set_an_audiences_agent_or_change_that_agents_owner() {
     let mut world = world();
     let owners = vec![owner("alice"), owner("bob")];
     let team = OperatorSpec {
@@ -122,7 +122,8 @@ fn naming_the_agent_of_a_sensitive_audience_and_giving_it_a_key_need_approval() 
     world.require_approval("files");
     assert!(!waits(&mut world, name("mail", Some("a"))));
     assert!(waits(&mut world, name("files", Some("a"))));
-    // Otherwise the approval would also be for a key that the approver has not seen.
+    // A key change must also wait while the first change is pending. Otherwise, approving that
+    // change would give access to a key that the approver has not seen.
     let other_key = AgentSpec::new(agent_id("a"), owner("alice"), key("other"));
     assert!(waits(&mut world, update(other_key)));
     assert!(!is_named(&world));

@@ -1,4 +1,5 @@
-//! A person is an account: renames, reused names, and who may still approve.
+//! Tests that people are identified by their accounts: renames, reused names, and who may still
+//! approve calls.
 
 use chancery_authority::{
     CLUSTER_VERSION,
@@ -17,7 +18,8 @@ use crate::support::{
 
 const GATEWAY: &str = "service:g";
 
-/// What a node makes of a new ID token with this name and `sub`.
+/// The `Person` that a node derives from a new ID token with this name and `sub`, or the reason for
+/// its refusal.
 fn token(world: &World, name: &str, account: &str) -> Result<Person, Reason> {
     let platform = world.state.platform(&principal("staff")).unwrap();
     let person = (world.state).person_in(platform, &shown(name, account), world.now_ms / 1_000);
@@ -47,7 +49,7 @@ fn hold(world: &mut World, run: InstanceNumber, digest: u8) -> Revision {
 }
 
 #[test]
-fn a_renamed_person_keeps_their_name_and_is_suspended_under_either() {
+fn a_renamed_person_keeps_their_old_name_and_can_be_suspended_by_the_old_or_new_name() {
     for (suspended, resumed) in [("ann", "smith"), ("smith", "ann")] {
         let mut world = World::with_people();
         note(&mut world, "smith", "ann");
@@ -64,7 +66,7 @@ fn a_renamed_person_keeps_their_name_and_is_suspended_under_either() {
 }
 
 #[test]
-fn taking_the_name_of_another_person_ties_neither_to_the_others_suspension() {
+fn renaming_a_person_to_someone_elses_name_does_not_link_their_suspensions() {
     let mut world = World::with_people();
     note(&mut world, "bea", "ann");
     world.must("rob", Command::Suspend(person("ann")));
@@ -82,7 +84,7 @@ fn a_person_who_was_suspended_before_their_first_login_cannot_escape_by_a_rename
 }
 
 #[test]
-fn another_account_cannot_take_a_new_name_on_which_a_suspension_rests() {
+fn another_account_cannot_lift_a_suspension_by_taking_the_suspended_persons_new_name() {
     let mut world = World::with_people();
     world.must("rob", Command::Suspend(person("smith")));
     for (name, account) in [("smith", "ann"), ("third", "ann"), ("smith", "other")] {
@@ -108,7 +110,7 @@ fn suspending_a_new_name_revokes_the_accounts_access_once_a_token_shows_that_nam
 }
 
 #[test]
-fn a_person_who_gives_up_a_suspended_name_is_resumed_without_it() {
+fn resuming_a_person_who_gave_up_a_suspended_name_leaves_that_name_suspended() {
     let mut world = World::with_people();
     world.must("rob", Command::Suspend(person("smith")));
     note(&mut world, "smith", "ann");
@@ -141,7 +143,7 @@ fn a_name_passes_to_another_account_only_when_an_admin_releases_it() {
 }
 
 #[test]
-fn raising_the_version_binds_names_and_marks_logins_from_existing_rows() {
+fn raising_the_version_binds_existing_names_and_marks_existing_logins_as_exposed() {
     let mut world = World::with_people_at(RUNS_FOR_PEOPLE_SINCE);
     world.run("person:ann", "run", false);
     world.log_in(world.person("ann"), "second").unwrap();
@@ -157,7 +159,7 @@ fn raising_the_version_binds_names_and_marks_logins_from_existing_rows() {
 }
 
 #[test]
-fn a_login_approves_again_only_if_it_began_after_the_last_run_without_isolation() {
+fn a_login_is_exposed_unless_it_began_after_the_last_run_without_isolation_ended() {
     let mut world = World::with_people();
     let run = world.run("person:ann", "run", false);
     world.log_in(world.person("ann"), "during").unwrap();
@@ -168,14 +170,15 @@ fn a_login_approves_again_only_if_it_began_after_the_last_run_without_isolation(
         ["ann", "during", "after", "bea"].map(is_exposed),
         [true, true, false, false]
     );
-    // The program has the key, and a refresh token whose ID tokens may name it.
+    // The exposed key must not be able to log in again after a sign-out. The run's program has that
+    // key, and a refresh token that may yield ID tokens with the key as their nonce.
     world.must("person:ann", Command::SignOut);
     let again = world.log_in(world.person("ann"), "ann").unwrap_err();
     assert_eq!(again.reason(), Reason::SignInTokenUsed);
 }
 
 #[test]
-fn a_login_approves_only_while_its_account_is_confirmed() {
+fn a_login_can_approve_calls_only_while_its_account_has_a_recent_id_token() {
     let mut world = World::with_people();
     let run = world.run("person:ann", "run", true);
     let number = hold(&mut world, run, 1);
@@ -242,7 +245,7 @@ fn an_approval_outlasts_an_sso_session_but_not_the_loss_of_its_role() {
 }
 
 #[test]
-fn renewed_id_tokens_do_not_outlast_the_limit_on_a_login() {
+fn a_renewed_id_token_is_refused_after_person_login_s_until_the_person_logs_in_again() {
     let mut world = World::with_people();
     let change = SettingsChange {
         person_login_s: Some(300),
@@ -267,7 +270,7 @@ fn renewed_id_tokens_do_not_outlast_the_limit_on_a_login() {
 }
 
 #[test]
-fn only_a_definite_refusal_lets_the_same_call_become_a_new_request() {
+fn a_retried_call_becomes_a_new_request_only_if_the_api_definitely_refused_it() {
     for (status, is_new) in [
         (405, true),
         (429, true),
@@ -295,7 +298,7 @@ fn only_a_definite_refusal_lets_the_same_call_become_a_new_request() {
 }
 
 #[test]
-fn each_person_has_their_own_queue_at_a_shared_service() {
+fn a_shared_services_limit_on_held_calls_applies_to_each_person_separately() {
     let mut world = World::with_people();
     let service = call(&world.state, &agent_id("a"), None, 0);
     let ask = |name, digest| {
@@ -317,7 +320,7 @@ fn each_person_has_their_own_queue_at_a_shared_service() {
 }
 
 #[test]
-fn a_persons_own_budget_keeps_the_defaults_rule_and_hands_its_spending_back() {
+fn a_persons_budget_inherits_the_reservation_rule_and_its_spending_survives_removal() {
     let mut world = World::with_people();
     let [default, own] = ["each person", "users/ann"].map(|it| chancery_authority::BudgetKey {
         unit: chancery_authority::BudgetUnit::Tokens,
@@ -384,7 +387,7 @@ fn name_by_oid(world: &mut World, [name, sub, oid]: [&str; 3]) -> Result<String,
 }
 
 #[test]
-fn an_account_claim_links_known_accounts_and_outranks_a_reused_subject() {
+fn the_account_claim_finds_existing_accounts_and_takes_precedence_over_a_reused_sub() {
     let mut world = World::with_people();
     for name in ["cy", "dee"] {
         assert_eq!(
@@ -397,7 +400,8 @@ fn an_account_claim_links_known_accounts_and_outranks_a_reused_subject() {
         (["cy", "cy", "C"], Ok("cy")),
         (["cyril", "new", "C"], Ok("cy")),
         (["eli", "eli", "E"], Ok("eli")),
-        // Dee has shown no token since the change, and others get her subject.
+        // Dee has presented no token since `oid` became the account claim. The provider gives her
+        // `sub` to other accounts, which must not take over her account.
         (["dee", "dee", "C"], Ok("cy")),
         (["dee", "dee", "E"], Ok("eli")),
         (["dee", "dee", "D"], Ok("dee")),

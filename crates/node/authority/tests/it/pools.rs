@@ -11,7 +11,7 @@ use crate::{
     support::{World, key, node_spec, operator_spec, peer_key, principal, standing::is_revoked},
 };
 
-/// The nodes of [`with_keys`].
+/// The number of permanent nodes that [`with_keys`] creates.
 const PERMANENT: u64 = 4;
 const DAY_MS: u64 = 86_400_000;
 
@@ -68,7 +68,8 @@ pub fn removal(compromised: bool) -> Command {
     Command::RemovePool { name, compromised }
 }
 
-/// A cluster with the pool, and its released and standby keys.
+/// Returns a cluster that has the pool `web`, and the numbers of its released and standby shared
+/// keys.
 fn with_pool() -> (World, u32, u32) {
     let (mut world, signing, standby) = with_keys();
     world.must("root", Command::RaiseVersion(POOLS_SINCE));
@@ -95,7 +96,7 @@ fn is_retiring(world: &World, node: NodeNumber) -> bool {
 }
 
 #[test]
-fn a_join_is_refused_with_its_cause() {
+fn each_invalid_join_is_refused_with_its_own_reason() {
     let (mut world, ..) = with_pool();
     let refusal = |world: &mut World, secret, ip| world.refused("node:1", joining(50, secret, ip));
     assert_eq!(
@@ -137,7 +138,7 @@ fn a_join_is_refused_with_its_cause() {
 }
 
 #[test]
-fn a_repeated_join_takes_no_second_place() {
+fn a_repeated_join_returns_the_same_node_even_if_the_pool_is_full() {
     let (mut world, ..) = with_pool();
     let (node, _) = join(&mut world, "first", "10.0.0.1");
     join(&mut world, "first", "10.0.0.2");
@@ -256,7 +257,7 @@ fn a_quarantined_replica_cannot_join_again_with_its_secret() {
 }
 
 #[test]
-fn changes_that_admit_more_machines_wait_for_a_second_person() {
+fn pool_changes_that_admit_more_machines_need_two_person_approval() {
     let (mut world, ..) = with_pool();
     world.require_approval("files");
     let changes = [

@@ -10,7 +10,8 @@ use crate::support::{
     standing::{is_open, is_retired, is_revoked},
 };
 
-/// A registration by `node` of a key that supports ES256: a shared key, or else a persistent one.
+/// A command with which `node` registers an ES256 key: a shared key if `shared` is true, and
+/// otherwise a persistent key.
 fn registration(world: &World, node: u64, shared: bool) -> Command {
     let seed = u8::try_from(world.state.revision().0).unwrap();
     let (ed25519, p256) = (signing_key(seed.into()), [seed; 32]);
@@ -54,7 +55,8 @@ fn cluster() -> World {
     world
 }
 
-/// [`cluster`], with a released key and a standby.
+/// Returns [`cluster`] with two shared keys, and the numbers of the released key and of the standby
+/// key.
 pub fn with_keys() -> (World, u32, u32) {
     let mut world = cluster();
     let (signing, standby) = (register(&mut world, 1, true), register(&mut world, 1, true));
@@ -107,7 +109,8 @@ fn quarantining_a_replica_revokes_released_keys_even_if_retired_and_releases_the
     assert_eq!(keys_for(&world, 4), [standby]);
     assert!(keys_for(&world, 3).is_empty());
 
-    // Clients repeat the command until it is applied, and so does `node remove --compromised`.
+    // A repeated quarantine must not revoke the newly released key. Clients repeat the command
+    // until it is applied, and `node remove --compromised` also repeats it.
     quarantine(&mut world, 3);
     assert!(is_open(&world, standby));
 }

@@ -94,7 +94,7 @@ fn changes(cluster: &Cluster) -> Vec<Command> {
 }
 
 #[test]
-fn each_setting_that_gives_access_waits_for_a_second_person() {
+fn each_tenant_or_token_rule_change_that_gives_access_needs_two_person_approval() {
     let mut cluster = Cluster::new(CLUSTER_VERSION, true);
     let mut commands = changes(&cluster);
     commands.extend([
@@ -134,7 +134,7 @@ fn a_team_cannot_let_its_agent_act_for_other_tenants() {
 }
 
 #[test]
-fn an_older_cluster_version_refuses_each_setting() {
+fn an_older_cluster_version_refuses_tenant_and_token_rule_settings() {
     let mut cluster = Cluster::new(TENANTS_SINCE - 1, false);
     for command in changes(&cluster) {
         assert_eq!(

@@ -61,7 +61,8 @@ pub(crate) fn appended(result: &AppendResult<Types>) -> pb::AppendResponse {
         Ok(matching) => Outcome::Matching(pb::Matching {
             log_id: matching.as_ref().map(log_id),
         }),
-        // Without the hint, the leader finds the last matching entry by binary search.
+        // The hint is not sent to the leader, which finds the last matching entry by binary search
+        // instead.
         Err(AppendError::Conflict {
             log_id: at,
             hint: _,
@@ -99,8 +100,11 @@ pub(crate) fn vote_request(from: u64, request: &VoteRequest<Types>) -> pb::VoteR
     }
 }
 
-/// `own` is the receiver's vote. A request does not say which leader asked for a transfer, so it counts
-/// as that leader's. This is safe, because nothing relies on Raft's leader lease (decision 0025).
+/// Decodes a vote request. `own` is the receiver's current vote.
+///
+/// The message says whether it is part of a leadership transfer, but not which leader started the
+/// transfer. The leader in `own` is assumed to have started it. This is safe, because nothing
+/// relies on Raft's leader lease (decision 0025).
 pub(crate) fn read_vote_request(
     request: pb::VoteRequest,
     own: Vote,

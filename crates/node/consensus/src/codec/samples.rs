@@ -161,7 +161,8 @@ pub(super) fn limits() -> impl Strategy<Value = Limits> {
     })
 }
 
-/// Rules as a command has them. A row has no empty list, and no lifetime of 0.
+/// Generates arbitrary token rules. Pass 0 as `least` for a command. Pass 1 for a stored row, which
+/// never has an empty list or a lifetime of 0.
 pub(super) fn token_rules(least: usize) -> impl Strategy<Value = chancery_authority::TokenRules> {
     use proptest::{option, sample::subsequence};
     let claims =

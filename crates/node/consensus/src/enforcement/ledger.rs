@@ -106,10 +106,10 @@ struct LeaseRow {
     /// The leases that this leader gave to the node's newest process, and to those before it, which
     /// have ended.
     newest: Option<NewestProcess>,
-    /// A revision that the leader has applied, and by when the node must report it. It is replaced
-    /// once the node has.
+    /// A revision that the leader has applied, and the deadline by which the node must report that
+    /// it has applied that revision too. Both are replaced when the node reports it.
     due: (Revision, BootTime),
-    /// Whether the node has missed such a deadline, and has met none since.
+    /// Whether the node has missed a deadline in `due`, and has not caught up since.
     is_behind: bool,
 }
 
@@ -119,8 +119,9 @@ struct NewestProcess {
     leases: Leases,
 }
 
-/// How long a node may take to report a revision. It exceeds the timeout of a lease request, within
-/// which the node must apply the revision to use its lease.
+/// How long a node may take to report that it has applied a revision. This exceeds the timeout of a
+/// lease request, because a node that applies the revision within that timeout can still use its
+/// lease.
 const MAX_LAG: Duration =
     crate::renewal_pause::LEASE_TIMEOUT.saturating_add(Duration::from_millis(500));
 /// Earlier than any lease.
@@ -137,8 +138,8 @@ impl LeaseRow {
         }
     }
 
-    /// Refuses a node that applies changes too late. It could not use the new lease, but every change
-    /// would wait for that lease to expire.
+    /// Denies a lease to a node that applies changes too slowly. The node could not use the lease,
+    /// but every change would have to wait for the lease to expire before it counts as enforced.
     fn check_keeps_up(
         &mut self,
         reported: Option<Revision>,
@@ -150,7 +151,9 @@ impl LeaseRow {
         if lacks(due) {
             self.is_behind |= is_overdue;
         } else {
-            // An overdue revision does not show that the node has caught up.
+            // The node has reached the due revision. If the deadline has passed, that does not
+            // prove that the node has caught up, so it stays behind unless it also has the leader's
+            // current revision.
             self.is_behind &= is_overdue && lacks(lease.applied);
             self.due = (lease.applied, lease.now.plus(MAX_LAG));
         }
@@ -215,8 +218,8 @@ impl LeaseLedger {
         }
     }
 
-    /// Drops the rows of nodes that are not `is_on_record`, once their last answer is older than
-    /// `verifiers_outlive`.
+    /// Drops the rows of nodes for which `is_on_record` is false. A row is kept until
+    /// `verifiers_outlive` has passed since the node could last have answered a verifier.
     pub(crate) fn retain(
         &mut self,
         is_on_record: impl Fn(&NodeNumber) -> bool,

@@ -312,7 +312,8 @@ impl Enforcer {
             ledger.set_key(node.number, node.peer_key.thumbprint());
             serving.push((node.number, node.removed_at.is_none()));
         }
-        // The records of departed pool replicas are erased too.
+        // The record of a departed pool replica is erased even if the node table is not full. Pass
+        // `MAX_NODES` in that case, so that enforcement still waits for the replica's verifiers.
         let forgotten = forgotten(if state.has_forgotten_nodes() {
             MAX_NODES
         } else {

@@ -48,12 +48,14 @@ pub trait Verifiers: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The positions of those services, for a peer whose own positions have the digest `known`.
+    /// The positions in the revocation feed from which this node refuses to resume a service, to
+    /// send to a peer. If the peer's digest `known` shows that it already has them, the result
+    /// contains only the digest.
     fn refused_positions(&self, _known: u64) -> Option<RefusedPositions> {
         None
     }
 
-    /// Also refuses the positions that a peer refuses.
+    /// Adds the feed positions that a peer refuses to those that this node refuses.
     fn refuse_positions(&self, _: &RefusedPositions, _: Lineage) {}
 }
 

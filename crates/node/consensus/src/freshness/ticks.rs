@@ -51,8 +51,11 @@ impl ReadLeases {
         }
     }
 
-    /// Whether a request succeeds before the leader changes, and before the next one would be due anyway.
-    /// A leader that answers late is overloaded or distant, and asking more often would only add to its load.
+    /// Waits for the lease request `asked`, and returns whether it succeeded. Returns false early
+    /// if the leader changes or the next regular request is due.
+    ///
+    /// A slow request is not retried sooner than that. A leader that answers late is overloaded or
+    /// distant, and more requests would only add to its load.
     async fn is_granted(
         &self,
         asked: Option<JoinHandle<bool>>,

@@ -18,8 +18,9 @@ use crate::{
 
 /// How recently the leader must have heard from its successor.
 pub(super) const HEARD_WITHIN: Duration = Duration::from_secs(1);
-/// How recently a voter must have asked for a read lease and answered the leader, unless the
-/// settings make it ask less often. It asks several times a second by default.
+/// A voter counts as connected if it has both requested a read lease and answered the leader within
+/// this time. The time is extended if the settings make lease requests less frequent. By default, a
+/// voter sends several each second.
 const CONNECTED_WITHIN: Duration = Duration::from_secs(2);
 
 /// Why a node should not lead.
@@ -74,7 +75,8 @@ impl Unfit {
         }
     }
 
-    /// Exports why this node leads although it is unfit; `None` if it is fit or does not lead.
+    /// Sets the gauge `chancery_leader_unfit` to the reason why this leader is unfit. Pass `None`
+    /// if this node is fit or is not the leader.
     pub(super) fn export(current: Option<Self>) {
         for unfit in Self::ALL {
             let is_current = u8::from(current == Some(unfit));
@@ -84,7 +86,7 @@ impl Unfit {
 }
 
 impl Members {
-    /// Why this node, which leads, should not.
+    /// The reason why this node, the current leader, is unfit to lead; `None` if it is fit.
     pub(super) fn own_unfitness(&self, metrics: &Metrics) -> Option<Unfit> {
         if self.leadership.stalled().is_some() {
             return Some(Unfit::Stalled);
@@ -93,7 +95,8 @@ impl Members {
         self.unfitness_of(self.own).or_else(unreachable)
     }
 
-    /// Why the record or the clock of `node` make it unfit to lead.
+    /// The reason why `node` is unfit to lead, judging only by its record and its clock; `None` if
+    /// both are fine.
     fn unfitness_of(&self, node: NodeNumber) -> Option<Unfit> {
         let record = self.published.state.read().node(node).cloned();
         match record {
@@ -103,8 +106,9 @@ impl Members {
         }
     }
 
-    /// Whether a quorum accepts this leader's heartbeats, but no majority also asks it for read
-    /// leases. Without that quorum, Raft itself lets the others elect a leader.
+    /// Whether a quorum accepts this leader's heartbeats, but fewer than a majority of the voters
+    /// also reach it to request read leases. Returns false if no quorum accepts the heartbeats,
+    /// because Raft then elects another leader by itself.
     fn is_unreachable(&self, metrics: &Metrics) -> bool {
         let settings = self.published.directory.settings();
         let tick = Duration::from_millis(settings.map_or(0, |settings| settings.tick_ms));
@@ -120,8 +124,8 @@ impl Members {
             && (metrics.last_quorum_acked).is_some_and(|at| at.elapsed() <= within)
     }
 
-    /// The other voters that answer this leader and whose records and clocks are fit, the one with
-    /// the least lag first.
+    /// The voters that could take over: those that have answered this leader recently and are not
+    /// unfit. They are sorted by replication lag, lowest first.
     pub(super) fn candidates(&self, metrics: &Metrics) -> Vec<NodeNumber> {
         let is_fit = |node: &NodeNumber| {
             *node != self.own
@@ -134,12 +138,14 @@ impl Members {
         candidates
     }
 
-    /// The first candidate that can connect to a majority of the voters, and they to it. Only the
-    /// candidate can find that out: the majority may include voters that this node cannot reach.
+    /// Picks the first candidate that has working connections to and from a majority of the voters.
+    /// Each candidate is asked to test this itself, because its majority may include voters that
+    /// this node cannot reach.
     pub(super) async fn successor(&self, cause: Unfit, metrics: &Metrics) -> Option<NodeNumber> {
         let ask = async |node| {
             let answer = self.connections.ask_if_reaches_majority(node).await;
-            // A voter of an earlier release cannot tell. It is trusted unless connections are failing.
+            // A voter on an older release cannot run this test. Assume that it passes, unless this
+            // leader is handing over because of connection failures.
             let reaches_majority = answer.unwrap_or(cause != Unfit::Unreachable);
             reaches_majority.then_some(node)
         };

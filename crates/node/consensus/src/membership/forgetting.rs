@@ -11,7 +11,8 @@ use crate::freshness::ReadLeases;
 const FORGET_EVERY: Duration = Duration::from_secs(10);
 
 impl Members {
-    /// Runs until dropped.
+    /// Periodically frees what this process holds for departed nodes. Runs until the future is
+    /// dropped.
     pub(crate) async fn forget_departed(self: Arc<Self>, leases: Arc<ReadLeases>) {
         loop {
             tokio::time::sleep(FORGET_EVERY).await;

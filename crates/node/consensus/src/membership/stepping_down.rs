@@ -23,8 +23,8 @@ use crate::{
 
 /// How often a leader checks itself.
 const CHECK_EVERY: Duration = Duration::from_millis(250);
-/// A leader hands over after this many consecutive checks find it unfit. The delay allows for a
-/// quick correction, and for a process that was paused to hear from its peers.
+/// A leader hands over after this many consecutive checks find it unfit. The delay gives a brief
+/// fault time to clear, and gives a process that was paused time to hear from its peers.
 const UNFIT_CHECKS: u32 = 4;
 /// A leader counts as stalled after this many consecutive checks (4.5 s) find pending entries and
 /// none applied. Syncs of 3.5 s are tolerated: if all disks are that slow, another leader would not
@@ -38,12 +38,13 @@ const SILENCE: Duration = Duration::from_secs(3);
 const BETWEEN_SILENCES: u32 = 3;
 /// How often a leader that steps down checks whether another node leads.
 const HAND_OVER_PAUSE: Duration = Duration::from_millis(50);
-/// The pause after a failed transfer, which has interrupted writes. It doubles with each failure.
+/// The pause before the first retry of a failed leadership transfer. It doubles with each further
+/// failure, because every attempt interrupts writes.
 const FIRST_RETRY_PAUSE: Duration = Duration::from_secs(2);
 const LONGEST_RETRY_PAUSE: Duration = Duration::from_secs(300);
 
-/// Spaces out the attempts after transfers have failed. It outlasts a term, because a failed transfer
-/// can end with this node's re-election.
+/// Exponential backoff for failed leadership transfers. It is kept across Raft terms, because a
+/// failed transfer can end with this node's re-election.
 #[derive(Default)]
 struct Retries {
     pause: Duration,
@@ -56,7 +57,8 @@ impl Retries {
     }
 
     fn record_failure(&mut self, now: BootTime) {
-        // A failure long after the last one has another cause.
+        // Reset the backoff if the previous failure was long ago, because this failure then has a
+        // different cause.
         let idle = self.not_before.and_then(|at| now.since(at));
         self.pause = match idle {
             Some(idle) if idle < LONGEST_RETRY_PAUSE => (self.pause * 2).min(LONGEST_RETRY_PAUSE),
@@ -136,7 +138,8 @@ impl Members {
             let why = "no other voter is both fit to lead and connected with a majority";
             return Err(ChangeError::Refused(why.to_owned()));
         };
-        // An operator's request may have moved the leadership meanwhile.
+        // An operator's request may have moved the leadership in the meantime, so check again under
+        // the lock.
         let _turn = self.turn.lock().await;
         let metrics = metrics_of(&self.raft);
         let leads = metrics.current_leader == Some(self.own.0);
@@ -289,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn the_pause_after_failed_transfers_doubles_until_they_stop() {
+    fn the_pause_after_failed_transfers_doubles_up_to_a_limit_and_resets_after_a_quiet_time() {
         let (mut retries, mut now) = (Retries::default(), BootTime(1));
         assert!(retries.is_due(now));
         for seconds in [2, 4, 8, 16, 32, 64, 128, 256, 300, 300] {

@@ -45,7 +45,8 @@ impl Members {
         tracing::info!(to = %node, "transferring the leadership");
         let vote = metrics_of(&self.raft).vote;
         self.start_transfer(node).await?;
-        // This node is elected again if the successor is too slow.
+        // Wait for any election to finish. If the successor is too slow, this node may be
+        // re-elected, which shows as a new vote.
         let is_elected = |metrics: &Metrics| {
             (metrics.current_leader).is_some_and(|it| it != self.own.0 || metrics.vote != vote)
         };
@@ -82,12 +83,14 @@ impl Members {
     }
 }
 
-/// Makes this node a follower if no election has begun in time. It can then be elected again, and
-/// may be the only voter that can. openraft's own election after a transfer needs a majority of
-/// pre-votes, which voters with slow disks withhold.
+/// Makes this node a follower if a leadership transfer has not started an election in time. The
+/// node can then be re-elected, which matters if no other voter can win. openraft's own election
+/// after a transfer is not enough: it needs a majority of pre-votes, which voters with slow disks
+/// withhold.
 ///
-/// It resigns by voting for the successor in the next term. That is safe, because the response is
-/// discarded: a real request from the successor is checked like any other.
+/// The node resigns by sending itself a vote request on behalf of the successor, for the next term.
+/// That is safe, because the response is discarded: a real request from the successor is checked
+/// like any other.
 async fn resign_if_stuck(raft: Raft, vote: Vote, successor: NodeNumber) {
     let wait = raft.wait(Some(VOTE_LIMIT));
     let ended = wait.metrics(|metrics| metrics.vote != vote, "the end of the term");

@@ -27,8 +27,8 @@ const RECALL_LIMIT: Duration = Duration::from_secs(1);
 /// A server name, which rustls requires. It is neither sent (as SNI) nor compared.
 const ANY_NAME: &str = "peer.chancery.invalid";
 
-/// Waits until the members' names are resolved. With a slow name server, the checks below would
-/// otherwise time out and find nothing.
+/// Waits until the members' host names are resolved. Call this before probing for another copy of
+/// this node. With a slow name server, the probes would otherwise time out and miss the copy.
 pub(crate) async fn resolve_members(transport: &dyn Transport, members: &[&PeerRecord]) {
     let lookups = members
         .iter()

@@ -28,7 +28,8 @@ use super::{
 };
 use crate::peer_record::PeerRecord;
 
-/// How long a connection waits for the first lookup of a peer's name, which then continues.
+/// How long a connection attempt waits for the first DNS lookup of a peer's name. A slower lookup
+/// continues in the background.
 const LOOKUP_LIMIT: Duration = Duration::from_millis(250);
 /// The time limit for TCP's handshake at one address, which takes one round trip. A peer that takes
 /// longer counts as unreachable.
@@ -66,9 +67,9 @@ impl Lane {
         }
     }
 
-    /// Whether the lane's requests use the control lane while it cannot connect. A firewall can
-    /// refuse new connections and spare the open ones. The leader then still grants read leases, so
-    /// it must also accept commands and report their enforcement.
+    /// Whether this lane's requests fall back to the control lane while this lane cannot connect. A
+    /// firewall may block new connections but keep the open ones. The leader then still grants read
+    /// leases over the control lane, so it must also accept commands and report their enforcement.
     const fn falls_back(self) -> bool {
         matches!(self, Self::Changes | Self::Enforcer)
     }
@@ -77,7 +78,7 @@ impl Lane {
 /// A client for one peer over one lane. Cheap to clone.
 pub(crate) type PeerClient = PeerServiceClient<Channel>;
 
-/// One lane to one peer.
+/// The connection to one peer for one kind of traffic (`Lane`).
 struct Link {
     record: PeerRecord,
     client: PeerClient,
@@ -100,7 +101,8 @@ impl Link {
         }
         let (mut client, attempts) = (self.client.clone(), self.attempts.clone());
         tokio::spawn(async move {
-            // A channel connects only for a request. The response does not matter.
+            // A gRPC channel connects lazily, so send a request to make it connect. The response
+            // does not matter.
             let _ = client.introduce(IntroduceRequest::default()).await;
             attempts.is_retrying.store(false, Ordering::Relaxed);
         });
@@ -118,7 +120,8 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// Call it on Raft's runtime.
+    /// Creates a dialer. Call this on Raft's Tokio runtime, because the current runtime will drive
+    /// every connection.
     pub(crate) fn new(identity: PeerIdentity, transport: Arc<dyn Transport>) -> Self {
         Self {
             identity,
@@ -140,7 +143,7 @@ impl Dialer {
         self.open.lock().remove(&(number, lane));
     }
 
-    /// Drops the connections to other nodes than those to `keep`.
+    /// Keeps only the connections to nodes for which `keep` is true.
     pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
         self.open.lock().retain(|(node, _), _| keep(node));
     }
@@ -228,8 +231,9 @@ impl Dialer {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(STREAM_WINDOW);
-        // A channel's tasks stay on the runtime that creates it. If the first caller's runtime were
-        // used, every later message could wait several times behind the API's queue of mints.
+        // Create the channel on Raft's runtime, because its tasks stay on the runtime that creates
+        // it. On the first caller's runtime, every later message could wait several times behind
+        // the API's queue of mints.
         let _entered = self.runtime.enter();
         Ok(
             PeerServiceClient::new(endpoint.connect_with_connector_lazy(dial))

@@ -18,7 +18,8 @@ use crate::{codec::raft as codec, peer_record::PeerRecord, raft::StoredMembershi
 
 /// How long this node is without a new read lease before it asks its peers for the membership.
 const ASK_AFTER: Duration = Duration::from_secs(1);
-/// Long enough to open a connection to a peer that is 800 ms away.
+/// The timeout for a peer's answer. It is long enough to open a connection at a round-trip time of
+/// 800 ms.
 const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const ASKED_AT_ONCE: usize = 64;
 

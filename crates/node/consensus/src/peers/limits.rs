@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 /// How long sent bytes may go unacknowledged before the kernel closes the connection
-/// (`TCP_USER_TIMEOUT`). This detects a dead link however slow the link is, and spares a healed one
-/// TCP's backoff.
+/// (`TCP_USER_TIMEOUT`). This detects a dead link regardless of its bandwidth. It also avoids
+/// waiting for TCP's retransmission backoff after the link recovers.
 pub(crate) const UNACKNOWLEDGED_LIMIT: Duration = Duration::from_secs(5);
 
 /// How long a connection that carries bulk data may go without an answer to a ping. It is long,

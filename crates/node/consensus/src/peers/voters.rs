@@ -1,7 +1,7 @@
 //! The connections between the voters: keeps them open, and tests them in both directions.
 //!
-//! An election and the first entries of the next leader have a few hundred milliseconds, and opening
-//! a connection to a distant peer takes two round trips more.
+//! They are kept open because an election, and the new leader's first entries, must complete within
+//! a few hundred milliseconds. Opening a connection to a distant peer would add two round trips.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -79,8 +79,8 @@ impl VoterConnections {
         true
     }
 
-    /// Returns `voter` if it answers, and can call this node. A voter of a release that cannot call
-    /// back only has to answer.
+    /// Returns `voter` if it answers and can call this node back. A voter on an older release,
+    /// which does not support calling back, only has to answer.
     async fn is_called_back(&self, voter: NodeNumber) -> Option<NodeNumber> {
         let mut client = self.client(voter, Lane::Control)?;
         let calling = client.call_back(pb::CallBackRequest { from: self.own.0 });
@@ -90,8 +90,9 @@ impl VoterConnections {
         }
     }
 
-    /// Asks `voter` whether it [reaches a majority](Self::reaches_majority). `None` if its release
-    /// cannot tell.
+    /// Asks `voter` whether it [reaches a majority](Self::reaches_majority). Returns `Some(false)`
+    /// if it does not answer, and `None` if it runs an older release that does not support the
+    /// request.
     pub(crate) async fn ask_if_reaches_majority(&self, voter: NodeNumber) -> Option<bool> {
         let Some(mut client) = self.client(voter, Lane::Control) else {
             return Some(false);

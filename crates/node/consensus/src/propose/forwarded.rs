@@ -98,9 +98,11 @@ impl Proposer {
                     _ => leader_only(),
                 }
             }
-            // `apply` accepts it only from a node that manages the shared keys.
+            // Allow this from any node. `apply` later checks that the sender manages the shared
+            // keys.
             (Actor::Node(_), Command::ReleaseIssuer(_)) => Ok(()),
-            // `apply` accepts it only from a pool replica.
+            // Allow a node to begin its own removal. `apply` later checks that the node is a pool
+            // replica.
             (Actor::Node(_), Command::RetireNode(node)) if *node == from => Ok(()),
             (Actor::Node(_), _) if who.has(Who::NODE) => Ok(()),
             (Actor::Node(_), _) => leader_only(),

@@ -13,10 +13,12 @@ use crate::{outcome::Outcome, status::metrics_of, versions::common};
 const LEASE_WAIT: Duration = Duration::from_secs(1);
 
 impl Proposer {
-    /// The newest cluster version that every member knows, if it is at least `wanted`; otherwise a
-    /// member that does not know `wanted`, and the version that this member knows. Learners count,
-    /// too, because they apply the same entries; absent pool replicas do not. Valid only while this
-    /// node leads.
+    /// Returns the newest cluster version that every member supports, if it is at least `wanted`.
+    /// Otherwise the error names a member that does not support `wanted`, with that member's
+    /// version if known.
+    ///
+    /// Learners count too, because they apply the same entries. Pool replicas that have not
+    /// reported a version are ignored. The result is valid only while this node leads.
     pub(crate) fn common_version(&self, wanted: u32) -> Result<u32, (NodeNumber, Option<u32>)> {
         let metrics = metrics_of(&self.raft);
         let members = metrics.membership_config.nodes();

@@ -55,10 +55,11 @@ pub enum FirstNode {
 /// Who controls a restored cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Operators {
-    /// The key of the only operator who may resume the cluster, if there is such an operator
-    /// ([`State::reserve_resumption`]). Otherwise that is the first of `admin_keys`.
+    /// The key of the operator who gets the exclusive right to resume the cluster
+    /// ([`State::reserve_resumption`]). If it is `None` or not an eligible operator's key, that
+    /// right goes to the first eligible admin in `admin_keys`, if any.
     pub restorer: Option<KeyThumbprint>,
-    /// Admins, each with the key that replaces all of theirs.
+    /// The admins whose keys the restore replaces, each with their new and only key.
     pub admin_keys: Vec<(PrincipalName, KeyThumbprint)>,
 }
 
@@ -213,7 +214,8 @@ fn replace_admin_key(
         Command::UpdateOperator(change),
         reason,
     );
-    // Exporters tell two restores of one backup apart by the entry that follows the suspension.
+    // Put the new cluster's ID into this entry, so that it differs between two restores of the same
+    // backup. Exporters tell such restores apart by the entry that follows the suspension.
     entry.meta.request.random = identity.marker().cluster;
     Ok(entry)
 }

@@ -18,7 +18,8 @@ use crate::{
     state_machine::{Loaded, history_entry, load, next_chunk},
 };
 
-/// A surviving node, with its data directory open for reading.
+/// The surviving node of a cluster that is being recovered, with its data directory open for
+/// reading.
 pub struct Survivor {
     identity: DirectoryIdentity,
     state: State,

@@ -158,7 +158,8 @@ pub(crate) fn next_chunk(
     next_rows(rows, MAX_CHUNK_BYTES)
 }
 
-/// The next rows, of about `max_bytes` together; empty at the end.
+/// Reads the next batch of rows, of about `max_bytes` in total. Returns an empty batch when no rows
+/// are left.
 pub(crate) fn next_rows(
     rows: &mut chancery_storage::Rows,
     max_bytes: usize,

@@ -94,7 +94,8 @@ async fn a_leader_that_answers_late_is_not_asked_more_often() {
     let pause = leases.renewal_pause(tick);
     assert!(pause >= 3 * tick, "{pause:?}");
     let mut requests = leases.current_tick.subscribe();
-    // On a busy machine, this task may see the first request late.
+    // Retry the measurement, because on a busy machine this task may see the first request late and
+    // measure too short a time.
     eventually("the requests keep their pace", async || {
         cluster.board.heal();
         leases.renew_lease_now(TIMEOUT).await.unwrap();

@@ -127,7 +127,8 @@ async fn the_next_leader_completes_an_interrupted_membership_change() {
     let leader = cluster.nodes[&old].clone();
     // The lock keeps the leader from completing the change by itself.
     let turn = leader.inner.members.turn.lock().await;
-    // Adding one voter would take only one step.
+    // Add two voters to force joint consensus. Adding one voter would take a single step, which
+    // cannot be interrupted halfway.
     let two = std::collections::BTreeSet::from([4, 5]);
     let changing = leader
         .raft()

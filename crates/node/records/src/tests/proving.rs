@@ -186,7 +186,7 @@ fn a_leaf_is_the_json_of_its_mint() {
 }
 
 #[test]
-fn a_head_continues_where_the_last_one_ended_whether_or_not_that_was_committed() {
+fn next_head_resumes_reading_whether_or_not_the_previous_head_was_committed() {
     let node = TestNode::with(plain());
     // A run without mints leaves a segment that never gets a head.
     close(node.start(1, 1));
@@ -214,7 +214,7 @@ fn a_head_continues_where_the_last_one_ended_whether_or_not_that_was_committed()
         position
     });
 
-    // Reading the earlier records again would fail.
+    // Overwrite the earlier records with zeros, so that the test fails if they are read again.
     let mut bytes = fs::read(node.segment(first.segment)).unwrap();
     bytes[..first.length as usize].fill(0);
     fs::write(node.segment(first.segment), bytes).unwrap();

@@ -57,7 +57,8 @@ impl ActivityService for Activities {
                 .await
                 .map(Response::new);
         }
-        // The core node's state must include all that this node's does.
+        // Forward this node's revision as `min_revision`, so that the core node answers from state
+        // that is at least as recent.
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;

@@ -69,7 +69,8 @@ impl ProofService for Proofs {
         request: Request<api::GetCheckpointRequest>,
     ) -> Result<Response<api::GetCheckpointResponse>, Status> {
         let request = request.into_inner();
-        // Auditors keep the keys of permanent nodes only.
+        // A pool replica asks a core node to sign the checkpoint, because auditors know only the
+        // keys of permanent nodes.
         let signed = match self.replica.consensus.is_pooled() {
             true => {
                 ask_core(
@@ -260,7 +261,7 @@ impl Proofs {
 }
 
 fn unreadable(error: &io::Error) -> Status {
-    // Clients retry an unavailable node, which does not help if its data is damaged.
+    // Report damaged data as `DataLoss`. Clients retry on `Unavailable`, which would not help.
     let code = match error.kind() {
         io::ErrorKind::InvalidData | io::ErrorKind::UnexpectedEof => Code::DataLoss,
         _ => Code::Unavailable,

@@ -18,9 +18,10 @@ use tonic::Status;
 use super::{Calls, peers::Member};
 use crate::registry::introspection_messages;
 
-/// Short, because `stop` waits for the answer.
+/// The timeout for a peer's answer. It is short, because `chancery stop` waits for this query.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many agents' grants are read. Those of further agents are listed as `*`.
+/// The maximum number of agents whose grants are read. If there are more agents, the wildcard
+/// audience `*` stands in for their grants.
 const MAX_AGENTS: usize = 10_000;
 const MAX_BYTES: usize = 2 << 20;
 

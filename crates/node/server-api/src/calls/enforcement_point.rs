@@ -1,8 +1,9 @@
-//! The node as an enforcement point: it throttles and records the calls whose tokens services ask it
-//! to check.
+//! The node as an enforcement point: it throttles and records the calls whose tokens services ask
+//! it to check.
 //!
-//! Records are queued, and stored about once a second. While calls arrive, each batch promises another,
-//! so the call log shows a gap if this process is killed.
+//! Records are queued, and stored about once a second. While calls arrive, each batch is marked as
+//! open, which promises that another batch will follow. If this process is killed, the promised
+//! batch is missing and the call log shows a gap.
 
 use std::{
     collections::BTreeSet,
@@ -26,13 +27,16 @@ use tokio::{
 use super::{Calls, gaps::Cause, policy};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The interval while the node is being removed, after which no peer takes its batches.
+/// The interval between stores while the node is being removed. It is short, because no peer
+/// accepts the node's batches after the removal.
 const INTERVAL_WHILE_LEAVING: Duration = Duration::from_millis(100);
+/// If a batch was promised but no calls have arrived, an empty batch is stored after this time.
 /// Readers of the call log expect a promised batch within five seconds.
 const HEARTBEAT: Duration = Duration::from_secs(4);
-/// After this long without calls, the node stops promising batches.
+/// After this long without calls, the node stores a final batch that promises no further one.
 const CLOSE_AFTER: Duration = Duration::from_secs(60);
-/// How long the first calls after a pause wait for the promise to be written to this node's log.
+/// After an idle period, calls wait at most this long for the node to log that more batches will
+/// follow.
 const PROMISE_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
@@ -64,7 +68,7 @@ struct Reporter {
 }
 
 impl Calls {
-    /// Counts calls against the throttles of the agents in its token.
+    /// Counts `count` calls against the throttle of each agent in `token`.
     ///
     /// # Errors
     /// The time to wait, if an agent is over its limit.
@@ -134,7 +138,8 @@ impl Calls {
         }
     }
 
-    /// Stores the queued records. With `is_closing`, the last batch promises no other.
+    /// Stores the queued records. If `is_closing` is true, the last batch is marked as final, so
+    /// that readers expect no further batch.
     pub(super) async fn store_queue(&self, is_closing: bool) {
         let point = &self.enforcement_point;
         let mut reporter = point.reporter.lock().await;
@@ -146,7 +151,9 @@ impl Calls {
             if is_empty {
                 return;
             }
-            // Calls wait for this batch, so it goes to no peer. Searches report a node that is down.
+            // Write an empty batch that promises more. Calls are waiting for it, so write it only
+            // to the local log. No peer needs a copy, because searches report a node that is down
+            // anyway.
             let (_, promise) =
                 self.next_batch(&mut reporter, api::RecordCallsRequest::default(), true);
             let _ = timeout(PROMISE_TIMEOUT, self.local.append(promise)).await;
@@ -199,7 +206,9 @@ impl Calls {
     ) -> (api::RecordCallsRequest, axum::body::Bytes) {
         reporter.sequence += 1;
         reporter.last_batch = Some(SystemClock::boot());
-        // The node's gaps are numbered under its process ID, and attempts under the complement.
+        // Use `process ^ 1` as the process ID, so that these batches have their own sequence
+        // numbers. The node's gaps use `process`, and its records of suspended agents' attempts use
+        // `!process`.
         (report.process, report.sequence) = (self.local.process ^ 1, reporter.sequence);
         report.time_ms = SystemClock::wall_ms();
         report.is_open = is_open && self.has_details();

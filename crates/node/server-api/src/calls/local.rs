@@ -39,7 +39,8 @@ pub struct LocalCalls {
     /// This process's random ID.
     pub(super) process: u64,
     pub(super) opened: OnceLock<Arc<Opened>>,
-    /// Set on a core node, once the cluster version allows its files.
+    /// The spending totals. Set only on a core node, once the cluster version supports the ledger's
+    /// files.
     pub(super) ledger: Mutex<Option<Arc<Ledger>>>,
     searches: Arc<Semaphore>,
     /// Set while the node is being removed: later batches would miss the handover.
@@ -192,7 +193,8 @@ impl LocalCalls {
         let logs = opened.clone();
         let working = opened.runtime.spawn_blocking(move || {
             let _permit = permit;
-            // The runtime's blocking threads do nothing else.
+            // The priority need not be restored, because this runtime's blocking threads run no
+            // other work.
             chancery_machine::lower_thread_priority();
             work(&logs)
         });

@@ -52,7 +52,8 @@ pub struct Calls {
     enforcement_point: EnforcementPoint,
     pub(crate) uses: Arc<Uses>,
     stragglers: read::Stragglers,
-    /// Held while the ledger's files are written. It has the node that they were last copied from.
+    /// Locked while the ledger's files are written. The value is the node from which the files were
+    /// last copied.
     ledger_files: tokio::sync::Mutex<Option<NodeNumber>>,
     /// Agents search one at a time, so that they cannot crowd out an operator's search.
     agents_search: tokio::sync::Mutex<()>,
@@ -103,7 +104,8 @@ impl Calls {
         );
     }
 
-    /// Stores the queued records and the remaining gaps, and closes the log, after the last report.
+    /// Stores the queued records and the remaining gaps, and closes the call log. Call this after
+    /// the last report has been handled.
     pub async fn close(&self) {
         let storing = async {
             self.store_queue(true).await;

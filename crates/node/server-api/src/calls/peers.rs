@@ -43,7 +43,7 @@ impl Peers {
         }
     }
 
-    /// The members that store calls, which pool replicas do not.
+    /// The members that store call logs: all except pool replicas.
     pub(super) fn members(&self) -> Vec<Member> {
         let mut members = self.all_members();
         (self.consensus).read_state(|state| members.retain(|it| !state.is_pooled(it.number)));

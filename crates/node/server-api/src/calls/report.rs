@@ -191,7 +191,8 @@ impl Calls {
     pub(super) async fn store(&self, batch: Bytes) -> Result<u32, Status> {
         let mut here = Err(AppendError::Busy);
         let store_here = async {
-            // A pool replica's disk disappears with it, and searches do not ask it.
+            // A pool replica stores no calls locally, because its disk disappears with it and
+            // searches do not query it.
             if self.replica.consensus.is_pooled() {
                 return false;
             }

@@ -48,7 +48,8 @@ impl Calls {
             let mut source = self.ledger_files.lock().await;
             if self.is_core() {
                 if mirror_at.take().is_some() {
-                    // Just promoted. A new copy saves reading minutes of all logs.
+                    // This node has just become a core node. Refresh its copy of the ledger first,
+                    // which saves reading several minutes of every node's call log.
                     let _ = self.mirror_ledger(&mut source).await;
                 }
                 *source = None;
@@ -84,7 +85,8 @@ impl Calls {
         self.local.on_disk(open).await.map(Arc::new)
     }
 
-    /// The ledger for a backup. A core node that has just started reads it from its disk.
+    /// Returns the ledger to include in a backup. A core node that has not loaded its ledger yet
+    /// reads it from disk. Any other node copies it from a core node.
     pub(crate) async fn ledger(&self) -> io::Result<Arc<Ledger>> {
         if let Some(ledger) = self.local.ledger.lock().clone() {
             return Ok(ledger);
@@ -96,7 +98,9 @@ impl Calls {
         }
     }
 
-    /// Replaces this read replica's files with those of a core node whose totals begin no later.
+    /// Replaces this read replica's ledger with a copy from a core node whose totals go back at
+    /// least as far. `source` is the node that was copied last: it is tried first, and is updated
+    /// on success.
     async fn mirror_ledger(&self, source: &mut Option<NodeNumber>) -> io::Result<Arc<Ledger>> {
         let ledger = self.open_ledger().await?;
         let rank = (ledger.rank().0, u64::MAX);
@@ -104,7 +108,8 @@ impl Calls {
         let mut peers = self.replica.consensus.other_core_nodes();
         peers.sort_by_key(|peer| Some(*peer) != *source);
         for peer in peers {
-            // A late call can count for different days in two ledgers, so their files do not mix.
+            // Reuse earlier daily files only if they came from this peer. Two ledgers can assign a
+            // late call to different days, so their files must not be mixed.
             let is_same = source.take() == Some(peer);
             match self.copy_days(&ledger, peer, rank, is_same).await {
                 Ok(Some(state)) => {
@@ -179,8 +184,9 @@ impl Calls {
             .await
     }
 
-    /// If a peer's ledger is more complete than `rank`, stores its closed days, and returns its state
-    /// file. If `ledger` is an earlier copy of the same one, only new days are fetched.
+    /// If the peer's ledger is more complete than `rank`, stores the peer's files for finished days
+    /// and returns its state file. Otherwise returns `None`. If `is_copy` is true, `ledger` is an
+    /// earlier copy of the peer's ledger, and only new days are fetched.
     async fn copy_days(
         &self,
         ledger: &Arc<Ledger>,

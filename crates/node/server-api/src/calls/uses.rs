@@ -1,4 +1,4 @@
-//! How services verify tokens at this node, since it started.
+//! Tracks how each service has verified tokens at this node since the node started.
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
@@ -17,9 +17,9 @@ pub(crate) struct Uses(Mutex<HashMap<Identity, Use, foldhash::fast::RandomState>
 
 #[derive(Default)]
 struct Use {
-    /// Each open stream of revocations holds a clone.
+    /// Counts the service's open revocation streams: each stream holds a clone of this `Arc`.
     revocations: Arc<()>,
-    /// Each open stream of the call policy holds a clone.
+    /// Counts the service's open call policy streams: each stream holds a clone of this `Arc`.
     call_policy: Arc<()>,
     introspected_at: Option<BootTime>,
     verified_directly_at: Option<BootTime>,
@@ -56,7 +56,8 @@ impl Uses {
         self.update(caller, |it| it.verified_directly_at = Some(now));
     }
 
-    /// Does nothing unless the caller is a service, or an agent without an instance.
+    /// Applies `change` to the caller's entry, and returns its result. Only services, and agents
+    /// that do not call as an instance, are tracked. Returns `None` for any other caller.
     fn update<T>(&self, caller: &Identity, change: impl FnOnce(&mut Use) -> T) -> Option<T> {
         if !matches!(
             caller,

@@ -82,7 +82,8 @@ impl BackupService for Backups {
                 "this node cannot export its state from disk: {error}"
             ))
         })?;
-        // A build that the cluster can still be rolled back to would refuse the ledger's rows.
+        // Include the ledger only from `RECORDING_SINCE` on. Below that version, the cluster can be
+        // rolled back to a build that would refuse a backup with the ledger's rows.
         let has_ledger = export.head().version >= RECORDING_SINCE;
         let ledger = OptionFuture::from(has_ledger.then(|| self.calls.ledger())).await;
         let ledger = ledger.transpose().map_err(|error| {

@@ -1,6 +1,6 @@
 //! Queries that only a core node can answer, because it keeps the activity table and the spending
-//! totals. Other nodes authorize the caller, and forward the query. A member gains nothing by sending
-//! one itself, because it can read every node's call log anyway.
+//! totals. Other nodes authorize the caller, and forward the query. The core node trusts the
+//! forwarding member, which can read every node's call log anyway.
 
 use std::sync::Arc;
 

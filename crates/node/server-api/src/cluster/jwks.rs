@@ -67,7 +67,8 @@ fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) ->
     let (lasting, in_memory): (Vec<_>, Vec<_>) =
         (issuers.iter()).partition(|issuer| is_lasting(issuer.number));
     let es256 = |issuer: &&Issuer| issuer.keys.p256.map(TokenKey::P256);
-    // A shared or persistent issuer never signs with its Ed25519 key.
+    // Publish only the ES256 key of a shared or persistent signing key, because its Ed25519 key
+    // never signs tokens.
     let mut keys: Vec<_> = lasting.iter().filter_map(es256).collect();
     let room = MAX_ES256_KEYS.saturating_sub(keys.len());
     keys.extend(in_memory.iter().filter_map(es256).take(room));
@@ -114,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_is_published_while_the_es256_keys_fit_and_those_come_first() {
+    fn the_jwks_lists_es256_keys_first_and_omits_none_while_they_are_within_the_limit() {
         let retired = (1..=98).map(|it| issuer(it, IssuerState::Retired(Revision(it.into()))));
         let mut all = Vec::from_iter(retired);
         all.extend([99, 100].map(|number| issuer(number, IssuerState::Open)));

@@ -145,7 +145,8 @@ impl Membership {
         let change = MembershipChange::Remove(node, how);
         let bars = how == Departure::Compromised && !record.barred;
         if record.removed_at.is_some() {
-            // The shared keys that the node held have outlived its removal.
+            // A removed node may still know shared keys that are valid. If it is reported as
+            // compromised, quarantine it to revoke them.
             if bars {
                 let revoke = Command::RevokeNode(node);
                 self.replica.command(caller, meta, revoke).await?;
@@ -206,7 +207,8 @@ impl Membership {
                     .replica
                     .command(caller, next_meta(), Command::RemoveNode { node, key })
                     .await;
-                // The leader finishes removals too.
+                // The leader may have finished the removal first and erased the node's record. The
+                // command then fails, but the removal is done.
                 match consensus.read_state(|state| state.is_forgotten(node)) {
                     true => Ok(Progress::Done),
                     false => removed.map(|_| Progress::Done),
@@ -223,8 +225,9 @@ impl Membership {
         }
     }
 
-    /// Asks a node to send its OAuth clients elsewhere, and returns how long that still takes. A node
-    /// that is down, or runs an older release, does not delay its removal.
+    /// Asks a node to move its OAuth clients to other nodes, and returns the time that this still
+    /// needs. Returns `None` if the node is down or runs an older release, so that its removal is
+    /// not delayed.
     async fn drain_oauth(&self, node: NodeNumber) -> Option<Duration> {
         let request = ForwardRequest {
             from: 0,

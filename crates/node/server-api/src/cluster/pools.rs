@@ -102,7 +102,8 @@ impl PoolService for Pools {
                 .map_err(|error| parse::invalid("peer_public_key", error))?,
             version: message.knows_version,
         };
-        // No command is proposed, and no address is dialled, for a caller without the secret.
+        // Validate the join first, so that a caller without the pool's secret cannot make this node
+        // propose a command or connect to an address.
         let check = |state: &State| state.check_join(&join).map_err(|it| rejected(&it));
         if self
             .replica

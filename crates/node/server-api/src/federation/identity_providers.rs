@@ -25,7 +25,8 @@ use crate::{
 /// How long operators stay signed in when their rule does not say.
 const WORKING_DAY: Duration = Duration::from_secs(10 * 3_600);
 
-/// Keeps a list of the providers within the size of a response.
+/// The maximum length of each list of renamed people in a response that lists providers. It keeps
+/// the response within the message size limit.
 const MAX_RENAMED_LISTED: usize = 4_096;
 
 /// The `PlatformService` of a node.
@@ -140,7 +141,8 @@ impl Platforms {
         };
         let rules = platform.rules.into_iter().map(rule);
         let name = parse::field("platform.name", &platform.name)?;
-        // Older clients drop these settings when they edit a provider.
+        // Older clients omit `tenant` and `account_claim` when they edit a provider, so keep the
+        // stored value of an omitted field.
         let stored = |state: &State| {
             state
                 .platform(&name)

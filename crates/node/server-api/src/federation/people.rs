@@ -51,8 +51,10 @@ impl ProviderTokens {
         let read = |state: &State| {
             let person = state.person_in(&platform, &shown.claims, issued_at);
             let naming = state.naming(&platform.spec, &shown.claims);
-            // The command for a valid token binds a first name itself. A suspended person's is bound
-            // here, so that they cannot escape by taking another.
+            // Decide whether the name needs a command of its own. For a new account with an
+            // accepted token, the command that follows, such as the login, binds the name. A
+            // suspended person gets no such command, so their name is bound here. Otherwise they
+            // could escape the suspension through a rename.
             let is_new = naming.as_ref().is_some_and(|naming| {
                 (person.as_ref().ok().map(|it| &it.id) != Some(&naming.name)
                     || state.person_record(&naming.account).is_some())
@@ -71,8 +73,9 @@ impl ProviderTokens {
         ))
     }
 
-    /// The name under which an agent acts for the person of an exchanged token, whose rule gives `name`.
-    /// A new name is stored in the background, because minting waits for no command.
+    /// Returns the name of the person that an agent acts for in a token exchange. `name` comes from
+    /// the provider's rule, but a name that is already bound to the account takes precedence. A new
+    /// name is stored in the background, because minting never waits for a command.
     pub(crate) fn exchanged_name(
         self: &Arc<Self>,
         platform: &PlatformRecord,
@@ -89,7 +92,8 @@ impl ProviderTokens {
         let Some((kept, new)) = self.replica.consensus.read_state(read) else {
             return Ok(name);
         };
-        // A name that has only the subject can be neither changed nor reused, if that identifies the account.
+        // A name need not be stored if it is built only from `sub` and `sub` identifies the
+        // account. Such a name cannot change or pass to another account.
         let rule = platform.spec.people_rule_for(&shown.claims);
         let is_stable =
             rule.is_some_and(|(rule, _)| !rule.agent.replace("{sub}", "").contains('{'))
@@ -148,7 +152,8 @@ impl ProviderTokens {
         })
     }
 
-    /// Stores that the account of the calling login is still active. Checks the token as a run's start would.
+    /// Records that the account of the calling login is still active. `token` is a new ID token,
+    /// which is validated in the same way as when a run starts.
     async fn confirm_login(
         &self,
         key: &KeyThumbprint,
@@ -225,7 +230,8 @@ impl ProviderTokens {
         self.confirmed(settled).await
     }
 
-    /// The response to a confirmation, once `settled` finds it in the state.
+    /// Waits until `settled` finds the confirmation in the state, and builds the response. Fails
+    /// with `OUTCOME_UNKNOWN` if it was not stored.
     async fn confirmed(
         &self,
         settled: impl Fn(&State) -> Option<api::Person>,

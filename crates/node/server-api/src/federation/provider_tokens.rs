@@ -104,8 +104,8 @@ impl ProviderTokens {
         let shown = self.shown(token, Purpose::Enrolment);
         let (platform, shown) = match caller.check_rejections_of(connection) {
             Ok(()) => shown.await?,
-            // Other clients at this address may have caused the block. A valid token passes, unless
-            // its verification would have to wait.
+            // The address is blocked for too many rejections, which other clients at that address
+            // may have caused. Still accept a valid token, if it can be verified without waiting.
             Err(blocked) => shown.now_or_never().and_then(Result::ok).ok_or(blocked)?,
         };
         connection.asserted = Some(key);

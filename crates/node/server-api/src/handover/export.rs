@@ -76,7 +76,7 @@ impl ExportService for Exports {
                 )
             })?;
             receipts.extend(held.into_iter().map(|(_, receipt)| receipt));
-            // The segments of these nodes have expired.
+            // Omit the nodes whose issuance log segments have expired.
             let keep_ms = self.handover.store.record_limits.keep_seconds * 1_000;
             receipts.retain(|it| now_ms.saturating_sub(it.time_ms) <= keep_ms);
         }
@@ -186,7 +186,9 @@ impl Handover {
         if node.0 >= consensus.read_state(State::next_node) {
             return Err(io::Error::other("there is no such node"));
         }
-        // The record may have been erased. A node that a restore dropped gets no receipt.
+        // If the node's record was erased, its peer key is unknown, so accept a receipt with any
+        // key. This cannot match a node that a restore dropped, because such a node gets no
+        // receipt.
         let key = record.as_deref().map(key_of);
         let is_current = |peer_key: &String| key.as_ref().is_none_or(|key| key == peer_key);
         let state_of = |complete| match complete {
@@ -208,8 +210,9 @@ impl Handover {
         }
     }
 
-    /// The receipts of the first majority of voters to answer, which includes every complete one. If
-    /// that majority lacks the receipt of `node`, the other voters are awaited too.
+    /// Collects handover receipts from the voters, each with the voter that holds it. Stops once a
+    /// majority has answered, because any majority has the receipt of every completed handover. If
+    /// `node` is given and its receipt is still missing, waits for the other voters too.
     async fn receipts_at_voters(
         &self,
         node: Option<NodeNumber>,
@@ -277,8 +280,9 @@ impl Handover {
         Ok(self.ask(holder, request).await?.chunk.into())
     }
 
-    /// Times out before the caller's deadline, so that the caller learns that `node` hangs, and not this
-    /// node. The code is not `UNAVAILABLE`, because a retry at another node would fail too.
+    /// Runs `work` with a timeout that ends before the caller's deadline. The caller then learns
+    /// that `node` is unresponsive, instead of suspecting this node. The error code is not
+    /// `UNAVAILABLE`, because a retry at another node would fail too.
     async fn in_time<T>(
         &self,
         caller: &Caller,

@@ -24,8 +24,9 @@ const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause between successful rounds of copying the logs of removed nodes.
 const PASS_EVERY: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// A round looks at every receipt, and a pool can leave hundreds each day. This pause keeps the rounds
-/// from delaying the replicas that are leaving.
+/// The minimum pause between two copying rounds, per stored receipt. A round examines every
+/// receipt, and a pool can add hundreds each day. Without the pause, the rounds would delay the
+/// handovers of replicas that are leaving.
 const PAUSE_PER_RECEIPT: Duration = Duration::from_millis(5);
 /// A download is synced each time this many bytes arrive, so that it never stalls the Raft log.
 const SYNC_BYTES: u64 = 16 << 20;
@@ -38,7 +39,8 @@ pub(super) struct Nodes {
     /// The voters that are neither revoked nor being removed.
     pub voters: Vec<NodeNumber>,
     removed: Vec<Arc<NodeRecord>>,
-    /// Whether nodes have left whose records were erased.
+    /// Whether the record of any departed node has been erased. Such a node is missing from
+    /// `removed`.
     has_forgotten: bool,
 }
 
@@ -119,7 +121,8 @@ impl Handover {
             .await
     }
 
-    /// Whether neither a record of the node nor any file of its logs remains.
+    /// Whether a handover receipt is obsolete: all files that it covers have expired, and the
+    /// node's record has been erased.
     fn is_obsolete(&self, node: NodeNumber, receipt_ms: u64) -> bool {
         self.store.has_expired(receipt_ms, self.now_ms())
             && self
@@ -134,7 +137,8 @@ impl Handover {
     }
 
     async fn copy_from_leaving(&self, leaving: &[&Arc<NodeRecord>]) {
-        // Dead pool replicas must neither delay the others nor count as this node's failure.
+        // Skip pool replicas that do not answer, so that they neither delay the other handovers nor
+        // count as a failure of this node.
         let is_present = async |node: &NodeRecord| {
             !node.is_pooled() || self.status_of(node.number, None).await.is_ok()
         };
@@ -226,10 +230,13 @@ impl Handover {
                     key_of(record) == offered.peer_key
                         && (record.removed_at.is_some() || (record.retiring && node == source))
                 }
-                // The record was erased, or a restore dropped it.
+                // A node without a record has left if its number was ever assigned: its record was
+                // erased, or a restore dropped it.
                 None => node.0 < state.next_node(),
             });
-        // Copies of a lost node's calls may still appear, but a pool replica stores no calls.
+        // An incomplete receipt normally does not end the copying, because more copies of a lost
+        // node's calls may appear. A pool replica stores no calls, so its incomplete receipt is
+        // replaced only by a complete one.
         let has_it = self.store.receipt(node).is_some_and(|own| {
             own.peer_key == offered.peer_key && (own.complete || own.is_pooled && !offered.complete)
         });

@@ -49,7 +49,8 @@ impl Handover {
             return Ok(true);
         }
         let key = key_of(record);
-        // A replica deletes its logs next, so the receipt with which it was given up does not count.
+        // A pool replica deletes its logs after this check. So when it checks its own handover,
+        // only a copy of its own receipt counts, and not a receipt that recorded it as lost.
         let own_ms = self.own_receipt.lock().as_ref().map(|it| it.time_ms);
         let is_copy = |it: &HandoverReceipt| {
             it.peer_key == key
@@ -66,7 +67,8 @@ impl Handover {
         let statuses = join_all(asking).await.into_iter().zip(&nodes.voters);
         let voters = statuses.map(|(status, voter)| match status {
             Ok(Some(it)) if it.receipts.iter().any(is_copy) => Voter::Done,
-            // A pool replica waits only for a majority. The other voters get its logs from those.
+            // A pool replica waits only for a majority of the voters, so treat a voter that is
+            // still copying as unreachable. That voter later gets the logs from the majority.
             Ok(Some(it)) if it.failure.is_empty() && record.is_pooled() => Voter::Unreachable,
             Ok(Some(it)) if it.failure.is_empty() => Voter::Copying,
             Ok(Some(it)) => Voter::Failed(format!("node {voter}: {}", it.failure)),

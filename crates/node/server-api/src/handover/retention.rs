@@ -33,7 +33,7 @@ impl LogStore {
         now_ms.saturating_sub(file.modified_ms) > keep_ms
     }
 
-    /// Whether all files that a receipt covers have expired, including the hourly sums.
+    /// Whether all files that a handover receipt covers have expired, including the hourly rollups.
     pub(super) fn has_expired(&self, receipt_ms: u64, now_ms: u64) -> bool {
         let keep_s = self
             .record_limits

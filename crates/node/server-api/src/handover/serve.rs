@@ -35,7 +35,7 @@ impl HandoverRequests {
 }
 
 impl Handover {
-    /// This node's receipts: only that of `node`, or else all.
+    /// The handover receipts that this node holds: the one for `node` if given, and otherwise all.
     pub(super) fn status(&self, node: Option<NodeNumber>) -> peer::GetHandoversResponse {
         let mut receipts = match node {
             Some(node) => self

@@ -45,8 +45,9 @@ impl Seen {
 
 impl EstablishedIssuers {
     /// Whether another serving node has a signing key that is at least `lead_ms` old. A key of
-    /// unknown age counts as old enough, unless it is a pool replica's: those join all the time, and
-    /// would make all new voters unready at the same moment.
+    /// unknown age counts as old enough, unless it belongs to a pool replica. Pool replicas join
+    /// frequently, and counting their new keys would make all new voters unready at the same
+    /// moment.
     pub(crate) fn any_exist(&self, consensus: &Consensus, lead_ms: u64) -> bool {
         let status = consensus.status();
         let seen = self.0.lock();

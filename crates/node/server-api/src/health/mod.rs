@@ -21,8 +21,9 @@ use chancery_server_minting::signing_keys::{ActiveIssuer, Signer};
 
 pub use self::established_issuers::EstablishedIssuers;
 
-/// How long a new process reports no signing key while it lacks the shared key. It can mint EdDSA
-/// tokens without that key, so a longer wait shows only in its readiness.
+/// How long a new process reports that it has no signing key while it waits for the shared ES256
+/// key. After this time it reports its own key, with which it can mint EdDSA tokens. The missing
+/// shared key then affects only its readiness.
 const SHARED_KEY_WAIT: Duration = Duration::from_secs(3);
 
 /// Whether the node is stopping.
@@ -127,8 +128,9 @@ impl NodeStatus {
         }
     }
 
-    /// Whether this process has just registered its first key, and is still getting the shared
-    /// keys. Callers that wait for a signing key can then mint with either algorithm.
+    /// Whether this process has just registered its first key, and is still fetching the shared
+    /// keys. The health report omits the signing key during this time, so that callers who wait for
+    /// it can then mint with either algorithm.
     fn is_starting(&self, issuer: &ActiveIssuer) -> bool {
         !self.signer.has_started()
             && !issuer.follows_another

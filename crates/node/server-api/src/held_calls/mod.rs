@@ -241,8 +241,12 @@ impl HeldCalls {
     }
 }
 
-/// The request that decides a call. An identical call's request does if only that one is approved, or if
-/// it is pending and the call's own has been used or declined.
+/// Finds the approval request that decides a call. `twins` are the digests of identical calls that
+/// wait at the same time.
+///
+/// The call's own request is the default. An approved twin is used instead if the call's own
+/// request is missing, pending, used or declined. Failing that, a pending twin is used if the
+/// call's own request was used or declined.
 fn request_for<'a>(
     state: &'a State,
     spec: &CallSpec,
@@ -267,7 +271,8 @@ fn request_for<'a>(
     }
 }
 
-/// Adds what a pending call repeats. That scans the run's calls, so lists leave it out.
+/// If `call` is pending, adds to `message` the earlier attempt that differs from it only in
+/// headers. Finding that attempt scans the run's calls, so list responses do not include it.
 fn with_earlier(state: &State, call: &HeldCallRecord, message: api::HeldCall) -> api::HeldCall {
     let earlier = (call.state == CallState::Pending).then(|| state.earlier_attempt(call));
     let earlier = earlier

@@ -67,7 +67,8 @@ impl OauthRequest {
                 "set it to urn:ietf:params:oauth:client-assertion-type:jwt-bearer (RFC 7523)",
             ));
         }
-        // No client's name is a URL, and every identity provider's issuer is one.
+        // An issuer that is a URL marks an identity provider's token, because a client's name is
+        // never a URL.
         if issuer_of(assertion.trim()).is_ok_and(|it| it.starts_with("https://")) {
             self.enrol(&assertion).await.map_err(as_invalid_client)?;
             return Ok(self.connection.asserted);
@@ -190,7 +191,9 @@ impl OauthContext {
         ))
     }
 
-    /// `key` is the client's first key, so that all its keys use one share of the replay cache.
+    /// Records the assertion in the replay cache, and refuses it if it was already used or the
+    /// client's share of the cache is full. `key` must be the client's first key, so that all of a
+    /// client's keys use one share.
     fn take_once(&self, key: &KeyThumbprint, assertion: &str) -> Result<(), Status> {
         let (signed, _) = assertion.rsplit_once('.').unwrap_or_default();
         match self.assertions.used.take(key, signed, SystemClock::boot()) {

@@ -47,7 +47,8 @@ struct Limit {
     maximum: Option<u64>,
 }
 
-/// The tool calls that the `tool` parameters limit a token to, each in the syntax of grants.
+/// Parses the request's `tool` parameters, which use the syntax of a grant's rules, into the tool
+/// calls that the token is limited to.
 pub(super) fn of_limits(texts: &[String]) -> Result<Vec<ToolCalls>, Status> {
     let remedy = "send up to 8 limits such as `pay.send(amount<=100)`";
     let invalid = |why: &str| invalid_details(format!("`tool` is invalid: {why}"), remedy);

@@ -21,8 +21,9 @@ pub(super) fn bearer(headers: &HeaderMap) -> Option<&str> {
 }
 
 impl OauthRequest {
-    /// The agent whose check token the request has, if any. The token's signature is verified once,
-    /// and its revocation is checked each time.
+    /// Authenticates the request by its bearer check token, and returns that token's agent. Returns
+    /// `None` if the request has no bearer token. The signature check is cached, but revocation is
+    /// checked on every request.
     pub(super) async fn checking_agent(&self) -> Result<Option<Identity>, Status> {
         let Some(token) = bearer(&self.headers) else {
             return Ok(None);
@@ -48,8 +49,9 @@ impl OauthRequest {
                     .await,
             );
         }
-        // A token with an unknown key waits for newer state. An address with too many rejections
-        // may not wait, because it would hold slots that its other clients need.
+        // Validating a token with an unknown signing key waits for newer state. Refuse to wait if
+        // the address has too many rejections, because the request would hold slots that other
+        // clients at that address need.
         let mut checking = pin!(checker.authenticate(token, presented));
         let outcome = match checking.as_mut().now_or_never() {
             Some(outcome) => outcome,

@@ -8,7 +8,8 @@ use tonic::Status;
 use super::{OauthContext, request::OauthRequest};
 
 const VERIFY: &str = "/chancery.v1.TokenService/Verify";
-/// The method whose permission an agent needs for introspection.
+/// An agent may introspect tokens if it is allowed to call this method. Other clients must be
+/// allowed to call `VERIFY`.
 const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
 
 /// The authenticated caller.
@@ -18,7 +19,7 @@ pub(super) struct CheckingClient {
     key: Option<KeyThumbprint>,
 }
 
-/// What the node enforces for a client that receives calls.
+/// The introspection settings that the node enforces on behalf of a service or an audience's agent.
 #[derive(Clone, Copy)]
 pub(super) struct Enforcement {
     pub(super) checks: Checks,
@@ -66,15 +67,17 @@ impl CheckingClient {
             _ => VERIFY,
         };
         let identity = match request.authorize(method, id).await?.identity {
-            // Audiences name agents, whichever instance calls.
+            // Drop the instance, because an audience's settings name an agent and apply to all of
+            // its instances.
             Identity::Agent { id, .. } => Identity::Agent { id, instance: None },
             other => other,
         };
         Ok(Self { identity, key })
     }
 
-    /// `None` if the client may not introspect a token with these claims. Tokens for other audiences
-    /// would reveal to a service whom an agent calls.
+    /// Returns why the client may introspect a token with these claims, or `None` if it may not. A
+    /// service may not introspect tokens for other audiences, because that would reveal whom an
+    /// agent calls.
     pub(super) fn access(&self, context: &OauthContext, claims: &Claims) -> Option<Access> {
         let is_own =
             || matches!(&self.identity, Identity::Agent { id, .. } if id == claims.acting_agent());
@@ -82,7 +85,7 @@ impl CheckingClient {
         self.access_to(context, &claims.aud).or_else(own)
     }
 
-    /// `None` if the client may not check every token for this audience.
+    /// Returns why the client may introspect all tokens for this audience, or `None` if it may not.
     pub(super) fn access_to(&self, context: &OauthContext, audience: &Audience) -> Option<Access> {
         let directory = context.replica.consensus.directory();
         match &self.identity {
@@ -109,7 +112,9 @@ impl CheckingClient {
         }
     }
 
-    /// The audience under which the client's calls without a token of its own audiences are recorded.
+    /// The client's first audience and its setting for recording calls; `None` if it has no
+    /// audience. The call log uses this audience for calls whose token is malformed or is for an
+    /// audience that the client does not serve.
     pub(super) fn first_audience(
         &self,
         context: &OauthContext,

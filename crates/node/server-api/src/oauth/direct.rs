@@ -1,7 +1,9 @@
-//! The workload agent's stateless routes, for services that have no workload agent.
+//! The stateless routes of the workload agent (the sidecar that checks tokens), served by the node
+//! for services that run without one.
 //!
-//! Whatever the workload agent would answer comes inside a response with status 200. Refusals count
-//! against the client, so otherwise anybody could get a service blocked by sending it bad tokens.
+//! The workload agent's answer, even a rejection, is wrapped in a response with status 200. Error
+//! responses count against the service's quota of rejections, so anybody could otherwise get a
+//! service blocked by sending it bad tokens.
 
 use std::sync::Arc;
 
@@ -36,7 +38,8 @@ use super::{
 
 /// Why a request has no successful answer.
 enum Failure {
-    /// What the workload agent would answer.
+    /// An error that the workload agent would also return. It is sent inside a response with status
+    /// 200.
     Answer(Box<Problem>),
     /// The node refuses the service itself, or cannot answer.
     Refusal(Status),
@@ -78,7 +81,8 @@ pub(super) async fn serve(State(context): State<Arc<OauthContext>>, request: Req
             return Err(unprocessable("send every requirement in the body, not in a query").into());
         }
         let body = match body {
-            // The body is too long. It contains the caller's headers, so the service is not at fault.
+            // The body is too long. It contains the headers of the service's caller, so the service
+            // is not at fault. Answer in a way that does not count as a rejection of the service.
             Err(status) if status.code() == Code::InvalidArgument => {
                 let problem = Problem::bad_request("invalid_request", "the request is too large");
                 return Err(problem.about_token(None).into());
@@ -116,10 +120,12 @@ struct Service<'a> {
 }
 
 impl Service<'_> {
-    /// Checks that the client serves the audience, and waits for its turn.
+    /// Checks that the client serves the audience, and then waits for the client's turn in the fair
+    /// scheduler.
     async fn begin(&self, audience: &Audience) -> Result<(), Status> {
         let (context, identity) = (self.context, &self.client.identity);
-        // The audience may have been given to the client a moment ago, through another node.
+        // `find` retries after catching up, because the audience may just have been assigned to the
+        // client through another node.
         let access = (context.replica).find(|| self.client.access_to(context, audience));
         if !matches!(access.await?, Some(Access::Serves(_))) {
             return Err(refuse(
@@ -219,8 +225,10 @@ impl Service<'_> {
         Ok((signed, standing.revision))
     }
 
-    /// The signature is not verified, because work can outlast the signing key. A forged token gains
-    /// nothing, since the answer authorizes no call.
+    /// Answers whether the service must stop the work that a token authorized.
+    ///
+    /// The token's signature is not verified, because the work can outlast the signing key. A
+    /// forged token gains nothing, since the answer authorizes no call.
     async fn ended(&self, question: EndedQuestion) -> Result<Value, Failure> {
         self.begin(&question.resource).await?;
         let (replica, checker) = (&self.context.replica, &self.context.checker);
@@ -233,8 +241,9 @@ impl Service<'_> {
         let view = replica.consensus.view();
         let check = || {
             let revision = view.revision();
-            // An expired signing key takes its revoked token IDs with it. Only a service that has polled
-            // all along has missed none of them.
+            // When a signing key expires, nodes forget which of its tokens were revoked. So report
+            // a token with an unknown key as stale, unless the service passes the revision of its
+            // previous poll. A service that has kept polling has missed no revocation.
             let is_known = |claims| ids_of(claims).all(|id| view.issuer(id.issuer()).is_some());
             let claims = claims.filter(|it| question.revision.is_some() || is_known(it));
             let claims = claims.filter(|_| revision >= examined).ok_or(Ended::Stale);
@@ -253,7 +262,8 @@ impl Service<'_> {
     }
 
     async fn calls(&self, report: CallReport<'_>) -> Result<Value, Failure> {
-        // Nothing is recorded unless all is, because the service repeats a refused report.
+        // Check every audience before recording anything. The service resends a refused report, so
+        // recording part of it would create duplicates.
         for (audience, ..) in &report.tokens {
             self.begin(audience).await?;
         }

@@ -111,7 +111,8 @@ impl Requirements {
         Ok(Self { scopes, audiences })
     }
 
-    /// The reason code, unless a valid token meets them.
+    /// Checks that a valid token meets these requirements. The error is the reason code for the
+    /// call log.
     fn check(&self, claims: &Claims) -> Result<(), &'static str> {
         if (self.audiences.iter().flatten()).any(|it| it != claims.aud.as_str()) {
             return Err("WRONG_AUDIENCE");
@@ -139,7 +140,8 @@ async fn introspect(
         record_foreign(context, client, "MALFORMED").await;
         return Ok(None);
     };
-    // The audience may have been given to the client a moment ago, through another node.
+    // `find` retries after catching up, because the audience may just have been assigned to the
+    // client through another node.
     let access = context
         .replica
         .find(|| client.access(context, presented.claims()));
@@ -148,7 +150,8 @@ async fn introspect(
         return Ok(None);
     };
     let audience = presented.claims().aud.clone();
-    // A cached token needs no permit, because no signature is verified.
+    // Wait for a scheduler permit only if the signature must be verified. A cached token was
+    // already verified.
     if matches!(presented, Presented::Unverified(..)) {
         drop(
             context
@@ -176,7 +179,9 @@ async fn introspect(
     Ok(active.and_then(|claims| active_response(token, claims)))
 }
 
-/// The reason code, if the node refuses a valid token in the service's place.
+/// Enforces, on the service's behalf, what its settings leave to the node. Refuses a token with a
+/// restriction that the service does not check, and applies throttles if configured. The error is
+/// the reason code.
 fn enforce(context: &OauthContext, access: Access, claims: &Claims) -> Result<(), &'static str> {
     let Access::Serves(Enforcement { checks, calls }) = access else {
         return Ok(());
@@ -220,7 +225,8 @@ async fn record(
     context.calls.record(audience, token, entry).await;
 }
 
-/// The token's payload with two more members. Parsing the JSON would cost more than the whole check.
+/// Builds the response by appending `active` and `token_type` to the token's JSON payload. It edits
+/// the bytes directly, because parsing the JSON would cost more than the whole check.
 fn active_response(token: &str, claims: &Claims) -> Option<Vec<u8>> {
     let members: &[u8] = match claims.restrictions().key {
         Some(_) => br#","active":true,"token_type":"DPoP"}"#,

@@ -33,7 +33,8 @@ pub(super) struct OauthRequest {
     pub(super) connection: Connection,
     pub(crate) headers: HeaderMap,
     pub(crate) form: Form,
-    /// When the identity provider's token that authenticated the client expires, in Unix seconds; else 0.
+    /// If an identity provider's token authenticated the client, the time at which that token
+    /// expires, in Unix seconds. Otherwise 0.
     pub(super) until: u64,
 }
 
@@ -55,7 +56,8 @@ impl FromRequest<Arc<OauthContext>> for OauthRequest {
 }
 
 impl OauthRequest {
-    /// A request without a form, and its body.
+    /// Reads a request whose body is not a form. Returns the request with an empty form, and the
+    /// raw body or the error from reading it.
     pub(super) async fn with_body(
         mut request: Request,
         context: &Arc<OauthContext>,

@@ -81,7 +81,8 @@ impl OauthContext {
         }
         let view = self.replica.consensus.view();
         let issuer = self.replica.find(|| view.issuer(id.issuer)).await?;
-        // Lists are named after a node's own key, never after a shared key.
+        // A status list's ID always names a node's own signing key, so no list exists for a shared
+        // key.
         let Some(issuer) = issuer.filter(|it| it.node != chancery_authority::NO_NODE) else {
             return Ok(None);
         };

@@ -117,7 +117,8 @@ impl TokenParameters {
     }
 
     /// Builds the token request. Omitted parameters default to those of the subject token or the
-    /// agent's grants. `until` is as in [`TokenRequest`].
+    /// agent's grants. `until` is the latest allowed expiry in Unix seconds, or 0 for no limit, as
+    /// in [`TokenRequest`].
     pub(crate) fn wanted(
         &self,
         context: &OauthContext,

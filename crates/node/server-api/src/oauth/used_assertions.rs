@@ -22,9 +22,11 @@ use parking_lot::Mutex;
 
 use super::assertion::MAX_AGE;
 
-/// How long an assertion can be valid. Each is remembered for this window and the next.
+/// The length of one window of the replay cache, which covers the longest time that an assertion
+/// can be valid. An assertion is remembered for the window in which it was used, and for the next
+/// one.
 const WINDOW: Duration = Duration::from_secs(2 * MAX_AGE + 1);
-/// The number of assertions in a window, which take about 40 MB.
+/// The maximum number of assertions in one window. That many take about 40 MB of memory.
 const CAPACITY: usize = 1 << 21;
 /// The pause between two writes, so that a busy node writes many assertions at once.
 const WRITE_PAUSE: Duration = Duration::from_millis(10);
@@ -56,7 +58,8 @@ impl Default for UsedProofs {
 }
 
 impl UsedProofs {
-    /// Records a proof as used, in the share of the service that has received it.
+    /// Records a proof as used. It counts against the share of the cache that belongs to `service`,
+    /// which received the proof.
     pub(super) fn take(&self, service: &str, proof: &DpopProof) -> Result<(), NotTaken> {
         let hash = sha256(&[proof.key.as_bytes(), proof.id.as_bytes()]);
         let id = hash.first_chunk().copied().unwrap_or_default();
@@ -72,10 +75,11 @@ struct Table {
     began: BootTime,
     current: foldhash::HashSet<Id>,
     previous: foldhash::HashSet<Id>,
-    /// How many of `current` each client has signed.
+    /// For each client, the number of its entries in `current`.
     shares: foldhash::HashMap<KeyThumbprint, usize>,
     unwritten: Vec<Id>,
-    /// Whether a window has begun since the last write.
+    /// Whether a new window has begun since the last write, so that the writer must rotate the
+    /// files.
     has_rotated: bool,
 }
 
@@ -134,14 +138,15 @@ impl Table {
         if self.current.contains(&id) || self.previous.contains(&id) {
             return Err(NotTaken::Replayed);
         }
-        // A client may use as much as is still free, so busy clients always leave room for the others.
+        // Refuse a client that already has as many entries as there are free ones. Busy clients
+        // therefore always leave room for the others.
         let share = self.shares.entry(*key).or_default();
         if *share >= self.capacity.saturating_sub(self.current.len()) {
             return Err(NotTaken::OverShare);
         }
         *share += 1;
         self.current.insert(id);
-        // The limit is reached only if the disk hangs.
+        // Bound the queue of IDs that wait to be written. It fills up only if the disk hangs.
         if self.unwritten.len() < self.capacity {
             self.unwritten.push(id);
         }
@@ -170,7 +175,8 @@ fn append([current, previous]: &[PathBuf; 2], ids: &[Id], has_rotated: bool) -> 
         fs::rename(current, previous)?;
     }
     let mut file = File::options().create(true).append(true).open(current)?;
-    // A full disk may have cut the last write.
+    // A full disk may have left a partial ID at the end of the file. Remove it, so that new IDs
+    // stay aligned.
     let length = file.metadata()?.len();
     if let cut @ 1.. = length % size_of::<Id>() as u64 {
         file.set_len(length - cut)?;
@@ -187,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn busy_clients_leave_room_for_the_others() {
+    fn busy_clients_cannot_fill_the_replay_cache_for_other_clients() {
         let (mut table, mut ids) = (Table::new(1_024, BootTime(0)), 0_u64..);
         let mut flood = |client, now| {
             let ids = ids.by_ref().take(2_000);
@@ -213,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_next_process_reads_both_files_despite_a_cut_write() {
+    fn used_assertions_are_reloaded_from_both_files_even_after_a_partial_write() {
         let directory = tempfile::tempdir().unwrap();
         let paths = FILES.map(|name| directory.path().join(name));
         append(&paths, &[[1; 8]], true).unwrap();

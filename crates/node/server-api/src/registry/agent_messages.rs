@@ -15,8 +15,8 @@ pub(crate) fn spec(name: &str, message: Option<api::AgentSpec>) -> Result<AgentS
     spec_with(name, &parse::required(name, message)?, None)
 }
 
-/// Reads the agent of an update. An absent `people_only` or `any_tenant` keeps its value, because
-/// older clients drop them.
+/// Parses the agent in an update request. If `people_only` or `any_tenant` is absent, the stored
+/// value is kept, because older clients omit these fields.
 pub(super) fn updated_spec(
     replica: &Replica,
     message: api::AgentSpec,

@@ -113,7 +113,8 @@ impl Checker {
         self.authenticate(token, presented).await.map(counted)
     }
 
-    /// Validates a caller's own bearer token, which the metrics do not count as a check.
+    /// Validates the bearer token with which a caller authenticates itself. Unlike `check_token`,
+    /// this is not counted in the metrics for token checks.
     pub(crate) async fn authenticate(
         &self,
         token: &str,
@@ -129,7 +130,8 @@ impl Checker {
         judgement.await.map(|settled| settled.into_outcome(alarm))
     }
 
-    /// A token that was refused, if its signature verifies.
+    /// Looks up a token that was just validated and refused. Returns it if its signature was valid,
+    /// and `None` otherwise.
     pub(crate) fn signed(&self, token: &str) -> Option<Arc<SignedToken>> {
         // Validating a token has cached it, unless its signature is wrong.
         match self.signed_tokens.read(token) {

@@ -151,7 +151,9 @@ impl RevocationService for Revocations {
             None => self.replica.wait_enforced(token.revision, wait, left).await,
         };
         if wait == Wait::Verifiers && !self.replica.consensus.services_ahead().is_empty() {
-            // The stage cannot be reached, and a client would ask again at once.
+            // The change cannot count as enforced at all verifiers while a service is ahead of the
+            // cluster. Wait out the timeout anyway, because the client would otherwise retry at
+            // once in a busy loop.
             let passed = SystemClock.now().boot.since(began).unwrap_or_default();
             tokio::time::sleep(within.saturating_sub(passed)).await;
         }

@@ -25,7 +25,8 @@ pub(crate) struct SubjectDefaults {
     pub(crate) scopes: Option<Scopes>,
     /// Whether the subject token is key-bound. If so, the new token is bound too.
     pub(crate) is_bound: bool,
-    /// The subject token's extra claims, which say what it passes on to other audiences.
+    /// The subject token's extra claims. They include its onward entries: the other audiences for
+    /// which it may be exchanged, with their scopes.
     pub(crate) extra: ExtraClaims,
 }
 
@@ -40,7 +41,8 @@ impl SubjectDefaults {
         }
     }
 
-    /// The defaults of an exchange for `audience`, which may be one that the subject token passes on to.
+    /// The defaults for an exchange for `audience`. If the subject token is for another audience
+    /// and has an onward entry for this one, the defaults come from that entry.
     pub(crate) fn at(self, audience: &Audience) -> Self {
         match self.extra.onward_to(audience) {
             Some(entry) if self.audience.as_ref() != Some(audience) => Self {
@@ -108,7 +110,8 @@ impl Tokens {
                 let check = |state: &State| {
                     state.is_person_blocked(&id, &platform, &shown.claims, audience)
                 };
-                // An ID-JAG is for one service, so it passes nothing on.
+                // An ID-JAG (identity assertion grant) is for one service, so bar onward delegation
+                // to any other audience.
                 id_jag.is_some() && *audience != wanted.audience
                     || self.0.replica.consensus.read_state(check)
             };

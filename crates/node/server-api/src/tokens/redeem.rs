@@ -71,8 +71,9 @@ impl Tokens {
         Ok(self.verified(judgement))
     }
 
-    /// Uses up a valid single-use token, or returns the reason code and message of its refusal. If the
-    /// result is `true`, validate the token again: it may have been revoked while another node was asked.
+    /// Redeems a valid single-use token. The inner error is the reason code and message of a
+    /// refusal. The inner `Ok(true)` means that another node had to be asked. In that case,
+    /// validate the token again, because it may have been revoked in the meantime.
     pub(crate) async fn redeem_valid(
         &self,
         signed: &SignedToken,

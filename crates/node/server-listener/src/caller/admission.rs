@@ -1,8 +1,8 @@
 //! Admits connections within their callers' quotas.
 //!
-//! No connection is closed unanswered because of a quota, since it may carry a load balancer's
-//! probe. At a quota, the longest-idle unauthenticated connection makes room. If there is none, the
-//! new connection may make one request.
+//! A quota never causes a connection to be closed unanswered, because the connection may carry a
+//! load balancer's health probe. When a quota is full, the unauthenticated connection that has been
+//! idle longest is evicted. If none can be evicted, the new connection may make one request.
 
 use std::collections::HashMap;
 use std::net::IpAddr;
@@ -30,9 +30,11 @@ use crate::listener::Activity;
 /// quota. At the limit the oldest is closed, so that the operator can always connect.
 const URGENT_ONLY_OF_ONE: usize = 8;
 const URGENT_ONLY: usize = 256;
-/// The maximum number of closing connections of one caller or address.
+/// The maximum number of connections per caller or address that are about to be closed, because
+/// they were evicted or may make only one request.
 const CLOSING_OF_ONE: usize = 128;
-/// The closing connections of all callers add at most one to this many of the node's connections.
+/// Across all callers, one extra connection that is about to be closed is allowed for every this
+/// many connections in the node's limit.
 const CONNECTIONS_PER_CLOSING: u32 = 40;
 /// How long a connection over its quota waits for its one request.
 const ONE_REQUEST_WITHIN: Duration = Duration::from_secs(2);
@@ -45,12 +47,12 @@ pub(super) struct ConnectionTable {
     next_serial: AtomicU64,
     urgent_only: Arc<SlotPool<QuotaKey>>,
     /// Connections that were evicted or may make only one request. When there are too many, the
-    /// oldest of the caller with the most is cut off.
+    /// caller that has the most of them loses its oldest one at once.
     closing: Arc<SlotPool<QuotaKey>>,
 }
 
-/// A connection's slots of its caller's quota, and its slot among all connections. Operators need
-/// none of the latter.
+/// The slots that a connection holds: those in its caller's quota, and one in the node-wide quota.
+/// An operator's connection needs no node-wide slot.
 type ConnectionSlots = (QuotaSlots, Option<QuotaSlot>);
 
 struct Evictable {
@@ -60,7 +62,8 @@ struct Evictable {
     closing: Arc<Closing>,
 }
 
-/// Tells a connection to close, and counts it until it has.
+/// Signals a connection to close, and holds its slot among the closing connections until it has
+/// closed.
 #[derive(Default)]
 struct Closing {
     begin: Notify,
@@ -72,8 +75,8 @@ struct Closing {
 pub(crate) struct Admitted {
     /// Whether the client had no registered key when the connection was admitted.
     pub(crate) unauthenticated: bool,
-    /// The quota that a principal's connection exceeds. It then carries only probes, an operator's
-    /// urgent requests, and the refusal that names the quota.
+    /// Set if this is a principal's connection that exceeds a quota. Such a connection serves only
+    /// probes and an operator's urgent requests. Other requests get a refusal that names the quota.
     pub(crate) over_quota: Option<Arc<QuotaExceeded>>,
     pub(crate) activity: Arc<Activity>,
     kind: Kind,
@@ -85,7 +88,8 @@ enum Kind {
     Principal {
         _slots: ConnectionSlots,
     },
-    /// Its slots are in [`ConnectionTable::evictable`] until its key is registered.
+    /// A connection without a registered key. Its slots are kept in [`ConnectionTable::evictable`],
+    /// and move to `as_principal` once its key is registered.
     Unauthenticated {
         serial: u64,
         as_principal: OnceLock<ConnectionSlots>,
@@ -178,7 +182,8 @@ impl Callers {
                 )
             }
             Ok(_slots) => (Kind::Principal { _slots }, None),
-            // Whatever an operator's other connections do, it can suspend and revoke.
+            // An operator over quota still gets a connection for urgent requests, so that they can
+            // always suspend and revoke.
             Err(exceeded) if matches!(holder, QuotaKey::Operator(_)) => (
                 Kind::UrgentOnly(table.urgent_only.take(holder)),
                 Some(exceeded),
@@ -219,7 +224,8 @@ impl Admitted {
         }
     }
 
-    /// Resolves when a connection that was [given up](Self::given_up) must close at once.
+    /// Resolves when a connection that was [told to close](Self::given_up) must be dropped at once,
+    /// without finishing its requests.
     pub(crate) async fn cut_off(&self) {
         match self.closing.slot.get() {
             Some(slot) => slot.given_up().await,
@@ -227,7 +233,9 @@ impl Admitted {
         }
     }
 
-    /// Notes that a request was answered. `key` is the connection's key.
+    /// Call this after each response. It closes a connection that may make only one request. It
+    /// also moves an unauthenticated connection to its principal's quota, if the connection's `key`
+    /// has been registered since.
     pub(crate) fn answered(&self, key: Option<KeyThumbprint>) {
         match &self.kind {
             Kind::OneRequest => self.closing.begin.notify_one(),
@@ -267,8 +275,8 @@ impl Drop for Admitted {
     }
 }
 
-/// Refuses a request on a connection over its quota, unless it is a probe, or an operator's and
-/// urgent.
+/// Refuses a request on a connection that is over its quota. Probes are exempt. So are an
+/// operator's requests that are urgent or need no authentication.
 pub(super) fn check_connection_quota(
     connection: &Connection,
     route: &Route,

@@ -50,7 +50,9 @@ pub(super) struct Authorization {
     generation: AtomicU64,
     /// When the caller's registration or certificate expires, in Unix seconds, or [`NEVER`].
     expires_at: AtomicU64,
-    /// The slots of a form while it is handled. They are replaced once its client is authenticated.
+    /// The quota slots of a request to an OAuth endpoint (`Shape::Form`). They count against the
+    /// caller's address at first, and are replaced with the client's own slots once it is
+    /// authenticated.
     pub(super) form_slots: Mutex<Option<QuotaSlots>>,
 }
 

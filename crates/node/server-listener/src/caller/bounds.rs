@@ -36,10 +36,11 @@ pub struct Quotas {
     /// The allowed number of refusals per second that are the caller's fault, including those of
     /// stream messages. A caller over this rate is briefly blocked.
     pub rejections: Quota,
-    /// How many times a principal's connections, requests and streams a service may have, because it
-    /// is one principal with many replicas.
+    /// The factor by which a service's quotas of connections, requests and streams exceed those of
+    /// other principals. A service is one principal, but has many replicas.
     pub service_factor: u32,
-    /// The connections of all callers but operators, who must always be able to suspend.
+    /// The limit on the total number of connections to this node. Operators are exempt, because
+    /// they must always be able to suspend.
     pub node_connections: u32,
     /// How long an unauthenticated connection must have been idle before it is closed to make room
     /// for another. A client that has just used its connection may be sending its next request.
@@ -47,7 +48,8 @@ pub struct Quotas {
 }
 
 impl Quotas {
-    /// `share`, with its limit for one principal multiplied by `service_factor` for a service.
+    /// Returns the quota `share` as it applies to `holder`. For a service, the limit per principal
+    /// is multiplied by `service_factor`.
     pub(super) const fn scaled(&self, share: Quota, holder: &QuotaKey) -> Quota {
         match holder {
             QuotaKey::Service(_) => Quota {
@@ -66,7 +68,8 @@ pub struct Quota {
     pub principal: u32,
     /// For all unauthenticated callers at one address together (of IPv6, in one /64).
     pub address: u32,
-    /// For the unauthenticated callers of all such addresses together.
+    /// The combined limit for the unauthenticated callers at all addresses, except shared
+    /// addresses.
     pub unauthenticated: u32,
     /// For the unauthenticated callers at all [shared addresses](super::SharedAddresses) together.
     /// They count against neither of the two limits above.
@@ -191,13 +194,14 @@ impl QuotaKey {
         )
     }
 
-    /// The quota key that this one counts against too: for an address, all unauthenticated callers.
+    /// The wider quota that this key also counts against, if any. An address also counts against
+    /// the quota for all unauthenticated callers.
     pub(super) fn group(&self) -> Option<&'static Self> {
         matches!(self, Self::Address(_)).then_some(&Self::UnknownKeys)
     }
 }
 
-/// These are also the values of a metric's label, which `chancery doctor` reads.
+/// These strings are also the values of a metric's label, which `chancery doctor` reads.
 impl fmt::Display for QuotaKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -325,7 +329,8 @@ impl QuotaCounter {
     }
 }
 
-/// The slots of one request, stream or connection: two for an address, else one.
+/// The quota slots of one request, stream or connection. The second slot is set only for an
+/// address, which also counts against the quota for all unauthenticated callers.
 pub(super) type QuotaSlots = (QuotaSlot, Option<QuotaSlot>);
 
 /// A slot that a request, stream or connection holds; dropping it frees the slot.

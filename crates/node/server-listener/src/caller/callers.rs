@@ -30,8 +30,8 @@ use super::{
 };
 use crate::scheduler::FairScheduler;
 
-/// How many waiting HTTP/1.1 requests start in one round of the runtime's tasks: about two
-/// milliseconds of work.
+/// How many waiting HTTP/1.1 requests may start in one pass over the runtime's task queue. This is
+/// about two milliseconds of work.
 const HTTP1_PER_ROUND: usize = 16;
 /// See [`Callers::revalidation_pause`].
 const PAUSE_PER_STREAM: Duration = Duration::from_micros(200);
@@ -147,7 +147,8 @@ impl Callers {
         &*self.0.registry
     }
 
-    /// The share of its quota of connections or streams that each caller uses, if that is at least half.
+    /// For each caller that uses at least half of a quota of connections or streams, the largest
+    /// fraction of a quota that it uses.
     #[must_use]
     pub fn busiest(&self) -> BTreeMap<String, f64> {
         let Shared {
@@ -214,9 +215,10 @@ impl Shared {
         Some(QuotaKey::of_process(&known.identity))
     }
 
-    /// Makes an HTTP/1.1 request wait while many others are ready to run. Its connection has no other
-    /// request, so waiting slows its client down at no cost, whereas refusals would use up the CPU
-    /// time. In the runtime's own queue, these requests would delay probes and suspensions.
+    /// Applies backpressure: makes an HTTP/1.1 request wait while many others are ready to run. Its
+    /// connection carries no other request, so waiting slows the client down at no cost, whereas
+    /// refusals would use CPU time. The requests wait here because in the runtime's own queue they
+    /// would delay probes and suspensions.
     pub(super) async fn wait_for_http1_turn(&self, connection: &Connection) {
         if self.http1_turns.try_take_one().is_none() {
             drop(Box::pin(self.http1_turns.take(self.quota_key(connection))).await);
@@ -271,7 +273,8 @@ impl Shared {
             Identity::Anyone => self.quota_key(connection),
             known => QuotaKey::of_process(known),
         };
-        // Pages are brief, and each may be large.
+        // Do not scale up a service's quota for paginated requests. They finish quickly, and each
+        // response may be large.
         let share = match shape {
             Shape::Pages | Shape::HttpPages => share,
             _ => self.bounds.scaled(share, &holder),

@@ -288,8 +288,9 @@ async fn admit(
     log.caller.get_or_init(|| authorization.identity().clone());
     note_caller(authorization.identity());
     if let Err(blocked) = authorization.check_rejections() {
-        // The address has had too many rejections, perhaps those of other clients behind it. Each
-        // unauthenticated connection may still make one request, so a guess costs a TLS handshake.
+        // The address has had too many rejections, perhaps from other clients that share it. So
+        // still allow one request on each unauthenticated connection. An attacker who guesses
+        // credentials then needs a new TLS handshake for each guess.
         let has_tried = connection.has_tried.as_ref();
         if has_tried.is_none_or(|it| it.swap(true, Ordering::Relaxed)) {
             return Err(blocked);
@@ -297,7 +298,8 @@ async fn admit(
     }
     let retried = previous_attempts::any_in(request.headers());
     let mut slots = match route.is_probe() {
-        // An HTTP/1.1 connection has one request at a time, so the quota of connections is enough.
+        // A probe over HTTP/1.1 needs no slot. Its connection carries one request at a time, so the
+        // connection quota already limits it.
         true if request.version() != Version::HTTP_2 => None,
         true => Some(shared.take_probe_slots(connection)?),
         false => Some(shared.take_slots(authorization.identity(), connection, route.shape)?),

@@ -86,7 +86,7 @@ pub struct Connection {
     /// The registered key that this request proved with an assertion. It overrides the connection's
     /// key.
     pub asserted: Option<KeyThumbprint>,
-    /// The quota of connections that this connection of a principal exceeds.
+    /// If this is a principal's connection and exceeds a connection quota, that quota.
     pub over_quota: Option<Arc<QuotaExceeded>>,
     /// For an unauthenticated connection: whether it has made the one request that it may make while
     /// its address is blocked for too many rejections.

@@ -1,14 +1,15 @@
 //! Moves OAuth clients to other nodes before this node's removal ends its read lease.
 //!
-//! Standard clients do not fail over, so the node must leave the load balancer, and close their
-//! connections, while it can still answer them.
+//! Standard OAuth clients do not fail over. So while the node can still answer, it must fail the
+//! load balancer's readiness probes and close those clients' connections.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tokio::{sync::watch, time::Instant};
 
-/// The time for two failed probes a second apart, and for the last idle connections to close.
+/// How long a drain takes: enough for a load balancer to see two failed probes a second apart, and
+/// for the last idle connections to close.
 const DRAIN_TIME: Duration = Duration::from_millis(4_500);
 /// If the removal is not continued for this long, the node takes OAuth clients again.
 const ABANDONED_AFTER: Duration = Duration::from_secs(20);
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_a_node_with_oauth_clients_drains_and_only_while_its_removal_continues() {
+    async fn a_node_drains_only_if_it_has_oauth_clients_and_stops_if_its_removal_is_abandoned() {
         let drain = OauthDrain::default();
         assert_eq!(
             (drain.request(), drain.is_active()),

@@ -46,8 +46,9 @@ impl Caller {
         })
     }
 
-    /// Counts this form against the quota of the client that it has authenticated, instead of its
-    /// address. The connection is not moved, because a proxy uses it for many clients.
+    /// Moves this OAuth request from the quota of its address to the quota of `client`, which it
+    /// has authenticated as. The connection stays in its current quota, because a proxy may use it
+    /// for many clients.
     ///
     /// # Errors
     /// `TOO_MANY_IN_FLIGHT`.

@@ -101,8 +101,9 @@ impl Rejections {
     }
 }
 
-/// Whether a refusal concerns one tenant of a shared agent. It does not count, because blocking the agent
-/// would fail its other tenants' requests too.
+/// Whether a refusal concerns just one tenant of an agent that serves several. Such a refusal does
+/// not count against the agent's quota of rejections, because blocking the agent would also fail
+/// its other tenants' requests.
 pub(super) fn is_about_tenant(refusal: &Status) -> bool {
     match &*reason_of(refusal) {
         reasons::TENANT_SUSPENDED => true,

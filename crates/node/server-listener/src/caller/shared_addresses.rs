@@ -55,7 +55,7 @@ mod tests {
     }
 
     #[test]
-    fn networks_and_single_addresses_match_also_on_a_dual_stack_socket() {
+    fn shared_addresses_match_networks_single_addresses_and_ipv4_mapped_addresses() {
         let shared = parse(&["10.0.4.0/24", "192.0.2.7", "2001:db8::/48"]).unwrap();
         let is_shared =
             |at: &str| shared.quota_key(at.parse().unwrap()) == QuotaKey::SharedAddresses;

@@ -30,8 +30,8 @@ use crate::caller::Callers;
 /// frees: file descriptors, memory.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// The length of the queue of new connections. When another node fails, all of its clients arrive at
-/// once, and a load balancer takes a dropped connection attempt for a failure of this node.
+/// The length of the TCP accept queue. It is large because all clients of a failed node arrive at
+/// once, and a load balancer treats a dropped connection attempt as a failure of this node.
 const BACKLOG: i32 = 4096;
 
 /// A bound port that serves when [`serve`](Self::serve) is called.
@@ -102,8 +102,8 @@ impl Listener {
         while let Some(entered) = gate.next(&tcp, &drain).await {
             spawn(service.clone(), entered);
         }
-        // Closing the port would reset the connections in its backlog, whose clients may already
-        // have sent a request.
+        // Accept the connections in the backlog before closing the port. Closing it would reset
+        // them, and their clients may already have sent a request.
         let backlog = || tokio::task::unconstrained(gate.enter(&tcp)).now_or_never()?;
         for entered in std::iter::from_fn(backlog).take(BACKLOG as usize) {
             spawn(service.clone(), entered);

@@ -47,7 +47,8 @@ use crate::{
 /// of the connection.
 type Tls = Box<TlsStream<TcpStream>>;
 
-/// While OAuth clients are sent elsewhere, how often other connections are checked for being theirs.
+/// While the node drains its OAuth clients, each remaining connection checks at this interval
+/// whether it has carried an OAuth request, and closes if so.
 const OAUTH_CHECK_EVERY: Duration = Duration::from_millis(200);
 
 /// What all connections of a listener share.
@@ -63,7 +64,8 @@ pub(super) struct ListenerContext {
 }
 
 impl ListenerContext {
-    /// Resolves when the node is stopping, and no longer waits for requests that have not begun.
+    /// Resolves when the node is stopping and its grace period for new requests (`drain_grace`) has
+    /// ended.
     async fn grace_ended(&self) {
         self.drain.cancelled().await;
         let _ = tokio::time::timeout(self.limits.drain_grace, self.cut.cancelled()).await;
@@ -315,7 +317,8 @@ async fn run(
     let mut ageing = FuturesUnordered::from_iter(lifetime.map(tokio::time::sleep));
     loop {
         tokio::select! {
-            // A request that has arrived is read before the connection is closed.
+            // Poll the connection first, so that a request that has already arrived is read before
+            // the connection is closed.
             biased;
             ended = connection.as_mut() => return ended,
             _ = closing.next() => break,
@@ -391,8 +394,8 @@ fn http2_of(limits: &Limits, executor: BriefRequests) -> http2::Builder<BriefReq
 fn http1_of(limits: &Limits) -> http1::Builder {
     let mut builder = http1::Builder::new();
     builder
-        // hyper's timeout for a request's head also runs between requests. A connection with an
-        // incomplete head counts as idle instead.
+        // Disable hyper's timeout for reading request headers, because it also runs between
+        // requests. The idle timeout covers a connection with incomplete headers instead.
         .header_read_timeout(None)
         .max_buf_size(
             usize::try_from(limits.header_bytes)

@@ -19,7 +19,8 @@ use tonic::body::Body;
 pub(crate) struct Activity {
     begun: AtomicU64,
     ended: AtomicU64,
-    /// When the last request ended, or else the connection was admitted, as a [`BootTime`].
+    /// When the last request ended, as a [`BootTime`]. Before the first request, when the
+    /// connection was admitted.
     active_at: AtomicU64,
     is_keep_alive_refused: AtomicBool,
     /// Whether the connection has had a request for an OAuth endpoint.
@@ -38,7 +39,7 @@ impl Activity {
         }
     }
 
-    /// Since when the connection has had no request; `None` while it has one.
+    /// The time since which the connection has been idle; `None` while a request is in progress.
     pub(crate) fn idle_since(&self) -> Option<BootTime> {
         let is_idle = self.ended.load(Ordering::Acquire) == self.begun.load(Ordering::Acquire);
         is_idle.then(|| BootTime(self.active_at.load(Ordering::Relaxed)))

@@ -81,7 +81,8 @@ impl Default for Limits {
             handshakes: 1024,
             handshake_time: Duration::from_secs(5),
             idle: Duration::from_secs(15 * 60),
-            // Most load balancers wait for 60 seconds, and Google Cloud's for 600.
+            // Longer than the idle timeouts of load balancers: 60 seconds for most, and 600 for
+            // Google Cloud's.
             unauthenticated_idle: Duration::from_secs(620),
             max_age: None,
             send_time: Duration::from_secs(30),
@@ -89,7 +90,7 @@ impl Default for Limits {
             drain: Duration::from_secs(10),
             drain_grace: Duration::from_secs(2),
             streams: 128,
-            // Tracing baggage alone may have 8 KiB.
+            // The `baggage` header of distributed tracing alone may take 8 KiB.
             header_bytes: 32 * 1024,
             frame_bytes: 16 * 1024,
             stream_window: 128 * 1024,

@@ -1,4 +1,4 @@
-//! Many callers share the address of a load balancer or a NAT gateway.
+//! Tests the listener when many callers share the address of a load balancer or a NAT gateway.
 
 use std::time::Duration;
 
@@ -24,8 +24,8 @@ const TWO: Quota = Quota {
     shared: 4,
 };
 
-/// A node that evicts connections however briefly they have been idle. 127.0.0.8 and 127.0.0.9 are
-/// shared addresses.
+/// Starts a node on which any idle connection can be evicted at once. 127.0.0.8 and 127.0.0.9 are
+/// configured as shared (load balancer) addresses.
 async fn node_with(change: impl FnOnce(&mut Quotas)) -> Node {
     let mut bounds = Quotas {
         evictable_after: Duration::ZERO,
@@ -54,7 +54,7 @@ async fn assert_kept_alive(client: &mut Http1) {
 }
 
 #[tokio::test]
-async fn at_an_addresss_quota_its_longest_idle_connection_makes_room() {
+async fn an_address_at_its_quota_loses_its_longest_idle_connection_to_a_new_one() {
     let node = node_with(|it| it.connections = TWO).await;
     let mut elsewhere = connect(&node, 2).await;
     let (mut oldest, mut idle) = (connect(&node, 1).await, connect(&node, 1).await);
@@ -65,7 +65,8 @@ async fn at_an_addresss_quota_its_longest_idle_connection_makes_room() {
     for client in [&mut elsewhere, &mut oldest, &mut newest] {
         assert_kept_alive(client).await;
     }
-    // At the quota of all addresses, a connection of any address makes room.
+    // The quota for all unauthenticated callers is full, so a new connection evicts the longest
+    // idle one, whatever its address.
     let _another = connect(&node, 3).await;
     elsewhere.closed().await;
 }
@@ -96,10 +97,10 @@ async fn a_full_node_closes_an_idle_unauthenticated_connection_for_a_principal()
 }
 
 #[tokio::test]
-async fn busy_connections_stay_open_and_a_probe_gets_through_a_crowd_of_silent_ones() {
+async fn probes_get_through_many_silent_connections_and_busy_connections_stay_open() {
     let node = node_with(|it| {
         it.connections = TWO;
-        // Allows two connections over a quota.
+        // One over-quota connection is allowed per 40 connections, so this allows two.
         it.node_connections = 80;
     })
     .await;
@@ -135,7 +136,7 @@ async fn a_connection_that_was_just_used_is_not_evicted() {
 }
 
 #[tokio::test]
-async fn probes_are_answered_at_the_quota_of_requests() {
+async fn readiness_probes_are_answered_even_when_the_request_quota_is_full() {
     let mut node = node_with(|it| it.requests = TWO).await;
     let client = node.connect_as_nobody().await;
     let mut unfinished = Vec::new();
@@ -157,7 +158,7 @@ async fn probes_are_answered_at_the_quota_of_requests() {
 }
 
 #[tokio::test]
-async fn shared_addresses_have_one_quota_of_their_own_and_no_trust() {
+async fn shared_addresses_use_one_separate_quota_and_still_need_to_authenticate() {
     let node = node_with(|it| it.connections = TWO).await;
     let mut elsewhere = connect(&node, 1).await;
     let mut clients = Vec::new();
@@ -175,7 +176,7 @@ async fn shared_addresses_have_one_quota_of_their_own_and_no_trust() {
 }
 
 #[tokio::test]
-async fn an_authenticated_form_counts_against_its_client_and_not_its_address() {
+async fn an_authenticated_oauth_request_counts_against_its_client_and_not_its_address() {
     const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
     let mut node = node_with(|it| it.requests = TWO).await;
     let post = async |node: &Node, client: &Credentials| {
@@ -227,7 +228,8 @@ async fn a_probe_overtakes_waiting_http1_requests() {
         clients.push(connect(&node, 1).await);
     }
     while !node.is_quiet() {}
-    // The node runs on this thread, so it finds all requests waiting, the probe last.
+    // The node runs on this thread, so it reads nothing until all the requests have been sent. The
+    // probe is sent last.
     let send = async {
         for client in &mut clients[..FORMS] {
             client.send("POST /oauth/token HTTP/1.1\r\n\r\n").await;
@@ -249,7 +251,7 @@ async fn a_probe_overtakes_waiting_http1_requests() {
 #[tokio::test]
 async fn a_burst_of_connections_waits_in_the_backlog() {
     let node = Node::start().await;
-    // These calls block the thread that would accept the connections.
+    // These calls block the node's thread, so the connections must wait in the listen backlog.
     let connect = |_| std::net::TcpStream::connect_timeout(&node.address, Duration::from_secs(20));
     let burst: Result<Vec<_>, _> = (0..300).map(connect).collect();
     burst.unwrap();
@@ -260,7 +262,7 @@ async fn an_idle_http1_connection_outlasts_a_balancers_timeout() {
     let node = Node::start().await;
     let mut client = connect(&node, 1).await;
     tokio::time::pause();
-    // In steps, so that timers which start each other all fire.
+    // Advance the clock in steps, so that a timer that is started by another timer also fires.
     for _ in 0..610 {
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
@@ -296,7 +298,7 @@ async fn a_stopping_node_answers_one_more_request_on_each_http1_connection() {
 }
 
 #[tokio::test]
-async fn an_old_connection_takes_no_new_requests_but_keeps_its_stream() {
+async fn a_connection_past_its_max_age_takes_no_new_requests_but_keeps_its_stream() {
     let limits = Limits {
         max_age: Some(Duration::from_millis(500)),
         linger: Duration::ZERO,

@@ -448,7 +448,7 @@ async fn a_connection_over_the_limit_is_closed_immediately() {
 }
 
 #[tokio::test]
-async fn headers_have_room_for_tracing_baggage_and_a_limit() {
+async fn large_tracing_headers_are_accepted_and_oversized_headers_get_status_431() {
     let mut node = Node::start().await;
     let client = node.connect_as_nobody().await;
     let with = |length: usize| {

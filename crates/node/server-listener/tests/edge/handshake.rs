@@ -309,7 +309,8 @@ async fn one_address_cannot_take_every_handshake() {
     })
     .await;
     let mut silent = TcpStream::connect(node.address).await.unwrap();
-    // At the limit, a new connection replaces the oldest of the busiest address.
+    // At the handshake limit, a new connection replaces the oldest pending handshake of the address
+    // that has the most.
     let other = call::connect_from([127, 0, 0, 9].into(), node.address);
     let mut other = other.await.unwrap();
     let client = soon("a slot", Client::connect(node.address, None)).await;

@@ -80,7 +80,8 @@ fn only_the_expected_routes_are_open_without_a_registered_key() {
             "/chancery.v1.InstanceService/EnrolByPlatform",
             "/chancery.v1.MembershipService/ListMembers",
             "/chancery.v1.PoolService/GetReplica",
-            // The caller proves the key of a pool's secret.
+            // The caller authenticates with the private key from a pool's secret, which is not a
+            // registered key.
             "/chancery.v1.PoolService/JoinPool",
             "/chancery.v1.PrincipalService/ListSignIns",
             "/chancery.v1.PrincipalService/LogIn",
@@ -96,7 +97,8 @@ fn only_the_expected_routes_are_open_without_a_registered_key() {
             "/oauth/token",
             "/readyz",
             "/v1/bundle.json",
-            // This, `ended`, `throttle` and `verify` take a certificate or a check token.
+            // `/v1/calls`, `/v1/ended`, `/v1/throttle` and `/v1/verify` authenticate the caller by
+            // a client certificate or a check token.
             "/v1/calls",
             "/v1/crl.pem",
             "/v1/ended",

@@ -73,8 +73,9 @@ impl<C: Clock> Escrow<C> {
         self.signs.store(signs, Ordering::Release);
     }
 
-    /// Forgets all deposits, on a node that is not a core node. It gets no more heartbeats, so it
-    /// would return a running node's keys.
+    /// Forgets all deposited keys. Call this on a node that is not a core node: it gets no
+    /// heartbeats from the depositors, so it would take a running node for stopped, and hand out
+    /// that node's keys.
     pub(super) fn clear(&self) {
         self.peers.lock().clear();
     }

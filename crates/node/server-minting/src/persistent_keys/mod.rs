@@ -1,14 +1,14 @@
 //! Each node's own persistent ES256 keys ("lasting issuers"), which survive a restart.
 //!
-//! The [shared key](crate::shared_key) replaces this mechanism. It runs only below cluster version
-//! 24, and then until the first shared key is released. It must stay compatible with released
-//! nodes, so it gets no new features.
+//! The [shared key](crate::shared_key) replaces these keys. They are used only below cluster
+//! version 24, and after an upgrade until the first shared key starts to sign. This module must
+//! stay compatible with nodes of earlier releases, so it gets no new features.
 //!
 //! ```text
 //! registered ─► published for a while ─► signs for most of a day ─► retired
 //!   │                                      ▲
 //!   ├─► the encrypted key: this node's disk ──► the next process
-//!   └─► its key-encryption key: voters' memory ─┘
+//!   └─► its key-encryption key: peers' memory ──┘
 //! ```
 //!
 //! - `plan`: when a key signs, and when the next one is registered. Pure;
@@ -118,7 +118,8 @@ struct Facts {
     /// The other minting nodes, besides `peers`, whose persistent keys are old enough for verifiers
     /// to know them.
     established: Vec<NodeNumber>,
-    /// Whether any other node has such a key.
+    /// Whether any other minting node has a persistent key that is old enough for verifiers to know
+    /// it.
     has_established: bool,
     epoch: Option<EpochRecord>,
     log_time_ms: u64,
@@ -282,9 +283,11 @@ impl PersistentIssuers {
         }
         let waited = self.present_since.and_then(|since| now.since(since));
         self.others_sign = match self.others_sign {
-            // An emergency rotation outdates the peers' answers.
+            // An emergency rotation retires the peers' keys. So an earlier "yes" stays valid only
+            // while some other node still has a key that verifiers know.
             Some(signs) => Some(signs && facts.has_established),
-            // If no peer answers, none mints in this node's place.
+            // If no peer has answered in time, assume that no other node signs with a persistent
+            // key.
             None => (waited >= Some(LONGEST_RECOVERY)).then_some(false),
         };
         if !wanted.is_empty() && waited.is_none_or(|waited| waited < LONGEST_RECOVERY) {
@@ -295,8 +298,8 @@ impl PersistentIssuers {
         self.replace(&facts).await
     }
 
-    /// Wipes this node's keys once the voters have retired them. Until then the node can still sign
-    /// with one, while it fetches the shared key.
+    /// After the switch to a shared key, wipes this node's persistent keys once the voters have
+    /// retired them. Until then the node can still sign with them while it fetches the shared key.
     async fn wind_down(&mut self) {
         if (self.signer.lasting()).is_none_or(|key| !self.holds(key.number)) {
             self.signer.set_persistent(None);
@@ -383,8 +386,8 @@ impl PersistentIssuers {
         }
     }
 
-    /// Asks two read replicas for their status, which then stands for all of them. It matters only
-    /// while this node has no persistent key that signs.
+    /// Asks up to two read replicas for their signing status, as a sample of all replicas. Asks
+    /// none if this node already signs with a persistent key, because the answers would not matter.
     async fn sample_replicas(&self, facts: &Facts) -> Vec<EscrowResponse> {
         if self.signer.lasting().is_some() {
             return Vec::new();

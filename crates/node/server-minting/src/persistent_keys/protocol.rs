@@ -1,11 +1,11 @@
 //! How nodes deposit sealing keys with their peers, and get them back. A sealing key is the
-//! key-encryption key of a persistent signing key on a node's disk. It exists only in memory: in
-//! the node's own, and in that of the core nodes, which return it to the node's next process.
+//! key-encryption key of a persistent signing key on a node's disk. It exists only in the memory of
+//! that node and of the core nodes, which return it to the node after a restart.
 //!
-//! A copy of a node's disk includes the node's peer key, so that key is not enough. A deposit is
-//! signed by the signing key that it protects, and a request to get keys back is signed by the
-//! node's current issuer. Both keys are in memory only, and opening an issuer is an entry in the
-//! log.
+//! A copy of a node's disk includes the node's peer key, so the peer key alone authorizes neither
+//! step. A deposit must be signed by the signing key that it protects. A request to get keys back
+//! must be signed by the node's current in-memory signing key, whose registration is visible in the
+//! Raft log. Neither private key is on the disk in plaintext.
 
 use std::{fmt, sync::Arc, time::Duration};
 

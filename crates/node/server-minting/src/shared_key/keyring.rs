@@ -40,7 +40,8 @@ impl Keyring {
         self.keys.lock().insert(key.number, Arc::new(key));
     }
 
-    /// Drops every key that is not in `allowed`. Its memory is wiped when its last mint ends.
+    /// Drops every key that is not in `allowed`. A dropped key's memory is wiped when the last mint
+    /// that uses it has finished.
     pub(super) fn retain(&self, allowed: &[Arc<IssuerRecord>]) {
         let mut keys = self.keys.lock();
         keys.retain(|number, _| allowed.iter().any(|key| key.number == *number));
@@ -86,7 +87,8 @@ pub(super) struct SealedCopies {
 }
 
 impl SealedCopies {
-    /// `None` without an external key: a disk then never holds a shared key.
+    /// Returns `None` if `sealing_key` is not configured. Shared keys are then never written to
+    /// disk.
     pub(super) fn new(sealing: Sealing) -> Option<Self> {
         Some(Self {
             files: Files::new(sealing.data_dir.join("shared-keys")),

@@ -1,7 +1,8 @@
-//! The cluster's shared ES256 key, and its standbys (decision 0038). All minting nodes sign with
-//! the same key, so a JWKS cache stays valid when nodes join, leave or restart.
+//! The cluster's shared ES256 key, and the standby keys that will succeed it (decision 0038). All
+//! minting nodes sign with the same key, so a JWKS cache stays valid when nodes join, leave or
+//! restart.
 //!
-//! - `schedule`: when a key is registered, released and retired. Pure;
+//! - `schedule`: when a key is registered, released (starts to sign) and retired. Pure;
 //! - `keyring`: the keys in this process's memory, and their encrypted files;
 //! - `transfer`: how a key moves from one node's memory to another's.
 
@@ -42,7 +43,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a voter waits for unreachable nodes before it retires a key that no other node has.
 const LOST_AFTER: Duration = Duration::from_secs(30);
-/// How long a follower leaves a due command to the leader, so that voters rarely send it twice.
+/// How long a follower waits for the leader to propose a due key command before it does so itself.
+/// The delay makes duplicate proposals rare.
 const FOLLOWER_DELAY: Duration = Duration::from_secs(2);
 
 /// The inputs of the task that supplies this node with the shared keys. On a voter, the task also
@@ -52,7 +54,8 @@ pub struct SharedKeyManager {
     pub signer: Arc<Signer>,
     pub keyring: Arc<Keyring>,
     pub draw_seed: SeedSource,
-    /// `None` keeps the keys only in memory, as does a `Sealing` without an external key.
+    /// Where and how the keys are encrypted on disk. If this is `None` or has no `outside_key`, the
+    /// keys are kept only in memory.
     pub sealing: Option<Sealing>,
     pub schedule: KeySchedule,
 }
@@ -66,7 +69,7 @@ struct Task {
     proposed: Option<P256SigningKey>,
     /// When this process first asked its peers for each key that it lacks.
     wanted_since: BTreeMap<IssuerNumber, BootTime>,
-    /// The command that is due, and since when.
+    /// The key command that is waiting to be proposed, and when it became due.
     due: Option<(Action, BootTime)>,
 }
 
@@ -106,7 +109,8 @@ impl Snapshot {
     }
 }
 
-/// What a step leaves to do.
+/// What the task does after a step: continue at once, retry with backoff, or wait for the next
+/// poll.
 enum Next {
     /// The step changed something, so another may follow at once.
     Continue,
@@ -166,7 +170,8 @@ impl Task {
             }
             return Next::Idle;
         }
-        // Requests for keys are signed with the process's own key, which is registered first.
+        // A request for shared keys must be signed with this process's in-memory key, so wait until
+        // that key is registered.
         if self.manager.signer.active().is_none() {
             return Next::Retry;
         }
@@ -236,8 +241,9 @@ impl Task {
         KeyBinding::of(&self.manager.commands.consensus)
     }
 
-    /// Asks peers for the `wanted` keys. A voter asks every node that may have one, because after a
-    /// restart of all voters only read replicas do. Other nodes ask the voters.
+    /// Asks peers for the `wanted` keys. A voter asks every node that may hold them, because after
+    /// a restart of all voters only read replicas may still have them. Other nodes ask only the
+    /// voters.
     async fn fetch(&mut self, snapshot: &Snapshot, wanted: &[Arc<IssuerRecord>]) -> Fetched {
         let SharedKeyManager {
             commands: IssuerCommands { consensus, .. },
@@ -286,8 +292,11 @@ impl Task {
         }
     }
 
-    /// The command that retires a key which the cluster has lost, if this node manages the keys.
-    /// Standbys come first, so that retiring a lost signing key does not release a lost standby.
+    /// Returns the command to retire a `wanted` key that the cluster has lost. `None` if no key is
+    /// known to be lost, or if this node does not manage the keys.
+    ///
+    /// Lost standbys are retired first. Otherwise, retiring a lost signing key would make a lost
+    /// standby the next signing key.
     fn lost(
         &self,
         snapshot: &Snapshot,
@@ -300,7 +309,9 @@ impl Task {
             let mut sources = (snapshot.peers.iter()).filter(|peer| snapshot.may_hold(**peer, key));
             let since = self.wanted_since.get(&key.number);
             let waited = since.and_then(|since| SystemClock::boot().since(*since));
-            // One voter with a bad connection must not retire a key that the others are using.
+            // Unless every peer has reported the key missing, at least half of the voters must lack
+            // it. Otherwise one voter with a bad connection could retire a key that the others are
+            // using.
             let half_lack_it = 2 * holders.iter().filter(|it| lacks(it)).count() >= holders.len();
             sources.all(lacks) || half_lack_it && waited >= Some(LOST_AFTER)
         };
@@ -333,7 +344,8 @@ impl Task {
     async fn register(&mut self, snapshot: &Snapshot) -> Next {
         let draw_seed = &*self.manager.draw_seed;
         let keys = || {
-            // Every registration includes an Ed25519 key. This one is dropped, and signs no tokens.
+            // Every registration must include an Ed25519 key, so generate a throwaway one. It signs
+            // no tokens.
             let memory = Box::new(Box::new(KeyBytes::default()));
             let ed25519 = SigningKey::draw(memory, |seed| draw_seed(seed))?;
             let proposed = self.proposed.take();

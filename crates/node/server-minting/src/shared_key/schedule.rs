@@ -1,4 +1,5 @@
-//! When shared keys are registered, released and retired. All times are log time.
+//! When shared keys are registered as standbys, released (start to sign) and retired. All times are
+//! measured by the timestamps in the Raft log.
 //!
 //! ```text
 //! hour     0          5          8          13         16
@@ -17,8 +18,9 @@ use chancery_authority::{
 use chancery_credential::IssuerNumber;
 
 const HOUR: Duration = Duration::from_secs(3_600);
-/// After signing for this long, a key is replaced even if the standbys are new. That happens only
-/// if the voters keep restarting together, and lose their standbys each time.
+/// After signing for this long, a key is replaced even if the standbys are too new to be in JWKS
+/// caches. This limit is reached only if the voters keep restarting together, and lose their
+/// standbys each time.
 const LONGEST_USE: Duration = Duration::from_millis(PERSISTENT_KEY_LIFETIME_MS);
 
 /// The periods of the shared key's rotation.
@@ -28,7 +30,8 @@ pub struct KeySchedule {
     pub period: Duration,
     /// How long a standby is published before every JWKS cache is assumed to have it.
     pub lead: Duration,
-    /// How long the previous key stays active after a release, while nodes fetch the new one.
+    /// How long the previous key stays active after its successor starts to sign, so that nodes
+    /// have time to fetch the successor.
     pub overlap: Duration,
 }
 
@@ -60,9 +63,10 @@ pub(super) enum Action {
 struct Keys {
     /// The standbys, oldest first, with the time since their registration.
     standbys: Vec<(IssuerNumber, Duration)>,
-    /// The time since the newest active key was released, if there is one.
+    /// How long the current shared key has been signing. `None` if no active shared key has started
+    /// to sign.
     signing_for: Option<Duration>,
-    /// Whether that key has used half of its capacity for revoked token ids.
+    /// Whether the current key has used more than half of its capacity for revoked token IDs.
     is_filling: bool,
     /// An older shared key, or a node's persistent key, that is still active.
     replaced: Option<IssuerNumber>,
@@ -112,7 +116,8 @@ impl KeySchedule {
             Some(time) => time >= LONGEST_USE,
             None => !keys.has_per_node_keys,
         };
-        // Waiting for the younger standby leaves a key that caches know for an emergency.
+        // Release the oldest standby only once a younger one has been published for `lead`. An
+        // emergency rotation then still has a standby that JWKS caches know.
         if must_release || younger.iter().any(|(_, age)| *age >= self.lead) {
             return Some(Action::Release(*oldest));
         }
@@ -198,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn after_three_hours_there_is_always_a_standby_that_caches_know() {
+    fn after_three_hours_one_standby_is_always_old_enough_to_be_in_jwks_caches() {
         let mut model = Model::default();
         model.run(3 * 60);
         for _ in 0..48 * 60 {

@@ -1,9 +1,9 @@
 //! How a shared key moves from one node's memory to another's.
 //!
-//! A copy of a node's disk includes its peer key, so that key alone gets nothing. A request must
-//! also be signed by one of the node's in-memory signing keys, whose registration is in the audit
-//! log. The answer is encrypted under a single-use X25519 agreement, because TLS buffers are neither
-//! locked nor wiped.
+//! A copy of a node's disk includes its peer key, so the peer key alone is not enough to fetch a
+//! shared key. A request must also be signed by one of the node's in-memory signing keys, whose
+//! registration is in the audit log. The response is encrypted with a secret from an ephemeral
+//! X25519 key agreement, because TLS buffers are neither locked in memory nor wiped.
 
 use std::sync::Arc;
 
@@ -34,7 +34,7 @@ pub(super) struct Answer {
     pub(super) missing: Vec<IssuerNumber>,
 }
 
-/// One side's key for a single exchange.
+/// One side's ephemeral X25519 key pair, which is used for a single transfer.
 struct Ephemeral {
     private: EphemeralPrivateKey,
     public: Vec<u8>,
@@ -97,10 +97,12 @@ pub(super) async fn request(
     (!keys.is_empty() || missing.len() == wanted.len()).then_some(Answer { keys, missing })
 }
 
-/// The keys that `node` may have, if one of its active in-memory keys signed the request.
+/// Returns the shared keys that `node` may hold. `None` unless one of the node's active in-memory
+/// keys signed the request.
 ///
-/// Both facts come from one state. That state may be stale and miss the node's quarantine, but then
-/// it also misses every later release, and the quarantine has revoked all the keys that it allows.
+/// The signature and the permission are checked against the same `state`. A stale state may not
+/// show that `node` was quarantined. That is safe: it also lacks every key that was released later,
+/// and the quarantine has revoked all the keys that the stale state allows.
 fn allowed_keys(
     state: &State,
     node: NodeNumber,

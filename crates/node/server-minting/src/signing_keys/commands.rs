@@ -48,7 +48,8 @@ pub(crate) struct Opened {
 }
 
 impl IssuerCommands {
-    /// Registers an issuer with these keys.
+    /// Registers a signing key ("opens an issuer") with the cluster, by proposing the public halves
+    /// of `ed25519` and `p256` to the Raft log.
     pub(crate) async fn open(
         &self,
         epoch: EpochNumber,

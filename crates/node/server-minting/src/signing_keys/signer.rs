@@ -32,7 +32,7 @@ pub struct ActiveIssuer {
     pub follows_another: bool,
     /// Signs by EdDSA.
     pub ed25519: SigningKey,
-    /// Signs by ES256. There is none before cluster version 4, in a large cluster, or once the
+    /// The key for ES256 tokens. `None` before cluster version 4, in a large cluster, or once the
     /// cluster has a shared key.
     pub p256: Option<P256SigningKey>,
 }
@@ -105,7 +105,7 @@ pub struct Signer {
     /// Whether this process has had all the shared keys that it needs, at least once.
     has_started: AtomicBool,
     lasting: ArcSwapOption<PersistentIssuer>,
-    /// The persistent key that will sign next, while none does.
+    /// The persistent key that will sign next. It is set only while no persistent key signs yet.
     upcoming: ArcSwapOption<PersistentIssuer>,
     awaits_persistent: AtomicBool,
     /// Whether this process has ever registered an in-memory key without ES256.
@@ -179,7 +179,8 @@ impl Signer {
         }
     }
 
-    /// The persistent key that is not due yet. It stands in for a missing in-memory ES256 key.
+    /// The persistent key whose publication delay has not passed yet. It signs early if the
+    /// in-memory signing key has no ES256 key.
     pub(crate) fn upcoming(&self) -> Option<Arc<PersistentIssuer>> {
         self.upcoming.load_full()
     }
@@ -192,13 +193,14 @@ impl Signer {
         self.omits_es256.store(true, Ordering::Release);
     }
 
-    /// Whether shared or persistent keys sign all ES256 tokens, in place of `issuer`.
+    /// Whether `issuer` deliberately has no ES256 key, because shared or persistent keys sign all
+    /// ES256 tokens.
     pub fn is_es256_persistent(&self, issuer: &ActiveIssuer) -> bool {
         issuer.p256.is_none() && self.omits_es256.load(Ordering::Acquire)
     }
 
     pub(crate) fn note_es256_request(&self, now_s: u64) {
-        // Writing only once a second keeps the cache line shared between the minting threads.
+        // Write at most once a second, to avoid cache-line contention between the minting threads.
         if self.es256_requested_at.load(Ordering::Relaxed) != now_s {
             self.es256_requested_at.store(now_s, Ordering::Relaxed);
         }
@@ -214,8 +216,9 @@ impl Signer {
         self.peers_have_es256_clients.store(have, Ordering::Release);
     }
 
-    /// Whether load balancers should avoid this node because it would refuse ES256 tokens. The wait
-    /// for a per-node key takes 30 minutes, so it counts only in a cluster with ES256 clients.
+    /// Whether load balancers should avoid this node because it would refuse to mint ES256 tokens.
+    /// Waiting for a per-node persistent key takes 30 minutes, so that wait makes this true only if
+    /// the cluster has ES256 clients.
     pub fn refuses_es256(&self, view: &View) -> bool {
         let mut keys = [self.shared(), self.lasting()].into_iter().flatten();
         let is_needed =

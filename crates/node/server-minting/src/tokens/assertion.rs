@@ -77,8 +77,8 @@ impl<C: Clock + Clone> Minter<C> {
             let audience = self.assertion_audience(request, &settings)?;
             let issuer = self.issuer(rev)?;
             let now = self.clock.now().wall.max(serving.time());
-            // Providers read a published copy of the JWKS, which gets each shared key hours before
-            // it signs.
+            // Sign with the shared key if there is one. Providers verify against a published copy
+            // of the JWKS, and each shared key is in that copy hours before it signs.
             let lasting = self.es256_key(&issuer, rev, now)?;
             let number = lasting
                 .as_ref()

@@ -345,7 +345,9 @@ pub(super) fn authorize_delegated(
     })
 }
 
-/// The implicit grant for a check token, which an agent has while an audience names it.
+/// Returns the implicit grant for a check token. An agent has this grant while it is some
+/// audience's agent (`chancery audience put --agent`). Fails otherwise, or if the request has
+/// scopes or restrictions.
 #[cold]
 fn grant_for_checks(
     wanted: &TokenRequest,

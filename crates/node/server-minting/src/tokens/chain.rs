@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn a_suspension_or_revocation_is_sent_as_the_cause() {
+    fn suspension_and_revocation_messages_map_to_their_cause_codes() {
         assert_eq!(cause::of(&suspension()), Some("GRANT_SET_SUSPENDED"));
         for message in revocations() {
             assert!(cause::of(&message).unwrap().ends_with("_REVOKED"));
@@ -291,7 +291,7 @@ mod tests {
     }
 
     #[test]
-    fn the_wording_that_released_workload_agents_match_is_kept() {
+    fn refusal_messages_keep_the_wording_that_older_workload_agents_match() {
         assert!(released_messages::is_suspension(&suspension()));
         for message in revocations() {
             assert!(released_messages::is_revocation(&message), "{message}");

@@ -39,7 +39,8 @@ pub struct SignedIn<'a> {
     pub expires_at: u64,
     /// The tenant that the identity provider gives the person.
     pub tenant: Option<OwnerName>,
-    /// Whether no agent may act for the person at an audience, for example during a suspension.
+    /// Returns true if no agent may act for the person at the given audience, for example during a
+    /// suspension.
     pub is_barred: &'a (dyn Fn(&Audience) -> bool + Sync),
 }
 
@@ -53,8 +54,11 @@ impl Delegator<'_> {
 }
 
 impl<C: Clock + Clone> Minter<C> {
-    /// Changes `claims` so that the requester acts for `delegator`. In an onward exchange, `onward` stands
-    /// in for the subject token, and an onward rule has allowed the requester to exchange it.
+    /// Changes `claims` so that the requester acts for `delegator`.
+    ///
+    /// `onward` is set if the exchange is for another audience than the subject token's. It is then
+    /// used in place of the subject token, and an onward rule has already authorized the requester
+    /// to exchange it.
     pub(super) fn delegate(
         &self,
         claims: &mut Claims,
@@ -68,7 +72,8 @@ impl<C: Clock + Clone> Minter<C> {
         if wanted.narrowed.svid {
             return Err(NotDelegated::Svid.into());
         }
-        // A check token has no onward entries, so this also covers one as the subject token.
+        // Check tokens cannot be delegated. This also rejects a check token as the subject token:
+        // it has no onward entries, so it could only be exchanged for this same audience.
         if wanted.audience.is_for_checks() {
             return Err(MintRefusal::DelegationNotGranted(wanted.audience.to_string()).into());
         }

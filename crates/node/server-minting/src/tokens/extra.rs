@@ -1,5 +1,5 @@
-//! Computes a new token's tenant and custom claims. Nothing is copied from a subject token but its
-//! tenant. Pure.
+//! Computes a new token's tenant and custom claims, without side effects. Only the tenant is copied
+//! from a subject token.
 
 use chancery_authority::{AccessDenial, AgentEntry, Directory, Settings};
 use chancery_credential::{ClaimRule, ExtraClaims, Onward, OwnerName, Scopes};
@@ -10,7 +10,8 @@ use super::{
     delegate::Delegator,
 };
 
-/// A request whose grants have been found, and the state that it is decided by.
+/// A token request that the grants allow, with the state from which its tenant, custom claims and
+/// onward entries are computed.
 #[derive(Clone, Copy)]
 pub struct Mint<'a> {
     pub wanted: &'a TokenRequest,
@@ -23,9 +24,12 @@ pub struct Mint<'a> {
 }
 
 impl Mint<'_> {
-    /// The token's tenant: its subject's, or else the one that the agent chooses or belongs to.
+    /// Returns the new token's tenant. A delegated token has its delegator's tenant. Any other
+    /// token has the requested tenant, or by default the agent's own. Fails if the agent may not
+    /// act for that tenant.
     ///
-    /// Call this after reading the token's revision, so that a concurrent suspension revokes the token.
+    /// Call this after reading the token's revision, so that a concurrent suspension revokes the
+    /// token.
     pub(super) fn tenant(&self) -> Result<Option<OwnerName>, MintRefusal> {
         let own = self.directory.tenant_of(self.agent);
         let requested = self.wanted.tenant.as_ref();
@@ -55,7 +59,8 @@ impl Mint<'_> {
         }
     }
 
-    /// The extra claims that the token would get, and what its onward entries would omit.
+    /// Returns the extra claims that the token would get, and one line for each scope that would be
+    /// left out of its onward entries, with the reason.
     pub fn preview(&self, allowed: &Allowed) -> Result<(ExtraClaims, Vec<String>), MintRefusal> {
         let (tenant, mut omitted) = (self.tenant()?, Vec::new());
         let exp = self.now.saturating_add(allowed.ttl_seconds);
@@ -78,7 +83,8 @@ impl Mint<'_> {
     }
 }
 
-/// The extra claims of a token with these scopes.
+/// Builds a token's extra claims: its tenant, its onward entries, and the custom claims that
+/// `rules` give to `scopes`.
 pub(super) fn extra_claims(
     tenant: Option<&OwnerName>,
     onward: &[Onward],

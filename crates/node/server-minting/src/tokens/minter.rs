@@ -302,7 +302,9 @@ impl<C: Clock + Clone> Minter<C> {
         Ok(minted)
     }
 
-    /// Rules that only narrow a grant with `approval=required` inherit that option.
+    /// Authorizes the request and signs the token. If a request for a connection is refused,
+    /// retries it with `approval=required` on every rule. A caller can thus narrow a grant that
+    /// needs approval without repeating that option.
     fn authorise_and_sign(
         &self,
         serving: &Serving,
@@ -358,7 +360,8 @@ impl<C: Clock + Clone> Minter<C> {
         let allowed =
             authorize_delegated(wanted, delegated, agent, &self.directory, settings, *now);
         let allowed = match (allowed, onward.as_ref().or(parent)) {
-            // No grant would help, because the subject token is for another audience.
+            // The subject token is for another audience, so report that instead of the missing
+            // grant: adding a grant would not help.
             (Err(MintRefusal::NotGranted { .. }), Some(parent))
                 if parent.aud != wanted.audience =>
             {
@@ -397,8 +400,9 @@ impl<C: Clock + Clone> Minter<C> {
         let is_single_use = is_single_use(&allowed.narrowed);
         let has_own_key = issuing.issuer.p256.is_some() && !self.signer.uses_shared_key();
         let lasting = match algorithm {
-            // A single-use token ends with the minting process, which alone knows whether it was
-            // used. It gains nothing from a node's persistent key.
+            // Sign a single-use token with the in-memory key. Only the minting process knows
+            // whether the token was used, so the token cannot outlive that process, and a
+            // persistent key would not help.
             Algorithm::Es256 if is_single_use && has_own_key => None,
             Algorithm::Es256 => self.es256_key(&issuing.issuer, issuing.rev, *now)?,
             _ => None,
@@ -486,7 +490,8 @@ impl<C: Clock + Clone> Minter<C> {
         })
     }
 
-    /// The extra claims of a token whose other claims are final.
+    /// Computes a token's extra claims (tenant, custom claims and onward entries). Call this once
+    /// `claims` is final.
     fn extra_claims(
         &self,
         mint: Mint<'_>,

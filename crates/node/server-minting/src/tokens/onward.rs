@@ -1,8 +1,10 @@
-//! Onward delegation: an audience's agent exchanges its caller's token for another audience. Pure.
+//! Onward delegation: the agent that serves an audience exchanges its caller's token for a token
+//! for another audience. This module has no side effects.
 //!
-//! An exchange cannot read the grants of the chain's earlier members. So each mint follows the audience's
-//! onward rules, and writes into the token what its chain may do at the audiences that they lead to. A
-//! later token can only narrow those entries. An exchange needs both an entry and a current rule.
+//! An exchange cannot read the grants of earlier members of the delegation chain. So each mint
+//! follows the audience's onward rules, and writes an *onward entry* into the token for each
+//! audience that they lead to. An entry says what the chain may do at that audience, and a later
+//! token can only narrow it. An exchange needs both an entry and a rule that still exists.
 
 use chancery_authority::Directory;
 use chancery_credential::{
@@ -17,12 +19,13 @@ use super::{
     extra::Mint,
 };
 
-/// The share of a token's JSON that its entries may take. Those nearest to its audience come first.
+/// The maximum JSON size of a token's onward entries. Entries for audiences that are fewer hops
+/// away are added first.
 const MAX_ENTRIES_BYTES: usize = 2_048;
 
 const NOT_DELEGATED: &str = "the subject token does not pass it on";
 
-/// The rules that apply to a token with this audience and these scopes.
+/// Returns the onward rules that apply to a token with this audience and these scopes.
 fn rules_for(audience: &Audience, scopes: &Scopes, directory: &Directory) -> Vec<OnwardRule> {
     let form = directory.token_form(audience);
     let rules = form.iter().flat_map(|it| it.rules.onward());
@@ -32,7 +35,11 @@ fn rules_for(audience: &Audience, scopes: &Scopes, directory: &Directory) -> Vec
         .collect()
 }
 
-/// The subject token as it applies at the requested audience, if `agent` is its audience's agent.
+/// For an onward exchange, returns a copy of the subject token that has the requested audience and
+/// the limits of its onward entry. Fails unless both a rule and an entry allow the request.
+///
+/// Returns `None` if this is not an onward exchange: the audience is unchanged, or `agent` is not
+/// the agent that serves the subject token's audience.
 pub(super) fn substitute(
     (parent, extra): (&Claims, &ExtraClaims),
     agent: &SpiffeId,
@@ -49,7 +56,9 @@ pub(super) fn substitute(
         let audience = parent.aud.to_string();
         return Err(NotDelegated::Audience { audience, hint });
     }
-    // Without an entry, an omitted scope has defaulted to the subject token's, which no rule would allow.
+    // Report a missing entry before checking scopes. Without an entry, a request that names no
+    // scope has defaulted to the subject token's scopes, and would get a misleading error that no
+    // rule allows them.
     let no_entry = || NotDelegated::NoOnwardEntry(wanted.audience.clone());
     extra.onward_to(&wanted.audience).ok_or_else(no_entry)?;
     let is_allowed = |scope: &&Scope| rules.iter().any(|it| it.scopes.contains(scope));
@@ -68,8 +77,9 @@ fn entry_for(extra: &ExtraClaims, wanted: &TokenRequest) -> Option<Onward> {
     entries.find(|it| it.aud == wanted.audience && wanted.scopes.is_subset_of(&it.scope))
 }
 
-/// A copy of the subject token that has an entry's limits. It keeps its revision, and names the entry's
-/// grant sets, so that revoking one of those invalidates the copy.
+/// Returns a copy of the subject token with the audience and limits of `entry`. The copy keeps the
+/// subject token's revision and also names the entry's grant sets, so revoking one of those sets
+/// invalidates it.
 fn with_entry(parent: &Claims, entry: Onward) -> Claims {
     let restrictions = Restrictions {
         depth: parent
@@ -88,7 +98,8 @@ fn with_entry(parent: &Claims, entry: Onward) -> Claims {
         scope: entry.scope,
         exp: parent.exp.min(entry.exp),
         set,
-        // An exchange checks only whether its subject token is bound, not to what.
+        // A placeholder thumbprint is enough: an exchange checks only whether the subject token is
+        // bound, not to which certificate.
         cnf: (!entry.bearer).then(|| CertificateThumbprint::from_bytes([0; 32])),
         narrowed: restrictions.boxed(),
         ..parent.clone()
@@ -96,8 +107,10 @@ fn with_entry(parent: &Claims, entry: Onward) -> Claims {
 }
 
 impl Mint<'_> {
-    /// The entries of a new token with these restrictions and this expiry. `is_valid` checks a
-    /// substituted subject token for revocations. `omit` gets each scope that has no entry, with the reason.
+    /// Computes the onward entries of a new token with these restrictions and this expiry.
+    ///
+    /// `is_valid` checks a copy of the subject token, made by `with_entry`, for revocations. `omit`
+    /// is called with each scope that gets no entry, and the reason.
     pub(super) fn onward_entries(
         &self,
         restrictions: &Restrictions,
@@ -109,8 +122,9 @@ impl Mint<'_> {
         let (mut entries, mut followed) = (Vec::<Onward>::new(), 0);
         let mut rules = rules_for(&self.wanted.audience, &self.wanted.scopes, self.directory);
         loop {
-            // Entries from here on belong to these rules. Earlier ones keep their scopes, because the
-            // first entry for an audience is the default of an exchange.
+            // This round's `rules` may add scopes only to entries from index `first` on. Earlier
+            // entries must stay unchanged, because an exchange takes its default scopes from the
+            // first entry for an audience.
             let first = entries.len();
             for OnwardRule {
                 audience, scopes, ..
@@ -143,7 +157,8 @@ impl Mint<'_> {
         }
     }
 
-    /// What the token's chain may pass on at `audience`, if it may pass on all of `scope`.
+    /// Computes the onward entry for `audience`: what every member of the delegation chain may pass
+    /// on there. Fails with the reason unless all of `scope` can be passed on.
     fn entry(
         &self,
         audience: &Audience,
@@ -161,7 +176,8 @@ impl Mint<'_> {
             audience: audience.clone(),
             scopes: scope.clone(),
             bearer: Bearer::No,
-            // Whichever agent it names, `may_act` selects a grant that allows delegation.
+            // Set `may_act` so that only grants that allow delegation match. It does not matter
+            // which agent it names.
             narrowed: Restrictions {
                 may_act: Some(agent.id.clone()),
                 ..Restrictions::default()
@@ -180,7 +196,8 @@ impl Mint<'_> {
         match self.delegator {
             Some(Delegator::Agent { claims, extra, .. }) => {
                 let given = entry_for(extra, &wanted).ok_or(NOT_DELEGATED)?;
-                // The new token has a newer revision, which would escape a revocation of the entry's grant sets.
+                // Check now whether the entry's grant sets were revoked. The new token gets a newer
+                // revision, so an earlier revocation would not apply to it.
                 if !is_valid(&with_entry(claims, given.clone())) {
                     return Err(NOT_DELEGATED.to_owned());
                 }
@@ -228,8 +245,9 @@ impl Mint<'_> {
     }
 }
 
-/// Adds a scope to an entry from `first` on, or else as a new entry. Grants are never combined, so
-/// scopes share an entry only if `entry` finds one grant of each member for all of them.
+/// Adds `scope` to an existing entry for `audience` at index `first` or later, or else appends a
+/// new entry. Grants are never combined, so scopes share an entry only if each member of the chain
+/// has one grant that covers them all. The callback `entry` checks that.
 fn add_scope(
     entries: &mut Vec<Onward>,
     first: usize,
@@ -261,7 +279,8 @@ fn add_scope(
     Ok(())
 }
 
-/// Narrows an entry to a grant that ends at `ends_at`.
+/// Narrows `entry` to the limits of `granted`, and to expire by `ends_at`. Fails if the two have no
+/// tool calls in common.
 fn limit(entry: &mut Onward, granted: &Granted, ends_at: u64) -> Result<(), String> {
     let conditions = granted.conditions();
     entry.exp = entry.exp.min(ends_at);

@@ -70,11 +70,13 @@ struct Held {
     key_id: KeyId,
     claims: Claims,
     extra: ExtraClaims,
-    /// The number of its audience.
+    /// The number of the token's audience.
     at: usize,
-    /// The chain's members from the first on, each with the step in which it joined.
+    /// The members of the delegation chain in order, as (member number, test step at which it
+    /// joined).
     chain: Vec<(usize, usize)>,
-    /// What the token depends on, each with the step from which a suspension must end the token.
+    /// The agents, grant sets and tenant that the token depends on, each with a test step.
+    /// Suspending one of them after that step must revoke the token.
     needs: Vec<(Subject, usize)>,
 }
 
@@ -234,7 +236,8 @@ impl World {
             6 => return self.put_rules(at),
             _ => return self.mint(),
         };
-        // Resuming at once shows that a suspension ends tokens and entries for good.
+        // Resume at once, to check that tokens and onward entries stay revoked after the suspension
+        // is lifted.
         self.order(Command::Suspend(subject.clone()));
         self.order(Command::Resume(subject.clone()));
         self.suspensions.push((subject, self.step));
@@ -274,7 +277,8 @@ impl World {
             Some(from) => self.held[from].at,
             None => self.below(AGENTS),
         };
-        // Mostly request what the subject token passes on, so that chains grow long.
+        // Usually request one of the subject token's onward entries, so that exchanges succeed and
+        // chains grow long.
         let entries = from
             .map(|it| self.held[it].extra.onward())
             .unwrap_or_default();
@@ -370,7 +374,8 @@ impl World {
         self.held.push(held);
     }
 
-    /// Each member of the chain may act for the token's tenant, and has one grant that allows all of the token.
+    /// Asserts that each member of the delegation chain may act for the token's tenant, and has a
+    /// single grant that allows everything that the token allows.
     fn check_members(
         &self,
         Held {

@@ -289,7 +289,7 @@ fn a_token_cannot_outlive_the_credential_used_to_request_it() {
 }
 
 #[test]
-fn a_node_that_waits_for_its_persistent_key_is_unready_only_if_the_cluster_has_es256_clients() {
+fn waiting_for_a_persistent_key_makes_a_node_unready_only_if_there_are_es256_clients() {
     let node = MinterFixture::default();
     let (signer, view) = (&node.minter.signer, &node.minter.view);
     signer.await_persistent(true);

@@ -1,12 +1,13 @@
-//! Remembers the services and gateways that resumed from a revision that was never committed.
+//! Remembers the services and gateways that tried to resume the revocation feed from a revision (a
+//! *position*) that was never committed.
 //!
 //! That happens when the nodes were reverted to a snapshot while a service kept running. The log
-//! soon reaches the same revision again, with other changes. Resuming from there would join two
+//! soon reaches the same revision again, with different changes. Resuming from there would mix two
 //! histories in the service's view, so the position stays refused until the cluster gets a new ID.
-//! Nodes share the positions, because a node that starts later cannot tell them from valid ones.
+//! Nodes share these positions, because a node that starts later cannot tell them from valid ones.
 //!
-//! A service can invent a revision. Its word therefore affects only its own subscriptions, and what
-//! operators are told.
+//! A service can lie about its revision. So a reported position affects only that service's own
+//! subscriptions, and what operators are told.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,19 +24,21 @@ use tonic::{Code, Status};
 
 use super::RevocationFeed;
 
-/// The most positions of one service, whose processes may each have another. A service that has
-/// reached this number cannot resume from any position.
+/// The maximum number of refused positions per service. Each process of a service may report a
+/// different one. A service that reaches this limit cannot resume from any position.
 const MAX_POSITIONS: usize = 64;
-/// The most services that are remembered.
+/// The maximum number of services whose refused positions are stored.
 const MAX_SERVICES: usize = 1_024;
 
 type Save = Box<dyn Fn(&str) + Send + Sync>;
 
-/// The positions that this node refuses, by service.
+/// The revisions (positions) from which this node refuses to resume the revocation feed, by
+/// service.
 #[derive(Default)]
 pub struct ServicesAhead {
     positions: Mutex<BTreeMap<PrincipalName, BTreeSet<Revision>>>,
-    /// The positions as text, as of the last change.
+    /// The positions as text, with their digest, for sending to peers. `None` until there is a
+    /// position.
     shared: Mutex<Option<RefusedPositions>>,
     save: OnceLock<Save>,
     /// Held while a change is published, so that an older list never replaces a newer one.
@@ -43,8 +46,8 @@ pub struct ServicesAhead {
 }
 
 impl ServicesAhead {
-    /// Loads the text that an earlier process gave to `save`, and calls `save` at each change from
-    /// now on.
+    /// Loads the positions in `saved`, which an earlier process has stored. From then on, calls
+    /// `save` with the full text after each change.
     pub fn persist(&self, saved: &str, lineage: Lineage, save: Save) {
         self.merge(saved, lineage);
         let _ = self.save.set(save);
@@ -66,7 +69,8 @@ impl ServicesAhead {
         }
     }
 
-    /// The positions, for a peer whose own positions have the digest `known`.
+    /// Returns the refused positions to send to a peer, or `None` if there are none. If the peer's
+    /// digest `known` matches this node's, `lines` is left empty.
     pub(super) fn for_peer(&self, known: u64) -> Option<RefusedPositions> {
         let shared = self.shared.lock();
         let RefusedPositions { digest, lines } = shared.as_ref()?;
@@ -88,7 +92,8 @@ impl ServicesAhead {
             .is_some_and(|it| it.len() >= MAX_POSITIONS || it.contains(&revision))
     }
 
-    /// Returns whether the position is new, and there was room for it.
+    /// Adds a refused position. Returns false if it was already stored, or if a size limit was
+    /// reached.
     fn insert(&self, service: &PrincipalName, revision: Revision) -> bool {
         let mut positions = self.positions.lock();
         if positions.len() >= MAX_SERVICES && !positions.contains_key(service) {
@@ -115,7 +120,8 @@ impl ServicesAhead {
         let _publishing = self.publishing.lock();
         let (mut lines, mut digest) = (String::new(), DefaultHasher::new());
         for (service, revisions) in &*self.positions.lock() {
-            // All full lists refuse the same, although nodes fill them with different positions.
+            // Leave a full list's positions out of the digest. A full list refuses every position,
+            // so nodes must get the same digest even if they filled it with different ones.
             let listed = (revisions.len() < MAX_POSITIONS).then_some(revisions);
             (service, listed).hash(&mut digest);
             for &revision in revisions {
@@ -134,8 +140,8 @@ impl ServicesAhead {
 }
 
 impl RevocationFeed {
-    /// Waits until this node has the state at `since`, which has the current cluster ID, and checks
-    /// that the caller may resume from there.
+    /// Waits until this node has applied the revision `since`, and checks that the caller may
+    /// resume the feed from there. `since` must have the current cluster ID.
     pub(super) async fn check_resumption(
         &self,
         caller: &Identity,
@@ -148,8 +154,9 @@ impl RevocationFeed {
         };
         let ahead = &self.subscriptions.ahead;
         match reached {
-            // Only a read lease that began after the call shows that the revision is unknown. A node
-            // that merely lags catches up, or answers `STALE`.
+            // This error means that a read lease obtained after the call confirmed that the
+            // revision was never committed, so remember it. A node that only lags catches up or
+            // returns `STALE` instead.
             Err(status) if status.code() == Code::FailedPrecondition => ahead.remember(name, since),
             Ok(()) if ahead.is_refused(name, since.revision) => {}
             other => return other,
@@ -187,7 +194,8 @@ mod tests {
         format!("service-{number}").parse().unwrap()
     }
 
-    /// A list that has loaded `text`, and each text that it saves.
+    /// Returns a `ServicesAhead` that has loaded `text`, and a list that collects each text that it
+    /// saves.
     fn loaded(text: &str, lineage: Lineage) -> (ServicesAhead, Arc<Mutex<Vec<String>>>) {
         let (ahead, saved) = (ServicesAhead::default(), Arc::<Mutex<Vec<_>>>::default());
         let texts = saved.clone();
@@ -197,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_position_is_refused_for_its_service_only_until_the_cluster_id_changes() {
+    fn a_refused_position_applies_to_one_service_and_ends_when_the_cluster_id_changes() {
         let (ahead, saved) = loaded("", LINEAGE);
         ahead.remember(&name(1), at(90));
         ahead.remember(&name(1), at(90));
@@ -217,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_stop_sending_their_positions_once_they_refuse_the_same() {
+    fn a_node_sends_no_positions_to_a_peer_that_already_refuses_the_same_ones() {
         let [one, other] = [(), ()].map(|()| ServicesAhead::default());
         assert_eq!(one.for_peer(0), None);
         one.remember(&name(0), at(90));

@@ -74,7 +74,8 @@ fn issuers_due(
     for record in state.issuers() {
         let number = record.number;
         let expiry = match record.is_standby() {
-            // A key that was never released has no tokens.
+            // A standby key has never signed a token, so there are no tokens whose expiry must be
+            // awaited.
             true => Duration::ZERO,
             false => Duration::from_millis(record.expiry_ms) + stream_grace(record, state),
         };

@@ -114,7 +114,8 @@ async fn run_once(
 
 /// Sends a command, and returns whether it was accepted.
 async fn send(consensus: &Consensus, command: Command) -> bool {
-    // Programs may look for this reason in the audit log: released nodes write it, too.
+    // Keep the reason "keeper": earlier releases write it, and programs may search the audit log
+    // for it.
     let Ok(proposal) = consensus.own_proposal(command.clone(), "keeper") else {
         return false;
     };

@@ -1,4 +1,6 @@
-//! The gauge of callers' quotas. Like those of [`budgets`](super::budgets), it bypasses the recorder.
+//! The gauge of how much of their quotas callers use. Like the gauges in
+//! [`budgets`](super::budgets), it is rendered at each scrape, because the metrics recorder would
+//! keep stale series for ever.
 
 use std::fmt::Write as _;
 

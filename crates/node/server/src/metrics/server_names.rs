@@ -1,5 +1,6 @@
-//! The gauge of the cluster's names that this node's certificate lacks. Like those of
-//! [`budgets`](super::budgets), it bypasses the recorder.
+//! The gauge of the cluster's names that this node's certificate lacks. Like the gauges in
+//! [`budgets`](super::budgets), it is rendered at each scrape, because the metrics recorder would
+//! keep stale series for ever.
 
 use std::fmt::Write as _;
 

@@ -88,9 +88,11 @@ const RAFT_BLOCKING: usize = 2 * MAX_NODES;
 /// Threads that search the call log.
 const REPORTS_BLOCKING: usize = 2;
 
-/// The runtimes of a node. They are separate so that serving at full load never delays a heartbeat,
-/// and so that no mint waits behind a report of calls. Reports have half as many threads as the API,
-/// at the same priority: with a lower one, a saturated node would mint faster than it records.
+/// A node's Tokio runtimes. They are separate so that serving at full load never delays a
+/// heartbeat, and so that no mint waits behind a report to the call log.
+///
+/// `reports` has half as many threads as `api`, at the same priority. With a lower priority, a
+/// saturated node would mint faster than it records.
 pub(crate) struct Threads {
     pub(crate) raft: Runtime,
     pub(crate) api: Runtime,
@@ -190,7 +192,8 @@ async fn run(
         }
     };
     let drained = running.drain(config.is_pooled && removed.is_none()).await;
-    // A pool replica has released its leases before its handover.
+    // Skip this for a pool replica, which releases its leases earlier, before it hands over its
+    // logs.
     if !config.is_pooled {
         consensus.release_leadership_and_leases().await;
     }

@@ -1,9 +1,11 @@
-//! Looks up the voters' names in advance, because a new leader cannot wait for a slow name server.
+//! Resolves the voters' host names in advance, because a new leader cannot wait for a slow DNS
+//! server.
 
 use chancery_consensus::Consensus;
 use futures::future::join_all;
 
-/// Also reports how long the lookups take, for `chancery doctor`. Never returns.
+/// Periodically refreshes the DNS lookups of the voters' peer addresses. Exports the slowest
+/// lookup's duration as a metric for `chancery doctor`. Never returns.
 pub(super) async fn keep_resolved(consensus: Consensus) {
     loop {
         let mut voters = consensus.status().members;

@@ -1,5 +1,5 @@
-//! What only a pool replica does: it follows its pool's certificate, and leaves the cluster when it
-//! stops.
+//! The tasks of a pool replica: installing renewals of its pool's certificate, and leaving the
+//! cluster at shutdown.
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -30,8 +30,8 @@ pub(super) async fn retired(consensus: &Consensus) {
     }
 }
 
-/// Installs each new certificate of this replica's secret, which the listener then loads. Never
-/// returns.
+/// Watches the replicated state for a new server certificate of the pool secret with which this
+/// replica joined, and writes it to `directory`, where the listener loads it. Never returns.
 pub(super) async fn follow_certificate(consensus: Consensus, directory: PathBuf) {
     let current = |state: &State| {
         let pooled = state.node(consensus.node())?.pool.as_ref()?;

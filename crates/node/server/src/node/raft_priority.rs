@@ -1,4 +1,4 @@
-//! Gives Raft the CPU before the API while the node has too little for both.
+//! Gives Raft priority over the API while the node lacks the CPU time for both.
 //!
 //! The kernel shares a CPU quota about equally between a busy API thread and Raft's threads, and
 //! ignores the priorities of threads on different cores. A leader that needs more than its share
@@ -25,14 +25,15 @@ const LONGEST_PAUSE: Duration = Duration::from_millis(200);
 pub(super) struct RaftPriority {
     workers: Mutex<Workers>,
     became_idle: Condvar,
-    /// Each worker's `schedstat` file. A kernel without these files never pauses the API.
+    /// The path of each worker's `schedstat` file, which reports how long it waited for a CPU. If
+    /// the kernel lacks these files, the API is never paused.
     statistics: Mutex<Vec<PathBuf>>,
 }
 
 struct Workers {
     /// How many workers are not parked.
     busy: usize,
-    /// Whether an API thread waits until none is busy.
+    /// Whether a paused API thread is waiting for all Raft workers to become idle.
     is_awaited: bool,
 }
 
@@ -65,11 +66,11 @@ impl RaftPriority {
         }
     }
 
-    /// Pauses one thread of `api` whenever Raft has work and lacks CPU time. One is enough, because
-    /// heartbeats and leases need less than a core. Never returns.
+    /// Pauses one thread of `api` whenever Raft has work and lacks CPU time. One thread is enough,
+    /// because heartbeats and leases need less than a core. Never returns.
     ///
-    /// Run it on a third runtime: a saturated one is late with its own timers, but starts a task
-    /// from outside promptly.
+    /// Run this on a runtime other than Raft's and the API's. A saturated runtime fires its own
+    /// timers late, but promptly starts a task that is spawned from outside.
     pub(super) async fn run(self: Arc<Self>, api: Handle) {
         let (mut checked_at, mut waited) = (SystemClock::boot(), Duration::ZERO);
         loop {
@@ -80,7 +81,8 @@ impl RaftPriority {
             let (now, before) = (SystemClock::boot(), waited);
             let passed = now.since(checked_at).unwrap_or_default();
             (checked_at, waited) = (now, self.waited_for_cpu());
-            // A pause does not help a Raft that is merely busy, or that waits for the disk.
+            // Pause the API only if Raft's workers spent over half of the interval waiting for a
+            // CPU. A pause does not help if Raft is only busy, or waits for the disk.
             if waited.saturating_sub(before) > passed / 2 {
                 let this = self.clone();
                 let pause = async move { this.block_until_idle(LONGEST_PAUSE) };
@@ -92,7 +94,8 @@ impl RaftPriority {
     /// The total time for which the workers were runnable, but did not run.
     fn waited_for_cpu(&self) -> Duration {
         let mut total = Duration::ZERO;
-        // The file of a thread that has exited is gone.
+        // Sum the wait times, and forget each file that no longer exists because its thread has
+        // exited.
         lock(&self.statistics).retain(|path| {
             let text = fs::read_to_string(path).unwrap_or_default();
             let nanos = text.split(' ').nth(1).and_then(|it| it.parse().ok());
@@ -123,7 +126,8 @@ mod tests {
 
     const TIMEOUT: Duration = Duration::from_secs(60);
 
-    /// A runtime whose only worker is busy until the sender is dropped.
+    /// Returns a runtime whose only worker is busy, its `RaftPriority`, and a sender. Dropping the
+    /// sender lets the worker become idle.
     fn busy_raft() -> (Runtime, Arc<RaftPriority>, mpsc::Sender<()>) {
         let mut builder = Builder::new_multi_thread();
         let priority = RaftPriority::observe(builder.worker_threads(1), 1);

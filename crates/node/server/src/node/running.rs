@@ -92,7 +92,8 @@ struct Startup<'a> {
     threads: &'a Threads,
 }
 
-/// The components whose tasks start after the router has taken the rest.
+/// Handles to the components that background tasks need. They are cloned before the router takes
+/// ownership of `Components`.
 struct Background {
     provider_keys: Arc<ProviderKeys>,
     certificates: Arc<Certificates>,
@@ -532,9 +533,9 @@ impl Running {
         Ok(())
     }
 
-    /// Stops in an order in which nothing is lost: new callers go elsewhere, calls in progress
-    /// finish and their records are written, then the key is wiped. With `leaves`, the node also
-    /// leaves its pool.
+    /// Shuts down in an order that loses nothing: new callers go elsewhere, calls in progress
+    /// finish and their records are written, and then the signing key is wiped. If `leaves` is
+    /// true, the node also leaves its replica pool.
     pub(crate) async fn drain(self, leaves: bool) -> Result<(), ServeError> {
         self.draining.begin();
         if leaves {
@@ -555,7 +556,8 @@ impl Running {
         };
         let mut left = Ok(());
         if leaves {
-            // The handover ends the issuance log, and nothing reaches the voters after it.
+            // Close the call log and the activity statistics first. The handover ends the issuance
+            // log, and nothing that is sent after it reaches the voters.
             close_calls.await;
             left = pool::leave(&self.consensus, &*self.handover)
                 .await

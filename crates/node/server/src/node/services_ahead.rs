@@ -1,4 +1,5 @@
-//! Keeps the positions that the revocation feed refuses in a file, so that a restart forgets none.
+//! Saves to a file the revisions from which the revocation feed refuses to resume, so that they
+//! stay refused after a restart.
 
 use std::path::Path;
 
@@ -10,8 +11,9 @@ use tracing::error;
 /// The file is in the data directory, which `recover` replaces. Earlier releases ignore it.
 const FILE: &str = "SERVICES_AHEAD";
 
-/// Loads the file, and writes it at each change. Neither a caller nor this file may stop the node,
-/// so errors are only logged.
+/// Loads the refused revisions from the file into `ahead`, and rewrites the file after each change.
+/// I/O errors are only logged, because neither a caller of the feed nor a bad file may be able to
+/// stop the node.
 pub(super) fn persist(ahead: &ServicesAhead, data: &Path, lineage: Lineage) {
     let path = data.join(FILE);
     let saved = if_present(std::fs::read(&path)).unwrap_or_else(|error| {

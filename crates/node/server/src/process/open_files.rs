@@ -12,7 +12,7 @@ use tracing::warn;
 /// tables and logs, records, the peers, a snapshot in transfer.
 const RESERVED: u64 = 1024;
 
-/// The most connections that are kept free for handshakes, refusals and operators.
+/// The maximum number of connections that are reserved for handshakes, refusals and operators.
 const RESERVED_CONNECTIONS: usize = 2_000;
 
 /// The bounds of the public listener and of its callers. Raises the limit of open
@@ -53,8 +53,10 @@ fn room_within(limit: Option<u64>, most: usize) -> usize {
     usize::try_from(room).map_or(most, |room| room.min(most))
 }
 
-/// The limits for `room` connections: at most a quarter may be in the handshake, and at most half
-/// may be unauthenticated, besides those from shared addresses. A service's share is rounded up to a multiple of a principal's quota.
+/// Computes the limits and quotas for a capacity of `room` connections. At most a quarter may be in
+/// the handshake. At most half may be unauthenticated, not counting those from shared addresses. A
+/// service's quota is `service_percent` of the unreserved connections, rounded up to a multiple of
+/// a principal's quota.
 fn bounds_within(room: usize, service_percent: u32) -> (Limits, Quotas) {
     let limits = Limits::default();
     let bounds = Quotas::default();
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_service_gets_its_share_and_operators_keep_room() {
+    fn a_service_gets_its_share_of_connections_and_some_stay_reserved_for_operators() {
         for (room, percent, of_all, of_service) in [
             (22_000, 25, 20_000, 5_120),
             (22_000, 80, 20_000, 16_128),

@@ -39,7 +39,8 @@ pub(super) fn entries(
     }
 }
 
-/// As [`entries`], for a log that nobody writes. It must hold all of `range`.
+/// Like [`entries`], but reads only the database, for a log that has no writer. Fails if an entry
+/// that it reads is missing.
 pub(crate) fn entries_on_disk(
     database: &Database,
     range: Range<u64>,

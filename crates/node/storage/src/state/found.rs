@@ -15,7 +15,8 @@ use crate::{
 /// be rolled back because of a gap.
 pub(crate) struct FoundState {
     path: PathBuf,
-    /// The state without what came after a gap, open for reading.
+    /// The state database, open for reading. If some writes are missing (a gap), it excludes the
+    /// writes after them.
     database: Database,
     applied: Option<Applied>,
     has_gap: bool,

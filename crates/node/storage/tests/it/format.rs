@@ -1,7 +1,7 @@
-//! The keys and values that the databases store.
+//! Pins the on-disk format: the exact keys and values that the databases store.
 //!
-//! Starting a node from a release's data does not check all of them: a node that finds no vote or
-//! no committed index still starts. A change here needs a migration.
+//! Starting a node from an earlier release's data does not check all of them: a node that finds no
+//! vote or no committed index still starts. A change here needs a migration.
 
 use std::{fs, path::Path};
 
@@ -11,7 +11,8 @@ use rocksdb::{DB, IteratorMode, Options};
 
 use crate::fixture::{append, applied, member, open, open_log, purge, row, vote};
 
-/// One line for each key and its value. A byte below 16 is a hex digit in angle brackets.
+/// Dumps a database as one `key = value` line per entry. A byte below 16 is shown as a hex digit in
+/// angle brackets.
 fn contents(database: &Path) -> Vec<String> {
     let text = |bytes: &[u8]| {
         String::from_iter(bytes.iter().map(|byte| match byte {
@@ -30,7 +31,7 @@ const IDENTITY: &str =
     "<0>i = <7><7><7><7><7><7><7><7><7><7><7><7><7><7><7><7><0><0><0><0><0><0><0><3>";
 
 #[test]
-fn the_log_is_stored_as_the_releases_store_it() {
+fn the_log_keeps_the_on_disk_format_of_earlier_releases() {
     let home = member();
     let log = open_log(home.path());
     vote(&log, "term 4");
@@ -52,7 +53,7 @@ fn the_log_is_stored_as_the_releases_store_it() {
 }
 
 #[test]
-fn the_state_is_stored_as_the_releases_store_it() {
+fn the_state_keeps_the_on_disk_format_of_earlier_releases() {
     let home = member();
     let state = StateStore::open(&open(home.path())).unwrap();
     let rows = vec![row(3, "key", "value")];

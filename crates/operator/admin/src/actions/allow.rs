@@ -29,7 +29,7 @@ pub struct Allow<'a> {
 #[derive(Clone, Copy)]
 pub enum IfNew<'a> {
     Refuse,
-    /// With this owner, or else with the caller as its owner.
+    /// Register the agent with this owner. With `None`, the caller becomes the owner.
     Register(Option<&'a str>),
 }
 
@@ -114,7 +114,8 @@ pub async fn register(
     registered.agent.ok_or_else(|| Failure::unexpected("agent"))
 }
 
-/// Fails if one of the `held` grants makes the conditions of an `added` one ineffective.
+/// Fails if a grant in `held` is broader than a grant in `added`, because the added grant's
+/// conditions would then have no effect.
 fn check_effective(holder: &str, held: &[api::Grant], added: &[api::Grant]) -> Result<(), Failure> {
     let Some(wider) = added.iter().find_map(|new| wider(held, new)) else {
         return Ok(());
@@ -130,7 +131,8 @@ fn check_effective(holder: &str, held: &[api::Grant], added: &[api::Grant]) -> R
     ))
 }
 
-/// Warns about the `added` ones among `all` the grants that an agent or a grant set will have.
+/// Warns about likely mistakes in the `added` grants, such as limits that a broader grant bypasses.
+/// `all` is the full list of grants that the agent or grant set will have.
 pub fn warn_of_mistakes(all: &[api::Grant], added: &[api::Grant], notes: &dyn Reporter) {
     for (new, broader) in added.iter().filter_map(|it| Some((it, wider(all, it)?))) {
         let [new, broader] = [new, broader].map(|it| GrantView::from(it.clone()));

@@ -22,25 +22,27 @@ use crate::{
 
 /// A change to one budget.
 pub struct SetBudget {
-    /// An agent in it has its full SPIFFE ID.
+    /// Identifies the budget. If its subject is an agent, it must be given as a full SPIFFE ID.
     pub key: api::BudgetKey,
     /// `None` removes the budget.
     pub limit: Option<u64>,
-    /// `None` keeps the rule for reservations.
+    /// How much of the budget a model call reserves. `None` keeps the current rule.
     pub rule: Option<api::ReservationRule>,
-    /// Whether the subject is a person. People are not registered.
+    /// Whether the subject is a person. People are not in the registry, so this skips the warning
+    /// about an unregistered subject.
     pub is_person: bool,
 }
 
 pub struct BudgetSet {
     pub previous_limit: Option<u64>,
     pub committed: CommittedView,
-    /// For [`delivery::report`].
+    /// Whether each gateway has received the change. Pass it to [`delivery::report`].
     pub gateways: Vec<Delivery>,
 }
 
 impl SetBudget {
-    /// Sends the change, and waits for the gateways. `check` is told whether the budget exists, and may refuse.
+    /// Sends the change, and waits for the gateways. First calls `check` with whether the budget
+    /// already exists. An error from `check` cancels the change.
     pub async fn run(
         &self,
         client: &Client,
@@ -53,7 +55,8 @@ impl SetBudget {
         if key.connection != ALL_CONNECTIONS {
             registry.get(&key.connection)?;
         }
-        // A cluster with a node of an earlier release does not say which connections have prices.
+        // Warn about coverage only if it is known which connections have prices. A cluster with a
+        // node of an earlier release does not report that.
         let is_known = !registry.requirements.is_empty() || key.connection == ALL_CONNECTIONS;
         if limit.is_some()
             && is_known
@@ -110,7 +113,9 @@ async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool
     }
 }
 
-/// A warning if a budget will refuse calls whatever is left of it, or covers less than it may seem to.
+/// Returns a warning in two cases: a budget for all model APIs leaves out some connections, or a
+/// token budget is for a connection that is not known as a model API, so that calls may be refused
+/// as uncountable.
 pub fn coverage_warning<'a>(
     key: &api::BudgetKey,
     connections: impl Iterator<Item = &'a api::ConnectionSpec>,

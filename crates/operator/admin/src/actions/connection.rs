@@ -16,7 +16,8 @@ use crate::{
     write::{CommittedView, SECOND_PERSON_NEEDED, WriteOptions},
 };
 
-/// The source of what a connection seals for gateways: a secret, or the tokens of a sign-in.
+/// A source of the credential that a connection stores encrypted ("sealed") for the gateways: a
+/// secret, or the tokens from an OAuth sign-in.
 #[expect(async_fn_in_trait, reason = "no caller needs the futures to be `Send`")]
 pub trait Credential {
     /// Obtains and seals the credential. It may adapt the placeholder in `spec`.
@@ -27,7 +28,7 @@ pub trait Credential {
         key: &PublicSealingKey,
     ) -> Result<api::SealedSecret, Failure>;
 
-    /// Cleans up after the cluster has not confirmed that it stored the credential.
+    /// Called to clean up if the request to store the credential failed, or its outcome is unknown.
     async fn after_failure(&self, _: &Failure, _: &api::ConnectionSpec) {}
 }
 
@@ -62,7 +63,8 @@ pub struct Change<'a> {
     cluster: &'a ClusterAccess,
     pub client: Client,
     pub registry: Registry,
-    /// Whether the user has named the sealing key, which then need not be in use yet.
+    /// Whether the user passed the sealing key explicitly. If so, the check that the key is still
+    /// in use is skipped.
     pub is_key_given: bool,
 }
 
@@ -84,7 +86,9 @@ impl<'a> Change<'a> {
         })
     }
 
-    /// Like [`Self::put`], for settings that the user has just given, about which it warns.
+    /// Like [`Self::put`], but for settings that the user has just entered, so it also warns about
+    /// likely mistakes. Fails if the connection exists, unless `replaces` is true or this is a
+    /// retry.
     pub async fn add(
         &self,
         spec: &api::ConnectionSpec,
@@ -216,7 +220,8 @@ impl<'a> Change<'a> {
     }
 }
 
-/// Waits until the gateways have a committed change to a connection's routes, recording or policy.
+/// Waits until the gateways have received a committed change to a connection's routes, recording or
+/// policy. Returns the updated `committed`, and the delivery status of each gateway.
 pub async fn await_setting(
     client: &Client,
     name: &str,

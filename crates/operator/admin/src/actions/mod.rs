@@ -10,7 +10,8 @@ pub mod disallow;
 
 use crate::Failure;
 
-/// Replaces the error of a read after a change, which would say that nothing was changed.
+/// The error for a failed read after a successful change. The read's own error would wrongly say
+/// that nothing was changed.
 fn not_listed(_: Failure) -> Failure {
     Failure::needs_attention("the change was made, but the gateways could not be listed afterwards")
         .next("run `chancery doctor` to check the nodes and the gateways")

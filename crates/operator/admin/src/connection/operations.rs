@@ -21,8 +21,8 @@ pub fn read_routes(path: &Path) -> Result<String, Failure> {
     chancery_files::read(path, MAX_ROUTES_BYTES).map_err(Failure::local)
 }
 
-/// The capability of gateways from 0.11.0 on. They read `varying-headers`, and bind a timed approval of a
-/// merge to its base branch.
+/// A capability that gateways have from release 0.11.0 on. Such a gateway reads `varying-headers`
+/// in route files, and limits a timed approval of a merge to that merge's base branch.
 pub const APPROVAL_DETAILS: &str = "approval-details";
 
 /// The built-in operations of an HTTP connection, together with those of a route file.
@@ -39,7 +39,8 @@ pub fn api_of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Fail
     check_routes(spec, routes)
 }
 
-/// Like [`api_of`], but also for an MCP server, whose file can declare varying headers.
+/// Like [`api_of`], but also accepts an MCP connection, whose route file can declare
+/// `varying-headers`.
 pub fn check_routes(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
     let name = &spec.name;
     Api::of(spec, routes).map_err(|why| {

@@ -12,7 +12,8 @@ use crate::{ClusterAccess, Failure, Reporter};
 /// The file with the public key, in a profile and in a gateway's directory.
 pub const FILE: &str = "sealing-key.pub";
 
-/// The key in `given`, or else the one that the profile remembers.
+/// Returns the gateways' public sealing key: from the argument `given`, or else from the file saved
+/// in the profile. Fails if there is neither.
 pub fn choose(given: Option<&str>, cluster: &ClusterAccess) -> Result<PublicSealingKey, Failure> {
     let remembered = cluster.profile().map(|profile| profile.join(FILE));
     match (given, remembered) {

@@ -28,7 +28,8 @@ const MIN_SECRET_BYTES: usize = 8;
 /// Where the user supplies a secret.
 #[derive(Default)]
 pub struct SecretInput {
-    /// With `-` or `None`, it is read from a hidden prompt or from standard input.
+    /// The file with the secret. With `-` or `None`, the secret is read from a hidden prompt or
+    /// from standard input.
     pub file: Option<PathBuf>,
     /// The secret itself, if the caller has found it.
     pub text: Option<Zeroizing<String>>,

@@ -11,7 +11,8 @@ use chancery_client::{
 use super::deadline::{Deadline, RETRY_PAUSE};
 use crate::{Failure, Kind, stop::Stop, write::CommittedView};
 
-/// Repeats the request until the removal is complete. `begin` makes the command for each step.
+/// Repeats the request to remove `node` until the removal is complete. `begin` creates a new write
+/// request for each attempt.
 pub async fn remove(
     client: &Client,
     begin: impl Fn() -> Result<Stop, Failure>,

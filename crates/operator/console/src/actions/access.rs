@@ -1,4 +1,5 @@
-//! Adds a grant and raises a budget, with the actions of the command line.
+//! The console's actions to add a grant and to raise a budget. They share their implementation with
+//! the command line.
 
 use chancery_admin::{
     Failure, Kind, Reporter,
@@ -59,7 +60,8 @@ impl Reporter for Warnings {
 }
 
 impl Warnings {
-    /// The warnings also follow a change that waits for approval.
+    /// Converts an action's outcome to its `Progress`, and appends the collected warnings. They are
+    /// also shown if the change waits for two-person approval.
     fn follow(self, outcome: Result<String, Failure>) -> Result<Progress, Problem> {
         let warnings = self.0.into_inner();
         Ok(match outcome {
@@ -76,7 +78,8 @@ impl Warnings {
     }
 }
 
-/// Raises a limit, and keeps the rule for reservations.
+/// Raises a budget's limit, and leaves its reservation rule unchanged. Fails unless `limit` is
+/// higher than the current one.
 pub(super) async fn raise(
     client: &Client,
     key: &api::BudgetKey,
@@ -91,7 +94,7 @@ pub(super) async fn raise(
         return Err(Problem::new(what, "“chancery budget set” can lower it."));
     }
     let platforms = match client.send(api::ListPlatformsRequest::default()).await {
-        // Not every role may list them.
+        // Some roles may not list identity providers, so treat a refusal as an empty list.
         Err(Error::Refused(_)) => api::ListPlatformsResponse::default(),
         listed => listed?,
     };

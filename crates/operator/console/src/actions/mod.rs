@@ -37,8 +37,8 @@ pub(crate) enum Progress {
     /// The action is being retried after this error.
     Waits(Problem),
     Done(String),
-    /// The action awaits approval. Or it was applied, but its enforcement is unconfirmed, its agent
-    /// is unregistered, or the agent has since been resumed, or the action has warnings.
+    /// The action awaits approval, or was applied with a caveat: its enforcement is unconfirmed,
+    /// its agent is unregistered or has since been resumed, or the action reported warnings.
     Warning(String),
     Failed(Problem),
 }

@@ -213,7 +213,8 @@ pub(super) fn text(unit: Unit, amount: u64) -> String {
     }
 }
 
-/// A finding about budgets, with its amounts as the tables show them.
+/// Rewrites the text of a `doctor` finding about a budget, so that its amounts are formatted as in
+/// the console's tables.
 pub(super) fn finding(what: &str) -> String {
     released_messages::budget_finding(what, |spent, limit, unit| {
         let measure: Measure = format!("{unit}/day").parse().ok()?;

@@ -18,7 +18,8 @@ pub(super) struct HeldCall {
     agent: AgentLink,
     held: When,
     state: &'static str,
-    /// `None` in a list.
+    /// The preview of the request. It is set only on the page of a single pending call, not in
+    /// lists.
     preview: Option<Preview>,
 }
 
@@ -41,7 +42,8 @@ impl HeldCall {
         Self { preview, ..self }
     }
 
-    /// Why the reader cannot see the whole request.
+    /// Returns why the preview does not show the whole request. `None` if it is complete, or was
+    /// not loaded.
     pub(super) fn gap(&self) -> Option<&'static str> {
         self.preview.as_ref()?.gap()
     }

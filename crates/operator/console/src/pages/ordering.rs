@@ -102,7 +102,9 @@ pub(super) async fn send(State(context): State<Arc<Context>>, body: Bytes) -> Re
     Redirect::to(&format!("/ordered?number={number}")).into_response()
 }
 
-/// Checks that the approver has read the whole request or knows that they have not, and is still active.
+/// Runs the checks before an approval. If the preview is incomplete, the approver must have ticked
+/// the box that acknowledges this. The approver must also still be active at their identity
+/// provider.
 async fn prepare_approval(context: &Context, number: u64, fields: &Fields) -> Result<(), Problem> {
     let (call, preview) = context.cluster.held_call(number).await?;
     let is_open = call.state() == api::HeldCallState::Pending && call.cannot_approve.is_empty();

@@ -110,7 +110,9 @@ pub async fn complete(
         }
         if !is_scope_given && has(metadata.scopes_supported.as_deref(), scopes::OFFLINE) {
             provider.extra_scopes.push(scopes::OFFLINE.to_owned());
-            // An MCP server that lists no scopes needs none. Another API may depend on the default ones.
+            // An MCP server that lists no scopes needs none, so request only offline access. Do not
+            // do this for another API, because naming a scope would replace the default scopes that
+            // it may depend on.
             if server.is_some() && provider.default_scope.is_empty() {
                 provider.default_scope = scopes::OFFLINE.to_owned();
             }

@@ -35,7 +35,7 @@ const NO_RULE: &str = "PLATFORM_NO_RULE";
 /// How to log in.
 pub struct LoginOptions {
     pub cluster: ClusterAccess,
-    /// The identity provider's name, unless there is only one.
+    /// The identity provider's name. It may be omitted if there is only one provider.
     pub platform: Option<String>,
     /// Whether to log in as a person even if a rule makes the user an operator.
     pub person: bool,
@@ -138,7 +138,8 @@ impl<'a> Attempt<'a> {
         lasts.transpose().map_err(Failure::usage)
     }
 
-    /// Saves the key in the profile, with a person's session or without one. Returns the previous session.
+    /// Saves the login's key and settings in the profile. `person` is the session of a person's
+    /// login, or `None` for an operator's. Returns the session that it replaces, if any.
     async fn save(
         &self,
         committed: Option<&api::Committed>,
@@ -158,7 +159,8 @@ impl<'a> Attempt<'a> {
             ));
         }
         let previous = Session::replace(&self.directory, person).await?;
-        // Saves the cluster's members, so that the profile works while the node that it names is down.
+        // This call saves the cluster's members in the profile, so that the profile still works
+        // while its configured node is down.
         let saved = ClusterAccess::for_profile(&self.directory, self.options.cluster.timeout());
         saved.client()?.current_endpoints().await;
         Ok(previous)
@@ -188,8 +190,8 @@ impl<'a> Attempt<'a> {
         Ok(LoggedIn::Operator(operator))
     }
 
-    /// Registers the key for the session's person, and tests the session. Also returns how long an ID
-    /// token gives a run access.
+    /// Registers the login's key for the session's person, and tests that the session can be
+    /// renewed. Returns the person, the commit, and how long each ID token gives a run access.
     async fn register(
         &self,
         session: &mut Session,
@@ -210,7 +212,8 @@ impl<'a> Attempt<'a> {
         session.person.clone_from(&person.id);
         let tested = renewal::test(session, &self.client, &person, self.notes).await;
         if tested.is_err() {
-            // The key is discarded in any case.
+            // Sign out to unregister the key. Ignore errors, because the key is discarded in any
+            // case.
             let _ = self.client.send(api::SignOutRequest::default()).await;
         }
         Ok((person, logged_in.committed, tested?))

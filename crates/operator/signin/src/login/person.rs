@@ -33,9 +33,11 @@ const LOCK_FILE: &str = "person.lock";
 const REFRESH_WAIT: Duration = Duration::from_secs(12);
 /// How long `login` and `logout` wait for a refresh. Its run may be suspended.
 const REPLACE_WAIT: Duration = Duration::from_secs(2);
-/// How long a refusal stands before a refresh token that may still be valid is tried again.
+/// After the provider refuses a refresh, how long to wait before retrying a refresh token that may
+/// still be valid.
 const REFUSAL_STANDS: Duration = Duration::from_secs(10);
-/// The oldest ID token with which an approval is preceded.
+/// The maximum age of the ID token that is presented to the cluster before an approval. An older
+/// token is refreshed first.
 const APPROVAL_TOKEN_AGE: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
@@ -142,7 +144,8 @@ impl Session {
         }
     }
 
-    /// What the table of providers says that a revocation ends.
+    /// Returns what this session's provider invalidates when a refresh token is revoked (that
+    /// token, its session or the whole grant), according to the built-in table of providers.
     pub fn revocation_ends(&self) -> RevocationScope {
         let claims = claims(&self.id_token).unwrap_or_default();
         let issuer = claims.get("iss").and_then(|it| it.as_str());
@@ -309,7 +312,8 @@ pub fn is_person(cluster: &ClusterAccess) -> bool {
     matches!(starter(cluster), Ok(Starter::Person(_)))
 }
 
-/// Presents an ID token with a login key. `None` if the cluster's version has no use for that.
+/// Presents an ID token to the cluster, to confirm the person whose login key `client` uses.
+/// Returns that person, or `None` if the cluster is too old to support this.
 pub(super) async fn present_login(
     client: &Client,
     token: &str,
@@ -331,8 +335,9 @@ pub(super) async fn present_login(
     }
 }
 
-/// Shows the cluster that the profile's person, if it has one, is still active, which an approval needs.
-/// During an outage of the provider, the cluster decides by the last ID token.
+/// If a person is logged in with this profile, presents a fresh ID token to prove that they are
+/// still active. An approval requires that. If the provider is unreachable, does nothing, and the
+/// cluster decides by the last ID token.
 pub async fn confirm_approver(cluster: &ClusterAccess, client: &Client) -> Result<(), Failure> {
     let Starter::Person(login) = starter(cluster)? else {
         return Ok(());

@@ -30,7 +30,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// An OIDC provider, and the parameters of the authorization request.
 pub struct Provider {
     metadata: ServerMetadata,
-    /// The provider's entry in the table, or the defaults of the standards.
+    /// The provider's quirks, from the built-in table of providers. An unknown provider gets the
+    /// standards' defaults.
     habits: providers::Provider,
     endpoint: TokenEndpoint,
     scopes: Vec<String>,
@@ -124,7 +125,8 @@ impl Provider {
             self.scopes.push("offline_access".to_owned());
             self.extra.insert("prompt".to_owned(), "consent".to_owned());
         }
-        // A template names an API, and a login is for none.
+        // Skip parameters with a `{…}` placeholder. They name the API to be accessed, and a login
+        // is not for any API.
         let parameters = self.habits.parameters.clone().into_iter();
         self.extra
             .extend(parameters.filter(|it| !it.1.contains('{')));
@@ -186,7 +188,8 @@ impl Provider {
             device.text(name).ok_or_else(missing)
         };
         let form = Grant::DeviceCode(field("device_code")?).form();
-        // Google and Entra ID's v1 endpoints use the name of an early draft.
+        // Google and Entra ID's v1 endpoints send `verification_url`, the field's name in an early
+        // draft of the standard.
         let page = field("verification_url").or_else(|_| field("verification_uri"))?;
         let text = format!(
             "to sign in, open this URL in a browser on any machine:\n  {page}\nand enter the \
@@ -320,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn a_login_follows_the_table_of_providers() {
+    fn offline_access_is_requested_with_each_known_providers_own_parameters() {
         let offline = "offline_access";
         for (issuer, scope, extra) in [
             ("https://sso.example", offline, "prompt=consent"),
@@ -355,7 +358,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_device_flow_slows_down_outlasts_a_network_error_and_expires() {
+    async fn device_flow_polling_obeys_slow_down_survives_a_network_error_and_stops_at_expiry() {
         let device = Reply::read(br#"{"interval": "2", "expires_in": "35"}"#);
         let (began, times) = (Instant::now(), RefCell::new(Vec::new()));
         let send = async || {

@@ -1,5 +1,5 @@
-//! Tests at a login what its runs will need: that the provider renews the ID token, and that the cluster
-//! accepts the renewed one.
+//! Checks during a login that later runs will work: the provider must renew the ID token, and the
+//! cluster must accept the renewed one.
 
 use std::time::Duration;
 
@@ -8,13 +8,15 @@ use chancery_client::{Client, api};
 
 use super::person::{Session, present_login};
 
-/// A token that is this much older on arrival than expected is reported.
+/// Warn if ID tokens are older than this when they arrive, because their age shortens the grace
+/// period.
 const TOLERANCE: Duration = Duration::from_secs(30);
 const ROUNDING: Duration = Duration::from_secs(3);
 const SAME_CLAIMS: &str = "ask the identity provider's administrator to put the same claims into refreshed \
     ID tokens as into the first, or ask a Chancery admin for a rule that needs only claims that both have";
 
-/// Renews the session's ID token. Returns how long it gives a run access.
+/// Renews the session's ID token, and presents it to the cluster. Returns how long one such token
+/// gives a run access.
 pub(super) async fn test(
     session: &mut Session,
     client: &Client,
@@ -28,7 +30,8 @@ pub(super) async fn test(
     };
     let token = session.refresh_token.clone();
     let mut renewed = session.refresh().await;
-    // Some providers refuse scopes at a refresh, or those that they did not grant.
+    // Some providers refuse a refresh that names any scopes, or scopes that they did not grant. So
+    // retry once without scopes.
     if session.refusal.is_some() && session.endpoint.refresh_scope.take().is_some() {
         session.refresh_token = token;
         renewed = session.refresh().await;
@@ -49,7 +52,8 @@ pub(super) async fn test(
         compare_rules(person, renewed, notes)?;
     }
     let lasts = confirmed.and_then(|it| it.valid_for_s);
-    // Both `iat` and the node's answer are rounded to seconds.
+    // Ignore a small difference from the grace period, because both the token's `iat` and the
+    // node's answer are rounded to seconds.
     let is_shorter = |it: &Duration| *it + ROUNDING < grace;
     let lasts = lasts
         .map(Duration::from_secs)
@@ -74,7 +78,9 @@ pub(super) async fn test(
     Ok(lasts)
 }
 
-/// A renewed token that lacks a claim can still match a later rule, which then applies to every run.
+/// Compares the access that the first and the renewed ID token give. A renewed token that lacks a
+/// claim can match a different rule, which then applies to every run. Fails if an agent is lost,
+/// and warns if the grant set differs.
 fn compare_rules(first: &api::Person, renewed: &api::Person, notes: Notes) -> Result<(), Failure> {
     if let Some(lost) = first.agents.iter().find(|it| !renewed.agents.contains(it)) {
         let why = format_args!("it matches another rule, which does not list the agent {lost}");

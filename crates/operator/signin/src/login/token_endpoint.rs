@@ -7,8 +7,9 @@ use http::StatusCode;
 use serde::{Deserialize, Serialize};
 
 const REDACTED: &str = "[redacted]";
-/// The errors of a 400, 401 or 403 response that say nothing about the session. Providers have many
-/// codes for one that has ended: Dex sends `invalid_request`, and Auth0 `mfa_required` or `unauthorized`.
+/// The error codes that mean a temporary failure in a 400, 401 or 403 response. Any other code is
+/// taken to mean that the session has ended, because providers use many codes for that: Dex sends
+/// `invalid_request`, and Auth0 `mfa_required` or `unauthorized`.
 const TEMPORARY: [&str; 4] = ["", "server_error", "slow_down", "temporarily_unavailable"];
 
 /// Where and as which OAuth client a refresh token is used.
@@ -31,7 +32,8 @@ pub type Response = Result<(StatusCode, Reply), String>;
 pub enum RefreshError {
     /// The refresh token is invalid for good.
     Invalid(String),
-    /// A new login is needed, unless the provider changes its mind.
+    /// The provider refused the refresh. A new login is needed, unless a later attempt with the
+    /// same token succeeds.
     Refused(String),
     /// Another attempt may succeed.
     Unavailable(String),
@@ -56,7 +58,8 @@ impl TokenEndpoint {
             (400 | 401 | 403, "invalid_grant") => RefreshError::Invalid(why),
             (400 | 401 | 403, _) if !TEMPORARY.contains(&code) => RefreshError::Refused(why),
             _ if TEMPORARY.contains(&code) => RefreshError::Unavailable(why),
-            // Dex answers a deleted user as it answers when its own upstream is down.
+            // Treat this as temporary, but suggest a login: Dex sends the same response for a
+            // deleted user as for an outage of its own upstream.
             _ => {
                 RefreshError::Unavailable(format!("{why} (if this persists, run `chancery login`)"))
             }
@@ -75,7 +78,8 @@ impl TokenEndpoint {
         }
     }
 
-    /// Uses the secret of a later login as the same client, because the secret may have been rotated.
+    /// Copies the client secret from `newer` if both use the same endpoint and client ID, because
+    /// the secret may have been rotated.
     pub fn take_newer_secret(&mut self, newer: &Self) {
         if (&self.url, &self.client_id) == (&newer.url, &newer.client_id) {
             self.secret.clone_from(&newer.secret);

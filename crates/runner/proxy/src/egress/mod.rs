@@ -76,7 +76,8 @@ pub type OnBlocked = Box<dyn Fn(&str, &str) + Send + Sync>;
 pub(crate) struct Policy {
     /// The hosts that the user has named.
     named: Mutex<Vec<HostPattern>>,
-    /// The named hosts that stay allowed only if a check succeeds, until it has finished.
+    /// The hosts in `named` whose check is still pending, each with that check. A host is removed
+    /// from `named` if its check returns false.
     unchecked: Mutex<Vec<(HostPattern, Shared<BoxFuture<'static, bool>>)>>,
     nodes: Vec<Authority>,
     /// The agent's grants as of the gate's last check.
@@ -226,7 +227,8 @@ impl Policy {
         if let Some((host, check)) = found {
             let has_passed = check.await;
             let mut unchecked = self.unchecked.lock();
-            // The user may allow the host again before another waiting connection gets here.
+            // Only the first waiting connection removes the host. Otherwise a later one could
+            // remove it after the user has allowed it again.
             if !has_passed && unchecked.iter().any(|it| it.0 == host) {
                 self.named.lock().retain(|it| *it != host);
             }

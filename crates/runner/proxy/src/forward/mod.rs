@@ -606,7 +606,8 @@ fn mint_refusal(error: Error) -> Refusal {
         (reasons::RATE_LIMITED, _) | (_, Some(_)) => StatusCode::TOO_MANY_REQUESTS,
         _ => StatusCode::FORBIDDEN,
     };
-    // The cluster advises asking a responder, but the user has often stopped the agent.
+    // For a suspended agent, omit the cluster's advice to ask a responder, because it is often the
+    // user who suspended the agent.
     let message = match &*refusal.reason {
         reason @ reasons::AGENT_SUSPENDED => format!("{} [{reason}]", refusal.message),
         _ => refusal.to_string(),

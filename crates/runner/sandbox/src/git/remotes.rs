@@ -15,7 +15,8 @@ pub(super) struct Address<'a> {
     path: &'a str,
 }
 
-/// The URL that git uses inside for an SSH address. `hosts` is as in [`crate::SandboxSpec::git_hosts`].
+/// Returns the HTTP URL that git uses inside the sandbox in place of an SSH address, or `None` if
+/// the address is not rewritten. `hosts` is as in [`crate::SandboxSpec::git_hosts`].
 #[must_use]
 pub fn http_url(address: &str, hosts: &[(String, String)]) -> Option<String> {
     Remotes::new(hosts).rewritten(&Address::of(address)?)

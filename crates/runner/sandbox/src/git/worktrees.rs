@@ -71,8 +71,8 @@ impl Worktrees {
         worktrees
     }
 
-    /// Protects what the user has added or replaced since, and restores each deleted `HEAD`. Returns
-    /// the files that it restored.
+    /// Write-protects the worktree records that the user has added or replaced since the last
+    /// check, and restores each deleted `HEAD` file. Returns the files that it restored.
     pub(super) fn follow(
         &mut self,
         repositories: &BTreeSet<PathBuf>,

@@ -1,7 +1,8 @@
-//! Starts the user's programs outside the sandbox. [`Writable::command`] is the only way to do that.
+//! Starts the user's programs outside the sandbox. Always use [`Writable::command`] for that.
 //!
-//! Such a program is often a version manager's shim, which reads settings from the working directory,
-//! from variables and from linked files, and runs the commands in them.
+//! Such a program is often a version manager's shim. A shim reads settings from the working
+//! directory, from environment variables and from linked files, and runs the commands in them. So
+//! none of those may lead to a path that an agent can write to.
 
 use std::{
     env,
@@ -19,12 +20,14 @@ use crate::{
 
 const TIMEOUT_SECONDS: u32 = 5;
 const SYSTEM_GIT: &str = "/usr/bin/git";
-/// Snaps start through a set-user-ID program, which does not work in a user namespace.
+/// The directory of Snap programs. Paths cannot be hidden from them, because they start through a
+/// set-user-ID program, which does not work in a user namespace.
 const SNAPS: &str = "/snap/bin";
 
 impl Writable {
-    /// A command for a program in `PATH`, or at an absolute path. It starts in `/`, and neither the
-    /// program nor any of its variables leads to a writable path. `None` if there is no such program.
+    /// Builds a command for a program that is in `PATH` or has an absolute path. It starts in `/`.
+    /// Neither the program's path nor any of its environment variables leads to a path that an
+    /// agent can write to. `None` if no such program is found.
     #[must_use]
     pub fn command(&self, program: impl AsRef<Path>) -> Option<Command> {
         let search = Vec::from_iter(
@@ -45,7 +48,8 @@ impl Writable {
         Some(command)
     }
 
-    /// As [`Self::command`], for a program that sees every writable path empty.
+    /// Like [`Self::command`], but every path that an agent can write to appears empty to the
+    /// program. The exception is a Snap program, which cannot run in a user namespace.
     #[must_use]
     pub fn hidden_command(&self, program: &str) -> Option<Command> {
         let mut command = self.command(program)?;
@@ -61,8 +65,9 @@ impl Writable {
         first_line(self.hidden_command(program)?.args(arguments))
     }
 
-    /// The user's git itself, without any shim in front of it. Git has to see the project, so
-    /// [`Self::first_line`] cannot run it.
+    /// Returns the path of the user's real git binary, bypassing any version manager's shim. Git
+    /// has to see the project, so it cannot be run with [`Self::first_line`], which hides the
+    /// project.
     #[must_use]
     pub fn find_git(&self) -> Option<PathBuf> {
         let in_path = self.command("git");
@@ -73,8 +78,9 @@ impl Writable {
         (own.into_iter().chain([SYSTEM_GIT.into()])).find(|it| self.command(it).is_some())
     }
 
-    /// A command for the result of [`Self::find_git`], in a directory whose git settings an agent may
-    /// have written. Use it only for subcommands that run none of the commands in those settings.
+    /// Builds a command that runs `program`, the result of [`Self::find_git`], in `directory`. An
+    /// agent may have written that directory's git settings, so use only subcommands that never
+    /// execute a command from those settings.
     #[must_use]
     pub fn git(&self, program: &Path, directory: &Path) -> Option<Command> {
         let mut command = self.command(program)?;
@@ -82,14 +88,16 @@ impl Writable {
         Some(command)
     }
 
-    /// Whether a path is writable, or leads through a link that is.
+    /// Whether an agent can write to `path`, or to any symbolic link that is followed to resolve
+    /// it.
     fn is_reached_by(&self, path: &Path) -> bool {
         let resolved = resolve(path);
         self.contains(&resolved.path) || resolved.links.iter().any(|it| self.contains(&it.0))
     }
 
-    /// A variable's value, without the entries of its list that are writable paths. `None` if it has
-    /// such a path anywhere else, as in `NODE_OPTIONS=--require=PATH`.
+    /// Removes the agent-writable paths from a variable's colon-separated value. Returns `None`, to
+    /// drop the variable, if nothing is left or such a path appears in another form, as in
+    /// `NODE_OPTIONS=--require=PATH`.
     fn filtered(&self, value: &OsStr) -> Option<OsString> {
         let is_reached = |bytes: &[u8]| {
             bytes.starts_with(b"/") && self.is_reached_by(OsStr::from_bytes(bytes).as_ref())
@@ -104,7 +112,8 @@ impl Writable {
 
 /// The first line that a command prints, if it succeeds in time.
 pub fn first_line(command: &mut Command) -> Option<String> {
-    // An agent can have put a FIFO in the place of a file.
+    // Limit the time, because the command would hang if an agent has replaced a file that it reads
+    // with a FIFO.
     limit_time(command, TIMEOUT_SECONDS);
     let output = command.output().ok().filter(|it| it.status.success())?;
     let text = String::from_utf8(output.stdout).ok()?;

@@ -21,7 +21,8 @@ use crate::{
 pub struct Writable {
     /// Each real path, and when it first became writable, in milliseconds of Unix time.
     pub since: BTreeMap<PathBuf, i64>,
-    /// The real paths that the user shares with this run. A link to one of them reveals nothing new.
+    /// The real paths that the user shares with this run. Any link to one of them may be followed,
+    /// because it exposes nothing new.
     shared: Vec<PathBuf>,
 }
 
@@ -35,15 +36,15 @@ impl Writable {
         }
     }
 
-    /// Lets links lead to these paths, which the user has named. A path that itself leads through an
-    /// agent's link is skipped.
+    /// Trusts any symbolic link that leads into these paths, which the user has shared explicitly.
+    /// A path is skipped if it is itself reached through a link that an agent could have made.
     pub fn allow_links_to(&mut self, paths: &[PathBuf]) {
         let resolved = paths.iter().map(|it| resolve(it));
         let direct = Vec::from_iter(resolved.filter(|it| self.agents_link(it).is_none()));
         self.shared.extend(direct.into_iter().map(|it| it.path));
     }
 
-    /// A directory comes before the paths in it.
+    /// Returns the writable paths, sorted so that a directory comes before the paths in it.
     pub fn directories(&self) -> impl Iterator<Item = &PathBuf> {
         self.since.keys()
     }
@@ -54,15 +55,20 @@ impl Writable {
         path.ancestors().any(|it| self.since.contains_key(it))
     }
 
-    /// Where a path leads. `None` if an agent could have chosen that with a symbolic link.
+    /// Resolves the symbolic links in `path`. Returns `None` if an agent could have made one of
+    /// them, and so have chosen the result.
     #[must_use]
     pub fn follow(&self, path: &Path) -> Option<PathBuf> {
         let resolved = resolve(path);
         self.trusts(&resolved).then_some(resolved.path)
     }
 
-    /// Whether each link in a writable directory is the user's own, and stays in that directory. An
-    /// old link that leaves it could be from a run of release 0.11.0 or earlier, which kept no record.
+    /// Whether the links that lead to `resolved` are safe to follow. They are if the user shares
+    /// the target. Otherwise each link in a writable directory must predate the agents' access, and
+    /// the target must be inside that directory.
+    ///
+    /// An old link that leaves the directory is not trusted, because it could be from a run of
+    /// release 0.11.0 or earlier, which did not record writable paths.
     pub(crate) fn trusts(&self, resolved: &Resolved) -> bool {
         let is_left = |directory: &PathBuf| {
             !resolved.path.starts_with(directory)
@@ -72,8 +78,9 @@ impl Writable {
             || self.agents_link(resolved).is_none() && !self.directories().any(is_left)
     }
 
-    /// The first link on the way that was made or moved after its directory became writable. No
-    /// program can set back the change time of a file.
+    /// Returns the first link in `resolved` that an agent could have made: one that was created or
+    /// moved after its directory became writable. The check uses the link's ctime, which a program
+    /// cannot set back. `None` if there is no such link, or the user shares the target.
     pub(crate) fn agents_link<'a>(&self, resolved: &'a Resolved) -> Option<&'a PathBuf> {
         let is_new = |(link, target): &&(PathBuf, PathBuf)| {
             let since = link.ancestors().filter_map(|it| self.since.get(it)).min();
@@ -88,8 +95,8 @@ impl Writable {
         self.shared.iter().any(|it| path.starts_with(it))
     }
 
-    /// Opens a file whose path [`Self::follow`] has returned. It fails if an agent has since put a
-    /// link or a FIFO on the way.
+    /// Opens a regular file at a path that [`Self::follow`] has returned. Fails if an agent has
+    /// since replaced part of the path with a symbolic link or a FIFO.
     pub fn open(path: &Path) -> io::Result<File> {
         let pinned = open(None, path)?;
         match path_of(&pinned).metadata()?.is_file() {
@@ -118,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_link_from_before_the_first_run_is_followed_unless_its_target_is_shared() {
+    fn a_link_is_followed_only_if_it_is_old_and_stays_in_the_project_or_its_target_is_shared() {
         let temporary = tempfile::tempdir().unwrap();
         let project = temporary.path().canonicalize().unwrap();
         let [link, target, leaving] = ["link", "target", "leaving"].map(|it| project.join(it));

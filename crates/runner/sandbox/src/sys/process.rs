@@ -221,7 +221,8 @@ pub(crate) fn hide_paths<'a>(
         check(unsafe { libc::mount(source.as_ptr(), path.as_ptr(), kind, flags, null()) })
     };
     let hide = move || {
-        // Mounts in a namespace of a new user namespace do not propagate to the parent's.
+        // Because the mount namespace belongs to a new user namespace, the mounts below do not
+        // propagate to the parent process.
         unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNS)?;
         for (file, text) in &maps {
             // SAFETY: the string is static, and the call returns a new descriptor.
@@ -233,7 +234,8 @@ pub(crate) fn hide_paths<'a>(
             hidden.or_else(|error| match error.kind() {
                 // The path has been deleted, or is below one that is hidden already.
                 io::ErrorKind::NotFound => Ok(()),
-                // The program cannot reach it either.
+                // The program has the same permissions, so it cannot reach this path either, and
+                // there is nothing to hide.
                 _ if error.raw_os_error() == Some(libc::EACCES) => Ok(()),
                 _ => mount(c"/dev/null", path, libc::MS_BIND),
             })?;

@@ -15,12 +15,14 @@ use parking_lot::Mutex;
 
 use crate::local_run::LocalRunWriter;
 
-/// Within this time a note is not repeated, and at most [`MAX_PER_REASON`] share a reason code.
+/// The window of the rate limit on notes. Within it, no note is repeated, and at most
+/// [`MAX_PER_REASON`] notes have the same reason code.
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
 const MAX_PER_REASON: usize = 10;
 const MAX_RECENT: usize = 100;
 
-/// Reports the interventions in one run. Clones share their rate limit.
+/// Reports one run's interventions: refused calls, blocked hosts and sandbox warnings. Clones share
+/// one rate limit.
 #[derive(Clone)]
 pub(crate) struct Alerts {
     run: String,
@@ -48,12 +50,14 @@ impl Alerts {
         }
     }
 
-    /// Sends the notifications until it is dropped. No program in `writable` is started.
+    /// Sends notifications until the future is dropped. It never runs a notification program from
+    /// `writable`, the paths that agents can write to.
     pub(crate) async fn notify(self, writable: Writable) {
         notification::announce(self.traffic, self.run, writable, self.notes).await;
     }
 
-    /// Reports a warning of the sandbox, which limits their number itself.
+    /// Reports a warning from the sandbox. No rate limit applies here, because the sandbox limits
+    /// its own warnings.
     pub(crate) fn warning(&self, is_hidden_file: bool, what: &str, fix: &str) {
         let mut sentence = what.to_owned();
         if let Some(first) = sentence.get_mut(..1) {
@@ -88,7 +92,8 @@ impl Alerts {
             format!("Refused call{to}{named} ({reason:.60})"),
             format!("{message:.2000}"),
         );
-        // `chancery refusals` asks the cluster about budgets, held calls and keys.
+        // Record only ordinary refusals. `chancery refusals` gets the state of budgets, held calls
+        // and keys from the cluster instead.
         let is_new = alert == Alert::Call
             && self.record(Intervention {
                 what,
@@ -102,8 +107,9 @@ impl Alerts {
         }
     }
 
-    /// Reports a host when it is first blocked. `option` allows it. `why` is a clause without a full stop,
-    /// for a host that the user would expect to be allowed.
+    /// Reports a host when it is first blocked. `option` is the command-line option that would
+    /// allow it. `why` explains the block if the user would expect the host to be allowed. It is a
+    /// clause without a final period.
     pub(crate) fn blocked_host(&self, host: &str, option: &str, why: Option<&str>) {
         if let Some(history) = &self.history {
             why.inspect(|why| history.explain_block(host, why));
@@ -125,7 +131,7 @@ impl Alerts {
         self.announce(Alert::Host(host.to_owned()), is_due.then_some(&note));
     }
 
-    /// Returns whether the intervention is new.
+    /// Adds the intervention to the run's history. Returns true if it is new and was stored.
     fn record(&self, intervention: Intervention) -> bool {
         self.history.as_ref().is_some_and(|it| it.add(intervention))
     }

@@ -21,7 +21,8 @@ const TITLE: &str = "Chancery";
 const TMUX_MILLISECONDS: &str = "5000";
 const MAX_HOST_CHARACTERS: usize = 60;
 
-/// Announces the alerts of the run with the ID `run`. No program in `writable` is started.
+/// Announces the alerts of the run with the ID `run`. It never runs a notification program from
+/// `writable`, the paths that agents can write to.
 pub(super) async fn announce(
     traffic: SharedTraffic,
     run: String,
@@ -47,18 +48,19 @@ pub(super) async fn announce(
         if is_full_screen {
             let more = if alerts.len() > 1 { ", and more" } else { "" };
             let (text, writable) = (format!("{what}{more}. Run: {command}"), writable.clone());
-            // A terminal or a notification service may block.
+            // Notify on a separate thread, because a terminal or a notification service may block.
             let _ = thread::Builder::new().spawn(move || notify(&text, &writable));
             quiet_until = Instant::now() + QUIET_PERIOD;
         } else if *first == Alert::HeldCall && io::stderr().is_terminal() {
-            // The other alerts have their own notes.
+            // Print a note only for a held call. The other alerts already print their own notes.
             notes.note(&format!("({what}. Run `{command}` in another terminal)"));
         }
     }
 }
 
-/// The agent chooses only the host. None of its characters has a meaning to a terminal, to tmux or
-/// in a notification's markup.
+/// Returns a short description of the alert. The host name is the only part that the agent
+/// controls. It is shown only if none of its characters is special to a terminal, to tmux or in a
+/// notification's markup.
 fn describe(alert: &Alert) -> String {
     match alert {
         Alert::HeldCall => "a call is waiting for approval".to_owned(),
@@ -84,7 +86,8 @@ fn notify(text: &str, writable: &Writable) {
         .map(variable)
         .join(" ");
     let is = |names: &[&str]| names.iter().any(|it| terminal.contains(it));
-    // Multiplexers drop these sequences, and the Linux console may print them.
+    // Send no notification escape sequence to a multiplexer, which drops it, or to the Linux
+    // console, which may print it.
     let takes_sequences = !has("TMUX") && !is(&["screen", "tmux", "linux", "dumb"]);
     let sequence = match takes_sequences {
         false => String::new(),
@@ -92,7 +95,8 @@ fn notify(text: &str, writable: &Writable) {
         true if is(&["iTerm"]) => format!("\x1b]9;{TITLE}: {text}\x1b\\"),
         true => format!("\x1b]777;notify;{TITLE};{text}\x1b\\"),
     };
-    // The kernel never mixes one write with another. The program may split its own sequences, though.
+    // Use a single write, which the kernel never interleaves with the program's output. It can
+    // still land inside an escape sequence that the program splits across writes.
     let _ = rustix::io::write(io::stderr(), format!("{sequence}\x07").as_bytes());
     if has("TMUX") {
         let (pane, text) = (variable("TMUX_PANE"), format!("{TITLE}: {text}"));

@@ -139,7 +139,8 @@ fn share(
             readable.push(place);
             continue;
         };
-        // A shared directory above it already has the link.
+        // Create no link if a parent directory is shared, because the file is already visible
+        // through it.
         let is_covered = |it: &(String, PathBuf)| {
             below
                 .parent()

@@ -41,7 +41,8 @@ pub struct Recipe {
     /// The SHA-256 of the user's own file, or empty if there is none.
     #[serde(skip)]
     pub digest: String,
-    /// What a plan has shown and allowed. Without it, a run follows no file, and warns.
+    /// The survey that the user confirmed in a plan. If this is `None`, the run shares none of the
+    /// files that hooks and settings refer to, and warns about them.
     #[serde(skip)]
     pub confirmed: Option<Survey>,
     packages: Vec<String>,
@@ -236,7 +237,7 @@ impl Recipe {
 
     /// The user's regular file or directory that a path of the recipe stands for, if it exists.
     fn source(&self, path: &str) -> Option<PathBuf> {
-        // The longest path comes last, and decides.
+        // `moved_by` is sorted, so searching it backwards finds the longest matching path first.
         let moved = self
             .moved_by
             .iter()
@@ -244,7 +245,8 @@ impl Recipe {
             .find_map(|(directory, variable)| {
                 let rest = Path::new(path).strip_prefix(directory).ok()?;
                 let mut place = PathBuf::from(env::var_os(variable)?);
-                // The variable for a single file may name its directory.
+                // If the variable for a single settings file names a directory, append the file's
+                // name.
                 if self.settings.contains_key(directory) && place.is_dir() {
                     place.push(Path::new(path).file_name()?);
                 }

@@ -1,6 +1,8 @@
-//! Finds the files that the user's hooks and prompts need.
+//! Finds the files that the user's hooks and prompts refer to, so that they can be shared with the
+//! sandbox.
 //!
-//! A guard often lists the files that it protects. So a command or a script leads only to other scripts.
+//! A hook that guards sensitive files often lists their paths. So of the files that a command or a
+//! script mentions, only other scripts are shared.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,26 +22,28 @@ const MAX_FILES: usize = 200;
 /// A longer script or prompt is not shared, because it cannot be searched for secrets quickly.
 const MAX_TEXT_BYTES: u64 = 512 << 10;
 const SCRIPT_ENDINGS: &str = "awk bash cjs fish jq js lua mjs pl py rb sh ts zsh";
-/// The sandbox has these, or its own version of them.
+/// The system directories. Files in them need no sharing, because the sandbox has these directories
+/// or its own version of them.
 const SYSTEM: &str = "/bin /dev /etc /lib /lib64 /nix /opt /proc /sbin /snap /sys /usr";
 
 pub(super) struct References<'a> {
     pub(super) isolation: &'a IsolationOptions,
     /// The directories in which an agent can write.
     pub(super) projects: &'a Writable,
-    /// The real paths that the program sees in any case.
+    /// The real paths that are already visible in the sandbox.
     pub(super) visible: Vec<PathBuf>,
     /// The real path of each file to share, by the path under which it is used.
     pub(super) followed: BTreeMap<PathBuf, PathBuf>,
-    /// The scripts, and the files that settings name, which have to stay outside.
+    /// The scripts, and the files named in settings, that cannot be shared with the sandbox.
     pub(super) missing: BTreeSet<PathBuf>,
-    /// The scripts that are visible in any case, and seem to hold a secret.
+    /// The scripts that seem to contain a secret, but are already visible in the sandbox.
     pub(super) secrets: BTreeSet<PathBuf>,
     pub(super) seen: BTreeSet<PathBuf>,
 }
 
 impl References<'_> {
-    /// Follows a hook's command line. It may change to a directory, or call a script by its name alone.
+    /// Adds the scripts that a hook's command line refers to. They are also looked for in any
+    /// directory that the command names, because it may `cd` there, and in `PATH`.
     pub(super) fn add_command(&mut self, text: &str, is_trusted: bool) {
         let unquoted = text.replace('"', "");
         let words = Vec::from_iter(unquoted.split(is_separator));
@@ -57,7 +61,8 @@ impl References<'_> {
             let program = search_path()
                 .map(|it| it.join(word))
                 .find(|it| it.is_file());
-            // Version managers and packages bring their own files.
+            // Skip version managers' shims and npm packages' programs, which come with their own
+            // files.
             let is_own = |it: &PathBuf| {
                 let real = it.canonicalize().unwrap_or_default();
                 !it.iter()
@@ -70,7 +75,8 @@ impl References<'_> {
         }
     }
 
-    /// Follows the text of a script in the directories `beside`.
+    /// Adds the other scripts that the script `text` refers to. Relative paths are resolved against
+    /// each directory in `beside`.
     fn add_script(&mut self, text: &str, beside: &[&Path], is_trusted: bool) {
         let mut all = BTreeSet::new();
         for line in text.lines().filter(|it| !it.trim_start().starts_with('#')) {
@@ -78,7 +84,7 @@ impl References<'_> {
             let is_import = line.contains("import ") || line.contains("require");
             let unquoted = line.replace('"', "");
             let words = unquoted.split(is_separator);
-            // A quoted path may have spaces.
+            // Also split at quotation marks, because a quoted path may contain spaces.
             for word in words.chain(line.split(['"', '\''])) {
                 paths.extend(word.contains('/').then(|| expanded(word)).flatten());
                 let relative = word.strip_prefix('$').map_or(word, |it| variable(it).1);
@@ -96,7 +102,8 @@ impl References<'_> {
                         .flat_map(|it| names.iter().map(|name| it.join(name))),
                 );
             }
-            // A loop may run each script of a directory. Elsewhere, a pattern is what a guard protects.
+            // Expand glob patterns only in `for` loops, which may run each script in a directory.
+            // Elsewhere, a pattern usually names files that the hook protects.
             if is_trusted && line.trim_start().starts_with("for ") {
                 let flat = paths.iter().filter(|it| it.iter().all(|name| name != "**"));
                 all.extend(flat.flat_map(|it| matches(it)).take(MAX_FILES));
@@ -108,8 +115,9 @@ impl References<'_> {
         }
     }
 
-    /// Follows the hooks in the front matter of a subagent, a skill or a command that no agent can write.
-    /// Programs accept front matter that is not valid YAML, so it is read as text.
+    /// Adds the scripts of the hooks in the front matter of a subagent, skill or command file.
+    /// Skips a file that an agent can write to. Programs accept front matter that is not valid
+    /// YAML, so it is read as plain text.
     pub(super) fn add_front_matter(&mut self, file: &Path) {
         let is_trusted = |it: &PathBuf| it.is_file() && !self.projects.contains(it);
         let Some(real) = self.projects.follow(file).filter(is_trusted) else {
@@ -134,8 +142,9 @@ impl References<'_> {
         }
     }
 
-    /// Follows a setting that names a file or a directory, or includes files with `{file:PATH}`. Returns
-    /// the files that each of its names leads to. A relative path is below `base`.
+    /// Adds the files that a setting refers to: a file, a directory, or `{file:PATH}` includes.
+    /// Relative paths are resolved against `base`. Returns one list of files for each reference
+    /// that matches any.
     pub(super) fn add_file(
         &mut self,
         text: &str,
@@ -176,7 +185,11 @@ impl References<'_> {
         groups
     }
 
-    /// `is_trusted` says that no agent can write to the file that names `path`.
+    /// Adds `path` to `followed` if it may be shared, or to `missing` if it is needed but may not
+    /// be. Also adds the scripts that it refers to.
+    ///
+    /// `is_trusted` means that no agent can write to the file that names `path`. If it is false,
+    /// nothing is shared.
     fn add(&mut self, path: &Path, must_be_script: bool, is_trusted: bool) {
         let is_system = |path: &Path| SYSTEM.split(' ').any(|it| path.starts_with(it));
         let home = env::home_dir().unwrap_or_default();
@@ -190,7 +203,8 @@ impl References<'_> {
             .filter(|it| !self.isolation.hides(it));
         let is_in = |path: &Path| self.visible.iter().any(|it| path.starts_with(it));
         let has_place = is_in(path);
-        // The sandbox shares whatever a program in `PATH` links to.
+        // A program in `PATH` counts as visible wherever its link leads, because the sandbox shares
+        // the link's target.
         let is_in_path = search_path().any(|it| path.parent() == Some(&it));
         let is_visible = real.as_deref().is_some_and(|it| is_in_path || is_in(it));
         if !is_trusted {
@@ -216,7 +230,8 @@ impl References<'_> {
         let is_allowed = self.followed.len() < MAX_FILES
             && (is_script || !must_be_script)
             && !path.file_name().is_some_and(|it| it.as_encoded_bytes().starts_with(b"."))
-            // The interpreter of a virtual environment does not work alone.
+            // Skip files of a Python virtual environment, whose interpreter does not work without
+            // the rest.
             && !path.with_file_name("../pyvenv.cfg").exists()
             && (text.len() as u64) < MAX_TEXT_BYTES
             && !has_secret;
@@ -231,7 +246,8 @@ impl References<'_> {
         let is_in_project = self.projects.contains(&real);
         self.secrets
             .extend((has_secret && !is_in_project).then(|| path.clone()));
-        // An agent could make a script in a project name any of the user's files.
+        // Do not follow the references of a script in a project, because an agent could edit it to
+        // name any of the user's files.
         if is_script && !is_program && !is_in_project {
             let beside = Vec::from_iter(path.parent().into_iter().chain(real.parent()));
             self.add_script(&text, &beside, true);
@@ -257,7 +273,8 @@ fn variable(text: &str) -> (&str, &str) {
     }
 }
 
-/// The absolute path that a shell would make of a word.
+/// Expands a leading `~` or `$VARIABLE` in `word`, as a shell would. `None` unless the result is an
+/// absolute path.
 fn expanded(word: &str) -> Option<PathBuf> {
     let (start, rest) = match (word.strip_prefix('~'), word.strip_prefix('$')) {
         (Some(rest), _) => (env::home_dir()?, rest),

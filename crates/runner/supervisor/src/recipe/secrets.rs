@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use chancery_proxy::is_key;
 use regex_lite::Regex;
 
-/// Takes a secret's place. It is valid in a command, a URL and a header.
+/// The text that replaces a secret. It is valid in a command, a URL and a header.
 const PLACEHOLDER: &str = "removed-by-chancery";
 /// The endings of the names under which programs store a secret.
 const SECRET_NAMES: [&str; 7] = [
@@ -17,7 +17,8 @@ const SECRET_NAMES: [&str; 7] = [
     "secret",
     "token",
 ];
-/// The endings of the names of tables whose own values are secrets.
+/// If a table's name ends in one of these, the values directly in that table are treated as
+/// secrets.
 const SECRET_TABLES: [&str; 2] = ["credentials", "headers"];
 /// Shorter values, such as `deny`, are not taken for secrets.
 const MIN_SECRET_BYTES: usize = 8;
@@ -27,8 +28,9 @@ const IN_URLS: [&str; 2] = [
     r"(hooks\.slack\.com/services/|/api/webhooks/)\w[\w/-]*",
 ];
 
-/// A secret in a command or a URL, between the first group and the second. Permission rules often
-/// quote a command that the user once approved.
+/// Patterns for a secret in a command or a URL. The secret is the text after capture group 1, and
+/// before group 2 if there is one. Settings contain commands because permission rules often quote
+/// one that the user once approved.
 static IN_COMMANDS: LazyLock<Vec<Regex>> = LazyLock::new(|| {
     let assignment = r"(?:key|token|secret|passw(?:or)?d)\w*=";
     let value = r#"[^\s$*'")]{6}(?:[^\s'"]*[^\s'")])?"#;
@@ -45,7 +47,8 @@ static IN_COMMANDS: LazyLock<Vec<Regex>> = LazyLock::new(|| {
         .collect()
 });
 
-/// A secret in a script. The forms above would match ordinary code, such as `key=lambda`.
+/// The pattern for a secret in a script. It is stricter than `IN_COMMANDS`, which would match
+/// ordinary code such as `key=lambda`.
 static IN_SCRIPTS: LazyLock<Option<Regex>> = LazyLock::new(|| {
     let forms = [
         r"(?:KEY|TOKEN|SECRET|PASSW(?:OR)?D)\w*=[\w+-][\w+/:.=-]{11,}(?:[\s;]|$)",
@@ -65,7 +68,8 @@ fn keys_in(text: &str) -> impl Iterator<Item = &str> {
     words.filter(|it| is_key("", it))
 }
 
-/// The text with a placeholder for each secret. `None` if it has none. `names` lead to the text.
+/// Returns `text` with each secret replaced by a placeholder, or `None` if it contains no secret.
+/// `names` is the path of keys to this value in the settings file.
 pub(super) fn redacted(names: &[String], text: &str) -> Option<String> {
     let ends_in = |name: &String, endings: &[&str]| {
         let name = name.to_ascii_lowercase();
@@ -79,7 +83,8 @@ pub(super) fn redacted(names: &[String], text: &str) -> Option<String> {
         return Some(PLACEHOLDER.to_owned());
     }
     let mut result = keys_in(text).fold(text.to_owned(), |text, it| text.replace(it, PLACEHOLDER));
-    // Compiling the patterns takes time, and names and short values need none.
+    // Compiling the patterns is slow, so apply them only to text that could be a command or a URL,
+    // and not to plain names and short values.
     if text.contains([' ', '=', '/']) {
         let replacement = format!("${{1}}{PLACEHOLDER}${{2}}");
         for form in &*IN_COMMANDS {
@@ -99,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_secret_is_replaced() {
+    fn redaction_replaces_only_the_secret_and_keeps_the_surrounding_text() {
         for (text, expected) in [
             (
                 "Bash(curl -H 'Authorization: Bearer hunter2hunter2' x)",
@@ -138,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_marks_only_its_own_value_as_a_secret() {
+    fn a_secret_like_name_marks_its_direct_values_but_not_deeply_nested_ones() {
         for (names, is_secret) in [
             ("a.apiKey", true),
             ("headers.X-Team", true),
@@ -170,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn a_script_that_looks_for_secrets_holds_none() {
+    fn a_script_is_flagged_for_a_literal_secret_but_not_for_code_that_mentions_one() {
         assert!(!is_in_file(
             "sorted(key=lambda it: it)\ngrep -q 'BEGIN RSA PRIVATE KEY-' \"$1\"\nTOKEN=$1"
         ));

@@ -101,7 +101,8 @@ fn project_directories(directory: &Path) -> [&Path; 2] {
 #[derive(Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub(super) struct Settings {
-    /// Another settings file, whose lists apply too.
+    /// The path of another settings file in the recipe, whose lists (`keep`, `omit` and so on) also
+    /// apply to this file.
     pub(super) like: String,
     pub(super) keep: Vec<String>,
     omit: Vec<String>,
@@ -121,13 +122,15 @@ pub(super) struct Settings {
 /// What one start takes from the user's file.
 pub(super) struct Selection<'a> {
     directories: [String; 2],
-    /// The texts that name files which the program cannot see. It might not start with them.
+    /// The setting values that name files which are not visible in the sandbox. They are left out,
+    /// because the program might fail to start with them.
     unavailable: &'a BTreeSet<&'a str>,
     /// The values that `keep` names.
     carried: Vec<KeyPath>,
-    /// What stays outside. Settings have dotted names.
+    /// The settings that are not copied into the sandbox, by their dotted names, and the secrets
+    /// that were removed.
     pub(super) left_out: BTreeSet<String>,
-    /// The kept texts that are command lines, and those that name files.
+    /// The kept values that are command lines (`commands`), and those that name files (`files`).
     pub(super) commands: Vec<String>,
     pub(super) files: Vec<String>,
 }
@@ -163,7 +166,8 @@ impl Settings {
         both
     }
 
-    /// What is kept of the user's settings.
+    /// Filters the user's settings, `outside`. Returns the part that is copied into the sandbox, if
+    /// any, and a `Selection` that lists what was kept and left out.
     pub(super) fn select<'a>(
         &self,
         outside: &Value,
@@ -182,7 +186,8 @@ impl Settings {
         (kept, selection)
     }
 
-    /// Replaces the agent's settings, except the `saved` ones, with the user's and the recipe's.
+    /// Rebuilds the sandbox's settings, `inside`, from the user's settings and the recipe's. Of the
+    /// agent's previous settings, only those that match `saved` are kept.
     pub(super) fn apply(
         &self,
         inside: &mut Value,
@@ -285,7 +290,8 @@ impl Settings {
             Value::String(text) => {
                 selection.commands.extend(is_command.then(|| text.clone()));
                 selection.files.extend(is_file.then(|| text.clone()));
-                // A program may reject the whole file if a record lacks a value.
+                // Replace a secret with a placeholder instead of removing the value, because a
+                // program may reject the whole file if a value is missing.
                 let without_secret = redacted(path, text).inspect(|_| selection.note_secret(path));
                 without_secret.unwrap_or_else(|| text.clone()).into()
             }
@@ -391,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_keeps_its_shape_without_its_secret() {
+    fn a_secret_in_a_setting_is_replaced_by_a_placeholder_and_the_structure_is_kept() {
         for setting in [
             r#"{"command":"PGPASSWORD=@ psql"}"#,
             r#"{"apiKey":"@"}"#,

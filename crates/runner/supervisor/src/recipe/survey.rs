@@ -1,4 +1,5 @@
-//! Compares the user's set-up with a recipe: what comes into the sandbox, and what stays outside.
+//! Applies a recipe to the user's configuration, to determine which files and settings enter the
+//! sandbox and which do not.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,31 +23,36 @@ use crate::IsolationOptions;
 
 const MAX_SETTINGS_BYTES: u64 = 4 << 20;
 
-/// The user's settings at one start.
+/// What a recipe takes from the user's configuration, as determined for one start of the program.
 #[derive(Clone, Default)]
 pub struct Survey {
-    /// The user's files that the recipe names, and where the links in its directories lead.
+    /// The user's files that the recipe names, and the targets of symbolic links that lead out of
+    /// its shared directories.
     pub reads: BTreeSet<String>,
     /// The real path of each of the recipe's entries in `reads`.
     pub sources: BTreeMap<String, PathBuf>,
-    /// The scripts and prompts that the user's settings name, each with its real path. They need consent.
+    /// The scripts and prompts that the user's settings name, each with its real path. They are
+    /// shared only with the user's consent.
     pub followed: BTreeMap<PathBuf, PathBuf>,
     /// The shared scripts and settings files that seem to hold a secret.
     pub secrets: BTreeSet<String>,
-    /// What the recipe or a setting names, but Chancery withholds, and the settings that are not copied.
+    /// Descriptions of what does not enter the sandbox: files that the recipe or a setting names
+    /// but Chancery withholds, and settings that are not copied.
     pub left_out: BTreeSet<String>,
     /// Whether `left_out` has a file behind a link that an agent could have made.
     pub has_refused_link: bool,
     pub(super) settings: Vec<(String, Settings, Value)>,
     /// Each shared path of the recipe, and its real path.
     pub shared: Vec<(String, PathBuf)>,
-    /// A setting's text, and files of which it needs at least one. A text can have several entries.
+    /// Pairs of a setting's value and the files that one reference in it matches. The setting works
+    /// only if at least one file of each of its pairs is shared.
     pub(super) needs: Vec<(String, Vec<PathBuf>)>,
     /// The files that stay outside although a setting names them.
     pub(super) missing: BTreeSet<PathBuf>,
     /// The links in shared directories.
     pub(super) links: Vec<PathBuf>,
-    /// For files in a directory that a variable has moved: the place inside, and the path outside.
+    /// For files in a directory that an environment variable has relocated: each file's path inside
+    /// the sandbox, and its path on the host.
     pub(super) moved: Vec<(PathBuf, PathBuf)>,
     /// The variables that the recipe passes, with their values.
     pub variables: Vec<(String, String)>,
@@ -81,7 +87,8 @@ fn used_by_hooks(name: String) -> String {
 }
 
 impl Recipe {
-    /// Changes nothing. Fails if one of the user's settings files is invalid.
+    /// Determines which of the user's files, settings and variables enter the sandbox, without
+    /// changing anything. Fails if one of the user's settings files is invalid.
     pub fn survey(&self, isolation: &IsolationOptions) -> Result<Survey, Failure> {
         let directory = env::current_dir().map_err(Failure::local)?;
         let real =
@@ -154,7 +161,8 @@ impl Recipe {
                     .and_then(|it| it.strip_prefix("~").ok())
                     .unwrap_or(Path::new("")),
             );
-            // Codex trusts a hook by the path of the file that declares it.
+            // Codex records its trust in a hook under the path of the file that declares it. So
+            // rewrite keys that are host paths to the paths inside the sandbox.
             tree::move_keys(
                 &mut outside,
                 &base.canonicalize().unwrap_or_default(),
@@ -178,7 +186,8 @@ impl Recipe {
             survey.reads.insert(path.clone());
             survey.sources.insert(path.clone(), real);
             covered.insert(source);
-            // A shared file is read only to find its scripts.
+            // A file that is shared as it is gets no filtered copy. It was read only to find its
+            // scripts and any secrets.
             if !self.share.contains(&path) {
                 survey.left_out.extend(selection.left_out);
                 survey.settings.push((path, settings, outside));
@@ -203,7 +212,8 @@ impl Recipe {
         Ok(survey)
     }
 
-    /// Each settings file, with a pattern replaced by the user's files that it matches.
+    /// Returns each settings file's path with the recipe's rules for it. A path with a `*` is
+    /// expanded to the user's files that match it.
     fn settings_files(&self) -> Vec<(String, Settings)> {
         let mut files = Vec::new();
         for (path, settings) in &self.settings {

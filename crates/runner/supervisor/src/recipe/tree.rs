@@ -57,7 +57,7 @@ pub(super) fn leaves(tree: &Value) -> Vec<(KeyPath, Value)> {
     found
 }
 
-/// Makes each key that is a path below `from` one below `to`.
+/// Renames each key in `tree` that is a path under `from` to the same relative path under `to`.
 pub(super) fn move_keys(tree: &mut Value, from: &Path, to: &Path) {
     let Some(entries) = tree
         .as_mapping_mut()

@@ -11,14 +11,16 @@ use super::table::{Format, Tool, in_home, is_match};
 const CREDENTIALS: &str = "credentials";
 const SECRET_KEYS: &str = "*auth *authident *key *keyfile *passphrase *password *secret *token *username \
     //* *credential *credentialcommand";
-/// The run sets its own proxy.
+/// Proxy settings are left out of the copy, because the run sets its own proxy.
 const PROXY_KEYS: &str = "proxy http-proxy https-proxy no-proxy";
-/// A URL under an unknown key with one of these words is taken for a registry that gets lost.
+/// If a dropped setting holds a URL and its key contains one of these words, the URL is assumed to
+/// be a private registry that the copy lacks.
 const REGISTRY_WORDS: [&str; 4] = ["channel", "index", "registr", "source"];
 const MIN_TOKEN_BYTES: usize = 16;
 const MAX_NAME_BYTES: usize = 48;
 
-/// The scheme, the user, the host and port, the path and the query.
+/// Matches a URL. Groups 1 to 5 are the scheme, the user information, the host with its port, the
+/// path and the query.
 static URL: LazyLock<Option<Regex>> = LazyLock::new(|| {
     let end = r#"\s"',|<"#;
     Regex::new(&format!(
@@ -27,11 +29,12 @@ static URL: LazyLock<Option<Regex>> = LazyLock::new(|| {
     .ok()
 });
 
-/// Filters one file, or a tool's variables.
+/// Filters one settings file or environment variable of a tool, and collects what it finds there.
 pub(super) struct Filter<'a> {
     tool: &'a Tool,
     pub(super) hosts: BTreeSet<String>,
-    /// Whether the tool could ask its public registry for a private name.
+    /// Whether the tool could request a private package from its public registry, which must then
+    /// be blocked.
     pub(super) is_replaced: bool,
     /// Whether the copy may lack a registry, because it drops a URL or a reference to further settings.
     pub(super) is_partial: bool,
@@ -54,7 +57,7 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// `None` if the file cannot be filtered.
+    /// Returns the filtered text of a settings file, or `None` if the file cannot be filtered.
     pub(super) fn file(&mut self, text: &str) -> Option<String> {
         let text = text.trim_start_matches('\u{feff}');
         match self.tool.format {
@@ -116,7 +119,8 @@ impl<'a> Filter<'a> {
                 }));
                 (!kept.is_empty()).then(|| kept.into())
             }
-            // An empty list may be a safeguard, which allows nothing.
+            // Only non-empty lists are filtered here. An empty list is treated as a plain value,
+            // because it may be a safeguard that allows nothing.
             Value::Sequence(items) if !items.is_empty() => {
                 let kept = Vec::from_iter(items.into_iter().filter_map(|it| self.tree(key, it)));
                 (!kept.is_empty()).then(|| kept.into())
@@ -127,7 +131,8 @@ impl<'a> Filter<'a> {
         }
     }
 
-    /// Maven's schema is closed, and has secrets only in these elements and in URLs.
+    /// Filters Maven's `settings.xml`, or returns `None` if it cannot. The schema is fixed, so it
+    /// is enough to remove the elements that can hold secrets and to clean the URLs.
     fn maven(&mut self, text: &str) -> Option<String> {
         let mut text = Regex::new("(?s)<!--.*?-->")
             .ok()?
@@ -154,7 +159,8 @@ impl<'a> Filter<'a> {
         is_clean.then(|| text.into_owned())
     }
 
-    /// What remains of the text of a setting.
+    /// Filters one setting. Returns its text without credentials, or `None` if the setting is left
+    /// out.
     pub(super) fn setting(&mut self, name: &str, text: &str) -> Option<String> {
         let key = normalized(name);
         let is_in = |patterns: &str| has_key(patterns, name);
@@ -176,7 +182,8 @@ impl<'a> Filter<'a> {
         if key.is_empty() || is_in(&self.tool.omit) || is_in(PROXY_KEYS) {
             return None;
         }
-        // Version managers have tools such as `1password` and `valkey`.
+        // A version manager's keys are tool names, and some look like secret keys (`1password`,
+        // `valkey`). Such a key is not treated as a secret if its value is a version.
         let value = text.rsplit(' ').next().unwrap_or(text);
         let is_version = value == "latest" || value.split('.').all(|it| it.parse::<u16>().is_ok());
         if is_in(SECRET_KEYS) && !(is_version && self.tool.registry.is_none()) {
@@ -199,8 +206,10 @@ impl<'a> Filter<'a> {
         Some(kept)
     }
 
-    /// `None` if a secret would remain, or a variable that the program lacks. Tools other than Maven
-    /// disregard a whole file for that.
+    /// Removes the credentials from the URLs in `text`. Returns `None` if a secret would remain.
+    ///
+    /// Also returns `None` if the text refers to a variable, except for Maven. The program may lack
+    /// that variable, and the other tools would then ignore the whole file.
     fn without_credentials(&mut self, text: &str, is_registry: bool) -> Option<String> {
         let (mut is_valid, mut hosts) = (true, Vec::new());
         let clean = URL.as_ref()?.replace_all(text, |url: &Captures<'_>| {
@@ -246,8 +255,9 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// A Maven URL with the values of the file's own properties, which the copy lacks. Maven resolves the
-/// others, such as `${user.home}`.
+/// Replaces each `${name}` in a Maven URL with the value of the file's own property, because the
+/// copy has no properties. Secret properties are not substituted. Other references, such as
+/// `${user.home}`, are left for Maven to resolve.
 fn with_properties(url: &Captures<'_>, text: &str) -> Option<String> {
     let profile = text.get(..url.get(0)?.start())?.rfind("<profile>");
     let scopes = [text.get(profile.unwrap_or(0)..)?, text];
@@ -278,12 +288,12 @@ pub(super) fn shown_key(key: &str) -> String {
     if is_shown { key } else { "other settings" }.to_owned()
 }
 
-/// A text with only the host and port of each URL.
+/// Replaces each URL in `text` with its host and port.
 pub(super) fn with_hosts_only(text: &str) -> String {
     (URL.as_ref()).map_or_else(String::new, |it| it.replace_all(text, "$3").into_owned())
 }
 
-/// Whether a text has a path, or a URL other than a public registry's.
+/// Whether `text` contains a file path, or a URL that does not belong to a public registry.
 pub(super) fn names_private_source(text: &str) -> bool {
     let rest = URL.as_ref().map(|it| {
         it.replace_all(
@@ -295,11 +305,12 @@ pub(super) fn names_private_source(text: &str) -> bool {
 }
 
 fn is_public(host: &str) -> bool {
-    // Maven's own settings block HTTP with a mirror at that address.
+    // Maven's default settings block HTTP with a dummy mirror at 0.0.0.0, so that address is not a
+    // private registry.
     host == "0.0.0.0" || REGISTRIES.iter().any(|it| it.1.contains(&host))
 }
 
-/// Whether a word looks random.
+/// Whether a word looks like a secret token: it seems random, or has the format of an API key.
 fn is_token(word: &str) -> bool {
     let is_common = |is: fn(&u8) -> bool| word.bytes().filter(is).count() * 4 >= word.len();
     let is_long = |it: &str| it.len() >= MIN_TOKEN_BYTES;
@@ -342,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn a_path_keeps_names_and_loses_tokens() {
+    fn a_url_path_keeps_readable_names_and_loses_random_tokens() {
         for (part, is_kept) in [
             ("DevOpsNPMPackages", true),
             ("AcmeInternalPackages2024", true),
@@ -360,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_maven_url_gets_its_profiles_properties_but_no_secret() {
+    fn a_maven_url_is_expanded_with_its_profiles_properties_except_secrets() {
         let profile = |properties: &str, url: &str| {
             format!("<profile><url>{url}</url>{properties}</profile>")
         };

@@ -1,4 +1,5 @@
-//! Gives an isolated program the user's toolchains and package settings, and names what differs.
+//! Gives an isolated program the user's toolchains and package settings, and reports what will work
+//! differently inside the sandbox.
 //!
 //! Everything is derived again at each start, from files that no agent can write.
 
@@ -32,8 +33,8 @@ use crate::IsolationOptions;
 
 const MAVEN_SETTINGS: &str = ".m2/settings.xml";
 const PNPM_LOGINS: &str = "pnpm/auth.ini";
-/// Cargo needs a token before it calls a private registry. The proxy removes this masked one, and a
-/// connection adds the real one.
+/// Variables that give Cargo a placeholder token, because Cargo calls no private registry without a
+/// token. The proxy removes the placeholder, and a connection adds the real token.
 const CARGO_TOKEN: [(&str, &str); 2] = [
     (
         "CARGO_CREDENTIAL_ALIAS_PLACEHOLDER",
@@ -47,27 +48,29 @@ const CARGO_TOKEN: [(&str, &str); 2] = [
 const MAX_LISTED: usize = 6;
 const MAX_PROJECT_FILES: usize = 20;
 
-/// What an isolated program gets of the user's tools.
+/// The parts of the user's toolchains and package settings that an isolated program gets.
 #[derive(Default)]
 pub struct Tools {
-    /// What is shared or copied from the home directory, written as `~/…` and without versions.
+    /// The paths in the home directory that are shared or copied, written as `~/…` and without
+    /// version numbers.
     pub shared: BTreeSet<String>,
-    /// The same outside the home directory, besides the system's directories.
+    /// The shared or copied paths outside the home directory, excluding system directories.
     pub shared_elsewhere: BTreeSet<String>,
     /// The names of the variables that are inherited, copied or set for a tool.
     pub variables: BTreeSet<String>,
     /// The hosts of the user's private registries, in the syntax of `--allow-host`.
     pub hosts: BTreeSet<String>,
-    /// The public registries to which a tool could fall back for a private name.
+    /// The public registries to block, because a tool could fall back to them for a private
+    /// package.
     pub replaced: BTreeSet<String>,
-    /// A sentence for each thing that will differ inside, with its remedy.
+    /// A sentence for each thing that will work differently inside the sandbox, with its remedy.
     pub differences: BTreeSet<String>,
     pub questions: Arc<Questions>,
 }
 
 impl IsolationOptions {
-    /// What the program gets with the package settings. It changes nothing. `program`
-    /// is the command's first word.
+    /// Computes the toolchains and settings that the program would get with package settings
+    /// enabled. Has no side effects. `program` is the command's first word.
     #[must_use]
     pub fn tools(&self, program: &OsStr) -> Tools {
         let mut options = self.clone();
@@ -105,7 +108,8 @@ impl IsolationOptions {
         tools
     }
 
-    /// Adds the toolchains and the copies to the plan, and the variables to the command.
+    /// Adds the toolchains and the filtered settings files to `plan`, and the tools' environment
+    /// variables to `command`.
     pub(crate) fn install_tools(
         &self,
         plan: &mut SandboxSpec,
@@ -131,7 +135,8 @@ impl IsolationOptions {
         if let Some(store) = &setup.pnpm_store {
             pnpm::set_store(store, &setup.home, plan);
         }
-        // A mount point remains as a file in the agent's home, and Maven refuses an empty one.
+        // Mounting the copied settings leaves an empty file in the agent's home. Maven refuses an
+        // empty settings file, so create a minimal valid one first.
         if let Some((_, private)) = &plan.home
             && plan.copies.contains_key(&setup.home.join(MAVEN_SETTINGS))
             && let Ok(file) = HomeFile::at(private, Path::new(MAVEN_SETTINGS))
@@ -152,7 +157,7 @@ struct Setup<'a> {
     unapplied: BTreeSet<String>,
     /// The public registries of the tools whose copied settings may lack a private registry.
     partial: BTreeSet<String>,
-    /// pnpm's store as the user's settings name it, and the one that the run uses.
+    /// The path of pnpm's store in the user's settings. `pnpm_store` is the path that the run uses.
     configured_store: Option<String>,
     pnpm_store: Option<PathBuf>,
 }
@@ -195,7 +200,8 @@ impl<'a> Setup<'a> {
         for tool in &TABLE.tool {
             setup.add_trust(tool, &plan.directory);
             for (path, inside) in setup.files(tool, plan) {
-                // A toolchain has several names, such as SDKMAN's `current`.
+                // A toolchain can have several paths, such as SDKMAN's `current` link. Resolve
+                // links, so that each of its files is added only once.
                 let Ok(real) = path.metadata().and_then(|_| path.canonicalize()) else {
                     continue;
                 };
@@ -220,7 +226,8 @@ impl<'a> Setup<'a> {
         setup
     }
 
-    /// The paths at which the tool may have settings, each with its path inside.
+    /// The tool's possible settings files, as pairs of the path outside the sandbox and the path
+    /// inside it.
     fn files(&self, tool: &Tool, plan: &SandboxSpec) -> Vec<(PathBuf, PathBuf)> {
         let mut files = Vec::new();
         for pattern in tool.files.split_whitespace() {
@@ -240,7 +247,9 @@ impl<'a> Setup<'a> {
                 }
             };
             for directory in directories {
-                // A run without a plan may have made a link in any directory but the home.
+                // Skip files that are reached through a link, because a run without a plan may have
+                // created it. Files directly under the home directory or an install prefix are
+                // exempt.
                 let is_direct = |it: &PathBuf| {
                     directory == self.home
                         || pattern.starts_with("PREFIX")
@@ -290,7 +299,8 @@ impl<'a> Setup<'a> {
         if self.survey.is_given(&inside) {
             return;
         }
-        // The tool cannot be asked about a file that an agent can write.
+        // The copy may lack a registry, so block the public one. Asking the tool for its settings
+        // would not help, because it is never run on a file that an agent can write.
         if plan.projects.contains(&real) && filter.is_partial {
             self.tools.replaced.extend(tool.registry.clone());
         }
@@ -320,7 +330,8 @@ impl<'a> Setup<'a> {
                 filtered
             }
         };
-        // A moved file is also at its own path, in case the program inherits the variable.
+        // If a variable such as `CARGO_HOME` relocates the file, also put the copy at the relocated
+        // path, in case the program inherits that variable.
         let is_moved = path != inside;
         if (is_toolchain || is_moved) && !self.survey.is_given(&real) {
             plan.copies
@@ -334,7 +345,8 @@ impl<'a> Setup<'a> {
             .extend((!is_toolchain).then(|| path.to_owned()));
     }
 
-    /// Blocks the public registry if the tool would use it in place of one that the project names.
+    /// Checks the project's own settings files. If they name a registry that is hidden or not
+    /// allowed, blocks the public registry that the tool would use instead.
     fn check_project(&mut self, tool: &Tool, plan: &SandboxSpec) {
         let directories = plan.directory.ancestors();
         let patterns = (directories.filter(|it| self.survey.is_given(it)))
@@ -411,7 +423,8 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// Lets a tool trust the directories around the project that the user has trusted.
+    /// Passes on the directories above or below `directory` that the user has marked as trusted in
+    /// the tool, through the tool's environment variable.
     fn add_trust(&mut self, tool: &Tool, directory: &Path) {
         let Some((variable, links)) = &tool.trust else {
             return;
@@ -436,8 +449,8 @@ impl<'a> Setup<'a> {
             .or_else(|| filter.store.clone());
     }
 
-    /// Lists what is shared, and the differences that concern no settings. `roots` are the homes of
-    /// the tools in the table.
+    /// Adds the shared paths to `self.tools`, with the differences that are unrelated to settings
+    /// files. `roots` are the home directories of the tools in `TABLE`.
     fn describe(&mut self, roots: &[PathBuf]) {
         for path in &self.survey.taken {
             let root = roots
@@ -474,7 +487,8 @@ impl<'a> Setup<'a> {
         differences.into_iter().for_each(|it| self.differ(it));
     }
 
-    /// Whether the tool's settings come in. A version manager's always do.
+    /// Whether the tool's settings are copied into the sandbox. A version manager (a tool without a
+    /// registry) always gets its settings.
     fn applies(&self, tool: &Tool) -> bool {
         tool.registry.is_none() || self.options.has_package_settings
     }

@@ -1,7 +1,9 @@
-//! Keeps pnpm's store at the same path inside, with the agent's own content.
+//! Gives pnpm's store the same path inside the sandbox as outside, but with the agent's own
+//! content.
 //!
-//! pnpm records that path in `node_modules`, and refuses to add a package with another one. It would
-//! choose another inside, because it cannot make hard links between two mounts.
+//! pnpm records the store's path in `node_modules`, and refuses to add a package if the path
+//! changes. By default it would choose a different path in the sandbox, because it cannot make hard
+//! links between two mounts.
 
 use std::{
     env,
@@ -19,15 +21,17 @@ use super::{
     table::{TABLE, in_home},
 };
 
-/// The settings of pnpm 10 and of later releases, and how a line there begins. A variable would
-/// override the project's own choice of a store.
+/// The settings files of pnpm 10 and of later releases, each with the prefix of the line that sets
+/// the store. Files are used because an environment variable would override the project's own
+/// choice of a store.
 const SETTINGS: [(&str, &str); 2] = [
     (".config/pnpm/rc", "store-dir="),
     (".config/pnpm/config.yaml", "storeDir: "),
 ];
 
 impl Setup<'_> {
-    /// Finds the user's store, and shares the packages of their global commands read-only.
+    /// Returns the path of the user's pnpm store, if there is one to use. Also shares the user's
+    /// globally installed packages read-only.
     pub(super) fn add_pnpm_store(&mut self, plan: &mut SandboxSpec) -> Option<PathBuf> {
         let home = plan.home.clone()?.0;
         let data = env::var_os("PNPM_HOME")
@@ -71,7 +75,8 @@ impl Setup<'_> {
     }
 }
 
-/// Names the store in the copies of the user's settings, or else in the agent's own.
+/// Writes the store's path into the copies of the user's pnpm settings. If a file has no copy,
+/// writes to the file in the agent's home instead.
 pub(super) fn set_store(store: &Path, home: &Path, plan: &mut SandboxSpec) {
     let path = serde_json::Value::from(store.to_string_lossy());
     for (name, start) in SETTINGS {

@@ -1,5 +1,6 @@
-//! Asks package managers for their registries and script policy, as the user has them and as a run
-//! would. The answers can hold credentials, so only the names of settings leave this module.
+//! Asks package managers for their registries and install-script policy, once with the user's
+//! settings and once with a run's. The answers can hold credentials, so only the names of settings
+//! leave this module.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,22 +32,25 @@ const JSR: &str = "https://npm.jsr.io/";
 const FAILED: &str = "failed";
 pub(super) const REPLACED: &str = "your settings may have another source for its packages";
 
-/// Each setting's name, and its value or the hosts in it.
+/// Pairs of a setting's name and its value, in which each URL is reduced to its host and port.
 type Settings = BTreeSet<(String, String)>;
 
-/// A remark for the plan, or the reason why a tool may not use the public registry.
+/// `Ok` if a tool may use the public registry, with an optional remark for the plan. `Err` holds
+/// the reason why it may not.
 type Verdict = Result<Option<String>, String>;
 
-/// The questions to the tools of one start. Each is asked once, when its answer is first needed.
+/// The queries that one run makes to package managers about their settings. Each runs once, when
+/// its answer is first needed.
 #[derive(Default)]
 pub struct Questions {
     options: IsolationOptions,
     /// The run's file system, and the variables that it gets besides the inherited ones.
     spec: SandboxSpec,
     variables: BTreeMap<String, OsString>,
-    /// The public registries that the copied settings already rule out.
+    /// The public registries that are already blocked because of what the settings files contain.
     replaced: BTreeSet<String>,
-    /// Those for which the copied settings are not enough if a tool fails.
+    /// The public registries whose tools' copied settings may lack a private registry. They are
+    /// blocked if the tool fails to answer.
     partial: BTreeSet<String>,
     asked: Vec<(&'static Question, OnceLock<Verdict>)>,
 }
@@ -71,13 +75,15 @@ impl Questions {
         }
     }
 
-    /// Asks the tools of each allowed public registry when the program first connects to it.
+    /// Makes the program's first connection to each allowed public registry wait until that
+    /// registry's package managers have been asked. Their answers can block it.
     pub(crate) fn check_before_use(self: &Arc<Self>, network: &Network) {
         for host in network.hosts() {
             let (questions, name) = (self.clone(), host.to_string());
             if self.asked.iter().any(|it| it.0.registry == name) {
                 network.check_before_use(host, async move {
-                    // The runtime would wait for a blocking task at the end of the run.
+                    // Use a plain thread, because the runtime would wait for a `spawn_blocking`
+                    // task at the end of the run.
                     let (sender, receiver) = oneshot::channel();
                     thread::spawn(move || sender.send(questions.blocks(&[&name]).is_empty()));
                     receiver.await == Ok(true)
@@ -97,8 +103,8 @@ impl Questions {
         ))
     }
 
-    /// Those of `registries` that must be blocked, each with a sentence that gives the reason and the
-    /// remedy. It waits for their tools.
+    /// Returns the entries of `registries` that must be blocked, each with a sentence that gives
+    /// the reason and the remedy. Waits until their package managers have answered.
     #[must_use]
     pub fn blocks(&self, registries: &[&str]) -> Vec<(&'static str, String)> {
         let asked = (self.asked.iter()).filter(|it| registries.contains(&&*it.0.registry));
@@ -114,7 +120,7 @@ impl Questions {
             .collect()
     }
 
-    /// A sentence for each tool that has failed to answer without blocking its registry.
+    /// A remark about each tool that failed to answer, but whose registry stays allowed.
     pub fn remarks(&self) -> impl Iterator<Item = String> {
         (self.asked.iter()).filter_map(|it| it.1.get()?.clone().ok()?)
     }
@@ -142,7 +148,9 @@ impl Questions {
         let outside = match ask(View::User) {
             Ok(settings) if settings.is_empty() => return Ok(None),
             Ok(settings) => settings,
-            // A shim fails if only projects choose its version, or if it must first download the tool.
+            // A version manager's shim fails here if only projects choose the tool's version, or if
+            // it must first download the tool. Allow the registry anyway, unless the copied
+            // settings may be incomplete.
             Err(cause) if cause == FAILED && !self.partial.contains(&question.registry) => {
                 return Ok(Some(format!(
                     "{name} does not start without a project or a network, so only its usual settings \
@@ -170,14 +178,16 @@ impl Questions {
         }
     }
 
-    /// Runs a tool in a sandbox without a network.
+    /// Runs a package manager in a sandbox without a network, and returns the settings that it
+    /// prints.
     fn ask(
         &self,
         question: &Question,
         tool: &Command,
         mut spec: SandboxSpec,
     ) -> Result<Settings, String> {
-        // The supervisor reaps all of its children, so the exit status comes with the output.
+        // The supervisor reaps all of its children, so the exit status cannot be read here.
+        // Instead, the script prints a final NUL byte on success.
         let script = format!(
             r#"{} "$0" {} && printf '\0'"#,
             question.variable, question.arguments
@@ -241,7 +251,7 @@ pub(super) fn blocked_sentence(registry: &str, why: &str) -> String {
 
 /// Parses the private registries and script policies from a package manager's output.
 fn settings_in(answer: &str, question: &Question) -> Option<Settings> {
-    // pip escapes the line breaks in a list.
+    // pip prints the line breaks in a list as `\n`, so replace them with spaces.
     let (pattern, answer) = (
         Regex::new(&question.setting).ok()?,
         answer.replace("\\n", " "),
@@ -251,7 +261,8 @@ fn settings_in(answer: &str, question: &Question) -> Option<Settings> {
         let replaces = has_key(&question.replaces, key);
         let is_private = names_private_source(value) && !value.contains(JSR);
         let is_own = is_private || !replaces && !value.contains("://");
-        // The copies lack the credentials in a URL, which may be in its path.
+        // Keep only the host of each URL for the comparison. The copied settings lack a URL's
+        // credentials, which may be in its path.
         (is_own && (replaces || has_key(&question.compares, key)))
             .then(|| (key.to_owned(), with_hosts_only(value)))
     });

@@ -26,44 +26,54 @@ pub(super) struct Table {
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Question {
     pub(super) registry: String,
-    /// The shell command is `variable program arguments`, with the first installed one of `programs`.
+    /// The candidate programs, of which the first installed one is used. The shell command is
+    /// `variable program arguments`.
     pub(super) programs: String,
     pub(super) variable: String,
     pub(super) arguments: String,
-    /// The variable and the directory with which a launcher finds the tool without downloading it.
+    /// The environment variable and the cache directory that let a launcher such as Corepack find
+    /// the tool without downloading it.
     pub(super) downloads: Option<(String, String)>,
-    /// A text that every answer has, and a regular expression for a setting's key and value.
+    /// Text that every valid answer contains. `setting` is a regular expression that captures a
+    /// setting's key and value.
     pub(super) marker: String,
     pub(super) setting: String,
-    /// The keys that [`Tool::replaces`] describes, and the other keys that must be the same inside.
+    /// The keys that name a replacement for the public registry, as in [`Tool::replaces`].
+    /// `compares` lists the other keys whose values must be the same inside the sandbox as outside.
     pub(super) replaces: String,
     pub(super) compares: String,
 }
 
-/// Spaces separate the entries of a list. A pattern for a name has at most one `*`.
+/// A version manager or package manager in `tools.toml`. Fields that hold lists are separated by
+/// spaces. A name pattern has at most one `*`.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Tool {
-    /// The directory of the toolchains, and the paths that are shared, which may be relative to it.
+    /// The directory that holds the tool's toolchains. `share` lists the paths to share with the
+    /// sandbox, which may be relative to this directory.
     pub(super) home: Option<String>,
     pub(super) share: String,
-    /// A variable that lists trusted directories, and the links with which the tool records them.
+    /// The environment variable that lists the directories that the tool trusts, and a pattern for
+    /// the symbolic links with which the tool records them.
     pub(super) trust: Option<(String, String)>,
     /// The files that are copied. `../` stands for each directory above the working directory, and
     /// `PREFIX/` for the parent of each directory of programs.
     pub(super) files: String,
-    /// The tool's files in a project. An agent can write them, so they can block a registry, but allow none.
+    /// The tool's settings files in a project. An agent can write them, so they can cause a
+    /// registry to be blocked, but never to be allowed.
     pub(super) project: String,
     pub(super) format: Format,
-    /// The variables that hold settings. After a pattern such as `PIP_*`, the rest is the key.
+    /// Patterns for the environment variables that hold settings. In a pattern such as `PIP_*`, the
+    /// part that `*` matches is the setting's key.
     pub(super) variables: String,
     /// The public registry of a package manager.
     pub(super) registry: Option<String>,
-    /// The keys that name a registry from which the tool could fall back to the public one, and the
-    /// keys that name other registries. Keys are compared without case and punctuation.
+    /// The keys that name a registry from which the tool could fall back to the public one. `adds`
+    /// lists the keys that name other registries. Keys are compared without case and punctuation.
     pub(super) replaces: String,
     pub(super) adds: String,
-    /// The other keys that are kept, and those that are left out without a report.
+    /// The other keys that are copied. `omit` lists the keys that are left out without telling the
+    /// user.
     pub(super) keep: String,
     pub(super) omit: String,
 }
@@ -74,7 +84,7 @@ pub(super) enum Format {
     /// Each line begins with a key.
     #[default]
     Lines,
-    /// A value also goes on in the indented lines below it.
+    /// Like `Lines`, but a value continues in the indented lines below its key.
     Ini,
     Toml,
     Yaml,
@@ -84,7 +94,8 @@ pub(super) enum Format {
 }
 
 impl Table {
-    /// Where the user keeps a path that begins with `~/`.
+    /// Resolves a path that begins with `~/`, taking into account variables such as `CARGO_HOME`
+    /// that relocate it.
     pub(super) fn locate(&self, path: &str, home: &Path) -> PathBuf {
         let moved = self.moved_by.iter().rev().find_map(|(from, variables)| {
             let rest = Path::new(path).strip_prefix(from).ok()?;
@@ -98,7 +109,8 @@ impl Table {
         moved.unwrap_or_else(|| in_home(path, home))
     }
 
-    /// The files that a pattern matches, each with the path at which it is if nothing moves it.
+    /// Finds the files that match `pattern`. Returns each file's actual path, and the default path
+    /// that it has if no variable relocates it.
     pub(super) fn find(&self, pattern: &str, home: &Path) -> Vec<(PathBuf, PathBuf)> {
         let mut above = Path::new(pattern).ancestors().filter_map(Path::to_str);
         let fixed = above.find(|it| !it.contains('*')).unwrap_or("");

@@ -13,7 +13,10 @@ import java.util.concurrent.locks.LockSupport;
 public final class Caller implements Principal {
     static final String ATTRIBUTE = Caller.class.getName();
     private static final long POLL_MS = 1000;
-    /** With the time between polls, work ends after five seconds without an answer. */
+    /**
+     * How long {@link #check} waits for a node. Together with POLL_MS, work stops after five seconds without
+     * an answer.
+     */
     private static final long PATIENCE_MS = 4000;
     private static final String STALE = "STALE";
 
@@ -102,7 +105,10 @@ public final class Caller implements Principal {
         }
     }
 
-    /** Returns whether a node knew the answer. */
+    /**
+     * Asks a node whether the token is still valid, and stores the result. Returns false if no node gave a
+     * current answer.
+     */
     private boolean poll(long withinMs) {
         var asked = new Stopwatch();
         try {

@@ -23,7 +23,10 @@ import java.util.Map;
  */
 public final class ChanceryFilter implements Filter {
     private static final System.Logger LOG = System.getLogger("chancery");
-    /** Longer than any token or proof, and short enough for a node to read the question. */
+    /**
+     * The maximum length of a header or path. Any token or proof fits, and the verification request stays
+     * small enough for a node to accept.
+     */
     private static final int MAX_LENGTH = 8192;
 
     private final Cluster cluster;
@@ -54,7 +57,8 @@ public final class ChanceryFilter implements Filter {
             if (!isStop(error) || response.isCommitted()) {
                 throw error;
             }
-            // After a 401, the client would repeat a request that may have had an effect.
+            // Respond with 403, because a 401 would make the client repeat a request that may have had an
+            // effect.
             response.reset();
             http.setHeader("WWW-Authenticate", "Bearer error=\"invalid_token\"");
             refuse(http, 403, "stopped", "the request was stopped; it may have had an effect");
@@ -73,7 +77,8 @@ public final class ChanceryFilter implements Filter {
             verdict = cluster.ask("/v1/verify", question, Nodes.FAILOVER);
         } catch (ChanceryException error) {
             if (error.reason().equals("EVERYTHING_SUSPENDED")) {
-                // The service gets no check token, but no caller's token is valid either.
+                // While the whole cluster is suspended, the service cannot get its own token for
+                // verification. No caller's token is valid then either, so respond with 401.
                 response.setHeader("WWW-Authenticate", "Bearer error=\"invalid_token\"");
                 refuse(response, 401, "invalid_token", "the token is not accepted");
                 return false;
@@ -100,7 +105,10 @@ public final class ChanceryFilter implements Filter {
         return status == 200;
     }
 
-    /** No tool limit allows the empty tool name, so the node refuses every token that has such limits. */
+    /**
+     * Builds the body for {@code /v1/verify}. It sends an empty tool name, which no tool limit allows, so the
+     * node refuses every token that has tool limits.
+     */
     private Map<String, Object> question(HttpServletRequest request) throws ServletException {
         var question = new HashMap<String, Object>(Map.of("resource", audience, "scope", scope, "method", request.getMethod(), "tool", ""));
         String[] credential = only(request, "Authorization").split(" +", 2);

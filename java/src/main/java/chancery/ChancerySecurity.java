@@ -28,7 +28,7 @@ public final class ChancerySecurity {
             SecurityContextHolder.setContext(context);
             chain.doFilter(request, response);
         });
-        // Without cookies, there is no cross-site request forgery, and nobody logs out.
+        // The service uses no cookies or sessions, so it needs neither CSRF protection nor logout.
         return http.csrf(AbstractHttpConfigurer::disable)
                 .logout(AbstractHttpConfigurer::disable)
                 .sessionManagement(it -> it.sessionCreationPolicy(SessionCreationPolicy.STATELESS))

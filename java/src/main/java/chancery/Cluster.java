@@ -20,7 +20,10 @@ import org.tomlj.TomlTable;
 public final class Cluster {
     final Nodes nodes;
     final Credential credential;
-    /** Null if the program authenticates with its certificate. */
+    /**
+     * The tokens with which this service authenticates its verification requests. Null if it authenticates
+     * with its certificate.
+     */
     private final TokenSource checkTokens;
     volatile String issuer = "";
     volatile String nonce = "";
@@ -50,8 +53,9 @@ public final class Cluster {
     }
 
     /**
-     * Uses a platform's token, and asks the supplier again when that nears expiry or is refused. The variables need
-     * only {@code CHANCERY_PLATFORM}, or {@code CHANCERY_URL} and {@code CHANCERY_ROOT}.
+     * Authenticates with an identity provider's token from {@code platformToken}, which is called again when
+     * the token nears expiry or is refused. The variables need only {@code CHANCERY_PLATFORM}, or {@code
+     * CHANCERY_URL} and {@code CHANCERY_ROOT}.
      */
     public static Cluster from(Map<String, String> variables, Supplier<String> platformToken) {
         return new Cluster(name -> variables.getOrDefault(name, ""), platformToken);
@@ -97,7 +101,10 @@ public final class Cluster {
         checkTokens = identity.isEmpty() ? new TokenSource(this, "urn:chancery:checks").bearer() : null;
     }
 
-    /** The roots are those in the access file, if one is given, or else in {@code root}. */
+    /**
+     * Creates the client for the nodes. It trusts the root certificates in the access file, if one is given,
+     * or else those in {@code root}.
+     */
     private static Nodes connect(List<String> urls, String root, String access, List<String> identity) {
         var files = Stream.concat(Stream.of(root, access), identity.stream()).filter(it -> !it.isEmpty() && !it.contains("-----BEGIN"));
         return new Nodes(urls, () -> {
@@ -115,14 +122,21 @@ public final class Cluster {
         return settings;
     }
 
-    /** Release 0.11.0 accepts a platform's token only as the grant, which rules out an exchange. */
+    /**
+     * Returns the form parameters that send a JWT as a client assertion, or else as the grant (RFC 7523).
+     * Release 0.11.0 accepts an identity provider's token only as the grant, so it cannot authenticate an
+     * exchange with that token.
+     */
     private static Map<String, String> asserting(String token, boolean asClient) {
         return asClient
                 ? Map.of("client_assertion_type", "urn:ietf:params:oauth:client-assertion-type:jwt-bearer", "client_assertion", token)
                 : Map.of("grant_type", "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion", token);
     }
 
-    /** Assertions and proofs name the issuer URL, whichever URL reaches a node. */
+    /**
+     * Returns the cluster's issuer URL, and caches it. Assertions and DPoP proofs must name this URL, even if
+     * nodes are reached at another one.
+     */
     String issuer(Duration within) {
         String known = issuer;
         if (known.isEmpty()) {
@@ -134,7 +148,10 @@ public final class Cluster {
         return known;
     }
 
-    /** Asks one of the routes for services. The result has the members status, headers, body and revision. */
+    /**
+     * Posts a JSON request to a node's endpoint for services, such as {@code /v1/verify}. The result has the
+     * keys status, headers, body and revision.
+     */
     Map<String, Object> ask(String path, Map<String, Object> question, Duration within) {
         var json = BodyPublishers.ofString(JSONObjectUtils.toJSONString(question));
         for (boolean isRetry = false; ; isRetry = true) {

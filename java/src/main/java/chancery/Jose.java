@@ -46,7 +46,7 @@ final class Jose {
         return sign(header, key, Map.of("iss", clientId, "sub", clientId, "aud", issuer, "exp", expiry));
     }
 
-    /** The token and the nonce may be empty. */
+    /** Creates a DPoP proof for one request. If the token or the nonce is empty, its claim is omitted. */
     static String proof(String method, String url, String token, String nonce) {
         String hash = token.isEmpty() ? "" : sha256(token.getBytes(UTF_8));
         return sign(PROOF_HEADER, PROOF_KEY, Map.of("htm", method, "htu", url, "ath", hash, "nonce", nonce));

@@ -39,7 +39,10 @@ final class Nodes {
         client(false);
     }
 
-    /** The first answer that is no server error. {@code prepare} completes each attempt's request. */
+    /**
+     * Tries the nodes in turn, and returns the first response with a status below 500. {@code prepare}
+     * completes each attempt's request.
+     */
     Answer call(String path, Duration within, UnaryOperator<HttpRequest.Builder> prepare) {
         long deadline = System.nanoTime() + within.toNanos();
         try {
@@ -56,7 +59,8 @@ final class Nodes {
                     }
                     why = answer.description();
                 } catch (IOException | IllegalArgumentException error) {
-                    // A credential's file may be in the middle of an update.
+                    // Retry after IllegalArgumentException too, because a credential's file may be in the
+                    // middle of an update.
                     why = error.toString();
                 }
                 if (current == node) {
@@ -76,7 +80,10 @@ final class Nodes {
         }
     }
 
-    /** A load balancer chooses another node only for a new connection, which needs a new client. */
+    /**
+     * Returns the HTTP client, which is rebuilt when a TLS file changes. {@code reconnect} also rebuilds it,
+     * at a limited rate, because a load balancer chooses another node only for a new connection.
+     */
     private synchronized HttpClient client(boolean reconnect) {
         var latest = files.stream().flatMap(it -> List.of(it.lastModified(), it.length()).stream()).toList();
         if (!latest.equals(versions) || reconnect && System.nanoTime() - connectedAt > RECONNECT_NANOS) {

@@ -54,7 +54,10 @@ final class Pem {
         throw new IllegalArgumentException("the key must be an unencrypted Ed25519, P-256 or RSA key in PKCS #8 PEM");
     }
 
-    /** Empty roots stand for the system's. The identity is a key and its certificate, or empty. */
+    /**
+     * Builds a TLS context. If {@code roots} is empty, it trusts the system's roots. {@code identity} is a
+     * private key and its certificate in PEM, or an empty list.
+     */
     static SSLContext context(String roots, List<String> identity) {
         try {
             KeyStore trusted = roots.isEmpty() ? null : emptyStore(), own = emptyStore();

@@ -8,7 +8,10 @@ import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.function.Supplier;
 
-/** Reuses the token of the program's supplier, because each new one costs the cluster a write. */
+/**
+ * Caches the identity provider's token that the program's supplier returns, because each new token costs the
+ * cluster a write.
+ */
 final class PlatformToken {
     private static final long ABANDON_MS = 30_000;
     private static final long RENEW_MS = 60_000;
@@ -20,7 +23,10 @@ final class PlatformToken {
         this.supplier = supplier;
     }
 
-    /** If {@code notBefore} is not null, the supplier was asked after that {@link System#nanoTime}. */
+    /**
+     * Returns the cached token or a new one. If {@code notBefore} is not null, the token must have been
+     * requested no earlier than that {@link System#nanoTime}, so that a refused token is replaced.
+     */
     String get(Long notBefore, Duration within) {
         String failure = "returned no token";
         try {
@@ -39,7 +45,10 @@ final class PlatformToken {
         throw new ChanceryException(Kind.UNAVAILABLE, "", "the supplier of the platform's token " + failure);
     }
 
-    /** Each call has its own thread, so that a supplier that hangs blocks no caller for long. */
+    /**
+     * Returns the latest call to the supplier, or starts a new one if that is too old. Each call runs in its
+     * own thread, so that callers can time out if the supplier hangs.
+     */
     private synchronized Call call(Long notBefore) {
         if (latest == null || notBefore != null && latest.began - notBefore < 0 || System.currentTimeMillis() >= latest.keepUntil) {
             latest = new Call();

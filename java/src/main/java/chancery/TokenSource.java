@@ -27,15 +27,18 @@ import java.util.stream.Collectors;
  */
 public final class TokenSource {
     private static final int MAX_DERIVED = 1024;
-    /** The revocation of a subject token shows only in a new exchange. */
+    /**
+     * How long an exchanged token is reused. It is short, because only a new exchange reveals that the
+     * subject token was revoked.
+     */
     private static final long EXCHANGED_MS = 10_000;
 
     private final Cluster cluster;
     private final String audience;
-    /** The scope, and any tenant and subject token. */
+    /** The token request's form parameters: the scope, and the tenant and subject token if they are set. */
     private final Map<String, String> parameters;
     private final boolean isBearer;
-    /** The only origin that gets the tokens. */
+    /** The only origin to which these tokens may be sent. */
     private final String origin;
     private final AtomicReference<Token> cached = new AtomicReference<>();
     private final ReentrantLock renewing = new ReentrantLock();
@@ -44,7 +47,10 @@ public final class TokenSource {
 
     private record Token(String value, Stopwatch age, long lifetimeMs, long renewAtMs) {}
 
-    /** Its tokens are bound to a key of this process with DPoP. Without scopes, they have those of the grant. */
+    /**
+     * Creates a source whose tokens are bound to a key of this process with DPoP. If no scopes are given, the
+     * tokens get all scopes of the agent's grant.
+     */
     public TokenSource(Cluster cluster, String audience, String... scopes) {
         this(cluster, audience, Map.of("scope", String.join(" ", scopes)), false, audience, null);
     }
@@ -69,18 +75,25 @@ public final class TokenSource {
         return new TokenSource(cluster, audience, parameters, isBearer, url, null);
     }
 
-    /** The source for a tenant, if the agent may choose one. Recently used sources keep their tokens. */
+    /**
+     * Returns a source of tokens for the tenant. The agent must be allowed to choose a tenant. Recently used
+     * sources are cached, with their tokens.
+     */
     public TokenSource forTenant(String tenant) {
         return with("tenant", tenant);
     }
 
-    /** The source that exchanges a person's token or a {@link Caller#token} (RFC 8693). Get it for each request. */
+    /**
+     * Returns a source that exchanges a person's token or a {@link Caller#token} (RFC 8693). Call this for
+     * each request, with that request's subject token.
+     */
     public TokenSource onBehalfOf(String subjectToken) {
         return with("subject_token", subjectToken);
     }
 
     private TokenSource with(String name, String value) {
-        // A node takes an empty parameter as omitted, and would return a wider token.
+        // Reject an empty value, because a node would treat the parameter as omitted and return a less
+        // restricted token.
         if (value == null || value.isBlank()) {
             throw new IllegalArgumentException(name + " is empty: give it a value");
         }
@@ -136,7 +149,10 @@ public final class TokenSource {
         return origin.replaceFirst(origin.startsWith("https:") ? ":443$" : ":80$", "");
     }
 
-    /** One thread renews the token at half of its lifetime, while the others use the old one. */
+    /**
+     * Returns a valid token. After half of its lifetime, one thread renews it while the other threads keep
+     * using the old one.
+     */
     String current(Duration within) {
         Token old = valid();
         if (old != null && old.age().millis() < old.renewAtMs()) {
@@ -187,14 +203,16 @@ public final class TokenSource {
         var age = new Stopwatch();
         long began = System.nanoTime();
         Answer answer = ask(issuer, null, within);
-        // In an exchange, `invalid_grant` is about the subject token, not the credential.
+        // If the credential was refused, retry once with a fresh one. An exchange reports that as
+        // `invalid_client`, because `invalid_grant` refers to the subject token there.
         if (answer.text("error").equals(isExchange() ? "invalid_client" : "invalid_grant")) {
             answer = ask(issuer, began, within);
         }
         String token = answer.text("access_token");
         if (token.isEmpty() || !(answer.body().get("expires_in") instanceof Number seconds)) {
             cluster.issuer = ""; // The cause may be a changed issuer URL.
-            // Older nodes send no reason codes, and have no check tokens.
+            // A 400 without a reason code comes from an older node, which cannot issue the tokens that
+            // services use for verification.
             boolean isOld = answer.status() == 400 && answer.text("reason").isEmpty();
             throw isOld && audience.equals("urn:chancery:checks") ? cluster.tooOld() : answer.toException();
         }

@@ -26,7 +26,7 @@ import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.function.Executable;
 import org.junit.jupiter.api.io.TempDir;
 
-/** What needs no node. The conformance suite tests the rest. */
+/** Tests that need no running node. The conformance suite covers the rest. */
 class ClusterTest {
     private static final Cluster UNUSED = Cluster.from(Map.of("CHANCERY_URL", "https://127.0.0.1:1"), () -> "unused");
 
@@ -94,7 +94,7 @@ class ClusterTest {
     }
 
     @Test
-    void aFailingSupplierIsExplained() {
+    void aFailingTokenSupplierGivesAnErrorThatNamesTheCause() {
         var released = new CompletableFuture<String>();
         failure(released::join, Duration.ZERO, "did not return in time");
         released.complete(null);

@@ -24,7 +24,10 @@ import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/** Starts a node from CHANCERY_BIN. Tests with the tag `released` need that of release 0.11.0. */
+/**
+ * Tests against a real node, started from CHANCERY_BIN. Tests with the tag `released` need the binary of
+ * release 0.11.0.
+ */
 class NodeIT {
     private static final String LEDGER = "https://ledger.example";
     @TempDir static Path home;

@@ -1,4 +1,4 @@
-//! `make drill-export`: `drill-export RECORDS CHECKER…` reports calls to three nodes, and exports them
+//! `make drill NAME=export`: `drill-export RECORDS CHECKER…` reports calls to three nodes, and exports them
 //! while the exporter and the nodes are killed. It runs CHECKER in the directory that has `history`
 //! and `expected.json`. It then measures a second exporter, which starts with the whole backlog.
 

@@ -18,7 +18,8 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Unless this process has the shared clock, runs the drill again with it, and exits.
+    /// Returns the shared clock. If this process does not have the clock's library preloaded, runs
+    /// the drill again as a child process with that library, and exits with the child's status.
     pub fn share() -> Self {
         if let Some(path) = env::var_os(FILE) {
             let file = File::options().write(true).open(path).unwrap();

@@ -75,7 +75,8 @@ impl HttpClient {
             match connection.try_send_request(request).await {
                 Ok(response) => break (connection, response),
                 Err(mut error) => match error.take_message().filter(|_| is_kept) {
-                    // The server had closed the connection, so nothing was sent.
+                    // The server had closed the idle connection before the request was sent, so
+                    // retrying is safe.
                     Some(unsent) => request = unsent,
                     None if is_kept => return Err(KEPT_CONNECTION_ENDED.into()),
                     None => return Err(error.into_error().into()),

@@ -1,4 +1,4 @@
-//! The programs behind the load balancer, and what happened to their requests.
+//! Generates load through the load balancer, and records the outcome of each request.
 
 use std::{
     collections::{BTreeSet, HashMap},
@@ -25,7 +25,7 @@ use crate::{
 
 /// Each client's average pause between two tokens.
 const PAUSE_MS: u64 = 8_000;
-/// This many readers share a connection, which saves the drill most of its TLS handshakes.
+/// The number of JWKS readers that share a connection. Sharing avoids most TLS handshakes.
 const READERS_PER_CONNECTION: usize = 10;
 
 pub struct Load {
@@ -34,7 +34,8 @@ pub struct Load {
     pub spring: String,
     pub calls_spring: AtomicBool,
     pub readers: Readers,
-    /// Requests hold it for reading, and the drill for writing while the clock jumps.
+    /// Pauses the clients: each request holds a read lock, and the drill takes the write lock while
+    /// it advances the clock.
     pub running: RwLock<()>,
     pub tally: Mutex<Tally>,
 }
@@ -64,7 +65,8 @@ impl Load {
         let (mut cluster, mut spring) = (self.connect(), HttpClient::new(&self.spring, None));
         loop {
             sleep(Duration::from_millis(fastrand::u64(..2 * PAUSE_MS))).await;
-            // Waiting for the lock would make all clients start at once.
+            // Skip this turn if the clients are paused. Waiting for the lock would make all of them
+            // resume at once.
             let Ok(_running) = self.running.try_read() else {
                 continue;
             };
@@ -82,7 +84,8 @@ impl Load {
         }
     }
 
-    /// Gets a token with its `jti`, and has all readers verify it.
+    /// Requests a token, and has all JWKS readers verify it. Returns the token and its `jti`, or
+    /// `None` if the request or the signature check failed.
     pub async fn token(
         &self,
         cluster: &mut HttpClient,
@@ -131,7 +134,7 @@ impl Load {
         HttpClient::new(&self.balancer, Some(&self.tls))
     }
 
-    /// The body of a successful response. Any other is counted as a failure.
+    /// Returns the body if the status is 200. Otherwise records a failure, and returns `None`.
     fn ok(&self, request: &'static str, began_ms: u64, answer: Answer) -> Option<String> {
         if answer.0 == 200 {
             return Some(answer.1);

@@ -1,8 +1,9 @@
-//! `make drill-oauth`: standard OAuth clients use a cluster through a load balancer, while it is upgraded
-//! from the latest release, releases three shared keys, and its nodes join, leave, crash and restart.
+//! `make drill NAME=oauth`: standard OAuth clients use a cluster through a load balancer. Meanwhile the
+//! cluster is upgraded from the latest release and puts three successive shared signing keys into
+//! use, and its nodes join, leave, crash and restart.
 //!
-//! The clock jumps by half an hour at a time. Clients pause for each jump, because it ends every read
-//! lease and token. They run during all faults.
+//! The clock jumps by half an hour at a time. Clients pause for each jump, because it expires every
+//! read lease and token. They keep running during all faults.
 
 mod clock;
 mod http_client;
@@ -49,11 +50,12 @@ const CLIENTS: usize = 500;
 const STEP: Duration = Duration::from_secs(30 * 60);
 /// Readers fetch the JWKS every two hours.
 const STEPS_PER_REFRESH: usize = 4;
-/// How long the clients run in each step, apart from its faults.
+/// How long the clients run in each step, not counting the time spent on faults.
 const LOAD_PER_STEP: Duration = Duration::from_millis(1_500);
-/// How long the end of a killed node's connections takes to reach their clients.
+/// How long clients may take to notice that a killed node's connections have closed.
 const NOTICED_WITHIN_MS: u64 = 200;
-/// The steps from the first key release until an hour after the third.
+/// The number of steps from the first use of a shared key until an hour after the third key's first
+/// use.
 const STEPS: usize = 35;
 
 #[derive(Parser)]
@@ -76,7 +78,8 @@ struct Drill {
     cluster: Cluster,
     balancer: Balancer,
     load: Arc<Load>,
-    /// The client with which the drill itself tries nodes. Behind nginx, it is also Spring's agent.
+    /// The client with which the drill itself probes nodes. Behind nginx, Spring uses the same
+    /// agent.
     own: AssertingClient,
     uses_check_token: bool,
     faults: Faults,
@@ -118,7 +121,8 @@ async fn run(options: &Options, clock: Clock) {
     for step in 0..STEPS {
         sleep(LOAD_PER_STEP).await;
         drill.inject_faults(step).await;
-        // The cluster lists a key only until its tokens have expired.
+        // Record the shared keys at every step, because the cluster lists a key only until its
+        // tokens have expired.
         drill.shared_keys_used().await;
         drill.advance().await;
     }
@@ -133,13 +137,15 @@ async fn run(options: &Options, clock: Clock) {
 }
 
 impl Drill {
-    /// Starts three voters of the latest release, and a balancer that also knows three future nodes.
+    /// Starts three voters of the latest release, and a load balancer that is also configured for
+    /// three nodes that join later.
     async fn set_up(kind: Kind, clock: Clock) -> Self {
         let released = Release::LATEST
             .build()
             .expect("the latest release's binary");
         let host = ISSUER.replace("https://", "");
-        // A node that has started is not ready until the JWKS's maximum age has passed. The readers ignore it.
+        // Keep the JWKS's maximum age short, because a starting node is not ready until it has
+        // passed. The JWKS readers ignore this setting.
         let settings = ["--san", &host, "--jwks-max-age", "1s"];
         let mut cluster =
             Cluster::create_with(released, Network::loopback(), &settings, set_sealing_key).await;
@@ -199,7 +205,8 @@ impl Drill {
             .arg(fs::canonicalize(jar).unwrap());
         java.arg(format!("--server.port={port}"))
             .arg("--server.address=127.0.0.1");
-        // Tomcat would close every connection some time after each jump of the clock.
+        // Disable Tomcat's keep-alive limits, or it would close every connection after each clock
+        // jump.
         java.args([
             "--server.tomcat.keep-alive-timeout=-1",
             "--server.tomcat.max-keep-alive-requests=-1",
@@ -247,7 +254,8 @@ impl Drill {
         self.load.calls_spring.store(true, Ordering::SeqCst);
     }
 
-    /// The second key is released at about step 16, and the third at about step 32.
+    /// Injects the faults that are scheduled for `step`. The second shared key comes into use at
+    /// about step 16, and the third at about step 32.
     async fn inject_faults(&mut self, step: usize) {
         let voters = if step < 9 { [0, 1, 2] } else { [1, 2, 4] };
         let leader = self.cluster.leader(&voters).await;
@@ -266,7 +274,8 @@ impl Drill {
                 self.remove(0).await;
             }
             11 | 30 => {
-                // The first time, a read replica stays up. The second time, it is a power failure.
+                // Step 11 kills the voters, and leaves a read replica running. Step 30 kills all
+                // nodes, as a power failure would.
                 let nodes = if step == 11 {
                     voters.to_vec()
                 } else {
@@ -276,7 +285,7 @@ impl Drill {
                 nodes.iter().for_each(|it| self.kill(*it));
                 self.end_outage(began, &nodes).await;
             }
-            // One voter and the read replica miss the second release.
+            // One voter and the read replica are down when the second shared key comes into use.
             14 => [follower, 3].into_iter().for_each(|it| self.kill(it)),
             18 => {
                 let down = Vec::from_iter((1..5).filter(|it| !self.running().contains(it)));
@@ -448,7 +457,8 @@ impl Drill {
             page_size: 2_000,
             ..Default::default()
         };
-        // The last calls may still be queued, and the last jump looks like silence until nodes report again.
+        // Retry for a while: the last calls may still be queued, and the last clock jump looks like
+        // a gap in the log until the nodes report again.
         let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             sleep(Duration::from_secs(2)).await;
@@ -474,7 +484,7 @@ impl Drill {
     }
 }
 
-/// Gives the node the names that both balancers' clients expect.
+/// Admits the node, with the certificate names that clients expect behind HAProxy and behind nginx.
 fn admit(cluster: &Cluster, position: usize) {
     let (host, haproxy) = (
         ISSUER.replace("https://", ""),

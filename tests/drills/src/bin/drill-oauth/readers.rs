@@ -1,4 +1,5 @@
-//! Verifiers that fetch the JWKS every two hours, and never because of an unknown key.
+//! JWKS readers: simulated verifiers that fetch the JWKS every two hours, and do not refetch it
+//! when they see an unknown key.
 
 use std::{
     collections::HashMap,
@@ -22,7 +23,8 @@ struct Caches {
 }
 
 impl Readers {
-    /// The readers whose turn it is, if they take turns in this many groups.
+    /// Splits the readers into `groups` equal groups that take turns. Returns the indexes of the
+    /// group for `turn`.
     pub const fn group(turn: usize, groups: usize) -> Range<usize> {
         let size = READERS / groups;
         turn % groups * size..(turn % groups + 1) * size
@@ -37,7 +39,8 @@ impl Readers {
         by_text.retain(|_, keys| Arc::strong_count(keys) > 1);
     }
 
-    /// Verifies a token as every reader would. Returns its `jti`, and why readers refuse it.
+    /// Verifies a token as every reader would. Returns its `jti` (empty if no reader accepts it),
+    /// and the reason if any reader refuses it.
     pub fn verify(&self, token: &str) -> (String, Option<String>) {
         let kid = key_id(token);
         let caches = self.0.read().unwrap();

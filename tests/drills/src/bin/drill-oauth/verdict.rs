@@ -9,21 +9,23 @@ use crate::{
     load::{Failure, Tally},
 };
 
-/// A gap is dated this long after its reporter's last batch.
+/// The timestamp of a gap in the call log is this long after the last batch that its reporter sent.
 const SILENCE_MS: u64 = 15_000;
-/// In HTTP/1.1, a request can cross the closing of its idle connection, which no server can prevent.
-/// The drill's stops close about a thousand connections, so more than this indicates a bug.
+/// The maximum number of requests that may fail because they raced with the closing of an idle
+/// HTTP/1.1 connection. No server can prevent that race. The drill's clean shutdowns close about a
+/// thousand connections, so more failures indicate a bug.
 const MOST_CROSSINGS: usize = 3;
 
 #[derive(Default)]
 pub struct Faults {
     /// When the first token was signed with a shared key.
     pub shared_since_ms: Option<u64>,
-    /// From each `kill -9` until the balancer can have noticed that the process is gone.
+    /// The periods from each `kill -9` until the load balancer can have noticed that the process is
+    /// gone.
     pub kills: Vec<RangeInclusive<u64>>,
-    /// The clean stops and removals of nodes.
+    /// The periods during which a node was shut down cleanly or removed.
     pub stops: Vec<RangeInclusive<u64>>,
-    /// From the moment when all voters were stopped until they served again.
+    /// The periods during which all voters were down, each until they served again.
     pub outages: Vec<RangeInclusive<u64>>,
 }
 
@@ -79,7 +81,8 @@ impl Faults {
         assert!(crossings <= MOST_CROSSINGS);
     }
 
-    /// Fails if a call is neither in the log nor in a gap, or if no kill explains a gap.
+    /// Checks the call log, and returns a summary. Fails if a call is neither logged nor covered by
+    /// a gap, or if a gap does not coincide with a killed node.
     pub fn check_calls(
         &self,
         tally: &Tally,

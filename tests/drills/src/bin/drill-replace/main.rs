@@ -1,4 +1,4 @@
-//! `make drill-replace`: replaces every node, rotates every key and certificate, and restarts every
+//! `make drill NAME=replace`: replaces every node, rotates every key and certificate, and restarts every
 //! gateway, under load. No client is reconfigured. The drill panics if a call fails, a stream is cut
 //! or a record is missing.
 

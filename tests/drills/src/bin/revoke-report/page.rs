@@ -49,7 +49,7 @@ impl Report {
     pub fn to_markdown(&self) -> String {
         let mut page = String::from(
             "# Revocation latency\n\nThis page shows how long a token is still accepted after an \
-             operator revokes it, with and without faults. `make revoke-report` runs the \
+             operator revokes it, with and without faults. `make bench NAME=revocation` runs the \
              measurements and generates the page.\n\nThree nodes and all clients share one \
              machine. At each node, two clients check the token continuously. Two SDK verifiers \
              also check the token in their own process. The operator gets the response to a \

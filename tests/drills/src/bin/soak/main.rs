@@ -1,7 +1,7 @@
 //! Runs a cluster of three real processes under mixed load for a given time, then under abuse, and
 //! checks that memory stays constant and that regular callers keep their latency.
 //!
-//! `make soak` runs it for an hour. It ends with a summary, and fails when memory grew, when
+//! `make drill NAME=soak` runs it for an hour. It ends with a summary, and fails when memory grew, when
 //! anything failed that should not have, or when abuse slowed the regular callers down.
 
 mod abuse;

@@ -36,9 +36,10 @@ pub struct Process {
     pub files: usize,
     /// The CPU time that it has used, in milliseconds.
     pub cpu_ms: u64,
-    /// From the node's metrics, if it answered.
+    /// The heap size from the node's metrics, or `None` if the node did not answer.
     pub heap_bytes: Option<f64>,
-    /// The memtables and the block cache, which have fixed limits but take hours to fill.
+    /// The size of RocksDB's memtables and block cache, which have fixed limits but take hours to
+    /// fill.
     pub rocksdb_bytes: Option<f64>,
 }
 

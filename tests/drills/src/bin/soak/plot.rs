@@ -1,4 +1,4 @@
-//! Plots the memory of each node over time, in characters.
+//! Plots the memory of each node over time, as a text chart.
 
 use std::time::Duration;
 

@@ -11,7 +11,8 @@ const MIB: f64 = 1024.0 * 1024.0;
 /// Reads a number of bytes from a sample; `None` if the node did not answer with its metrics.
 type Measure = fn(&Process) -> Option<f64>;
 
-/// The heap shows a leak in Rust code exactly. Resident memory also shows one in C or C++ code.
+/// The two memory measures that are checked. Heap size reveals leaks in Rust code precisely.
+/// Resident memory also reveals leaks in C or C++ code.
 const MEASURES: [(&str, Measure); 2] = [
     ("heap", |process| process.heap_bytes),
     ("resident, without RocksDB's buffers", |process| {
@@ -19,7 +20,8 @@ const MEASURES: [(&str, Measure); 2] = [
     }),
 ];
 
-/// Prints the low points of each node's memory, and returns whether none has grown.
+/// Prints each node's minimum memory use early and late in the run. Returns true if no node's
+/// minimum has grown beyond the tolerance.
 pub fn is_flat(samples: &[Sample], length: Duration) -> bool {
     let Some(first) = samples.first() else {
         return false;

@@ -200,8 +200,8 @@ fn signing_key(number: usize, seed: [u8; 32]) -> [Secret; 2] {
     [secret("seed", &seed), secret("expanded", &expanded[1..31])]
 }
 
-/// Starts three nodes that log verbosely and trace every request, and a fourth with known seeds.
-/// The first node stores the shared keys under a `sealing_key`.
+/// Starts three nodes that log verbosely and trace every request, and a fourth whose keys come from
+/// random seeds that the test knows. The first node stores the shared keys under a `sealing_key`.
 async fn cluster(collector: &Collector) -> (Cluster, Seeds) {
     let mut cluster = Cluster::of(3).await;
     let secret = cluster.path().join("sealing-key");
@@ -331,7 +331,8 @@ async fn share_known_keys(cluster: &Cluster, seeds: &Seeds, printed: &Printed) {
         printed.succeed(&cluster.path(), &arguments, "");
     };
     let is_known = |key: &v1::Issuer| seeds.find(&key.p256).is_some();
-    // The leader registers the new keys, unless it is slower than a follower.
+    // Make the seeded node the leader, because the leader usually generates the new keys. Retry,
+    // because a follower is sometimes faster.
     until("the keys came from the seeds", async || {
         operate(&format!("node transfer {}", SEEDED + 1));
         operate("epoch rotate --emergency");

@@ -33,7 +33,7 @@ impl Seeds {
         Self { all, _pipe: writer }
     }
 
-    /// The position of the seed of the Ed25519 or P-256 key `public`.
+    /// The index of the seed from which the Ed25519 or P-256 key `public` was generated.
     pub fn position(&self, public: &[u8]) -> usize {
         self.find(public)
             .expect("the key was made from one of the seeds")

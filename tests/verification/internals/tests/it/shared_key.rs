@@ -1,4 +1,4 @@
-//! The shared ES256 key, for a thief with a read replica's memory or disk.
+//! Tests what a thief with a read replica's memory or disk can learn about the shared ES256 key.
 
 use std::fs;
 
@@ -25,7 +25,7 @@ use crate::{
 
 const REPLICA: usize = 1;
 
-/// A voter and a read replica, both with known seeds.
+/// A voter and a read replica, whose keys come from random seeds that the test knows.
 struct Scene {
     cluster: Cluster,
     agent: Agent,
@@ -35,7 +35,7 @@ struct Scene {
     standby: v1::Issuer,
 }
 
-/// Waits for the released key and its standby, and returns them in that order.
+/// Waits until there is a current shared key and a standby key, and returns them in that order.
 pub async fn active_keys(cluster: &Cluster) -> [v1::Issuer; 2] {
     until("there were two shared keys", async || {
         let listed = cluster
@@ -94,7 +94,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_quarantine_revokes_the_key_in_a_replicas_memory_and_cached_jwks_has_the_next() {
+async fn quarantining_a_replica_revokes_its_shared_key_and_a_cached_jwks_has_the_successor() {
     let scene = Scene::new().await;
     let Scene { cluster, agent, .. } = &scene;
     let (_, cached) = jwks::fetch(&cluster.nodes[0].api(), &cluster.root()).await;
@@ -142,7 +142,7 @@ async fn a_quarantine_revokes_the_key_in_a_replicas_memory_and_cached_jwks_has_t
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_gets_only_encrypted_keys_that_it_may_hold_and_only_with_its_in_memory_key() {
+async fn a_peer_gets_only_the_shared_keys_it_may_hold_encrypted_and_must_sign_its_request() {
     let scene = Scene::new().await;
     let cluster = &scene.cluster;
     let peer_key = fs::read_to_string(cluster.nodes[REPLICA].directory().join("peer.key")).unwrap();
@@ -153,7 +153,7 @@ async fn a_peer_gets_only_encrypted_keys_that_it_may_hold_and_only_with_its_in_m
         .parse::<ConsistencyToken>()
         .unwrap()
         .lineage;
-    // The base point of X25519 is a valid public key.
+    // Use the X25519 base point as the recipient, because any valid public key will do.
     let recipient = [&[9][..], &[0; 31]].concat();
     let numbers = [lineage.generation, lineage.random, status.node, 1].map(u64::to_be_bytes);
     let message = [

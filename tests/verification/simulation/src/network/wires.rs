@@ -31,8 +31,8 @@ pub struct Impairment {
     pub spares_a_path: bool,
 }
 
-/// What a firewall does to the connections that one machine has opened to another. It always drops
-/// new ones.
+/// What a firewall does to the existing connections from one machine to another. A firewall always
+/// drops new connections.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OpenConnections {
     /// They keep working, as with a stateful firewall.

@@ -1,5 +1,5 @@
-//! The commands that run scenarios. Each run has a process of its own, because the disks, the
-//! entropy and the selected mistake are global.
+//! The commands that run scenarios. Each run has its own process, because the simulated disks, the
+//! entropy source and the selected mutation (injected bug) are global.
 
 use std::{
     io,
@@ -18,7 +18,7 @@ use crate::{
     world::Script,
 };
 
-/// Begins the line that reports an unmet expectation of a scenario.
+/// The prefix of an output line that reports an unmet expectation of a scenario.
 const UNMET: &str = "unmet: ";
 
 /// The warnings and errors that the nodes have logged.
@@ -43,12 +43,12 @@ pub(super) fn log() -> String {
 
 #[derive(Args)]
 pub struct Single {
-    /// The scenario's name, or a part of it that no other has
+    /// The scenario's name, or a substring that matches only one scenario
     name: String,
-    /// The seed of latencies and election timeouts
+    /// The random seed for latencies and election timeouts
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// A mistake for the cluster to make once it exists
+    /// A mutation (bug) to inject once the cluster has been created
     #[arg(long)]
     mutation: Option<Mutation>,
     /// Print what happens, and then the nodes' warnings and errors
@@ -60,10 +60,10 @@ pub struct Single {
 pub struct Suite {
     /// Run only the scenarios whose names contain one of these texts
     names: Vec<String>,
-    /// The seed of latencies and election timeouts
+    /// The random seed for latencies and election timeouts
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Run each scenario only once, with this mistake
+    /// Run each scenario only once, with this mutation (bug) injected
     #[arg(long)]
     mutation: Option<Mutation>,
 }
@@ -87,7 +87,9 @@ impl Single {
             return usage_error("the name must match exactly one scenario");
         };
         if self.mutation.is_some() && !chancery_mutation::ARE_COMPILED {
-            return usage_error("this build contains no mistakes: build it with `make simulation`");
+            return usage_error(
+                "this build contains no mistakes: build it with `make suite NAME=sim`",
+            );
         }
         tracing_subscriber::fmt()
             .with_env_filter("warn,openraft=off")
@@ -103,7 +105,7 @@ impl Single {
         if let Some(mutation) = self.mutation {
             chancery_mutation::make(mutation);
         }
-        // A panic is reported among the violations.
+        // Catch a panic here, because `violations` below reports it.
         let played = catch_unwind(AssertUnwindSafe(|| (scenario.play)(&mut script)));
         let violations = script.violations();
         if self.trace {
@@ -143,7 +145,7 @@ impl Suite {
         ExitCode::from(u8::from(failed > 0))
     }
 
-    /// The mistakes for which this suite expects `scenario` to fail.
+    /// The mutations (injected bugs) that `scenario` must detect. Empty if `--mutation` is given.
     const fn mistakes(&self, scenario: &Scenario) -> &'static [Mutation] {
         match self.mutation {
             Some(_) => &[],
@@ -159,7 +161,8 @@ impl Suite {
         format!(" (detects {})", names.join(", "))
     }
 
-    /// Runs a scenario, and again with each of its mistakes. Returns what went wrong.
+    /// Runs a scenario without a mutation, and then once with each mutation that it must detect.
+    /// Returns a message for each run with an unexpected result.
     fn check(&self, scenario: &Scenario) -> Vec<String> {
         let (mistakes, seed) = (self.mistakes(scenario), self.seed.to_string());
         let arguments = ["scenario", scenario.name, "--seed", &seed];

@@ -76,7 +76,8 @@ pub(super) fn a_requested_lease_starts_after_the_request(script: &mut Script) ->
 pub(super) fn a_node_with_a_new_lease_sees_all_acknowledged_writes(script: &mut Script) -> Checked {
     let leader = script.leader(&script.nodes(), EVENTUALLY)?;
     let followers = script.others(&[leader]);
-    // This follower stores each entry after the others have committed it.
+    // Slow down one follower's disk, so that it stores each entry only after the others have
+    // committed it.
     script.slow_disks(&followers[..1], Duration::from_millis(40));
     for round in 0..20 {
         let name = format!("owner-{round}");
@@ -110,7 +111,7 @@ fn tick(tick_ms: u64) -> Command {
 pub(super) fn a_shortened_renewal_interval_takes_effect_immediately(
     script: &mut Script,
 ) -> Checked {
-    // Longer than the longest pause between renewals at a short interval.
+    // Long enough for at least one lease renewal while the renewal interval is short.
     const RENEWAL: Duration = Duration::from_millis(400);
     let lease = |script: &Script| script.inspect(1, |consensus, _| consensus.view().freshness());
     script.command(&[1], tick(600_000))?;

@@ -1,5 +1,6 @@
 //! Scripted scenarios: named tests of elections and read leases in simulated time, so that their
-//! deadlines do not depend on the machine's speed. Each names the mistakes that it must detect.
+//! deadlines do not depend on the machine's speed. Each scenario lists the mutations (injected
+//! bugs) that it must detect.
 
 mod command;
 mod leases;
@@ -30,9 +31,10 @@ struct Scenario {
     /// The path of the scenario's function.
     name: &'static str,
     voters: usize,
-    /// Runs once the cluster exists and every node mints.
+    /// The scenario's script. It starts when the cluster has been created and every node mints.
     play: fn(&mut Script) -> Checked,
-    /// Each of these mistakes must fail one of the scenario's own expectations.
+    /// The mutations (injected bugs) to detect. Each must break one of the scenario's own
+    /// expectations, not just a general invariant.
     detects: &'static [Mutation],
 }
 

@@ -16,7 +16,7 @@ use crate::{
 
 /// The timeout of one attempt, as in the SDK.
 const ATTEMPT: Duration = Duration::from_secs(2);
-/// The time in which a node that can mint does so many times.
+/// Long enough that any node that is able to mint will mint many tokens.
 const MANY_MINTS: Duration = Duration::from_secs(1);
 
 /// Sends a command through all of `nodes` until one answers. Fails if the command is refused.
@@ -77,8 +77,8 @@ impl Script {
         )
     }
 
-    /// Starts a task that sends a suspension or revocation through `nodes`, and ends when that is
-    /// enforced.
+    /// Starts a task that sends a suspension or revocation through `nodes`. The task ends when the
+    /// change is enforced.
     pub(super) fn begin_enforcing(
         &mut self,
         nodes: &[u64],
@@ -92,7 +92,8 @@ impl Script {
         })
     }
 
-    /// Suspends `subject` through `nodes`, and waits for at most `limit` until that is enforced.
+    /// Suspends `subject` through `nodes`, and waits up to `limit` for the suspension to be
+    /// enforced.
     pub(super) fn suspend(
         &mut self,
         nodes: &[u64],

@@ -9,9 +9,9 @@ use chancery_credential::NodeNumber;
 use super::{EVENTUALLY, ensure};
 use crate::world::{Checked, Script};
 
-/// The slowest syncs with which elections must finish (docs/decisions/0061).
+/// The slowest disk sync with which elections must still finish (docs/decisions/0061).
 const SLOW_SYNC: Duration = Duration::from_secs(1);
-/// A sync that outlasts the fault that a scenario examines.
+/// A disk sync so slow that the disk appears hung for the whole fault under test.
 pub(super) const HUNG_SYNC: Duration = Duration::from_secs(15);
 
 pub(super) fn a_failed_leader_is_replaced_on_slow_disks(script: &mut Script) -> Checked {

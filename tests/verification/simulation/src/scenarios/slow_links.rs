@@ -1,4 +1,4 @@
-//! Voters whose links are slow or long.
+//! Scenarios with voters behind low-bandwidth or high-latency links.
 
 use std::time::Duration;
 
@@ -14,10 +14,11 @@ use crate::{
 
 /// The bandwidth of the slow link, in kilobits a second.
 const KILOBITS: u64 = 256;
-/// The registrations that the voter misses. They take about ten seconds at that bandwidth.
+/// The voter misses `BATCHES` batches of `BATCH` registrations. Sending them takes about ten
+/// seconds at `KILOBITS`.
 const BATCHES: usize = 10;
 const BATCH: usize = 200;
-/// The one-way latency of the long link, in microseconds.
+/// The one-way latency to a distant voter, in microseconds.
 const FAR_US: u64 = 400_000;
 
 fn kill_a_follower(script: &mut Script) -> Checked<u64> {
@@ -27,7 +28,8 @@ fn kill_a_follower(script: &mut Script) -> Checked<u64> {
     Ok(follower)
 }
 
-/// Kills a follower, makes it miss many registrations, and slows down its links.
+/// Kills a follower, makes it miss many registrations, and slows down its links. Returns its node
+/// number.
 fn leave_behind(script: &mut Script) -> Checked<u64> {
     let behind = kill_a_follower(script)?;
     let running = script.nodes();
@@ -46,7 +48,8 @@ pub(super) fn a_voter_catches_up_over_a_slow_link(script: &mut Script) -> Checke
     script.mint_at(&[behind], EVENTUALLY)
 }
 
-/// The leader commits nothing meanwhile, so it counts as stalled.
+/// The leader cannot commit until the voter has caught up, so it appears stalled. The catch-up must
+/// finish anyway.
 pub(super) fn a_voter_that_the_quorum_needs_catches_up_over_a_slow_link(
     script: &mut Script,
 ) -> Checked {

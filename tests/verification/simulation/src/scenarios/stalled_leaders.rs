@@ -57,7 +57,7 @@ pub(super) fn minting_stops_within_ten_seconds_of_a_suspension_request_on_very_s
 ) -> Checked {
     let nodes = script.nodes();
     script.slow_disks(&nodes, Duration::from_secs(6));
-    // The suspension has to wait for the sync of an earlier entry.
+    // Send a revocation first, so that the suspension has to wait for that entry's disk sync.
     drop(script.begin_enforcing(&nodes, Command::RevokeTokens(subject(0))));
     script.pass(Duration::from_millis(100));
     let suspension = script.begin_enforcing(&nodes, Command::Suspend(Subject::Everything));

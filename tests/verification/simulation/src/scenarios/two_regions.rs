@@ -50,7 +50,8 @@ fn lead_from_the_west(script: &mut Script) -> Checked {
     script.leader(&WEST, EVENTUALLY).map(drop)
 }
 
-/// Checks that the west, which was just cut off, stops minting when its read leases expire.
+/// Checks that the western region, which was just cut off, stops minting when its read leases
+/// expire.
 fn expect_the_west_to_stop(script: &mut Script) -> Checked {
     script.pass(STALE_WITHIN);
     let deadline = script.now();

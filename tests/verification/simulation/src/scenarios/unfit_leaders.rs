@@ -1,5 +1,6 @@
-//! Leaders that make progress, but should not lead: they hand over if a fit voter can win, and
-//! otherwise stay.
+//! Scenarios with unfit leaders, which make progress but should not lead, such as unreachable or
+//! quarantined ones. They transfer leadership if a fit voter can win an election, and otherwise
+//! keep it.
 
 use std::time::Duration;
 
@@ -14,7 +15,8 @@ use crate::{
     world::{Checked, Script},
 };
 
-/// How long each firewall rule lasts: longer than the oracle lets a majority go without serving.
+/// How long each firewall rule lasts. It exceeds the time limit for a majority to serve again, so
+/// the cluster must recover while the rule still applies.
 const RULE_LASTS: Duration = Duration::from_secs(12);
 /// How long a leader must keep its term to count as stable; longer than several hand-overs.
 const QUIET_PERIOD: Duration = Duration::from_secs(20);
@@ -24,14 +26,16 @@ const QUIET_PERIOD: Duration = Duration::from_secs(20);
 fn expect_to_serve(script: &mut Script, majority: &[u64]) -> Checked {
     let deadline = script.now() + ENFORCED_WITHIN;
     script.suspend(majority, subject(0), ENFORCED_WITHIN)?;
-    // Tokens may still be minted on read leases from before the fault.
+    // Let the read leases from before the fault expire, so that a mint below proves that the
+    // majority has recovered.
     script.pass(STALE_WITHIN);
     script.mint_at(majority, deadline.saturating_sub(script.now()))?;
     script.command(majority, Command::Resume(subject(0)))?;
     Ok(())
 }
 
-/// Checks that `leader` keeps its term and serves without a pause, and logs why.
+/// Checks that `leader` keeps its term and serves without a pause, and that its log says why it
+/// stays the leader.
 fn expect_to_stay(script: &mut Script, leader: u64) -> Checked {
     let term = |script: &Script| script.status(leader).map(|status| status.term);
     let before = term(script);
@@ -53,7 +57,8 @@ pub(super) fn a_majority_serves_whichever_connections_of_the_leader_are_blocked(
             let lasts_us = RULE_LASTS.as_micros() as u64;
             script.inflict(Fault::Firewall(leader, blocked, open, lasts_us));
             let served = expect_to_serve(script, &script.others(&[leader]));
-            // If no majority serves, the oracle reports that too.
+            // Let the rule run to its end before returning an error, so that the oracle also
+            // reports a majority that does not serve.
             script.pass(ends.saturating_sub(script.now()));
             served.map_err(|why| format!("{why} ({blocked:?}, {open:?})"))?;
             script.mint_at(&nodes, EVENTUALLY)?;
@@ -62,7 +67,8 @@ pub(super) fn a_majority_serves_whichever_connections_of_the_leader_are_blocked(
     Ok(())
 }
 
-/// The leader hears from only one other voter, and has a quorum with it.
+/// The leader is connected to only one other voter, which is enough for a quorum. The two followers
+/// must still serve.
 pub(super) fn a_majority_serves_although_the_leader_cannot_reach_all_of_it(
     script: &mut Script,
 ) -> Checked {
@@ -89,7 +95,7 @@ pub(super) fn the_leader_stays_if_no_voter_is_reachable(script: &mut Script) -> 
         script.inflict(Fault::Firewall(*follower, blocked, open, forever_us));
     }
     expect_to_stay(script, leader)?;
-    // As soon as the followers can connect to each other, one of them takes over.
+    // Let the followers connect to each other. One of them must then take over and serve.
     script.network().unblock(followers[0], followers[1]);
     script.network().unblock(followers[1], followers[0]);
     script.mint_at(&followers, ENFORCED_WITHIN)

@@ -26,8 +26,8 @@ fn revoke_and_suspend(script: &mut Script, agent: usize) -> Checked {
     Ok(())
 }
 
-/// No two clocks agree, and none is far off. The nodes ignore the change for a minute, and then
-/// accept it.
+/// All three clocks differ by a few seconds. The nodes ignore such a clock change for a minute, and
+/// then accept it, so the scenario tests both phases.
 pub(super) fn suspensions_and_revocations_succeed_while_all_three_clocks_differ(
     script: &mut Script,
 ) -> Checked {

@@ -1,19 +1,20 @@
-//! Checks that a healthy majority of the voters serves, and that a quarantined node does not keep
-//! leading it.
+//! Checks that a healthy majority of the voters serves requests, and that a quarantined node does
+//! not remain its leader.
 
 use super::World;
 
 /// The longest that a healthy majority may take to serve, or to replace a quarantined leader, in
 /// microseconds.
 const LIMIT_US: u64 = 10_000_000;
-/// The additional time on slow disks, in syncs.
+/// On slow disks, the time limit grows by the duration of this many disk syncs.
 const LIMIT_SYNCS: u64 = 20;
 
 #[derive(Default)]
 pub(super) struct Availability {
     /// When a majority of the voters last served at the same time.
     served_us: u64,
-    /// When the leader was last seen not to be quarantined.
+    /// The last time at which the leader was not quarantined, or a wrong clock could have prevented
+    /// its replacement.
     led_by_member_us: u64,
 }
 
@@ -51,7 +52,8 @@ impl World {
         });
         let quarantined = quarantined.unwrap_or_default();
         let voters = self.plan.voters as u64;
-        // A voter whose clock is wrong cannot take over.
+        // A voter whose clock is wrong cannot take over, so restart the time limit while any clock
+        // is wrong.
         let has_wrong_clock = || (1..=voters).any(|node| self.has_wrong_clock(node));
         if !quarantined.contains(&leader) || has_wrong_clock() {
             self.availability.led_by_member_us = self.now_us;
@@ -71,7 +73,8 @@ impl World {
         LIMIT_US * self.plan.pace + LIMIT_SYNCS * self.plan.slow_sync_us.unwrap_or(0)
     }
 
-    /// Whether `node` has a valid read lease, or is rightly refused one for its clock.
+    /// Whether `node` has a valid read lease, or is correctly refused one because its clock is
+    /// wrong.
     fn is_available(&self, node: u64) -> bool {
         let (consensus, machine) = (self.board.consensus(node), self.machines.get(&node));
         let machine = machine.filter(|machine| !machine.is_stopped(self.now_us));

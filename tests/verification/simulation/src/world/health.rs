@@ -36,8 +36,9 @@ impl Health {
         *until = until_us.max(*until);
     }
 
-    /// Since when some fixed majority of voters has been running, with all links between them in
-    /// order. The nodes in `without` are not part of it.
+    /// The earliest time since which one fixed majority of voters, excluding the nodes in
+    /// `without`, has been running and fully connected. Returns `u64::MAX` if too few voters remain
+    /// for a majority.
     pub(super) fn majority_since(&self, voters: u64, without: &[u64]) -> u64 {
         let sets = (0_u64..1 << voters).map(|set| set << 1);
         let sets = sets.filter(|set| without.iter().all(|node| (set >> node) & 1 == 0));

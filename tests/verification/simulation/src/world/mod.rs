@@ -188,7 +188,8 @@ impl World {
         self.start(number);
     }
 
-    /// Deletes a machine. Half of them do not close their connections.
+    /// Deletes a machine. Half of the time this acts as a power failure, which does not close the
+    /// machine's connections.
     fn scrap(&mut self, number: u64) {
         let how = if self.random.bool() {
             Crash::Power

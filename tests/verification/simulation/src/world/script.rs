@@ -1,5 +1,5 @@
-//! Lets a scenario drive the world: it causes each fault itself, and steps time until a condition
-//! holds. The oracle still checks every step.
+//! Lets a scenario control the simulation: the scenario causes each fault itself, and advances time
+//! until a condition holds. The oracle still checks its invariants at every step.
 
 use std::{sync::Arc, time::Duration};
 
@@ -56,7 +56,7 @@ impl Script {
         self.world.report().violations
     }
 
-    /// The true time since the run began.
+    /// The simulated time since the run began, unaffected by any node's clock errors.
     pub const fn now(&self) -> Duration {
         Duration::from_micros(self.world.now_us)
     }
@@ -68,7 +68,7 @@ impl Script {
         }
     }
 
-    /// Steps until `holds` does, for at most `limit`.
+    /// Advances time until `holds` returns true. Fails if that takes longer than `limit`.
     pub fn until(&mut self, what: &str, limit: Duration, holds: impl Fn(&Self) -> bool) -> Checked {
         let began = self.now();
         while !holds(self) {
@@ -83,7 +83,7 @@ impl Script {
         Ok(())
     }
 
-    /// Checks after each step that `holds` does, for `duration`.
+    /// Advances time by `duration`. Fails if `holds` returns false after any step.
     pub fn throughout(
         &mut self,
         what: &str,
@@ -115,7 +115,8 @@ impl Script {
         task.expect("the clients' machine never fails")
     }
 
-    /// Steps until `task` ends, for at most `limit`, and returns its result.
+    /// Advances time until `task` ends, and returns its result. Fails if that takes longer than
+    /// `limit`.
     pub fn finish<T>(&mut self, what: &str, limit: Duration, task: JoinHandle<T>) -> Checked<T> {
         self.until(what, limit, |_| task.is_finished())?;
         let result = task.now_or_never().and_then(Result::ok);
@@ -249,7 +250,7 @@ impl Script {
     /// Makes each sync that `nodes` begin from now on take `duration`.
     pub fn slow_disks(&mut self, nodes: &[u64], duration: Duration) {
         let us = duration.as_micros() as u64;
-        // The oracle allows more time for elections on slow disks.
+        // Record the slowest sync in the plan, so that the oracle allows more time for elections.
         self.world.plan.slow_sync_us = self.world.plan.slow_sync_us.max(Some(us));
         // A simulated sync is reported a quarter of the latency after the write.
         let latency_us = us * 4 / 5;

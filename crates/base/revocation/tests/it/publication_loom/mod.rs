@@ -2,7 +2,7 @@
 //! of a writer with readers, and every value that the orderings let a reader see.
 //!
 //! ```text
-//! make loom
+//! make suite NAME=loom
 //! ```
 //!
 //! Each guarantee is followed by tests that inject ordering bugs, to show that the model would

@@ -190,9 +190,10 @@ fn mistakes_are_explained_without_quoting_a_secret() {
     }
 }
 
-/// `chancery run` adds a preset's connection without these options.
+/// `chancery run` builds a preset's connection without the options of `connection add`, so both
+/// ways must give the same connection.
 #[test]
-fn a_preset_that_needs_only_a_key_is_the_same_with_and_without_the_options() {
+fn a_key_only_preset_gives_the_same_connection_directly_and_through_the_cli_options() {
     let mut compared = 0;
     for (name, preset) in presets().unwrap() {
         let line = Line::parse_from(["add", "--preset", &name]);

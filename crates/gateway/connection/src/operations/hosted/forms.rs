@@ -64,7 +64,8 @@ impl Names {
     }
 
     pub(super) fn contains_in(&self, parent: &str, name: &str) -> bool {
-        // Comparing byte by byte saves a call of `memcmp` for each name of the same length.
+        // Compare byte by byte instead of with `==`, which would call `memcmp` for each name of the
+        // same length.
         let is_same = |known: &str| known.len() == name.len() && known.bytes().eq(name.bytes());
         (self.0.iter()).any(|it| is_same(&it.1) && it.0.as_ref().is_none_or(|it| it == parent))
     }
@@ -100,7 +101,8 @@ impl Forms {
     }
 
     pub(super) fn is_url_key(&self, key: &str) -> bool {
-        // Comparing from the last byte saves a call of `memcmp` for each ending of each key.
+        // Compare from the last byte instead of using `ends_with`, which would call `memcmp` for
+        // each ending of each key.
         let is_ending = |ending: &str| {
             ending
                 .bytes()
@@ -135,7 +137,8 @@ pub(super) fn fold(name: &str) -> String {
     .collect()
 }
 
-/// Like [`fold`], without a copy of a key such as `role` or `content`, which every message has.
+/// Like [`fold`], but does not allocate for a key that has only lower-case letters. Every message
+/// has such keys, for example `role` and `content`.
 pub(super) fn fold_key(key: &str) -> Cow<'_, str> {
     match key.bytes().all(|it| it.is_ascii_lowercase()) {
         true => Cow::Borrowed(key),

@@ -90,7 +90,7 @@ enum Shape {
     Other,
 }
 
-/// An object's key, which is copied only if it has an escape.
+/// A JSON object's key. It borrows from the input unless it contains an escape sequence.
 #[derive(Deserialize)]
 #[serde(transparent)]
 struct Key<'a>(#[serde(borrow)] Cow<'a, str>);

@@ -38,10 +38,11 @@ use crate::{
 /// How often one call asks the cluster. It asks again if its request has gone or its effect has changed.
 const MAX_ROUNDS: usize = 4;
 
-/// How long the API's refusal waits for the cluster to store it.
+/// How long the gateway waits for the cluster to store an API's refusal, before it passes the
+/// refusal on to the agent.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Sends the call once it is approved, and stores the API's answer with its claim.
+/// Sends the call once it is approved, and records the status of the API's response in the cluster.
 pub(super) async fn forward(
     mut permitted: Permitted<'_>,
     shared: &Arc<Shared>,
@@ -51,7 +52,7 @@ pub(super) async fn forward(
 ) -> Result<Response<ResponseBody>, Refusal> {
     let limit = permitted.state().context.limits.buffered_body_bytes;
     let (sent, claim) = send(permitted, via, record).await?;
-    // A WebSocket cannot be approved.
+    // Ignore the WebSocket upgrade in the result, because a WebSocket cannot be approved.
     let (response, _) = sent.respond(shared, via.caller, record, uri)?;
     let (Some(claim), status) = (claim, response.status()) else {
         return Ok(response);
@@ -60,7 +61,8 @@ pub(super) async fn forward(
         claim.report(status);
         return Ok(response);
     }
-    // Only a complete refusal is definite, and the agent may ask again as soon as it has it.
+    // Read the whole 4xx response, because only a complete response proves that the API refused the
+    // call. Store the refusal before forwarding it, because the agent may ask again immediately.
     let (head, body) = response.into_parts();
     let body = Limited::new(body, limit).collect().await.map_err(|_| {
         UNREACHABLE.because(format!(
@@ -77,7 +79,8 @@ pub(super) async fn forward(
     ))
 }
 
-/// Dropping the future before the call is approved sends nothing.
+/// Waits for approval, claims it, and sends the call. If the future is dropped before the approval,
+/// nothing is sent.
 async fn send<'a>(
     mut permitted: Permitted<'a>,
     via: &UpstreamResolver<'_>,
@@ -286,7 +289,8 @@ async fn bind(
             )
             .await?;
             pinned_body = Some(merge.pinned(&pull.head).map_err(not_approvable)?);
-            // An approval for a time covers any commit, but only what the summary names.
+            // Put the pull request's number, base and auto-merge flag in the summary. A
+            // time-limited approval covers any commit, so only the summary restricts it.
             let later = if merge.is_deferred {
                 ", auto-merge=true"
             } else {
@@ -306,7 +310,8 @@ async fn bind(
             }
             description.note = format!("The pull request's title: {:?}", pull.title);
         }
-        // Updating a pull request's branch merges into a branch that the summary does not name.
+        // Updating a pull request's branch merges into a branch that the summary does not name, so
+        // treat the target as an unknown resource.
         None if operations.iter().any(|it| it.name == "pulls.merge") => {
             description.has_unknown_resource = true;
         }

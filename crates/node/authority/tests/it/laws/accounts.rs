@@ -1,5 +1,5 @@
-//! The parts of laws L1, L8 and L9 that are about accounts: a person is an account whatever its name, and
-//! a key that an agent could read approves nothing.
+//! Checks the parts of laws L1, L8 and L9 that concern accounts. A person is identified by their
+//! account, even if their name changes. A key that an agent could read must not approve calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,7 +26,7 @@ enum Owner {
 pub struct Accounts {
     /// The account that has acted under each name.
     holders: BTreeMap<SpiffeId, SecretHash>,
-    /// When the newest ID token of each account that any command has shown was issued.
+    /// For each account, the issue time of the newest ID token that any command has presented.
     confirmed_at: BTreeMap<SecretHash, u64>,
     /// The account of each login key.
     logins: BTreeMap<KeyThumbprint, SecretHash>,
@@ -38,7 +38,8 @@ pub struct Accounts {
 }
 
 impl Accounts {
-    /// Follows a request, and returns the laws that it breaks.
+    /// Updates the model with a request and its outcome, and returns the laws that the request
+    /// breaks.
     pub fn check(
         &mut self,
         before: &Cluster,
@@ -56,7 +57,7 @@ impl Accounts {
         };
         let command = approved.map_or(&request.command, |it| &it.command);
         match (command, outcome) {
-            // The run can read the key, also in a cluster that cannot be told so.
+            // The run can read the key even if the cluster's version is too low to record that.
             (Command::ExposeKey(number), Ok(_) | Err(Reason::VersionTooLow)) => {
                 self.readers.insert((*number, sender));
             }
@@ -114,7 +115,8 @@ impl Accounts {
         *newest = issued_at.max(*newest);
     }
 
-    /// A person logs in or starts a run.
+    /// Updates the model when a person logs in or starts a run, and adds any violated laws to
+    /// `broken`.
     fn act(&mut self, state: &State, person: &Person, broken: &mut Vec<&'static str>) {
         self.confirm(person.account, person.confirmed_at);
         let own = self.holders.iter().filter(|it| *it.1 == person.account);

@@ -61,7 +61,8 @@ fn claim_values(state: &State, audience: &Audience) -> Vec<String> {
     values
 }
 
-/// The chains of onward rules from an audience, each as its text and its last audience.
+/// Every chain of up to `room` onward delegation rules that starts at `from`. Each is returned as a
+/// description and the audience at which it ends.
 fn onward_chains(state: &State, from: &Audience, room: usize) -> Vec<(String, Audience)> {
     let record = state.audience(from).filter(|_| room > 0);
     let Some(agent) = record.and_then(|it| state.agent_of_audience(it)) else {

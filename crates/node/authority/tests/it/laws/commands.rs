@@ -29,7 +29,8 @@ pub const KEYS: [&str; 5] = ["k1", "k2", "k3", "k4", "k5"];
 pub const BUDGET_SUBJECTS: [&str; 2] = ["a", "owner:alice"];
 pub const BUDGET_LIMITS: [u64; 3] = [10, 100, 1_000];
 const OWNERS: [&str; 2] = ["alice", "bob"];
-/// The first exists in every history of a cluster version with tenants.
+/// Tenant names. Every generated history starts with the first one registered, if its cluster
+/// version supports tenants.
 pub const TENANTS: [&str; 2] = ["acme", "globex"];
 const CLAIM_RULES: [&str; 5] = [
     "role=reader scope=read",

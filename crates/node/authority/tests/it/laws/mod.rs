@@ -1,8 +1,9 @@
-//! The laws of suspension, approval and limits (`docs/concepts/laws.md`), checked after every step of
-//! random histories. `commands` and `runs` draw the steps, `access` finds out who can obtain what, and
-//! `model`, `approvals`, `limits`, `accounts`, `people` and `calls` state the laws in terms of that alone.
+//! The laws of suspension, approval and limits (`docs/concepts/laws.md`), checked after every step
+//! of randomly generated histories. `commands` and `runs` generate the steps. `access` computes who
+//! can obtain which access. `model`, `approvals`, `limits`, `accounts`, `people` and `calls` state
+//! the laws only in terms of that access.
 //!
-//! `CHANCERY_HISTORIES=20000` searches longer.
+//! Set `CHANCERY_HISTORIES=20000` to check more histories.
 
 mod access;
 mod accounts;
@@ -150,7 +151,7 @@ fn the_model_detects_the_limit_bypass_in_cluster_version_13() {
 }
 
 #[test]
-fn the_model_detects_each_way_around_an_account_in_cluster_version_20() {
+fn the_model_detects_every_account_law_violation_that_cluster_version_20_allows() {
     use accounts::{Accounts, ESCAPED, KEY_READ, LOGIN_READ, RENAMED, REUSED, UNCONFIRMED};
     let start = Cluster::with_people(chancery_authority::RUNS_FOR_PEOPLE_SINCE, false);
     let mut unseen = BTreeSet::from([ESCAPED, KEY_READ, LOGIN_READ, RENAMED, REUSED, UNCONFIRMED]);

@@ -14,7 +14,7 @@ use crate::support::{
 };
 
 const PEOPLE: [&str; 2] = ["ann", "bea"];
-/// The names that the provider gives people. An account's first name is its `sub`.
+/// The names that the provider can give people. An account's initial name equals its `sub`.
 const NAMES: [&str; 3] = ["ann", "bea", "smith"];
 const STARTERS: [&str; 5] = ["person:ann", "person:ann", "person:bea", "rita", "eve"];
 const APPROVERS: [&str; 9] = [
@@ -95,7 +95,8 @@ impl Generator<'_> {
         step.into_iter().collect()
     }
 
-    /// A command of one of the named actors. A person sends it with any of their logins.
+    /// A step that sends `command` as a random actor from `names`. A person uses any one of their
+    /// login keys.
     fn by_one_of(&mut self, names: &[&str], command: Command) -> Step {
         let request = Request::by(self.pick(names), command);
         let logins = self.cluster.state.rows().filter_map(|row| match row {
@@ -109,8 +110,8 @@ impl Generator<'_> {
         })
     }
 
-    /// What an ID token of an account proves. It is sometimes old, has another name, or is of another
-    /// account with the same name.
+    /// Generates the `Person` from a random ID token for `account`. Sometimes the token is old,
+    /// gives the account a different name, or belongs to another account with the same name.
     fn id_token(&mut self, account: &str) -> Option<Person> {
         let (name, account) = match self.below(10) {
             0 => (account, "other"),
@@ -145,7 +146,8 @@ impl Generator<'_> {
             request.actor = Actor::Person(it.person.id.clone());
             request.evidence = Evidence::RegisteredKey(it.key);
         }
-        // The run's program uses a secret, and can read its operator's key.
+        // Sometimes an operator starts the program with a plain enrolment secret instead of as a
+        // run. The program can then read the operator's key.
         let has_secret = account.is_none() && self.one_in(2);
         if let Command::AddEnrolment(spec) = &mut request.command {
             spec.run.take_if(|_| has_secret);

@@ -47,7 +47,7 @@ pub fn shown(name: &str, account: &str) -> Vec<PlatformClaim> {
     claims(&[("groups", "developers"), ("name", name), ("sub", account)])
 }
 
-/// What such a token with this `iat` says about its account.
+/// The account and name from an ID token of `staff` with this name, `sub` and `iat`.
 pub fn naming(state: &State, name: &str, account: &str, iat: u64) -> Option<Naming> {
     let spec = &state.platform(&principal("staff"))?.spec;
     let naming = state.naming(spec, &shown(name, account))?;

@@ -470,7 +470,8 @@ fn a_node_that_stays_behind_gets_no_lease_and_delays_no_later_change() {
         ask(&mut ledger, step - 1, step, step * 1_000).unwrap();
     }
     ask(&mut ledger, 8, 9, 10_499).unwrap();
-    // It stands still, and then advances but stays behind.
+    // The node stops applying changes, and later resumes without catching up. It gets no lease in
+    // either phase.
     for (reported, applied, ms) in [
         (8, 9, 10_500),
         (8, 9, 50_000),

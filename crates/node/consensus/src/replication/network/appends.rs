@@ -26,8 +26,8 @@ use crate::{
     replication::reused_stream::ReusedStream,
 };
 
-/// How long a stream may wait for the next answer, besides the time that sending the append takes. A
-/// slow disk answers within this time.
+/// The timeout for the next response on a stream, in addition to the time needed to transmit the
+/// append. It is long enough for a peer with a slow disk.
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// The lowest bandwidth that the time limits allow for, in bytes a second (128 kbit/s).
 const LOWEST_BANDWIDTH: u64 = 16_000;
@@ -118,7 +118,8 @@ impl Network {
             request
         });
         let call = client.append(requests);
-        // `Network::heartbeat` still enforces a heartbeat's shorter limit.
+        // Allow at least `OPEN_LIMIT` for opening the stream. For a heartbeat, `Network::heartbeat`
+        // still enforces its own shorter timeout.
         let option = RPCOption::new(option.hard_ttl().max(OPEN_LIMIT));
         let opened = tokio::select! {
             biased;
@@ -147,16 +148,17 @@ impl Network {
         Ok(Box::pin(answers.chain(end).take_until(self.stopped())))
     }
 
-    /// Sends one of openraft's heartbeats. openraft sends no other to this peer meanwhile, so one that
-    /// waits for the peer's disk must time out.
+    /// Sends one of openraft's heartbeats, with a timeout. openraft sends this peer no further
+    /// heartbeat until this one finishes, so it must not wait indefinitely for the peer's disk.
     pub(super) async fn heartbeat(
         &mut self,
         request: AppendEntriesRequest<Types>,
         option: &RPCOption,
     ) -> Rpc<AppendResult<Types>> {
         let limit = option.hard_ttl();
-        // A learner starts no election and counts for no quorum, so a voter's rate would only cost CPU
-        // time. The delay stays below the election timeout of a learner that is promoted meanwhile.
+        // Delay heartbeats to a learner to save CPU time. A learner starts no election and counts
+        // for no quorum, so it needs fewer heartbeats than a voter. The delay stays below the
+        // election timeout, in case the learner is promoted in the meantime.
         if !self.book.may_lead(self.target) {
             tokio::time::sleep(limit.min(LEARNER_DELAY)).await;
         }
@@ -221,13 +223,13 @@ fn late() -> RPCError<Types> {
 /// The sizes in bytes of the appends that are not answered yet, the oldest first.
 type Outstanding = Mutex<VecDeque<u64>>;
 
-/// How long the answer to an append of this size may take after the answer before it.
+/// The timeout for the response to an append of this size, measured from the previous response.
 fn answer_limit(bytes: u64) -> Duration {
     ANSWER_LIMIT + Duration::from_millis(bytes.saturating_mul(1_000) / LOWEST_BANDWIDTH)
 }
 
-/// Ends a stream, and calls `on_timeout`, when the next answer is late. A stream on which nothing was
-/// sent may stay silent.
+/// Wraps a stream of responses with a timeout. If a response is late, the stream calls `on_timeout`
+/// and ends with an error. No timeout applies while no append is outstanding.
 fn within_limit<T: Send + 'static>(
     answers: impl Stream<Item = Rpc<T>> + Send + Unpin + 'static,
     outstanding: Arc<Outstanding>,

@@ -1,4 +1,4 @@
-//! An HTTP/1.1 client that writes its requests itself.
+//! A minimal HTTP/1.1 client that sends requests as raw text.
 
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;

@@ -46,7 +46,8 @@ const MAX_PER_PRINCIPAL: usize = MAX_ROWS / 4;
 
 /// The verifiers of this process.
 pub struct Subscriptions {
-    /// The services that cannot resume, because they have seen another history.
+    /// The services that may not resume the feed, because they have seen a revision that this
+    /// cluster had not committed.
     pub ahead: ServicesAhead,
     /// How long after startup verifiers may still hold leases from this node's previous process, in
     /// milliseconds. 0 until the settings are known.

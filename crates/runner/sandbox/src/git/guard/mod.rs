@@ -52,7 +52,8 @@ pub(crate) struct Guard {
     fixed: BTreeMap<PathBuf, Identity>,
     /// Protected paths that another spelling can still change, each with its files' contents.
     frozen: BTreeMap<PathBuf, BTreeMap<PathBuf, hooks::Content>>,
-    /// Hook directories of which the program has a copy, in which Git LFS or Husky can install hooks.
+    /// The hook directories that the sandbox replaces with a copy, so that Git LFS or Husky can
+    /// install hooks there.
     copied_hooks: Vec<PathBuf>,
     worktrees: Worktrees,
     /// How many configuration files were copied before they were cleaned.

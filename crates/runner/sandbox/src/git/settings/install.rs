@@ -153,7 +153,8 @@ impl Settings {
                     || ["HEAD", ".git"].iter().any(|name| it.join(name).exists())
             };
             if let Some(path) = missing_path(&setting.value, base.as_deref(), layout).filter(is_plausible)
-                // The program has its own copy of a generated directory of hooks, such as Husky's.
+                // Do not warn if the sandbox has its own copy of the path, as it does for a
+                // generated hook directory such as Husky's.
                 && layout.mounts.get(&path) != Some(&Mount::Copy)
             {
                 layout.warn(&format!(

@@ -107,7 +107,8 @@ impl Settings {
         settings
     }
 
-    /// The user's files and directories that [`Self::derive`] brings in. It does not start git.
+    /// Returns the user's files and directories that [`Self::derive`] brings into the sandbox. It
+    /// finds them without running git.
     pub(crate) fn sources(git: &Git<'_>) -> BTreeSet<PathBuf> {
         let defaults = ["ignore", "attributes"].map(|it| git.user_directory().join(it));
         let (mut pending, mut sources) = (git.global_files(), BTreeSet::from(defaults));

@@ -15,8 +15,8 @@ const SUSPEND_EVERY: Duration = Duration::from_millis(500);
 const CHANGE_SET_EVERY: Duration = Duration::from_secs(2);
 /// The number of temporary agents at a time.
 const GUESTS: usize = 50;
-/// Their names are reused. Anomaly detection remembers up to 250,000 agents, removed ones too, so
-/// new names would make memory grow for 14 hours.
+/// The number of names that the temporary agents cycle through. Anomaly detection remembers up to
+/// 250,000 agents, including removed ones, so unique names would make memory grow for 14 hours.
 const GUEST_NAMES: usize = 500;
 
 /// Keeps registering temporary agents that mint once. Removes the oldest when there are over fifty.

@@ -19,7 +19,7 @@ import org.springframework.stereotype.Component;
 @Component
 class ChanceryIntrospector implements OpaqueTokenIntrospector {
     private final List<SpringOpaqueTokenIntrospector> nodes;
-    /** The node that answered last. */
+    /** The index of the node that answered most recently. The next request tries it first. */
     private volatile int current;
 
     /** The service authenticates with its client certificate, or with the check token in a file. */
@@ -44,7 +44,8 @@ class ChanceryIntrospector implements OpaqueTokenIntrospector {
     @Override
     public OAuth2AuthenticatedPrincipal introspect(String token) {
         var principal = askAnyNode(token);
-        // Spring's introspection checks neither restriction, so a stolen or limited token would allow everything.
+        // Spring's introspection checks neither key binding nor tool limits, so refuse tokens that have
+        // either. Otherwise a stolen or limited token would allow everything.
         if (principal.getAttribute("cnf") != null) {
             throw new BadOpaqueTokenException("This service accepts only bearer tokens");
         }
@@ -54,7 +55,10 @@ class ChanceryIntrospector implements OpaqueTokenIntrospector {
         return principal;
     }
 
-    /** Tries each URL, and then the first again, because a load balancer's one URL stands for several nodes. */
+    /**
+     * Tries each URL in turn, and then retries the first, because one load balancer URL can lead to several
+     * nodes.
+     */
     private OAuth2AuthenticatedPrincipal askAnyNode(String token) {
         for (int first = current, attempt = 0; ; attempt++) {
             int node = (first + attempt) % nodes.size();

@@ -28,7 +28,7 @@ public class Ledger {
         return "42";
     }
 
-    /** Answers 503 if no node answers. After a 401, callers would discard their valid tokens. */
+    /** Responds with 503 if no node is reachable. A 401 would make callers discard their valid tokens. */
     @Bean
     FilterRegistrationBean<Filter> unavailable() {
         var registration = new FilterRegistrationBean<Filter>((request, response, chain) -> {
