@@ -18,12 +18,13 @@ done
 bin=$tools/mcp1/bin
 if [ "${2:-}" = --lint ]; then
     set -- . ../examples/python ../examples/python-a2a ../examples/python-delegation ../examples/python-grpc \
-        ../examples/quickstart
+        ../examples/python-direct ../examples/quickstart
     "$bin/ruff" check "$@"
     "$bin/ruff" format --check "$@"
     "$bin/mypy" --cache-dir "$tools/mypy" src tests ../examples/python ../tests/clients/libraries/python
     "$bin/mypy" --cache-dir "$tools/mypy-a2a" --python-executable "$tools/a2a/bin/python" ../examples/python-a2a
     "$bin/mypy" --cache-dir "$tools/mypy" src ../examples/python-delegation ../examples/python-grpc ../examples/quickstart
+    "$bin/mypy" --cache-dir "$tools/mypy" src ../examples/python-direct
     exit
 fi
 # The service that `make bench PART=packages` measures.

@@ -1,4 +1,4 @@
-"""The first example of docs/python.md, typed into a shell as shown, on other ports."""
+"""The first Python examples of the manual and the README, typed into a shell on other ports."""
 
 from __future__ import annotations
 
@@ -13,15 +13,35 @@ from pathlib import Path
 from authority import CHANCERY, ROOT, free_port, wait_for
 
 
-def test_the_agent_of_the_page_calls_the_ledger_until_it_is_stopped(tmp_path: Path) -> None:
+def block(page: str, language: str) -> str:
+    """The first code block in this language on a page."""
+    return (ROOT / page).read_text().split(f"```{language}\n")[1].split("```")[0]
+
+
+def test_the_guides_agent_calls_the_service_until_it_is_stopped(tmp_path: Path) -> None:
+    transcript = block("docs/python.md", "console")
+    type_into_shell(tmp_path, "examples/quickstart", transcript, "kill %1 %2 %4")
+
+
+def test_the_readmes_agent_calls_the_service_until_it_is_stopped(tmp_path: Path) -> None:
+    cluster = (
+        '$ export PATH="$PWD/target/debug:$PATH" CHANCERY_PROFILE=./cluster/profile\n'
+        "$ chancery dev ./cluster &\n"
+        "chancery runs one node on loopback. ...\n"
+        "$ chancery owner add payments\n"
+    )
+    transcript = cluster + block("README.md", "shellsession")
+    type_into_shell(tmp_path, "examples/python-direct", transcript, "kill %1 %2")
+
+
+def type_into_shell(tmp_path: Path, example: str, transcript: str, clean_up: str) -> None:
+    """Runs each command, waits for the output that is shown, and expects a suspended agent."""
     port = str(free_port())
-    (tmp_path / "examples/quickstart").mkdir(parents=True)
-    for source in (ROOT / "examples/quickstart").glob("*.py"):
+    (tmp_path / example).mkdir(parents=True)
+    for source in (ROOT / example).glob("*.py"):
         (tmp_path / source.relative_to(ROOT)).write_text(source.read_text().replace("8000", port))
     (tmp_path / "target/debug").mkdir(parents=True)
     (tmp_path / "target/debug/chancery").symlink_to(Path(CHANCERY).resolve())
-    page = ROOT / "docs/python.md"
-    transcript = page.read_text().split("```console\n")[1].split("```")[0]
     ports = " ".join(f"--{name}-port={free_port()}" for name in ("api", "peer", "admin"))
     transcript = transcript.replace("8000", port).replace("chancery dev", f"chancery dev {ports}")
 
@@ -54,7 +74,7 @@ def test_the_agent_of_the_page_calls_the_ledger_until_it_is_stopped(tmp_path: Pa
             else:
                 await_output(line)
         assert "suspended" in log.read_text().split("Stopped")[-1]
-        print("kill %1 %2 %4; wait", file=shell.stdin, flush=True)
+        print(f"{clean_up}; wait", file=shell.stdin, flush=True)
         shell.stdin.close()
         wait_for(lambda: shell.poll() is not None, "the end of the node and the service")
     finally:

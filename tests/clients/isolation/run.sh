@@ -30,7 +30,7 @@ ln "$binary" bin/chancery 2>/dev/null || cp "$binary" bin/chancery
 [ ! -x "${RELEASED_BIN:-}" ] || cp "$RELEASED_BIN" bin/chancery-released
 [ -z "$lfs" ] || cp "$lfs" bin
 # The ordinary user may be unable to read the sources.
-cp -R "$here"/*.py "$here/../../harness/python/harness" "$here/../../../README.md" .
+cp -R "$here"/*.py "$here/../../harness/python/harness" "$here/../../../docs/getting-started/run.md" .
 echo 'nameserver 127.0.0.1' >resolv.conf
 echo 'hosts: files dns' >nsswitch.conf
 # Point the registries' host names at 127.0.0.9, the mock server in registries.py.

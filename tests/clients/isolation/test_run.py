@@ -138,7 +138,7 @@ class Consent(UserTest):
         user.fails("OPENAI_BASE_URL=https://other.test/v1 chancery run --yes tool true", 2, "unset OPENAI_B")
         self.assertFalse(user.cluster.exists())
 
-    def test_the_plan_is_the_one_in_the_readme(self) -> None:
+    def test_the_plan_is_the_one_in_the_manual(self) -> None:
         user = self.user
         user.write(".local/bin/claude", "#!/bin/sh")
         user.write(".local/bin/gh", f"#!/bin/sh\necho {TOKEN}")
@@ -147,9 +147,9 @@ class Consent(UserTest):
         user.write(".claude/CLAUDE.md", "Be brief.")
         user.write(".claude/settings.json", "{}")
         screen = user.answer(f"GH_TOKEN= ANTHROPIC_API_KEY={KEY} chancery run claude", "y")
-        readme = Path("README.md").read_text().partition("chancery run claude\n")[2]
+        manual = Path("run.md").read_text().partition("$ chancery run claude\n")[2]
         screen = screen.replace("\r", "").replace(f", {Path('bin').resolve()}", "")
-        self.assertEqual(screen.partition("[y/N]")[0].splitlines(), readme.partition("[y/N]")[0].splitlines())
+        self.assertEqual(screen.partition("[y/N]")[0].splitlines(), manual.partition("[y/N]")[0].splitlines())
 
     def test_refused_isolation_is_explained_before_the_question(self) -> None:
         limit = "echo 0 >/proc/sys/user/max_user_namespaces"
