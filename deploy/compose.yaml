@@ -8,7 +8,7 @@
 name: chancery
 
 x-node: &node
-  image: chancery:${CHANCERY_VERSION:-0.11.0}
+  image: chancery:${CHANCERY_VERSION:-0.12.0}
   restart: on-failure
   # Must exceed the node's `drain_seconds`.
   stop_grace_period: 30s

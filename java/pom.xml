@@ -3,7 +3,7 @@
   <modelVersion>4.0.0</modelVersion>
   <groupId>chancery</groupId>
   <artifactId>chancery</artifactId>
-  <version>0.11.0</version>
+  <version>0.12.0</version>
   <description>Gets tokens from a Chancery cluster, and requires them in servlet and Spring services.</description>
   <licenses><license><name>Apache-2.0</name></license></licenses>
   <properties>

@@ -9,4 +9,4 @@ resources:
 images:
   # The image that `make package` builds. Set `newName` to its name in your registry.
   - name: chancery
-    newTag: 0.11.0
+    newTag: 0.12.0

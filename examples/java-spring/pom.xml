@@ -18,7 +18,7 @@
     <dependency>
       <groupId>chancery</groupId>
       <artifactId>chancery</artifactId>
-      <version>0.11.0</version>
+      <version>0.12.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>

@@ -18,5 +18,5 @@ pip install './python[grpc]'
 python -c 'from chancery.v1 import revocation_pb2_grpc, token_pb2_grpc; from grpc_status import rpc_status'
 
 deploy/package/clients.sh ./packages
-npm install ./packages/chancery-client-0.11.0.tgz
+npm install ./packages/chancery-client-0.12.0.tgz
 node --input-type=module --eval 'import { Auth } from "@chancery/client"'

@@ -4,7 +4,7 @@
 use super::import::Catalog;
 
 /// When the copy was current, in seconds since the Unix epoch.
-pub const AS_OF: u64 = 1_798_934_400;
+pub const AS_OF: u64 = 1_799_107_200;
 
 /// The providers in the copy.
 ///
