@@ -2,7 +2,8 @@
 
 # Benchmarks use a release build. BINARY=… measures another chancery binary, such as a packaged one.
 
-# Like the packages, benchmarks use AWS-LC's default entropy source, which .cargo/config.toml turns off.
+# Runs cargo with AWS-LC's CPU jitter entropy source enabled, as in the released packages. Development builds
+# turn that source off in .cargo/config.toml.
 release_cargo() {
     AWS_LC_SYS_NO_JITTER_ENTROPY=0 cargo "$@"
 }
@@ -22,7 +23,7 @@ measure() {
     "$TARGET/release/$1" "${@:2}"
 }
 
-# The words of PART.
+# Split the variable PART, which selects the part of a benchmark to run, into an array of arguments.
 read -ra part <<<"${PART-}"
 
 ## Compare each operation with its baseline (30 minutes); benches/README.md lists the values of PART

@@ -69,7 +69,8 @@ func TestResolverUsesTheLastGoodAddressesWhenALookupIsSlowOrFails(t *testing.T) 
 	})
 }
 
-// namedProfile returns a profile whose only endpoint is a name for the cluster's first node.
+// namedProfile returns a profile that reaches the cluster's first node only by the host name
+// n1.test. It also returns that node's API port.
 func namedProfile(c *testcluster.Cluster, dir string) (p *profile, port string) {
 	p = must(loadProfile(dir))
 	_, port, _ = net.SplitHostPort(c.Nodes[0].API)

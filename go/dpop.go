@@ -91,8 +91,9 @@ func WithOrigin(origin string) VerifierOption { return func(v *Verifier) { v.ori
 
 var urlPattern = regexp.MustCompile(`^((?i:https?)://[^/?#@]+)?(/[^?#]*)?([?#].*)?$`)
 
-// splitURL returns the origin of a URL or request target in lower case and without a default port,
-// and its path. It decodes nothing, because net/url would make different paths equal.
+// splitURL returns the origin and the path of a URL or request target. The origin is in lower case
+// and has no default port. It avoids net/url, whose percent-decoding would make different paths
+// compare equal.
 func splitURL(text string) (origin, path string) {
 	parts := urlPattern.FindStringSubmatch(text)
 	if parts == nil || !isVisible(text) {

@@ -263,10 +263,11 @@ func (m *membership) update(ctx context.Context, isRegular bool) {
 	m.save()
 }
 
-// shortlist returns the nodes to probe: all non-members, and members in rank order until three of
-// them can mint and are nearby or untried. This keeps a client's TLS handshakes from growing with
-// the cluster. While no member is within latencyWindow, each distant or unready member raises that
-// limit by one, to widen the search.
+// shortlist returns the nodes to probe, a limited set so that a client's TLS handshakes do not grow
+// with the cluster. It has every known address that is not in the cluster's member list. It then
+// takes members in this client's random order, until three can mint and are nearby (within
+// latencyWindow) or not yet probed. While none is nearby, each distant or unready member raises
+// that limit by one.
 func (m *membership) shortlist() (nodes []*node) {
 	nearby, untried, missed := 0, 0, 0
 	for _, n := range slices.SortedFunc(slices.Values(m.nodes), m.compareRanks) {
@@ -277,8 +278,8 @@ func (m *membership) shortlist() (nodes []*node) {
 		switch member, isMember := m.member(n); {
 		case !isMember:
 		case nearby+untried >= wanted:
-			// Keep a seed that is not a voter even beyond the limit, because the user may have
-			// listed it on purpose.
+			// The shortlist is full, but still include a non-voter whose address is in the profile,
+			// because the user may have listed it on purpose.
 			if member.Voter || !slices.Contains(m.profile.seeds, n.address) {
 				continue
 			}

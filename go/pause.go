@@ -7,7 +7,8 @@ import (
 )
 
 const (
-	// minPause is the shortest gap between two observations that counts as a pause of the process.
+	// minPause is the shortest gap between two calls to observe that counts as a pause of the
+	// process.
 	minPause = 500 * time.Millisecond
 	// refreshTimeout is how long requests wait for a fresh view after the process resumes from a
 	// pause. It is long enough for one ping to time out, because the connection may have been
@@ -24,7 +25,8 @@ type pauses struct {
 	failures int           // The streams that have failed since the pause.
 }
 
-// observe notes that the process is running, and returns how much longer requests may wait.
+// observe records that the process is running at now, and detects a pause since the previous call.
+// It returns how much longer requests may wait for a fresh view after the latest pause.
 func (p *pauses) observe(now time.Duration) time.Duration {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -46,8 +48,9 @@ func (p *pauses) failed(nodes int) {
 	}
 }
 
-// awaitRefresh waits for a stale view to become fresh, if a pause has kept the verifier from
-// refreshing it. In an outage it returns at once.
+// awaitRefresh waits for the verifier's stale view to become fresh, if the process has just resumed
+// from a pause. If the view is stale for another reason, such as a cluster outage, it returns at
+// once.
 func (v *Verifier) awaitRefresh(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, refreshTimeout)
 	defer cancel()

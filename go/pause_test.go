@@ -72,7 +72,8 @@ func TestAFrozenServiceAnswersTheRequestThatWakesIt(t *testing.T) {
 	c := testcluster.Start(t, 1)
 	client := newClient(t, c.Agent("billing"))
 	service, url := startService(t, buildExamples(t), c.Service())
-	// A very slow machine may need several tries. A revoked token is accepted in none of them.
+	// Retry, because a very slow machine may not refresh the view in time. Any attempt that accepts
+	// the revoked token fails the test.
 	eventually(t, "answers from a fresh view", func() bool {
 		kept, revoked := mint(t, client, readRequest()), mint(t, client, readRequest())
 		get(t, url, revoked.Value())

@@ -98,7 +98,7 @@ func TestProtectThrottlesAndReports(t *testing.T) {
 	eventually(t, "the calls in the call log", func() bool { got = loggedCalls(c); return maps.Equal(got, want) })
 }
 
-func TestARefusedCallerLearnsTheRemedy(t *testing.T) {
+func TestARefusalTellsTheCallerHowToFixIt(t *testing.T) {
 	t.Parallel()
 	c, other := testcluster.Start(t, 1), testcluster.Start(t, 1)
 	verifier, client := newVerifier(t, c.Service()), newClient(t, c.Agent("billing", "--grant", "https://other.example ledger:read bearer"))

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// renewalTimeout is how long callers wait for a renewal while they could use an old token.
+// renewalTimeout is how long a caller waits for a renewal before it falls back to the old,
+// unexpired token.
 const renewalTimeout = time.Second
 
 // maxSubjects is how many subject tokens a source keeps exchanged tokens for.
@@ -67,8 +68,9 @@ func (c *Client) TokenSource(request *MintRequest) *TokenSource {
 	return &TokenSource{client: c, request: withLimits(request), patience: renewalTimeout}
 }
 
-// OnBehalfOf returns a source that exchanges a subject token (RFC 8693), which it gets from each
-// call's context. Pass [TokenFrom] to call the next service for a handler's caller.
+// OnBehalfOf returns a source of delegated tokens. For each call, it gets a subject token from
+// subjectToken and exchanges it (RFC 8693). In a handler, pass [TokenFrom] to call another service
+// on behalf of the handler's caller.
 func (s *TokenSource) OnBehalfOf(subjectToken func(context.Context) string) *TokenSource {
 	return &TokenSource{client: s.client, request: s.request, isKeyBound: s.isKeyBound, subjectOf: subjectToken}
 }

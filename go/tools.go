@@ -25,7 +25,8 @@ type ToolCall struct {
 	Tool string
 	// Arguments are decoded JSON. Use [json.Decoder.UseNumber], so that large numbers stay exact.
 	Arguments map[string]any
-	// Action and Location are empty unless the service distinguishes them.
+	// Action and Location are compared with a tool limit's actions and locations (RFC 9396). Leave
+	// them empty if the service does not use them.
 	Action, Location string
 }
 
@@ -96,8 +97,8 @@ func (l *toolLimit) excess(call ToolCall) string {
 }
 
 // allowsAt reports whether arguments has an allowed value at the dotted path. A dot is ambiguous:
-// "a.b" can be one key, or the key b inside a. A tool may use either interpretation, so each one
-// whose first key exists must be allowed.
+// "a.b" can be one key, or the key b inside a. A tool may read it either way, so if arguments has
+// both "a.b" and "a", both readings must give an allowed value.
 func (l *argumentLimit) allowsAt(path string, arguments any) bool {
 	object, _ := arguments.(map[string]any)
 	value, isFound := object[path]

@@ -98,7 +98,8 @@ impl Drop for Keycloak {
     }
 }
 
-/// A client with `private_key_jwt`, whose tokens are for `ledger`.
+/// Builds the JSON definition of a Keycloak client that authenticates with `key`
+/// (`private_key_jwt`), and gets tokens for the audience `ledger`.
 fn client(id: &str, key: &Identity) -> Value {
     // A P-256 key's SubjectPublicKeyInfo ends with the two coordinates.
     let (x, y) = key.public_key().last_chunk::<64>().unwrap().split_at(32);

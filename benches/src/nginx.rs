@@ -24,7 +24,8 @@ pub fn start(home: &Path, certificate: &str, key: &str, servers: &str) -> Option
         }}"
     );
     fs::write(home.join("nginx.conf"), settings).unwrap();
-    // `make setup NAME=interop` unpacks nginx unless the machine has it.
+    // Prefer the nginx that `make setup NAME=interop` unpacks on machines without one. Otherwise
+    // use the nginx on the `PATH`.
     let unpacked = std::env::current_exe().unwrap();
     let unpacked = unpacked.with_file_name("../interop/nginx/usr/sbin/nginx");
     let mut command = Command::new(match unpacked.exists() {

@@ -18,7 +18,8 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// Metrics that only a node with a fault reports, or one that has no shared key yet.
+// Metrics that a healthy node does not report. They appear only if the node has a fault, or has no
+// shared signing key yet.
 var absentWhenHealthy = map[string]bool{
 	"chancery_leader_unfit":                    true,
 	"chancery_sealing_key_keepers":             true,
@@ -62,7 +63,8 @@ upstreams = [{ host = "notes.test", header = "Authorization: Bearer {}" }]
 	c.run("apply", "--file", file)
 }
 
-// Keeps 160 of an agent's 256 connections open, because a node reports only callers that use half of a quota.
+// Keeps 160 connections open, out of an agent's quota of 256. A node's metrics show a caller only
+// if it uses at least half of a quota.
 func (c *cluster) useMostOfAQuota() {
 	agent := filepath.Join(c.t.TempDir(), "busy")
 	c.run("agent", "key", agent)

@@ -1,11 +1,13 @@
 #!/bin/sh
-# Overloads three nodes with ten times as many callers as they can serve, and tests that throughput holds and that a
-# suspension still works. The nodes get a fraction of a CPU, so that the load can come from the same machine.
+# Overloads three nodes with ten times as many callers as they can serve, and tests that throughput holds and
+# that a suspension still works. The nodes get a fraction of a CPU, so that the load can come from the same
+# machine.
 #
 #   deploy/check/overload.sh CHANCERY
 #
-# The limits below assume 128 callers for every 4,000 mints a second. A first measurement sets the nodes' share of a CPU
-# for that rate. If 70 % is too little for this machine and build, there are fewer callers.
+# The pass thresholds below assume 128 callers for every 4,000 mints a second. The script first measures the
+# nodes, and then gives them the share of a CPU that yields that rate, from 15 to 70 %. If 70 % is too little
+# for this machine and build, it uses proportionally fewer callers.
 set -eu
 # shellcheck source=deploy/check/hosts.sh
 . "$(dirname "$0")/hosts.sh"

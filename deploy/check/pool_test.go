@@ -48,7 +48,7 @@ func poolJob(made map[string]any) string {
 	return ""
 }
 
-func TestReplicasAreSelectedForTrafficButNotByTheVotersObjects(t *testing.T) {
+func TestPoolPodsMatchTheClientServiceAndNetworkPoliciesButNotVoterSelectors(t *testing.T) {
 	made := chartWithPool(t, "gateway.enabled=true")
 	nodes := decoded[apps.StatefulSet](t, made, "StatefulSet chancery").Spec
 	network := decoded[networking.NetworkPolicy](t, made, "NetworkPolicy chancery").Spec
@@ -85,7 +85,8 @@ func TestReplicasAreSelectedForTrafficButNotByTheVotersObjects(t *testing.T) {
 	}
 }
 
-// Kubernetes refuses to change a StatefulSet's selector, and a Service that selected no running pod would be an outage.
+// An upgrade must not change the selectors. Kubernetes refuses to change a StatefulSet's selector,
+// and a Service whose new selector matched no running pod would cause an outage.
 func TestUpgradesKeepTheRunningNodesSelected(t *testing.T) {
 	released := map[string]string{"app.kubernetes.io/name": "chancery"}
 	without, with := objects(t, "helm", chartArguments("pool=null")...), chartWithPool(t)
@@ -117,7 +118,8 @@ func TestChartValuesAreAppliedToThePoolObjects(t *testing.T) {
 	contains(t, chartWithPool(t, "pool.maxReplicas=64"), "--max-size=128")
 }
 
-// With `helm upgrade --reuse-values`, a release of an earlier chart has none of the pool's defaults.
+// `helm upgrade --reuse-values` from a chart version without pools leaves every pool value unset,
+// so the templates must supply the same defaults as values.yaml.
 func TestThePoolHasItsDefaultsWithReusedValues(t *testing.T) {
 	reused := chartWithPool(t, "pool.minReplicas=null,pool.maxReplicas=null,pool.removeAfter=null,pool.autoscaler=null",
 		"pool.targetCpuPercent=null,pool.resources=null")

@@ -65,7 +65,7 @@ def nodes(monkeypatch: pytest.MonkeyPatch) -> Nodes:
     return nodes
 
 
-def test_failover_signs_a_new_assertion_and_stays_with_the_next_node(nodes: Nodes) -> None:
+def test_failover_signs_a_new_assertion_and_later_calls_use_the_new_node(nodes: Nodes) -> None:
     nodes.script = [(503, {}), (429, {})]
     with pytest.raises(Throttled):
         nodes.auth().token()
@@ -132,7 +132,7 @@ def test_a_token_without_the_requested_tenant_is_not_used(
         nodes.auth(tenant="")
 
 
-def test_a_caller_has_the_claims_that_an_old_workload_agent_omits() -> None:
+def test_claims_that_an_old_workload_agent_omits_are_read_from_the_token() -> None:
     who = Caller({"sub": "a"}, unsigned(tenant="acme", groups=["a"]))
     assert (who.tenant, who.claim("groups"), who.claim("other")) == ("acme", ["a"], None)
 
@@ -205,7 +205,7 @@ def test_repeated_dpop_nonce_challenges_fail_instead_of_looping(nodes: Nodes) ->
     assert (proof["nonce"], proof["htu"]) == ("n2", f"{ISSUER}/oauth/token")
 
 
-def test_a_refused_check_token_is_replaced_once(nodes: Nodes) -> None:
+def test_a_service_replaces_its_own_token_once_if_a_node_refuses_it(nodes: Nodes) -> None:
     def token(text: str) -> tuple[int, dict[str, Any]]:
         return 200, {"access_token": text, "expires_in": 100}
 
@@ -215,7 +215,7 @@ def test_a_refused_check_token_is_replaced_once(nodes: Nodes) -> None:
 
 
 def test_errors_say_when_the_cluster_is_too_old(nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
-    """The scripts imitate release 0.11.0, and a server that ignores the `tool` parameter."""
+    """The scripted responses imitate release 0.11.0, and a node that ignores `tool`."""
     token = 200, {"access_token": "wide", "expires_in": 100}
     nodes.script = [(400, {"error": "invalid_request"}), token]
     for _ in range(2):
@@ -256,7 +256,7 @@ def test_bad_settings_are_explained(
     assert KEY[70:80] not in str(refused.value)
 
 
-def test_options_that_need_another_credential_are_refused() -> None:
+def test_the_socket_and_single_use_options_are_refused_when_cluster_is_set() -> None:
     cluster = Cluster(NODES, platform_token=lambda: "token")
     options: dict[str, Any] = {"socket": "a", "per_request": "single_use"}
     for (name, value), why in zip(options.items(), ["either", "workload"], strict=True):

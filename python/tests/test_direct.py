@@ -109,7 +109,7 @@ def test_each_http_client_sends_a_dpop_proof_even_after_a_redirect(site: Site) -
     assert len(tokens) == 1
 
 
-def test_headers_authorize_one_request_to_the_audience(site: Site) -> None:
+def test_dpop_headers_work_only_once_and_are_not_made_for_another_origin(site: Site) -> None:
     auth, url = Auth(site.url, cluster=site.agent()), f"{site.url}/who"
     headers = auth.headers("get", url)
     assert [httpx.get(url, headers=headers).status_code for _ in range(2)] == [200, 401]
@@ -142,7 +142,7 @@ def test_a_handler_that_blocks_the_event_loop_notices_a_suspension(site: Site) -
     assert (answer.status_code, answer.json()["error"]) == (403, "stopped")
 
 
-def test_an_exchanged_token_keeps_its_limits_and_each_call_has_one_record(site: Site) -> None:
+def test_an_exchanged_tokens_tool_limits_are_enforced_and_each_call_is_logged_once(site: Site) -> None:
     first = Auth(site.url, cluster=site.agent("bearer", "first"), may_act=f"{site.name}-agent")
     auth = Auth(site.url, subject_token=first.token, tools="pay(amount<=5)", cluster=site.agent())
     with httpx.Client(base_url=site.url, auth=auth) as client:
@@ -177,7 +177,7 @@ def test_a_short_request_makes_only_one_call_to_a_node(site: Site, monkeypatch: 
     assert asked == ["/verify"]
 
 
-def test_the_metadata_names_the_issuer(site: Site) -> None:
+def test_the_protected_resource_metadata_names_the_cluster_as_authorization_server(site: Site) -> None:
     metadata = httpx.get(f"{site.url}/.well-known/oauth-protected-resource").json()
     assert metadata["authorization_servers"] == [site.cluster._nodes.name]
 

@@ -119,7 +119,7 @@ def test_each_kind_of_call_passes_and_is_reported(service: Service, authority: A
     wait_for(lambda: counts() == {f"bank.Ledger/{k}": n for k, n in expected.items()}, "reports")
 
 
-def test_a_refused_caller_learns_why(service: Service, authority: Authority) -> None:
+def test_a_refused_call_gets_a_status_code_and_a_message_with_the_reason(service: Service, authority: Authority) -> None:
     bare: Any = grpc.insecure_channel(service.target)
     token = f"Bearer {service.auth().token()}"
     for call, code, text in [

@@ -1,4 +1,4 @@
-"""The first Python examples of the manual and the README, typed into a shell on other ports."""
+"""Runs the first Python examples of the manual and the README in a shell, on free ports."""
 
 from __future__ import annotations
 
@@ -35,7 +35,10 @@ def test_the_readmes_agent_calls_the_service_until_it_is_stopped(tmp_path: Path)
 
 
 def type_into_shell(tmp_path: Path, example: str, transcript: str, clean_up: str) -> None:
-    """Runs each command, waits for the output that is shown, and expects a suspended agent."""
+    """Runs each command of `transcript` in a shell, and waits for the output shown below it.
+
+    Asserts that the example agent ends with a `Stopped` error because it was suspended.
+    """
     port = str(free_port())
     (tmp_path / example).mkdir(parents=True)
     for source in (ROOT / example).glob("*.py"):

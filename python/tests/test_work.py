@@ -111,7 +111,7 @@ def test_background_work_without_a_hold_notices_a_suspension(service: Service) -
         background.check()
 
 
-def test_the_work_of_a_failed_request_must_end(service: Service) -> None:
+def test_check_raises_stopped_in_background_work_after_its_request_has_failed(service: Service) -> None:
     with pytest.raises(Stopped, match="its request has ended"):
         service.finished("/answer/504").check()
 

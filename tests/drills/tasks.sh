@@ -32,7 +32,8 @@ drill-replace() {
     "$OPTIMIZED/drill-replace"
 }
 
-## Upgrade, change and crash a cluster during three key releases, behind HAProxy and nginx
+## Upgrade and crash a cluster and change its nodes, across three shared signing keys, behind HAProxy and
+## nginx
 drill-oauth() {
     need binary released-latest setup-interop setup-oauth
     cargo build --workspace --bin drill-oauth
@@ -48,7 +49,7 @@ drill-records() {
     "$OPTIMIZED/drill-records"
 }
 
-## Measure the latency of recording in advance, and the size of a record on a node
+## Measure the latency of logging a call before the gateway forwards it, and the size of a record on a node
 bench-records() {
     need binary
     build_optimized --bin drill-records

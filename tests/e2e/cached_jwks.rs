@@ -237,7 +237,7 @@ async fn one_voters_sealing_key_preserves_the_shared_key_when_all_nodes_crash() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn declaring_removed_replicas_compromised_revokes_their_key_and_keeps_the_standby() {
+async fn declaring_removed_replicas_compromised_revokes_the_shared_key_but_not_the_standby() {
     let mut cluster = Cluster::of(1).await;
     let agent = es256(&cluster).await;
     for _ in 0..2 {

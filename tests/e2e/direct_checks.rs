@@ -1,5 +1,5 @@
-//! The routes with which a service checks tokens without a workload agent. The conformance suite
-//! tests them through each package.
+//! Tests the node's HTTP routes with which a service checks tokens without a workload agent. The
+//! conformance suite also tests these routes through each language's client package.
 
 use chancery_tests::{
     agent::{AUDIENCE, Agent},
@@ -108,7 +108,7 @@ async fn only_a_client_that_serves_the_audience_may_check_its_tokens() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn tool_parameters_limit_the_token() {
+async fn tool_parameters_in_a_token_request_limit_the_tools_and_arguments_that_it_allows() {
     let scene = Scene::new().await;
     let mut question = scene.question("&tool=pay(amount<=5)&tool=search").await;
     for (tool, amount, status) in [

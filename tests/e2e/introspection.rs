@@ -1,4 +1,6 @@
-//! Introspection as an enforcement point: records, throttles, restricted tokens and check tokens.
+//! Tests token introspection at a node: how it adds to the call log, applies throttles and treats
+//! tokens with a key binding or tool limits. Also tests check tokens, with which an agent
+//! authenticates to introspect without a client certificate.
 
 use std::{collections::BTreeMap, fs};
 
@@ -83,7 +85,8 @@ async fn is_active(cluster: &Cluster, node: usize, client: &Identity, token: &st
     body(&answer)["active"] == true
 }
 
-/// Introspects without a certificate.
+/// Introspects `token`, authenticating with the bearer token `check_token` instead of a client
+/// certificate.
 async fn with_check_token(cluster: &Cluster, check_token: &str, token: &str) -> https::Answer {
     let to = (
         INTROSPECT,
@@ -116,7 +119,8 @@ async fn recorded(cluster: &Cluster) -> (BTreeMap<(String, String), u32>, Vec<St
 }
 
 /// Converts the `not_covered` list in a command's output to a map from kind of verifier to
-/// audiences.
+/// audiences. The list names the audiences whose verifiers may not apply the command's change or
+/// report calls.
 fn not_covered(answer: &Value) -> Value {
     let all = answer["not_covered"].as_array().unwrap().iter();
     all.map(|it| (it["kind"].as_str().unwrap(), it["audiences"].clone()))
@@ -133,7 +137,8 @@ async fn a_services_introspections_are_recorded_once_and_survive_a_shutdown() {
     let [token, ..] = three_tokens(&cluster, &agent).await;
     let foreign = oauth_token(&cluster, &agent, &TOKEN_FORM.replace(AUDIENCE, OTHER)).await;
 
-    // None of these is a call that the node has to record.
+    // The node must not add these checks to the call log: introspection by a service that reports
+    // its own calls, by the agent or by an operator, and a `VerifyRequest`.
     assert!(is_active(&cluster, 0, &own, &token).await);
     assert!(is_active(&cluster, 0, &agent.identity(), &token).await);
     assert!(is_active(&cluster, 0, &cluster.operator_identity(), &token).await);
@@ -200,7 +205,7 @@ async fn only_a_node_that_is_killed_after_an_introspection_leaves_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restricted_token_is_inactive_if_the_service_declares_that_it_skips_that_check() {
+async fn a_bound_or_tool_limited_token_is_inactive_if_the_service_says_it_skips_that_check() {
     let cluster = Cluster::of(1).await;
     let tokens = three_tokens(&cluster, &caller(&cluster).await).await;
     let service = Service::register(&cluster, "ledger").await.identity();

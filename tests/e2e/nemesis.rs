@@ -1,5 +1,6 @@
-//! Runs two rounds of `make drill NAME=nemesis`: one in network namespaces (or behind proxies where these are
-//! not permitted), and one behind proxies.
+//! Runs two rounds of the fault injection drill (`make drill NAME=nemesis`). The first cuts links
+//! between nodes with network namespaces, or with proxies if namespaces are not permitted. The
+//! second always uses proxies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -209,7 +209,7 @@ async fn an_auditor_detects_a_rewritten_issuance_log() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_damaged_segment_is_reported_and_not_retried() {
+async fn prove_reports_a_damaged_issuance_log_segment_and_does_not_retry() {
     let cluster = Cluster::of(1).await;
     let home = cluster.path();
     let agent = Agent::register(&cluster, "billing").await;

@@ -126,7 +126,7 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
     )
     .await;
     // This client was created with the previous root, and first connects after that root was
-    // retired.
+    // retired. It must still connect, because it rereads the trusted roots from the profile.
     mint(&following).await.unwrap();
     // Renewing from the node's join bundle must still work, although the bundle lists both roots.
     succeed(

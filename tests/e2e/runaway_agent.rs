@@ -127,9 +127,9 @@ async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others()
         mint(neighbour).await.unwrap();
     }
 
-    // A closed finding is raised again once its count has doubled, which can happen on a slow
-    // machine before the check below ends. So disable automatic throttling, which leaves the
-    // current throttle in place.
+    // Disable automatic throttling, which leaves the current throttle in place. Otherwise, on a
+    // slow machine, the agent could be throttled again after the test closes the finding below,
+    // because a closed finding is raised again once its count has doubled.
     let node = ["--profile", "profile", "--endpoint", &endpoint];
     succeed(
         &cluster.path(),

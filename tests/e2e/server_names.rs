@@ -1,4 +1,5 @@
-//! Every node's certificate has the issuer URL's host, and the names of the setting `server-name`.
+//! Tests that every node's certificate lists the issuer URL's host, and the DNS names in the
+//! cluster setting `server-name`.
 
 use std::{fs, path::Path};
 
@@ -38,7 +39,7 @@ pub(crate) fn dns_names(directory: &Path) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn renewed_added_and_restored_nodes_have_the_clusters_names() {
+async fn renewed_added_and_restored_nodes_have_the_configured_names_in_their_certificates() {
     let mut cluster = Cluster::of(1).await;
     let home = cluster.path();
     assert_eq!(dns_names(&home.join("n1")), [ISSUER_HOST]);
@@ -46,7 +47,7 @@ async fn renewed_added_and_restored_nodes_have_the_clusters_names() {
     assert!(refused.contains("without ports"), "{refused}");
 
     operate(&home, "settings set --server-name lb.test");
-    // A change of another setting keeps the names.
+    // Changing an unrelated setting must not clear the server names.
     operate(&home, "settings set --ttl 4m");
     let found = printed(&home, "doctor --output json");
     assert!(found.contains("lacks lb.test"), "{found}");

@@ -86,8 +86,9 @@ async fn catch_up(small_changes: usize, prepare: impl FnMut(&mut Node)) -> Optio
     let is_fresh = async || cluster.status(behind).await.is_ok_and(|it| it.fresh);
     while !is_fresh().await {
         let before = received().await;
-        // Allow three times the bulk data, because a snapshot also contains the audit log, which
-        // repeats the grants.
+        // Limit the megabytes received, to detect data that is sent twice. Allow three times the
+        // size of the registered grants, because a snapshot also contains the audit log, which
+        // repeats them.
         let most = f64::from(megabytes) * 3.0 + 3.0;
         assert!(before < most, "data is sent again");
         until("the voter received another 500 kB", || async {

@@ -1,5 +1,6 @@
-//! Leaders that answer but make no progress: a suspension is still enforced. Each test prints how
-//! long it took; the simulator's scenarios check the limit of ten seconds.
+//! Tests that a suspension is enforced even if the leader answers requests but makes no progress.
+//! Each test prints how long enforcement took; the simulator's scenarios check the limit of ten
+//! seconds.
 
 use std::{path::Path, time::Duration};
 

@@ -1,4 +1,6 @@
-//! Tenants, custom claims, onward rules and account claims, through the command line.
+//! Tests these features through the command line: tenants, custom claims, onward rules (which let a
+//! service call another service for its caller), and `--account-claim` (which selects the claim
+//! that identifies a person's account).
 
 use std::fs;
 
@@ -90,7 +92,8 @@ impl Setup {
         );
     }
 
-    /// Saves the token of `token COMMAND` as `file`, and returns its claims.
+    /// Runs `chancery token` with the arguments in `command`, saves the resulting token as `file`,
+    /// and returns its claims.
     #[track_caller]
     fn token(&self, file: &str, command: &str) -> Value {
         let _ = fs::remove_file(self.0.path().join(file));
@@ -113,7 +116,8 @@ impl Setup {
         ));
     }
 
-    /// Saves a person's token as `person.jwt`.
+    /// Simulates a person's sign-in: has `provider` sign a token with `claims`, and saves it as
+    /// `person.jwt`.
     fn sign_in(&self, provider: &IdentityProvider, mut claims: Value) {
         (claims["iss"], claims["aud"]) = (provider.url.as_str().into(), "app".into());
         (claims["iat"], claims["exp"]) = (now_s().into(), (now_s() + 600).into());
@@ -154,7 +158,8 @@ async fn a_tenant_and_custom_claims_reach_the_next_service_until_the_tenant_is_s
         "TENANT_NOT_DELEGATED",
     );
 
-    // The clerk belongs to one tenant, and has no grant for the ledger.
+    // The agent `clerk` belongs to the tenant `acme`, so it cannot mint for another tenant. It has
+    // no grant for the ledger, so its token cannot be exchanged for a ledger token.
     assert_eq!(
         setup.token("clerk.jwt", &format!("{MINT} clerk"))["tenant"],
         "acme"
@@ -283,7 +288,7 @@ async fn a_persons_tenant_comes_from_the_identity_provider() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_account_keeps_its_name_when_its_sub_claim_changes() {
+async fn a_person_keeps_their_name_when_sub_changes_but_the_account_claim_does_not() {
     let (setup, provider) = (Setup::start().await, IdentityProvider::start().await);
     let subject = |sub: &str, oid: &str, name: &str| {
         setup.sign_in(&provider, json!({ "sub": sub, "oid": oid, "name": name }));
@@ -297,7 +302,8 @@ async fn an_account_keeps_its_name_when_its_sub_claim_changes() {
             .to_owned()
     };
     setup.trust(&provider, "--account-claim oid");
-    // A node binds a name to its account in the background, so wait until the binding takes effect.
+    // Chancery stores the first name that it sees for each account (`oid`), but does so in the
+    // background. Wait until a sign-in with another `sub` and name still gets the first name.
     for (oid, name) in [("a", "ann"), ("b", "bob")] {
         assert_eq!(subject(name, oid, name), name);
         until("the name was kept", || async {

@@ -1,6 +1,6 @@
-//! Two regions with two voters each, and a third site with one: availability and enforcement time
-//! during partitions. `--nocapture` prints the measured times. The
-//! simulator's scenario of the same name checks the time limits.
+//! Tests availability, and how long enforcement takes, during network partitions. The cluster has
+//! two regions with two voters each, and a third site with one voter. `--nocapture` prints the
+//! measured times. The simulator's scenario of the same name checks the time limits.
 
 use std::{
     cell::Cell,

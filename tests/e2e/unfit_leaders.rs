@@ -68,8 +68,8 @@ async fn serve_despite(rule: &str) -> Option<(u64, u64)> {
     }
     let minted = began.elapsed();
     println!("{rule}: enforced after {enforced:.1?}, both voters minted after {minted:.1?}");
-    // Also test a change that is not urgent, because those use a different connection than
-    // suspensions.
+    // Also test an ordinary change, because nodes send it over a different connection than urgent
+    // changes such as suspensions.
     add_owner(&operator, "later").await;
     Some((before, cluster.status(followers[0]).await.unwrap().term))
 }

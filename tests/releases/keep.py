@@ -106,7 +106,10 @@ def pack(home: Path, archive: Path) -> None:
 
 
 def api_port(archive: Path) -> int:
-    """Returns the API port in a release's archived node.toml, which is the first port that its data uses."""
+    """Returns the API port in a release's archived node.toml.
+
+    Each release's fixture has its own range of ports, which starts at this port.
+    """
     with tarfile.open(archive) as packed:
         node = packed.extractfile("./cluster/node/node.toml")
         assert node

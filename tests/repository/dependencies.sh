@@ -36,8 +36,8 @@ go_advisories() {
     "$bin/govulncheck" -C "$1" -test ./...
 }
 
-# Lists the direct dependencies that have a newer version. Cargo labels a version as "available" if the
-# manifests do not allow it.
+# Lists the direct dependencies that have a newer version. In the output, "available" marks a version that the
+# requirements in Cargo.toml do not allow.
 newer_crates() {
     tests/harness/scripts/need.sh jq:jq || return
     metadata=$(cargo metadata --format-version 1 --no-deps) || return

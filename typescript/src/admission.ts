@@ -75,8 +75,8 @@ export class Admission {
       this.#checkTools(caller, messages);
     } catch (error) {
       const reason = error instanceof NotAllowed ? error.reason : caller.stopReason;
-      // For a throttled batch, report only the first call, because `/throttle` has already recorded the
-      // others.
+      // If a batch of MCP calls was throttled, report only its first call. The request to the `/throttle`
+      // endpoint has already recorded the other calls.
       const isThrottled = error instanceof Refusal && error.status === 429;
       if (isThrottled) await report.submit(messages.slice(0, 1), "AGENT_THROTTLED");
       else
@@ -94,8 +94,8 @@ export class Admission {
     const missing = scopes.split(" ").find((scope) => scope && !caller.scopes.has(scope));
     if (caller.stopReason) {
       report.refuses(caller.stopReason);
-      // Middleware between the two guards may have begun the work, so answer `stopped` (403), which clients
-      // do not retry.
+      // The request has already passed an earlier `protect` middleware, so other middleware may have begun
+      // its work. Answer `stopped` (403), which clients do not retry.
       throw stopped(NOT_ACCEPTED);
     }
     if (missing) {

@@ -17,7 +17,10 @@ export interface Monitor {
 
 /** Keeps a caller's token monitored for revocation after the response has been sent. */
 export interface Hold {
-  /** Call it when the work has ended. Further calls do nothing. */
+  /**
+   * Ends the hold. Call this when the work that continued after the response has finished. Further calls do
+   * nothing.
+   */
   release(): void;
 }
 
@@ -92,7 +95,7 @@ export class Caller {
     if (this.#hasEnded) throw this.#stopped("its request has ended");
   }
 
-  /** Like `check`, but first asks whether the token has been revoked. */
+  /** Like `check`, but first asks the workload agent or a node whether the token has been revoked. */
   async confirm(): Promise<void> {
     this.check();
     await this.#monitor?.confirm();
@@ -146,7 +149,9 @@ export class Caller {
     return stopReasons.get(this.#abort);
   }
 
-  /** @internal Calls `listener` as soon as there is no hold. */
+  /**
+   * @internal Calls `listener` once every `Hold` on this caller has been released, or at once if none exists.
+   */
   afterHolds(listener: () => void): void {
     if (this.#holds === 0) listener();
     else this.#onReleased.push(listener);

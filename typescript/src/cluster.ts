@@ -18,8 +18,8 @@ export interface ClusterOptions {
 }
 
 /**
- * Lets `Auth` and `protect` use the nodes directly. It caches tokens, so create it once. The constructor
- * does no network I/O.
+ * A client for the cluster's nodes, with which `Auth` and `protect` need no workload agent. It caches tokens,
+ * so create it once. The constructor does no network I/O.
  */
 export class Cluster {
   /** @internal */

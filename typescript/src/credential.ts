@@ -1,4 +1,5 @@
-// How a program authenticates at the token endpoint. A profile needs no parameters, since it uses mutual TLS.
+// The credentials with which a program authenticates at the token endpoint. Each adds form parameters to the
+// request. A profile needs no parameters, since it uses mutual TLS.
 
 import { type CryptoKey, importPKCS8, SignJWT } from "jose";
 import { TokenRefused, Unavailable } from "./errors.ts";
@@ -9,20 +10,21 @@ import { now, pause } from "./waiting.ts";
 const RENEW_MS = 60_000;
 const client_assertion_type = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer";
 
-/** A string, or a function that returns the current value of one that may change while the program runs. */
+/** A string, or a function that returns the current string if the value can change while the program runs. */
 export type Source = string | (() => string | Promise<string>);
 
 interface Attempt {
   issuer: string;
   isExchange: boolean;
   /**
-   * A cached identity provider token that was requested before this time is replaced. Set after a refusal.
+   * If the cached identity provider token was requested before this time, get a new one. This is set after a
+   * node refuses the token.
    */
   notBefore: number;
   deadline: number;
 }
 
-/** Returns the form parameters for one attempt. */
+/** Returns the form parameters that authenticate one attempt to get a token. */
 export type Credential = (attempt: Attempt) => Promise<Record<string, string>>;
 
 async function read(source: Source): Promise<string> {
@@ -75,8 +77,9 @@ export function platformCredential(source: Source, isFile: boolean): Credential 
 }
 
 /**
- * Caches the token that `source` returns, because each new token costs the cluster a write. Concurrent
- * requests poll instead of sharing a promise, which workerd would cancel with the request that created it.
+ * Caches the identity provider token that `source` returns, because the cluster makes a write for each new
+ * one. Concurrent requests poll for the token instead of sharing a promise, because workerd (the Cloudflare
+ * Workers runtime) cancels a promise when the request that created it ends.
  */
 function reusing(source: Source): (attempt: Attempt) => Promise<string> {
   let latest = { began: 0, keepUntil: 0, token: "", failure: "" };

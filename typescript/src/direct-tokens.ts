@@ -131,7 +131,8 @@ export function tooOld(verb: string): TokenRefused {
 
 function checkUsable({ resource, tools, dpop }: Mint, { status, said }: Answer): void {
   const claims = claimsOf(String(said.access_token));
-  // Older nodes refuse the parameter `tool`, and send no reason code.
+  // Detect a cluster that is too old to limit tools: it either returns a token without the limits, or refuses
+  // the parameter `tool` without a reason code.
   const lacksTools =
     status === 200 ? !claims.authorization_details : said.error === "invalid_request" && !said.reason;
   if (tools && lacksTools) throw tooOld("limit tools");

@@ -67,8 +67,9 @@ export class DirectVerifier implements Verifier {
   }
 
   /**
-   * Posts `question` to a node, and unwraps the answer. Throws if the node refuses the service itself, so
-   * that the service's caller does not mistake that for a refusal of its own token.
+   * Posts `question` to a node, and returns the status and body that the node's response wraps. Throws if the
+   * node refuses this service's own credential. Passing that refusal on would make the service's caller think
+   * that its token was refused.
    */
   async #ask(
     path: string,
@@ -94,13 +95,15 @@ export class DirectVerifier implements Verifier {
     try {
       const answer = await this.#cluster.tokens.token({ ...CHECK_TOKEN, refused }, deadline);
       if (answer.status === 200) return String(answer.said.access_token);
-      // Older nodes do not know this resource, and send no reason code.
+      // A 400 without a reason code comes from a node that is too old to issue check tokens, with which a
+      // service authenticates its verification requests.
       if (answer.status === 400 && !answer.said.reason) throw tooOld("issue check tokens");
       throw failure(CHECK_TOKEN.resource, answer);
     } catch (error) {
       if (error instanceof Unavailable || !(error instanceof ChanceryError)) throw error;
-      // While everything is suspended, the service gets no check token. No caller's token is valid then
-      // either, so refuse the caller instead of reporting a misconfiguration.
+      // While the whole cluster is suspended (`suspend everything`), the service cannot get a token for its
+      // own verification requests. No caller's token is valid then either, so refuse the caller instead of
+      // reporting a misconfiguration.
       if (error.reason === "EVERYTHING_SUSPENDED") throw invalidToken("the token is not accepted");
       throw new Misconfigured(error.message);
     }

@@ -41,7 +41,7 @@ export interface Exchange {
   body: Body;
   /** The SHA-256 of the client's certificate. */
   certificate?: string | undefined;
-  /** Keeps the runtime from cancelling work after the response. */
+  /** Keeps the runtime from cancelling work after the response has been sent, until `done` settles. */
   waitUntil?(done: Promise<void>): void;
 }
 

@@ -4,8 +4,8 @@ import { type Body, type Incoming, type Outgoing, tooLarge } from "./exchange.ts
 import { Refusal } from "./responses.ts";
 
 /**
- * Caches each request's adapter. Nested guards must see the same object, so that a call is verified only
- * once.
+ * Caches the `Incoming` object for each `Request`. Nested `protect` handlers must see the same object, so
+ * that a request is verified only once.
  */
 const adapted = new WeakMap<Request, Incoming>();
 
@@ -93,7 +93,10 @@ export class FetchResponse implements Outgoing {
     this.#onClose?.();
   }
 
-  /** Returns the response that `protect` itself has written, such as a refusal, instead of the handler's. */
+  /**
+   * Returns the response that `protect` itself wrote, such as a refusal. Use this when there is no response
+   * from the handler to forward.
+   */
   own(): Response {
     this.close(true);
     return new Response(this.#text, { status: this.statusCode, headers: this.#headers });

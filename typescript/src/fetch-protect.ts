@@ -44,8 +44,8 @@ export function protect<Rest extends unknown[]>(
         return response.forward(await handler(request, ...rest), signal);
       }
     } catch (error) {
-      // Stop monitoring the token here, because `refusalOfHandler` rethrows unexpected errors, and then no
-      // response would stop it.
+      // Closing the response stops the monitoring of the token. Close it first, because `refusalOfHandler`
+      // rethrows unexpected errors, which would skip `response.own()` and leave the monitoring running.
       response.close(true);
       refuse(response, refusalOfHandler(error));
     }

@@ -13,8 +13,9 @@ export interface TokenOptions {
   /** The tenant that the token is for, if the agent may choose one. */
   tenant?: string;
   /**
-   * Act for the subject of this token: a person's ID token or access token, a caller's token, or another
-   * agent's token that names this agent in `may_act`. A function is called for each request.
+   * Act on behalf of this token's subject. It can be a person's ID token or access token, a caller's token,
+   * or another agent's token that names this agent in `may_act`. If you pass a function, it is called for
+   * each request.
    */
   subjectToken?: string | (() => string | Promise<string>);
   /** The agent that may exchange the token, as a name or a SPIFFE ID. */
@@ -102,7 +103,7 @@ export async function mint(minter: Minter, wanted: Mint, deadline: number, signa
   }
 }
 
-/** The parameters that a workload agent and a node both take. */
+/** Builds the form parameters of a token request that are the same for a workload agent and a node. */
 export function parameters(wanted: Mint): URLSearchParams {
   const form = new URLSearchParams({ resource: wanted.resource });
   if (wanted.scopes) form.set("scope", wanted.scopes);

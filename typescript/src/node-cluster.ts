@@ -12,11 +12,17 @@ import { sendWithHttps } from "./https.ts";
 
 /** Set exactly one credential: `profile`, `key` with `clientId`, `platform` or `platformToken`. */
 export interface ClusterOptions extends Omit<BaseOptions, "platformToken"> {
-  /** The directory of an agent's or a service's profile. It includes the URLs and the roots. */
+  /**
+   * The directory of an agent's or a service's profile. It also supplies the nodes' URLs and the trusted root
+   * certificates.
+   */
   profile?: string | undefined;
   /** A private key whose public key was uploaded with `chancery agent public-key`, as PEM or a path. */
   key?: string | undefined;
-  /** The file that `chancery platform access` wrote. It includes the URLs and the roots. */
+  /**
+   * The path of the access file that `chancery platform access` wrote. It also supplies the nodes' URLs and
+   * the trusted root certificates.
+   */
   platform?: string | undefined;
   /**
    * The file with an identity provider's token, or a function that returns the token. It overrides the token
@@ -27,7 +33,10 @@ export interface ClusterOptions extends Omit<BaseOptions, "platformToken"> {
   root?: string | undefined;
 }
 
-/** Lets `Auth` and `protect` use the nodes directly. It caches tokens and connections, so create it once. */
+/**
+ * A client for the cluster's nodes, with which `Auth` and `protect` need no workload agent. It caches tokens
+ * and connections, so create it once.
+ */
 export class Cluster extends BaseCluster {
   constructor(options: ClusterOptions) {
     const { profile, platform, platformToken, clientId } = options;
@@ -39,8 +48,8 @@ export class Cluster extends BaseCluster {
     const needed = profile ? "identity" : platformToken ? "root" : "token_file";
     const load = () => (file ? readSettings(file, needed) : undefined);
     const settings = load();
-    // Reload the settings file each time, because an access file contains its roots, and is replaced when
-    // they change.
+    // Reread the settings file for each new connection. An access file embeds the trusted root certificates,
+    // and is replaced when they change.
     const root = options.root ? pemOrFile(options.root, "root") : () => load()?.root();
     const identity = profile && settings?.path;
     const source = platformToken || (platform ? settings?.path : undefined);
@@ -69,7 +78,10 @@ export class Cluster extends BaseCluster {
   }
 }
 
-/** Reads a profile's client.toml or an access file. `path` is the file that the setting `name` refers to. */
+/**
+ * Reads a profile's client.toml or an access file. Returns the nodes' URLs, a function that reads the root
+ * certificates, and as `path`, the file that the setting `name` refers to.
+ */
 function readSettings(file: string, name: "identity" | "token_file" | "root") {
   const text = read(file, file);
   let settings: Record<string, unknown> = {};

@@ -14,7 +14,7 @@ export interface Message {
   body?: string;
 }
 
-/** Makes one attempt, and follows no redirect. */
+/** Sends one HTTP request, without retrying or following redirects. */
 export type Send = (url: string, message: Message, timeoutMs: number) => Promise<Answer>;
 
 export const sendWithFetch: Send = async (url, message, timeoutMs) => {

@@ -1,5 +1,5 @@
 // Polls the nodes every second to learn whether a request's token was revoked. Polling stops when the
-// response has ended and all holds are released.
+// response has ended and the handler has released every hold that it took with `Caller.hold()`.
 
 import { Caller, UNMONITORED } from "./caller.ts";
 import type { Checked } from "./direct-verifier.ts";
@@ -9,8 +9,8 @@ import { now, pause } from "./waiting.ts";
 
 const INTERVAL_MS = 1000;
 /**
- * How long one poll may take, including retries. Together with `INTERVAL_MS`, this stops work five seconds
- * after the last answer from a node.
+ * How long one poll may take, including retries. If no node answers, the request's work is therefore aborted
+ * five seconds (this time plus `INTERVAL_MS`) after the last answer.
  */
 const ANSWER_MS = 4000;
 const RETRY_MS = 250;
@@ -27,7 +27,10 @@ export function pollingCaller(
     isOver = true;
     clearTimeout(timer);
   };
-  /** Returns the reason to stop, or null. */
+  /**
+   * Asks the nodes about the token. Returns null if it is still valid, and otherwise a reason code, which is
+   * `STALE` if no node could tell in time.
+   */
   const ask = async (): Promise<unknown> => {
     for (const deadline = now() + ANSWER_MS; !isOver && now() < deadline; await pause(RETRY_MS)) {
       const answer = await poll(revision, deadline).catch(() => undefined);

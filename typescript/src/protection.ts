@@ -1,4 +1,4 @@
-// The part of `protect` that both entry points share.
+// The part of `protect` that the Node.js and Fetch API entry points share.
 
 import { Admission, type Policy } from "./admission.ts";
 import type { Cluster } from "./cluster.ts";

@@ -25,7 +25,9 @@ export interface Recorder {
    * entry.
    */
   isQueued(call: Call): boolean;
-  /** Sends the calls, unless that happens in the background. */
+  /**
+   * Sends the added calls to the call log. A recorder that sends them in the background omits this method.
+   */
   flush?(): Promise<void>;
 }
 

@@ -27,7 +27,10 @@ export interface Minter {
 
 export interface Verifier {
   issuer(): Promise<string>;
-  /** Returns the refusal, or a caller whose token is monitored. */
+  /**
+   * Verifies a request's token. Returns the refusal, or else the caller, whose token is monitored for
+   * revocation, and a recorder that reports its calls to the call log.
+   */
   verify(
     question: VerifyRequest,
     exchange: Exchange,

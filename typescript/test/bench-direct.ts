@@ -1,5 +1,6 @@
-// A service's CPU time with `protect`, beside a hand-written introspection call: `check.sh DIR --bench-direct`.
-// Each service is an empty `node:http` handler in its own process, and uses a profile.
+// Compares a service's CPU time when it uses `protect` and when it uses a hand-written introspection call.
+// Run it with `check.sh DIR --bench-direct`. Each service is an empty `node:http` handler in its own process,
+// and uses a profile.
 
 import assert from "node:assert/strict";
 import { fork } from "node:child_process";
@@ -85,8 +86,8 @@ async function measure(authority: Authority): Promise<void> {
     const used = () => cpuTime(child.pid) + (mode === "workload agent" ? cpuTime(endpoint.pid) : 0);
     services.push({ mode, port, used, times: [] as number[] });
   }
-  // Measure each service from the start of one turn to the start of its next, to include background work such
-  // as reporting calls.
+  // The services take turns under load. Measure each from the start of one turn to the start of its next, to
+  // include background work such as reporting calls.
   for (let round = 0; round < ROUNDS; round++) {
     for (const service of services) {
       service.times.push(service.used());

@@ -72,7 +72,7 @@ for (const transport of ["cluster", "socket"]) {
   });
 }
 
-test("a second guard responds with 403 if the agent was suspended after the first", async () => {
+test("a second protect middleware returns 403 if the agent was suspended after the first", async () => {
   const guard = protect(AUDIENCE, "read", { cluster, log });
   const work: express.Handler = (request, _, next) => {
     authority.suspend(name);
@@ -84,7 +84,7 @@ test("a second guard responds with 403 if the agent was suspended after the firs
   assert.equal((await auth.fetch(origin)).status, 403);
 });
 
-test("an MCP call has one record, with its tool and outcome", async () => {
+test("an MCP call has one call log entry, with its tool and outcome", async () => {
   const origin = await service(protect(AUDIENCE, "read", { cluster }).wrap((_, response) => response.end()));
   const { name, auth } = client(origin);
   const headers = { accept: "text/event-stream", "content-type": "application/json" };
@@ -126,7 +126,7 @@ test("an MCP tool that outlives its response is aborted, unless it has a hold", 
   assert.deepEqual((await agent.callTool({ name: "unheld" })).content, [{ type: "text", text: "true" }]);
 });
 
-test("a redirect gets a new proof, and another origin gets no credentials", async () => {
+test("a redirect gets a new DPoP proof, and another origin gets no credentials", async () => {
   const other = await service(({ headers }, response) =>
     response.end(`${headers.authorization} ${headers.dpop}`),
   );

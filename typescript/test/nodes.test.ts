@@ -1,4 +1,4 @@
-// Failover, the token cache and the Fetch API's `protect`, with fake nodes.
+// Tests failover, the token cache and the Fetch API's `protect` against fake nodes.
 
 import assert from "node:assert/strict";
 import { test } from "node:test";
@@ -125,7 +125,7 @@ test("a caller exposes the token's claims that the verifier's answer omits", asy
 const request = (init: RequestInit = {}) =>
   new Request(AUDIENCE, { headers: { authorization: "Bearer a" }, ...init });
 
-test("a refused check token is replaced once, and then the caller gets 500, not 401", async () => {
+test("if a node refuses the service's own token twice, the caller gets 500, not 401", async () => {
   const { cluster, asked } = nodes((url) =>
     url.endsWith("verify") ? answer(401, { error_description: "no" }) : undefined,
   );

@@ -1,4 +1,4 @@
-// The service of workerd.test.ts.
+// The Cloudflare Worker that workerd.test.ts runs as the service under test.
 
 import { env } from "cloudflare:workers";
 import { Cluster, caller, protect } from "../src/fetch.ts";

@@ -1,4 +1,4 @@
-// The Fetch entry point on workerd, with the example's configuration.
+// Tests the Fetch entry point on workerd (the Cloudflare Workers runtime), with the example's configuration.
 
 import assert from "node:assert/strict";
 import { type ChildProcess, spawn } from "node:child_process";
@@ -34,8 +34,8 @@ before(async () => {
   const env = authority.keyVariables(name);
   workerd = spawn(program, ["serve", ...options, join(examples, "config.capnp")], { env, stdio: "inherit" });
   origin = `http://${address}`;
-  // Wait for workerd with a CORS preflight, which contacts no node. The first test thus finds a worker
-  // without a cached check token.
+  // Wait for workerd to start by sending a CORS preflight, which contacts no node. The first test thus finds
+  // a worker that has not yet fetched its own token for verification requests.
   const preflight = { method: "OPTIONS", headers: { origin, "access-control-request-method": "GET" } };
   await until(() => fetch(origin, preflight).catch(() => false), "the start of workerd");
 });

@@ -1,6 +1,7 @@
-//! `make bench NAME=guard`: compares the instructions of the hot paths with `budgets.toml`, and the work
-//! of whole requests with `request-budgets.toml`. Counts depend little on the machine's load, so a
-//! slower path is not mistaken for noise.
+//! `make bench NAME=guard`: detects performance regressions by counting work instead of timing it,
+//! because counts depend little on the machine's load. Checks the instruction counts of hot paths
+//! against the limits in `budgets.toml`, and the counts for whole requests against
+//! `request-budgets.toml`.
 
 #![allow(clippy::cast_precision_loss)]
 

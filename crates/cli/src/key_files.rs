@@ -119,8 +119,8 @@ pub struct KeyArgs {
 }
 
 impl KeyArgs {
-    /// The cluster to connect to. `CHANCERY_PROFILE` may name the profile that this command
-    /// creates, and is ignored while that profile does not exist.
+    /// The cluster to connect to. Ignores the configured profile (such as `CHANCERY_PROFILE`) if it
+    /// is the one that this command is about to create and does not exist yet.
     fn cluster(&self) -> ClusterAccess {
         let absolute = |path: &PathBuf| std::path::absolute(path).ok();
         match self.cluster.profile() {

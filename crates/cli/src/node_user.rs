@@ -1,7 +1,7 @@
-//! Lets root work in a node's directory as the node's user.
+//! Temporarily switches a command that runs as root to the Unix user who owns the node's directory.
 //!
-//! Files that a command creates under `sudo` then belong to that user. The user also cannot plant a
-//! symbolic link that makes root write where the user has no permission to.
+//! Files that the command creates under `sudo` then belong to that user. The switch also stops that
+//! user from planting a symbolic link that makes root write to a place where the user may not.
 
 use std::{
     fs,
@@ -30,7 +30,8 @@ const PACKAGE_USER: &str = "chancery";
 /// starts, for as long as they run. It has no effect unless the process runs as root.
 #[must_use = "the thread is root again when this is dropped"]
 pub struct ActingUser {
-    /// Root's group and supplementary groups, if the user was changed.
+    /// The group and supplementary groups to restore when this value is dropped. `None` if the user
+    /// was not changed.
     previous: Option<(Gid, Vec<Gid>)>,
     /// Makes this type `!Send`, because the user is changed for only one thread.
     _not_send: PhantomData<*const ()>,
@@ -50,8 +51,8 @@ pub fn act_as_owner(directory: &Path) -> ActingUser {
 }
 
 /// Like [`act_as_owner`], for a command that may create the node. If `directory` is the home of the
-/// Debian package's user, but was deleted or is a new disk's mount point, this first makes that
-/// user its owner.
+/// Debian package's `chancery` user, this first gives it to that user when it has no node yet and
+/// is missing or owned by root, as a new disk's mount point is.
 pub fn act_as_new_owner(directory: &Path) -> Result<ActingUser, Failure> {
     let is_unclaimed =
         geteuid().is_root() && owner(directory).0 == 0 && !directory.join(PEER_KEY_FILE).exists();

@@ -40,8 +40,8 @@ impl SubjectArgs {
 
     fn given_kind(&self) -> Option<SubjectKind> {
         let kind = SubjectKind::from_str(&self.kind, false).ok();
-        // `tenant` without a name after it means the agent called `tenant`, so that existing
-        // commands keep their meaning.
+        // Treat `tenant` as a kind only if a name follows it. On its own it names an agent called
+        // `tenant`, which existing scripts may rely on.
         kind.filter(|it| *it != SubjectKind::Tenant || self.name.is_some())
     }
 

@@ -13,8 +13,8 @@ use serde::Serialize;
 
 use crate::output::{Column, Output};
 
-/// Parses an argument, replacing bytes that are not valid UTF-8. A terminal's encoding therefore
-/// never makes a suspension fail.
+/// Parses an argument, replacing bytes that are not valid UTF-8 instead of rejecting them. An
+/// urgent command such as a suspension must not fail because of the terminal's encoding.
 fn any_encoding() -> impl TypedValueParser<Value = String> {
     OsStringValueParser::new().map(|text| text.to_string_lossy().into_owned())
 }

@@ -91,7 +91,7 @@ pub struct Client {
     endpoints: Arc<Endpoints>,
     retry: RetryPolicy,
     trace: TraceSource,
-    /// See [`Self::for_tenant`].
+    /// The tenant for which this client mints tokens, as set by [`Self::for_tenant`].
     pub(crate) tenant: Option<Arc<str>>,
 }
 

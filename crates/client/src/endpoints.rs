@@ -177,7 +177,8 @@ impl Endpoints {
         }
     }
 
-    /// Starts to look up every node's name, so that a slow name server delays a failover only once.
+    /// Starts a background DNS lookup of every node's name, so that a failover does not wait for a
+    /// slow name server at each node in turn.
     pub(crate) fn prefetch_addresses(&self) {
         if self.roots.is_some() {
             (self.addresses().iter()).for_each(|address| chancery_dial::prefetch(address));

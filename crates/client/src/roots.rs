@@ -39,7 +39,8 @@ pub(crate) struct Roots {
     identity: SharedIdentity,
     file: OnceLock<PathBuf>,
     trust: Mutex<Arc<Trust>>,
-    /// The last warning about the file. Locked while the file is read.
+    /// The last warning about reading the root file. The mutex is held during each read, so that
+    /// only one read runs at a time.
     reading: Arc<tokio::sync::Mutex<String>>,
 }
 
@@ -95,8 +96,8 @@ impl Roots {
         }))
     }
 
-    /// Reloads the root file, if the client follows one, and returns the TLS configuration for the
-    /// current roots.
+    /// Reloads the root certificates if the client has a file for them (`Client::following_root`).
+    /// Returns the TLS configuration for the current roots.
     pub(crate) async fn current(self: &Arc<Self>) -> Arc<Trust> {
         if let Some(file) = self.file.get() {
             let reload = async {
@@ -148,8 +149,8 @@ impl Roots {
             return Ok(TrustedStream { tls, distrusted });
         }
         let chain = tls.get_ref().1.peer_certificates().unwrap_or_default();
-        // Later checks against new roots use the time of the handshake, because a connection may
-        // outlive its certificate.
+        // Save the certificate chain, to verify it again whenever the roots change. Verify it as of
+        // the handshake's time, so that the certificate's expiry does not close an open connection.
         let (roots, chain, time) = (self.clone(), chain.to_vec(), UnixTime::now());
         let distrusted = async move {
             while let Some((leaf, rest)) = chain.split_first() {
@@ -176,7 +177,8 @@ impl Client {
     #[must_use]
     pub fn following_root(self, file: impl AsRef<Path>) -> Self {
         let (file, roots) = (std::path::absolute(file), &self.endpoints().roots);
-        // Follow only regular files, because a pipe can be read only once.
+        // Do not set up reloading unless this is a regular file, because a pipe can be read only
+        // once.
         let is_pipe = |file: &PathBuf| file.metadata().is_ok_and(|it| !it.is_file());
         if let Some((file, roots)) = file.ok().filter(|it| !is_pipe(it)).zip(roots.as_ref()) {
             let _ = roots.file.set(file);

@@ -40,7 +40,7 @@ struct State {
     unknown: AtomicUsize,
     /// Whether the verifier has reached a node.
     has_started: AtomicBool,
-    /// The latest refusal from the nodes of a request to identify a profile's principal.
+    /// The nodes' latest refusal to say whether a profile belongs to an agent or a service.
     refusal: Mutex<Option<Refusal>>,
 }
 
@@ -87,7 +87,8 @@ impl VerifierSlot {
         let _ = self.0.verifier.set(verifier);
     }
 
-    /// Records why a profile could not be identified, for the programs that wait for a verifier.
+    /// Records why the nodes did not say whether a profile belongs to an agent or a service.
+    /// Programs that wait for a verifier get this reason through `refusal`.
     pub fn record_error(&self, error: &Error) {
         *self.0.refusal.lock() = match error {
             Error::Unavailable { refusal, .. } => refusal.as_deref().cloned(),
@@ -95,8 +96,8 @@ impl VerifierSlot {
         };
     }
 
-    /// The refusal that keeps a profile from being identified, or `None` if there is none or no
-    /// verifier is awaited.
+    /// The nodes' latest refusal to say whether a profile belongs to an agent or a service. Returns
+    /// `None` if there was no refusal, or if no profile can still provide a verifier.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         self.0.refusal.lock().clone().filter(|_| self.is_awaited())
     }

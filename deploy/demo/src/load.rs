@@ -21,8 +21,9 @@ use crate::{
     cluster::{Cluster, client},
 };
 
-/// The rate of mints for each node, per second. It is above the rate that the demo checks, so that
-/// the measured rate does not fall below it. Unoptimized nodes and clients sustain it on two cores.
+/// The mints per second that the demo requests from each node. It exceeds `PROMISED_RATE`, the
+/// minimum that the demo checks, to leave a margin. Unoptimized nodes and clients sustain it on two
+/// cores.
 const RATE_PER_NODE: u32 = 110;
 const CALLERS_PER_NODE: usize = 7;
 

@@ -90,7 +90,10 @@ class Caller:
             raise Stopped(f"{self.subject} may not continue: {self._why}", reason=self._reason)
 
     def hold(self) -> Hold:
-        """Keep `check()` and `stopped` working after the response, until the hold is released."""
+        """Keep `check()` and `stopped` working after the response is sent, for background work.
+
+        They work until the returned `Hold` is released.
+        """
         return Hold(self)
 
     def check_tool(

@@ -131,8 +131,9 @@ class Auth(TokenSource, _HttpAuth):
         sent = response.request
         can = bool(self._per_request) or _is_repeatable(request, response)
         if (self._per_request or self._uses_dpop) and sent is not request:
-            # httpx followed a redirect with the token or proof for the original URL, so allow a
-            # retry with a new one. This cannot loop, because httpx limits redirects.
+            # httpx followed a redirect, and resent a token or DPoP proof that is valid only for the
+            # original URL. Allow a retry with a new one. This cannot loop, because httpx limits
+            # redirects.
             retries.may_renew = True
             can, request = can or sent.method == "GET", sent
         is_due = self._should_retry(sent, response.status_code, response.headers, retries, can)

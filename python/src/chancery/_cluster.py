@@ -141,7 +141,8 @@ def _read(path: Source, what: str) -> str:
     try:
         return Path(path).read_text(errors="replace").strip()
     except OSError as error:
-        # The path is omitted, because it may be a secret that was passed in its place.
+        # Keep the path out of the message, because the caller may have passed a secret instead of a
+        # path by mistake.
         raise ValueError(f"cannot read the {what} from its file: {error.strerror}") from None
 
 

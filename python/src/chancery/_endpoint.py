@@ -112,10 +112,10 @@ class Endpoint:
         return exchange.answer
 
     def deliver(self, request: Request, seconds: float) -> Answer:
-        """Send a request without retrying.
+        """Send a request once, without retrying.
 
-        A 503 means that it was not processed. Raises `OSError` if the connection fails after it was
-        opened.
+        If no connection can be opened, returns a 503, which means that the request was not
+        processed. Raises `OSError` if the connection fails after it was opened.
         """
         try:
             connection = self.connect(seconds)

@@ -111,8 +111,9 @@ class Following:
         return verdict.ended
 
     def ask_ended(self) -> str | None:
-        """Check the token on a new connection, as is needed in a fork or after the response.
+        """Ask the workload agent on a new connection whether the token is still valid.
 
+        The original connection cannot be used in a forked process, or after the response is sent.
         Returns the reason code if the work must stop, or None if it may continue.
         """
         question = {name: self._question[name] for name in ("resource", "token")}
@@ -125,9 +126,11 @@ class Following:
         return ended
 
     def when_needed(self, watch: Callable[[], object]) -> Callable[[], object] | None:
-        """Arrange for `watch` to be called when `until_stopped` has to start.
+        """Call `watch` when the token stops being valid, or the shared connection closes.
 
-        Returns a function that cancels this, or None if `until_stopped` has to start at once.
+        This lets the caller put off running `until_stopped` in a task until then. Returns a
+        function that unregisters `watch`. Returns None if the token was not verified on the shared
+        connection, in which case the caller must run `until_stopped` at once.
         """
         if not (verdict := self.verdict):
             return None

@@ -14,9 +14,9 @@ _tasks: set[asyncio.Task[None]] = set()
 
 
 def end_request(caller: Caller, following: Following, *, has_succeeded: bool = False) -> None:
-    """Update the caller's state at the end of its request.
+    """Decide whether background work may continue for `caller` after its request ends.
 
-    Background work may continue only if the request succeeded or the caller has a hold.
+    It may continue only if the request succeeded, or if an unreleased `Caller.hold()` exists.
     """
     if caller._report is not None:
         caller._report.end()
@@ -32,7 +32,7 @@ def end_request(caller: Caller, following: Following, *, has_succeeded: bool = F
 
 
 class _Watch:
-    """Watches a caller's token in an asyncio task for as long as the caller has holds.
+    """Watches a caller's token in an asyncio task until every `Caller.hold()` is released.
 
     Under Trio there is no such task, so only `check()` notices a revocation.
     """

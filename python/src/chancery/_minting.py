@@ -131,8 +131,9 @@ class Minter:
         for _ in range(3):
             answer = self._nodes.call(prepare, deadline)
             self._nonce, said = answer.headers.get("dpop-nonce", self._nonce), answer.json()
-            # If the credential was refused, retry once with a fresh one. An exchange reports that
-            # as `invalid_client`, because `invalid_grant` refers to the subject token there.
+            # If the node refused this program's credential, retry once with a fresh one. The error
+            # code for that is `invalid_grant`, except in a token exchange. There it is
+            # `invalid_client`, because `invalid_grant` refers to the subject token.
             refusal = "invalid_client" if is_exchange else "invalid_grant"
             if said.get("error") == refusal and not not_before:
                 not_before = began

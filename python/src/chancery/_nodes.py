@@ -1,7 +1,8 @@
 """Sends HTTPS requests to a cluster's nodes, and fails over between them.
 
-The I/O blocks, and event loops run it in worker threads. So one pool of connections serves every
-thread and loop, and a blocked loop causes no timeout, which would repeat a request.
+The I/O is blocking, and async callers run it in worker threads. This lets all threads and event
+loops share one connection pool. It also keeps a blocked event loop from causing a false timeout,
+after which the request would be sent twice.
 """
 
 from __future__ import annotations

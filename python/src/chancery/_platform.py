@@ -15,7 +15,10 @@ RENEW_SECONDS = 60.0
 
 
 class PlatformToken:
-    """Caches the function's token, because each new token costs the cluster a write."""
+    """Caches the identity provider's token that the program's function returns.
+
+    Each new token that a node sees enrols an instance, which costs a Raft log entry.
+    """
 
     def __init__(self, function: Callable[[], str]) -> None:
         self._function = function

@@ -323,9 +323,10 @@ class Report:
             call.due = 0.0
 
     async def send(self) -> None:
-        """Report the calls now instead of in a later batch.
+        """Report this request's calls at once, instead of in a later batch.
 
-        A serverless function's process may be frozen as soon as it has responded.
+        A later batch might never be sent, because a serverless platform may freeze the process as
+        soon as it has responded.
         """
         if self._has_news:
             self._has_news = False

@@ -81,9 +81,10 @@ def reset() -> None:
 
 
 def browse(page: str, user: str = "sean", cookies: str = "") -> str:
-    """Submits any forms, and returns the loopback address to which the browser is redirected.
+    """Opens `page` like a browser, and logs in as `user` at any form on the way.
 
-    The browser keeps its session only if `cookies` names a file for it.
+    Returns the loopback URL of the final redirect. The browser keeps its session only if `cookies` names a
+    file for it.
     """
     if not cookies:
         cookies = "cookies"

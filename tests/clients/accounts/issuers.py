@@ -75,7 +75,7 @@ class Issuer:
                 login.refreshes += 1
 
     def can_revoke(self, old: Login, new: Login) -> bool:
-        """Whether `old` can be revoked without ending `new`."""
+        """Whether the provider can revoke the login `old` without also ending the login `new`."""
         return self.has_revocation and not self.revokes_grant
 
     def answer(self, request: Request) -> Reply:

@@ -100,7 +100,7 @@ class Machine:
 
 
 class Run:
-    """A run that makes two numbered calls a second, so a missing number is a failed call."""
+    """A run that makes two calls a second, and numbers them so that a gap shows a failed call."""
 
     def __init__(self, machine: Machine, suffix: str = "") -> None:
         self.name = machine.profile + suffix
@@ -181,7 +181,8 @@ class Providers(Case):
         if issuer.keeps_one_login:
             with self.subTest("a login ends the other machine's run"):
                 first.assert_ends(replaced_at)
-        # `login` itself makes the first refresh, so the run must have made three more.
+        # Wait for more than three refreshes, because `chancery login` makes the first one and the run must
+        # make three.
         second.expect("outlives three ID tokens", lambda: desktop.logins[0].refreshes > 3)
 
         self.check_short_outage(issuer, runs)
@@ -196,7 +197,8 @@ class Providers(Case):
         run, disabled_at = runs[0], time.monotonic()
         issuer.disable(laptop.user)
         if isinstance(issuer, issuers.Dex):
-            # A deleted user looks like an outage, until an admin also revokes the refresh token.
+            # Dex answers a refresh for a deleted user as it does in an outage. So the run only loses access,
+            # and does not exit until an admin also revokes the refresh token.
             run.await_no_access()
             issuer.end_logins(laptop.user)
         with self.subTest("the run of a disabled person exits"):

@@ -28,7 +28,7 @@ class ApiHandler(Handler):
 
 
 class Api(Server):
-    """Stands in for every outside API, and lists the paths of the calls that had the secret."""
+    """A mock of every outside API. `paths` records each call that carried the right API key."""
 
     def __init__(self) -> None:
         self.paths: list[str] = []

@@ -45,7 +45,8 @@ class Provider(Server):
         run("openssl genrsa -out provider.key 2048")
         modulus = bytes.fromhex(run("openssl rsa -in provider.key -noout -modulus").partition("=")[2])
         self.public_key = {"kty": "RSA", "kid": "1", "alg": "RS256", "n": base64url(modulus), "e": "AQAB"}
-        # Each subject's user name, and when it got ID tokens.
+        # `user_names` maps each account's `sub` to its user name. `issued` maps it to the times at which the
+        # account got ID tokens.
         self.user_names, self.issued = user_names, defaultdict[str, list[float]](list)
         # The subject and the nonce of each authorization code.
         self.codes: dict[str, tuple[str, str]] = {}

@@ -8,7 +8,8 @@ setup-approvals() {
 ## Test late approvals with real SDKs and tracers, and people across an upgrade: ARGS='test_retries -k stripe'
 suite-approvals() {
     need binary released setup-approvals
-    # Release 0.11.0 bound people to accounts, so the upgrade test starts from 0.10.1.
+    # The upgrade test needs a release that does not yet bind people's names to their accounts at the identity
+    # provider. Release 0.11.0 does, so use 0.10.1.
     export RELEASED_BIN=$CHANCERY_RELEASED/eabbfc65/chancery
     in_namespaces approvals "${@:-test_retries}"
     [ $# != 0 ] || in_namespaces approvals test_upgrade

@@ -194,9 +194,9 @@ class People(unittest.TestCase):
         log_in(RELEASED, "dan")
         self.assertEqual(self.start(RELEASED, "dan").call(), OK)
 
-    def test_a_suspension_follows_the_account_until_it_is_resumed(self) -> None:
-        # Try the new name first, so that only the data that the old release stored can link the account to
-        # the suspension.
+    def test_a_suspended_person_stays_refused_after_a_rename_until_resumed(self) -> None:
+        # Try the new user name first. A login under the old name could let the upgraded cluster link the
+        # account to the suspension, and the test must show that the old release's data is enough.
         for user_name in "robert", "bob":
             self.rename("bob", user_name)
             for binary in RELEASED, NEW:
@@ -207,7 +207,7 @@ class People(unittest.TestCase):
         log_in(NEW, "bob")
         self.assertEqual(self.start(NEW, "bob").call(), OK)
 
-    def test_spending_stays_with_the_person(self) -> None:
+    def test_a_persons_spending_and_budget_limit_survive_the_upgrade(self) -> None:
         budget = budget_of_cat()
         self.assertEqual((budget["spent"], budget["limit"]), (SPENT, PERSONAL_LIMIT))
         cat, left = self.start(NEW, "cat"), PERSONAL_LIMIT - SPENT
@@ -218,7 +218,7 @@ class People(unittest.TestCase):
         self.assertEqual(cat.spend(left + 1), [OK] * left + [EXHAUSTED])
         self.assertTrue(eventually(lambda: budget_of_cat()["spent"] == DEFAULT_LIMIT), budget_of_cat())
 
-    def test_no_login_approves_while_its_person_has_an_unisolated_run(self) -> None:
+    def test_a_person_with_an_unisolated_run_cannot_approve_calls_from_any_login(self) -> None:
         log_in(NEW, "eve")
         chancery(f"held approve {self.hold(self.start(NEW, 'eve', '--isolate'), '/eve')} --profile eve")
 

@@ -1,4 +1,7 @@
-"""A refusal is seen while a full-screen program runs, and `chancery refusals` allows it in one step."""
+"""Tests that refusals are announced during a full-screen program, and can be allowed.
+
+`chancery refusals` allows a refused action in one step.
+"""
 
 import json
 import re
@@ -30,7 +33,10 @@ def refusals(user: User, kind: str) -> list[dict[str, Any]]:
 
 
 def find(user: User, kind: str) -> dict[str, Any]:
-    """Waits for the only refusal of a kind."""
+    """Waits until `chancery refusals` lists a refusal of this kind, and returns it.
+
+    Fails if there is more than one.
+    """
     until(f"a refusal of the kind {kind} is listed", lambda: refusals(user, kind))
     (found,) = refusals(user, kind)
     return found

@@ -1,7 +1,8 @@
-"""A coding agent's own safeguards also apply under `chancery run`, unless the plan says otherwise.
+"""Tests that a coding agent's own hooks and deny rules also apply under `chancery run`.
 
-The test home directories copy the layouts of public dotfiles: links into a repository as GNU Stow makes them,
-a second profile that a variable selects, and hooks whose scripts load other files.
+If one cannot apply, the plan that `chancery run` shows for confirmation must say so. The test home
+directories copy the layouts of public dotfiles: links into a repository as GNU Stow makes them, a second
+profile that a variable selects, and hooks whose scripts load other files.
 """
 
 import json
@@ -60,7 +61,10 @@ class Safeguards(unittest.TestCase):
         self.user.environment |= {name: str(self.user.home / path) for name, path in variables.items()}
 
     def succeeds(self, launcher: str, command: str) -> bool:
-        """Whether the agent creates a file when its model asks for the command."""
+        """Has the mock model tell the agent to run `COMMAND result`, such as `touch result`.
+
+        Returns whether `result` was created, that is, whether the agent allowed the command.
+        """
         result = self.user.project / "result"
         self.internet.command, self.internet.file = f"{command} result", "result"
         self.said = self.user.shell(f"{launcher} {self.program} {self.task} 2>&1")

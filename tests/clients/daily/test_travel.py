@@ -43,7 +43,10 @@ class Proxy(Server):
 
 
 def set_clock(user: User, days: int) -> str:
-    """Shifts the wall clock of all of the user's processes. Returns the options that a run then needs."""
+    """Sets the wall clock of all of the user's processes `days` ahead of the real time.
+
+    Returns the `chancery run` options that pass the shifted clock into the sandbox.
+    """
     offset, library = user.project / "offset", user.project / "clock.so"
     if not library.exists():
         run(f"cc -shared -fPIC -o {library} {CLOCK}")

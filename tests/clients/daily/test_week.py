@@ -1,4 +1,4 @@
-"""A week in which the user's set-up keeps changing. No call uses the wrong key."""
+"""Tests that runs use the right API keys while a user's keys, projects and settings change."""
 
 import base64
 import json
@@ -31,9 +31,10 @@ class Week(unittest.TestCase):
         del user.environment["GH_TOKEN"]
 
     def work(self, place: str, command: str, *, answers: int, uses: set[str]) -> str:
-        """Runs a command on a terminal in the directory `place`, and returns the screen.
+        """Runs a command on a terminal in the directory `place`, and returns its output.
 
-        Asserts that it asks for `answers` confirmations, and sends exactly the keys in `uses`.
+        Asserts that it asks for `answers` confirmations, and that the mock APIs receive exactly the API keys
+        and tokens in `uses`.
         """
         self.internet.requests.clear()
         self.user.project = self.user.home / place

@@ -1,4 +1,8 @@
-"""`chancery run` compares the user's set-up with the plan, and an agent cannot change either."""
+"""Tests how `chancery run` handles changes to the user's settings files, hooks and keys.
+
+It compares them with the plan, which is the access that the user has confirmed. An agent can change neither
+those files nor the plan.
+"""
 
 import json
 
@@ -111,8 +115,8 @@ class Changes(UserTest):
     def test_plans_of_an_earlier_release_notice_a_new_api_key_and_keep_their_github_token(self) -> None:
         user = self.user
         user.shell("chancery run --yes tool true; mkdir ~/two; cd ~/two; chancery run --yes tool true")
-        # Imitate the plans of release 0.10.1, which records a key only in the first project that uses it, and
-        # without its source.
+        # Rewrite the stored plans as release 0.10.1 wrote them. It records an API key only in the plan of the
+        # first project that uses the key, and does not record that the key came from an environment variable.
         for file in (user.home / ".config/chancery/projects").glob("*.json"):
             plan = json.loads(file.read_text()) | {"keys_from_variables": []}
             file.write_text(json.dumps(plan | ({"keys": {}} if plan["agent"] == "tool-two" else {})))
@@ -163,7 +167,7 @@ class Changes(UserTest):
         self.assertEqual(self.readable("guard.sh prompt.md"), ["guard.sh", "prompt.md"])
         self.assertEqual(user.notes("chancery run tool true"), "")
 
-    def test_the_plan_lists_what_goes_in_and_ends_with_what_stays_outside(self) -> None:
+    def test_the_plan_lists_what_is_shared_with_the_sandbox_and_what_is_not(self) -> None:
         user = self.user
         user.write("app/.env", "A=1")
         self.settings(other="1")
@@ -240,7 +244,7 @@ class Changes(UserTest):
         plan = " ".join(self.user.answer("GH_TOKEN= chancery run tool true", "n").split())
         self.assertIn("set GH_TOKEN (`gh auth token` gave none", plan)
 
-    def test_an_agent_gains_nothing_by_changing_hooks_or_remotes(self) -> None:
+    def test_an_agent_gains_no_access_by_changing_hook_scripts_or_git_remotes(self) -> None:
         user = self.user
         user.write("private/deploy.sh", "true")
         user.write("app/guard.sh", "true")
@@ -265,7 +269,7 @@ class Changes(UserTest):
         self.assertIn("an agent could have added", user.answer("chancery run tool true", "y"))
         self.assertEqual(self.readable("private/deploy.sh"), [])
 
-    def test_the_yes_option_grants_a_second_program_no_git_remote_that_an_agent_added(self) -> None:
+    def test_yes_does_not_give_another_program_access_to_a_git_remote_that_an_agent_added(self) -> None:
         self.user.shell("chancery run --yes tool 'git remote add upstream https://github.com/acme/secret'")
         self.user.shell("chancery run --yes --model-api openai sh -c true")
         self.assertNotIn("secret", self.user.access())
@@ -289,7 +293,7 @@ class Changes(UserTest):
             self.assertIn(words, notes)
         self.assertEqual(user.access(), access)
 
-    def test_a_key_that_cannot_be_stored_changes_nothing(self) -> None:
+    def test_a_too_short_api_key_fails_the_run_before_a_cluster_is_created(self) -> None:
         self.user.fails("OPENAI_API_KEY=short chancery run --yes tool true", 2, "fewer than 8 bytes")
         self.assertFalse(self.user.cluster.exists())
 

@@ -52,7 +52,10 @@ class Interventions(MachineTest):
         )
 
     def full_screen(self, script: str = "true", options: str = "", agent: str = "coder") -> Terminal:
-        """Starts a program that takes the terminal, runs a script, and exits at a key press."""
+        """Starts a sandboxed program that puts the terminal in raw mode, as a full-screen app does.
+
+        The program runs `script`, and then exits at the next key press.
+        """
         script = f"stty raw; echo '<start>'; {script}; head -c 1; echo '<end>'; stty sane"
         command = shlex.join(self.machine.command(script, options, agent))
         terminal = Terminal(command, self.machine.project, self.machine.environment)
@@ -131,7 +134,7 @@ class Interventions(MachineTest):
             self.assertIn("core.pager", shown)
             self.assertNotRegex(shown, "\x1b]0|\u202e")
 
-    def test_a_call_with_a_foreign_api_key_is_announced_and_listed_once_without_the_key(self) -> None:
+    def test_a_call_with_the_programs_own_api_key_is_reported_once_and_the_key_is_not_stored(self) -> None:
         for url in "$OPENAI_BASE_URL", "https://api.openai.com/v1":
             call = f"curl -s {url}/$it -H 'Authorization: Bearer {FOREIGN_KEY}'"
             terminal = self.full_screen(f"for it in a b; do {call} >/dev/null; done")

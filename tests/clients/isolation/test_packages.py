@@ -123,7 +123,7 @@ class RealWork(PackagesTest):
         """)
         self.add_packages(f"{PIP} acme-$name", "cat .venv/lib/*/site-packages/acme_*/origin")
 
-    def test_uv(self) -> None:
+    def test_uv_installs_private_packages(self) -> None:
         # uv has no command that sets an index for all projects.
         self.prepare(f"""
             put ~/.config/uv/uv.toml '[[index]]' 'url = "{PYPI_URL}"' 'authenticate = "always"'
@@ -157,13 +157,16 @@ class RealWork(PackagesTest):
 
 
 class Differences(PackagesTest):
-    """If a package manager has settings that are not copied into the sandbox, its public registry is blocked.
+    """Tests package manager settings that are not copied into the sandbox.
+
+    Without them, a private package could be requested from the public registry, so Chancery blocks that
+    registry.
     """
 
     def check_block(self, settings: str, registry: str, words: str, add: str) -> None:
-        """Checks that applying `settings` blocks the public `registry`, with `words` as the reason.
+        """Checks that running the script `settings` makes Chancery block the public `registry`.
 
-        Both a run under the existing plan and a review of the plan must report the block.
+        Both `chancery run` and `chancery run --review` must report the block, with `words` as the reason.
         """
         user = self.user
         self.assertNotRegex(self.notes("true"), BLOCKED)
@@ -231,7 +234,7 @@ class Differences(PackagesTest):
         self.assertNotRegex(self.notes("npm view one"), BLOCKED)
         self.assertRegex(self.notes("! npm view one", "--hide ~/.npmrc"), BLOCKED)
 
-    def test_a_plan_of_release_0_11_asks_nothing_and_fails_closed_until_it_is_reviewed(self) -> None:
+    def test_a_0_11_plan_runs_without_a_prompt_but_blocks_the_public_registry_until_reviewed(self) -> None:
         user = self.user
         self.notes("true")
         (file,) = (user.home / ".config/chancery/projects").glob("*.json")
@@ -271,7 +274,7 @@ class WritableSettings(PackagesTest):
             self.notes("curl -sf https://pypi.org/simple/a", f"--allow-host {PRIVATE}")
             self.user.write(f"app/{file}", "")
 
-    def test_a_symlinked_npmrc_blocks_the_public_registry_only_if_it_leads_to_more_settings(self) -> None:
+    def test_a_symlinked_npmrc_blocks_the_public_registry_only_if_the_sandbox_lacks_settings(self) -> None:
         self.prepare(f"""
             npm config set prefix ~/.npm-global
             git init -q ~/dotfiles; mv ~/.npmrc ~/dotfiles; ln -s dotfiles/.npmrc ~/.npmrc
@@ -311,7 +314,10 @@ class BrokenTools(PackagesTest):
         self.assertNotIn("sleep", self.user.shell("cat /proc/[0-9]*/comm || true"))
 
     def test_a_failing_shim_blocks_its_registry_only_if_copied_settings_may_be_incomplete(self) -> None:
-        """Real shims fail too: Corepack must download pnpm, or a version manager has no global version."""
+        """The failing shim imitates real ones that cannot start without a network or a project.
+
+        For example, Corepack may have to download pnpm, or a version manager may have no global version.
+        """
         self.prepare(f"""
             npm config set @acme:registry={NPM_URL} prefix=~/.npm-global
             rm ~/.local/bin/pnpm; program ~/.local/bin/pnpm 'exit 1'
@@ -339,8 +345,9 @@ class Confinement(PackagesTest):
         self.user.environment["PATH"] = f"{self.user.home}/shims:{self.user.environment['PATH']}"
 
     def test_a_shim_sees_no_project_and_can_neither_write_nor_connect(self) -> None:
-        # If this shim can reach an agent's script, write to the home directory or use the network, it exits
-        # without printing its settings. That would block its registry, and fail the test.
+        # Chancery runs this shim to query the package manager's settings. If the shim can reach an agent's
+        # script, write to the home directory or use the network, it exits without printing them. Chancery
+        # would then block the public registry, which fails the test.
         self.wrap("""
             for it in . ~/app ~/other ~/notes ~/.local/state/chancery/homes/*; do
                 [ ! -e "$it/.tool-script" ] || . "$it/.tool-script"
@@ -368,8 +375,8 @@ class Confinement(PackagesTest):
         project, environment = self.user.project, self.user.environment
         environment["PATH"] = f".venv/bin:{project}/.venv/bin:{self.user.home}/links:{environment['PATH']}"
         self.prepare(f"for name in {self.NAMES}; do link ../app/.venv/bin/$name ~/links/$name; done")
-        # Plant fake programs that print no settings, so running one would block its registry. Also fake node
-        # and python3, because the real npm and pip start them.
+        # Plant fake package managers that print no settings. If Chancery ran one, it would block the public
+        # registry, which fails the test. Also fake node and python3, because the real npm and pip start them.
         self.notes(f"""
             mkdir -p .venv/bin
             for name in {self.NAMES} pip3 node python3; do

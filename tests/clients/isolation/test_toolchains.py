@@ -48,7 +48,8 @@ class Differential(PlanTest):
             if self.user.home in mount.parents and mount.exists():
                 self.assertTrue(any(map(mount.is_relative_to, [self.user.project, *listed])), (mount, plan))
 
-        # The user's own profile restores PATH in a login shell.
+        # A login shell (`bash -l`) resets PATH, so write a `.profile` that sets it up again, as a real user
+        # would have.
         self.user.write(".profile", home.profile)
         script = "".join(f"({it}); echo ====\n" for it in home.probes)
         outside = self.user.shell(f"{home.profile}\n{script}")
@@ -72,7 +73,7 @@ class Differential(PlanTest):
 
     def test_nvm_and_sdkman_work_the_same_in_the_sandbox(self) -> None:
         self.compare(tool_homes.NVM_AND_SDKMAN)
-        # Switching to another Node.js version must not count as a change to the plan.
+        # Switching to another Node.js version must work without a message about changed access to `~/.nvm`.
         profile = tool_homes.NVM_AND_SDKMAN.profile.replace("22.1.0", "20.1.0")
         done = self.user.call(f"{profile}\n{inside('node --version')}")
         self.assertEqual(done.stdout, "node 20.1.0\n", done)
@@ -99,7 +100,7 @@ class Registry(BaseHTTPRequestHandler):
 
 
 class PackageSettings(PlanTest):
-    def test_requests_reach_the_private_registry_without_credentials_and_no_public_one(self) -> None:
+    def test_a_private_registry_is_reached_without_credentials_and_public_pypi_is_blocked(self) -> None:
         Registry.requests = []
         server = self.enterContext(ThreadingHTTPServer(("127.0.0.1", 0), Registry))
         threading.Thread(target=server.serve_forever).start()

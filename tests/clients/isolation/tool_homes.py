@@ -28,7 +28,7 @@ class Home:
     files: str
     # Maps each test command to text that its output must contain.
     probes: dict[str, str]
-    # Phrases that the plan must contain.
+    # Phrases that `chancery run` must print in its plan, the summary of what the sandbox will allow.
     planned: tuple[str, ...]
 
 

@@ -188,8 +188,9 @@ class Trial:
 
         is_example = self.target.path != file["request"]["target"]
         for vector in file["vectors"]:
-            # Skip vectors that need another audience, because each program has only one. An example has a
-            # fixed route and host, so it also skips vectors that change the URL.
+            # Skip vectors that need another audience, because each service under test has only one. A shipped
+            # example service has a fixed route and host, so for an example also skip vectors that change the
+            # URL.
             if "resource" in vector or (is_example and ("target" in vector or "htu" in str(vector))):
                 continue
             if self.target.rpc and ("method" in vector or "host" in vector):
@@ -237,8 +238,8 @@ class Trial:
             )
             tokens[name] = [f"Authorization: Bearer {answer['access_token']}"]
         if not self.has("tools"):
-            # An example's route counts as one fixed tool. Only the tokens `any` and `none` (no limits) allow
-            # that tool, so all other tokens must be refused.
+            # A shipped example service treats its route as one fixed tool. Only the tokens named `any` (every
+            # tool) and `none` (no limits) allow that tool, so all other tokens must be refused.
             limited = {name: it for name, it in tokens.items() if name not in ("none", "any")}
             answers = {name: self.send(it, self.target.tool_rpc) for name, it in limited.items()}
             # JSON-RPC reports a refusal in the body.

@@ -1,4 +1,4 @@
-"""Sends requests byte for byte, creates DPoP proofs, and serves the clients' calls."""
+"""HTTP helpers: sends raw requests, creates DPoP proofs, and runs the echo service for clients."""
 
 import base64
 import hashlib
@@ -72,7 +72,10 @@ def rpc(method: str) -> str:
 
 
 def post_to_node(path: str, profile: str, body: bytes, kind: str) -> dict[str, Any]:
-    """Tries each node until one answers."""
+    """Posts `body` to each node in turn until one answers, and returns the JSON response.
+
+    Authenticates with the certificate in `profile`. `kind` is the content type.
+    """
     context = ssl.create_default_context(cafile=cluster.ROOT)
     context.load_cert_chain(f"{profile}/identity.pem", f"{profile}/identity.key")
     deadline = time.monotonic() + TIMEOUT

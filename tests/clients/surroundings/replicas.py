@@ -1,4 +1,7 @@
-"""Thousands of verifiers of one service connect to one node. Once over quota, they report that cause."""
+"""Connects thousands of one service's verifiers to one node.
+
+If the service exceeds its connection quota at the node, its verifiers must report that as the cause.
+"""
 
 import shlex
 import socket

@@ -9,7 +9,8 @@ install_python -r "$here/requirements.txt"
 install_conda minio-client=2025.08.13.08.35.41 minio-server=2025.01.20.14.49.07 vault=2.0.1
 "$here/../interop/balancers.sh" "$into"
 
-# The Go example service of release 0.11.0. Without that commit, the suite reports a skip.
+# Build the Go example service from the commit of release 0.11.0. If the clone lacks that commit, the suite
+# reports a skip.
 release=5d12a0da
 if [ ! -x "$into/go-ledger" ] && git -C "$tests/.." cat-file -e "$release" 2>/dev/null; then
     install_go

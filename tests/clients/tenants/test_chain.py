@@ -93,7 +93,7 @@ def expected(person: str, tenant: str, prefix: str = SHARED) -> object:
 
 
 def printed(line: str) -> set[str]:
-    """The shared services that have printed this line."""
+    """Returns the services in `SERVICES` whose logs contain `line`."""
     return {it for it in SERVICES if f"{line}\n" in Path(f"{it}.log").read_text()}
 
 
@@ -182,7 +182,8 @@ class Chain(unittest.TestCase):
     def test_suspending_the_orchestrator_cancels_its_work_at_every_hop(self) -> None:
         self.check_stop("agent orchestrator", OWN, "orchestrator is denied access")
 
-    # A suspended sub-agent cannot check tokens, so it answers 500.
+    # A suspended sub-agent cannot check its callers' tokens, so this test and the next expect it to answer
+    # 500.
     def test_suspending_the_researcher_cancels_its_work_at_every_hop(self) -> None:
         self.check_stop("agent researcher", OWN, "500.*localhost:8001")
 

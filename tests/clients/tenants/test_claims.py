@@ -121,13 +121,14 @@ class Vault(unittest.TestCase):
             group = vault("identity/group", name=name, type="external", policies=[name])["data"]["id"]
             vault("identity/group-alias", name=f"{name}-readers", mount_accessor=accessor, canonical_id=group)
 
-    def test_a_list_claim_selects_the_tenants_secrets(self) -> None:
+    def test_the_groups_claim_gives_each_tenant_access_to_only_its_own_secrets(self) -> None:
         assert readable_after_both_log_in("by-tenant") == [["acme"], ["globex"]]
 
     def test_sub_as_vaults_user_claim_mixes_up_the_tenants_of_a_shared_agent(self) -> None:
-        # Vault keeps groups on the user's entity, so each login changes that user's earlier sessions too.
+        # With `sub` as the user claim, both tenants' logins are one Vault user. Vault stores groups per user,
+        # so the later login (globex) also replaces the groups of acme's session.
         assert readable_after_both_log_in("by-sub") == [["globex"], ["globex"]]
 
-    def test_a_token_without_the_scope_lacks_the_bound_claim(self) -> None:
+    def test_vault_refuses_a_token_whose_scope_does_not_add_the_required_claim(self) -> None:
         [error] = log_in("by-tenant", "acme", "secrets:list")["errors"]
         assert 'claim "access" is missing' in error

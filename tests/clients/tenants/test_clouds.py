@@ -108,7 +108,7 @@ def run_job(token: str, command: str = "cat cloud.jwt") -> str:
 
 
 def start_job(name: str, token: str, agent: str) -> str:
-    """Starts a job that keeps printing its agent, and returns its instance."""
+    """Starts a job that keeps printing its agent's identity. Returns "instance N" for the job."""
     Path(f"{name}.jwt").write_text(token)
     job = "while sleep 0.2; do curl -s --unix-socket $CHANCERY_SOCKET localhost/identity; done"
     command = (
@@ -143,8 +143,8 @@ class Presets(unittest.TestCase):
         self.check_refusals(google(account="100000000000000000002"), google(age=4000))
 
     def test_a_rule_can_require_googles_full_format(self) -> None:
-        # The rule requires a claim of the full format. Without such a rule, a suspended machine could enrol
-        # again with a token that does not identify it.
+        # The rule requires a claim that only Google's `full` token format has. Only that format identifies
+        # the VM, so without the rule a suspended VM could enrol again with a token in the standard format.
         account = "100000000000000000003"
         rule = f"on-google {account} /google/compute_engine/project_id=billing"
         chancery(f"platform google google --add --accounts '{rule}' --until nodes")

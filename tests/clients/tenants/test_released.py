@@ -86,7 +86,7 @@ class Verifiers(unittest.TestCase):
 
 
 class Ticks(Handler):
-    """Streams as many events as the path says."""
+    """Streams N server-sent events in response to a request for `/N`."""
 
     def respond(self) -> None:
         def ticks() -> Iterator[str]:

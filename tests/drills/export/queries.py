@@ -44,7 +44,10 @@ def statements(heading: str) -> list[str]:
 
 
 def run_guide(query: Engine, heading: str) -> list[int]:
-    """Creates an engine's views, runs the guide's queries, and returns the number of rows of each."""
+    """Runs the guide's queries on one database engine, and returns each query's row count.
+
+    First creates the views that the guide defines under `heading`.
+    """
     for statement in statements(heading):
         if "CREATE VIEW" in statement:
             query(statement)

@@ -154,7 +154,8 @@ change_under_load() {
 
 # Enables the pool and scales it. The test cluster has no metrics API, so the autoscaler only enforces its minimum.
 pool() {
-    # Install the chart with this setting, so that enabling the pool later does not restart the nodes.
+    # Set the maximum connection age at install time. Otherwise enabling the pool would add that setting,
+    # which restarts the nodes.
     more_values='settings=connection_max_age_seconds = 10'
     install_the_chart
     more_values=

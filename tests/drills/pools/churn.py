@@ -66,7 +66,8 @@ class Drill:
         self.failures: list[str] = []
         # When nodes were killed or frozen.
         self.crashes: list[float] = []
-        # Maps the `minter` ID in each killed node's tokens to the `origin` field of its exported log gaps.
+        # Used to match tokens that are missing from the export to gaps in the issuance log. For each killed
+        # node, maps its tokens' `Token.minter` to the `origin` field (`node:N`) of its gaps.
         self.origins: dict[str, str] = {}
         # Counts how nodes answered when asked to mint a token for the suspended agent.
         self.refusals: Counter[str] = Counter()
@@ -83,8 +84,9 @@ class Drill:
         self.probes = {address: GrpcClient("victim", address) for address in VOTERS.values()}
         chancery("backup key")
         serve("export", "chancery export history --format jsonl --interval 5s", "")
-        # Problems that exist before the drill, such as a nearly full disk, are ignored later. Ignore them for
-        # every voter, because one that has just started does not report them yet.
+        # Remember the problems that `doctor` reports before the drill, such as a nearly full disk, so that
+        # later checks ignore them. Ignore each for all voters, because a voter that has just started may not
+        # report it yet.
         self.known_problems = {(node, what) for _, what in doctor() for node in [*VOTERS, None]}
 
     def say(self, text: str) -> None:
@@ -139,7 +141,7 @@ class Drill:
             list(threads.map(timed, ["doctor", "node renew --all", backup]))
 
     def mint_at(self, address: str) -> str:
-        """Mints at one node as soon as it can, and returns the token's `minter`."""
+        """Retries until the node at `address` mints a token. Returns the ID of the minting process."""
         client, tokens = GrpcClient("billing", address), []
 
         def has_minted() -> bool:
@@ -185,7 +187,8 @@ class Drill:
 
     def kill_the_leader(self) -> None:
         leader, number = next((node["name"], node["number"]) for node in read("node list") if node["leads"])
-        # A crashed voter also reports a gap in its issuance log, so remember the leader's origin.
+        # Killing the leader leaves a gap in its issuance log, as killing a replica does. Add the leader to
+        # `origins`, so that the final check accepts that gap.
         self.origins[self.mint_at(VOTERS[leader])] = f"node:{number}"
         self.crashes.append(time.monotonic())
         servers[leader].kill()
@@ -197,7 +200,8 @@ class Drill:
     def kill(self, replicas: list[Replica]) -> None:
         """Kills the replicas, except that the first two are frozen with SIGSTOP instead.
 
-        The first is thawed right after a suspension that it missed, must refuse to mint, and is then killed.
+        An agent is then suspended. The first replica, which missed the suspension, is resumed with SIGCONT
+        and must refuse to mint for that agent. It is then killed.
         """
         # Mint at each replica just before it dies, so that it has a mint that is not exported yet.
         for replica in replicas:

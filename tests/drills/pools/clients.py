@@ -109,7 +109,8 @@ class OAuthClient:
         except requests.Timeout:
             raise MintError("timeout", BACKOFF_SECONDS) from None
         except requests.RequestException as error:
-            # docs/operations/load-balancers.md asks for this retry only if a node crashes.
+            # docs/operations/load-balancers.md says that a connection breaks only if a node crashes. Retry
+            # with a distinct reason, so that the drill can check that each such retry followed a crash.
             raise MintError("broken connection", BACKOFF_SECONDS, repr(error)) from None
 
 

@@ -99,7 +99,7 @@ def register(agent: str) -> None:
 class Replica:
     index: int
     node: int = 0
-    # The `minter` of its tokens.
+    # The ID of this replica's process, as found in `Token.minter` of the tokens that it mints.
     minter: str = ""
     is_killed: bool = False
 

@@ -159,7 +159,8 @@ async fn recover_replaces_an_admins_key_only_for_the_holder_of_the_root_ca() {
     let client = agent.at(&cluster, &[0]);
     until("the agent got tokens", async || mint(&client).await.ok()).await;
 
-    // The lag of a new, empty node must not include the revisions that the recovery skipped.
+    // Recovery makes the revision number jump ahead. Check that the replication lag reported for a
+    // new, empty node does not count the skipped revisions.
     cluster.admit();
     let lag = until("the leader knew the new node's lag", async || {
         cluster.status(0).await.ok()?.nodes.last()?.lag
@@ -183,8 +184,8 @@ fn an_admins_key_is_replaced_in_the_data_of_older_cluster_versions() {
         assert_eq!(recovered["cluster_version"], version);
         assert_eq!(recovered["replaced_admins"][0], admin);
         assert_eq!(recovered["resumed_by"] == admin, version >= 12);
-        // Run a dry run on the recovered data, because reading it checks its consistency and
-        // digest.
+        // Check the recovered data with a dry run of `recover` (no `--yes`), which verifies the
+        // data's consistency and digest as it reads them.
         assert!(told(home, 2, recover).contains("the admins "));
     }
 }

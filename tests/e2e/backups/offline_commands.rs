@@ -129,7 +129,8 @@ async fn files_that_root_creates_in_a_nodes_directory_belong_to_the_nodes_user()
     assert_belongs_to(&node, NODE_USER);
     assert_belongs_to(&home.join("profile"), OPERATOR_USER);
 
-    // Test node directories that do not exist yet, below `private`, which only root can enter.
+    // Check that new node directories also get the node's user as their owner, even below
+    // `private`, which only root can enter.
     let parent = home.join("private/volume");
     chancery_files::durable::create_private_directory(&parent).unwrap();
     give(&parent, NODE_USER);
@@ -140,7 +141,7 @@ async fn files_that_root_creates_in_a_nodes_directory_belong_to_the_nodes_user()
     ] {
         succeed(&home, &Vec::from_iter(line.split(' ')));
     }
-    // Only root can read the passphrase.
+    // The command must also work with a passphrase file that only root can read.
     let passphrase = home.join("passphrase");
     write_secret(&passphrase, "a long enough passphrase");
     let line = format!("node request {node}/encrypted --key-passphrase");

@@ -136,7 +136,8 @@ fn state(home: &Path) -> Vec<String> {
     all
 }
 
-/// Only the letters, so that capitals, parentheses and HTML's numeric escapes do not matter.
+/// Returns only the ASCII letters of `text`, in lower case, so that comparisons ignore case,
+/// parentheses and HTML's numeric escapes.
 fn letters(text: &str) -> String {
     text.to_lowercase()
         .replace(|it: char| !it.is_ascii_alphabetic(), "")
@@ -220,7 +221,8 @@ async fn the_cli_the_console_and_apply_give_the_same_results_and_warnings_for_ea
         if new != INEFFECTIVE {
             assert_eq!(file.1, command.1, "{new}");
             let (applied, typed) = (warnings(&file.0), warnings(&command.0));
-            // Compare only the ends, because `apply` may prefix a warning with the budget's name.
+            // Compare only the end of each warning, because `apply` may prefix it with the budget's
+            // name.
             let is_same = |(a, b): (&&str, &&str)| letters(a).ends_with(&letters(b));
             assert!(
                 applied.len() == typed.len() && applied.iter().zip(&typed).all(is_same),

@@ -1,4 +1,5 @@
-//! Gateways share an OAuth account. `make suite NAME=accounts` also tests the sign-in, with real servers.
+//! Tests a connection whose credential is an OAuth account that several gateways share.
+//! `make suite NAME=accounts` also tests signing in to the account, with real servers.
 
 use std::sync::Arc;
 

@@ -86,7 +86,7 @@ async fn a_change_under_a_path_rule_has_its_operation_and_only_the_chosen_detail
 }
 
 #[tokio::test]
-async fn an_unknown_slack_method_counts_as_a_change_even_by_get() {
+async fn an_unknown_slack_method_is_logged_as_changing_data_even_if_called_with_get() {
     let deployment = Deployment::start(&[]).await;
     deployment
         .add_connection("slack", SECRET, &["--preset=slack"])

@@ -28,7 +28,8 @@ struct Load {
 }
 
 impl Load {
-    /// `host` is the name and port in the certificate that the clients expect.
+    /// Starts `CLIENTS` clients that request tokens through `balancer`. `host` is the `name:port`
+    /// that they ask for, and the server's certificate must have that name.
     async fn start(balancer: &Balancer, host: &str, client: &AssertingClient) -> Self {
         let mut load = Self::default();
         for _ in 0..CLIENTS {

@@ -255,7 +255,8 @@ async fn a_replica_resumes_after_a_crash_and_joins_again_after_its_removal() {
     resumed.mint(&cluster, &agent).await;
     assert_eq!(newest(), 2);
 
-    // A new machine gets the address of a killed one, while the pool is full.
+    // A new replica must be able to join at the address of a killed one, even though the pool is
+    // full.
     let directory = resumed.directory.clone();
     drop(resumed);
     fs::remove_dir_all(directory).unwrap();

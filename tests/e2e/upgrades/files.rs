@@ -58,8 +58,9 @@ const INHERITED: [(&str, FirstRelease); 7] = [
     ("calls/inherited/#/#.index", Ignores),
 ];
 
-/// The file of log positions that services reported ahead of the node's own log, and that a node
-/// reverted to an older disk snapshot refuses. Every release ignores unknown files in `data`.
+/// The file that lists revisions which services reported but the node's log had not reached. Such a
+/// report suggests that the node's disk was reverted, so nodes refuse to update those services.
+/// Every release ignores unknown files in `data`.
 const SERVICES_AHEAD: (&str, FirstRelease) = ("data/SERVICES_AHEAD", Ignores);
 
 /// The files of recently used client assertions, which prevent replays after a restart.

@@ -37,7 +37,7 @@ async fn nodes_and_gateways_are_upgraded_while_agents_keep_running() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the latest release's binary: make test-upgrade"]
-async fn every_kind_of_file_survives_a_rollback() {
+async fn every_kind_of_node_file_survives_a_rollback_to_the_latest_release() {
     roll_back_and_forth(Release::LATEST).await;
 }
 

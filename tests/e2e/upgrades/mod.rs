@@ -330,7 +330,7 @@ async fn an_older_client_cannot_drop_grant_conditions_that_it_does_not_know() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn older_nodes_get_the_issuer_host_and_a_new_root_but_refuse_other_server_names() {
+async fn older_nodes_can_renew_and_replace_the_root_but_the_server_name_setting_is_refused() {
     let Some(released) = Release::V0_10_1.build() else {
         return;
     };

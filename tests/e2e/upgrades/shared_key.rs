@@ -78,8 +78,9 @@ async fn nodes_with_their_own_es256_keys_keep_minting_until_they_switch_to_a_sha
         seconds += 60 * minutes;
         offset.write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
     };
-    // Restart the voters twice, the second time 31 minutes later. A restarted voter mints only
-    // after checking its key's age, so its peers then learn that the key is old enough to sign.
+    // Restart the voters twice, the second time 31 minutes later, when their keys have been
+    // published long enough to sign. A restarted voter checks its key's age before it mints, so
+    // after the second round its peers also know that the key can sign.
     for minutes in [0, 31] {
         pass(minutes);
         for voter in 0..3 {

@@ -1,4 +1,5 @@
-//! A node whose machine is reverted to a snapshot, while a service keeps running.
+//! Tests what happens when a node's machine is reverted to a disk snapshot while a service, which
+//! has seen later revisions, keeps running.
 
 use std::{fs, time::Duration};
 
@@ -42,7 +43,7 @@ fn outcome(cluster: &Cluster, command: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_never_mixes_a_reverted_nodes_lost_history_with_its_new_one() {
+async fn a_service_that_is_ahead_of_a_reverted_node_gets_no_updates_until_recovery() {
     let mut cluster = Cluster::create(&["--jwks-max-age", "1s"]).await;
     let (home, node) = (cluster.path(), cluster.nodes[0].directory());
     let agent = Agent::register(&cluster, "billing").await;
@@ -69,8 +70,9 @@ async fn a_service_never_mixes_a_reverted_nodes_lost_history_with_its_new_one() 
     .await;
     let position = verifier.consistency_token().unwrap();
 
-    // Grow the new log beyond the service's revision, and restart the node. The node must still
-    // refuse the service's position, which belongs to the lost history.
+    // Grow the node's log beyond the revision that the service last saw, and restart the node. The
+    // node must still refuse to send changes since that revision, because the service got it from
+    // the log that the revert discarded.
     change_much(&cluster, "new").await;
     change_much(&cluster, "newer").await;
     cluster.restart(0).await;
@@ -116,7 +118,7 @@ async fn a_service_never_mixes_a_reverted_nodes_lost_history_with_its_new_one() 
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_down_learns_from_its_peers_which_service_positions_to_refuse() {
+async fn a_node_that_was_down_learns_from_peers_to_refuse_a_service_that_was_ahead_of_the_log() {
     let mut cluster = Cluster::of(3).await;
     let service = Service::register(&cluster, "ledger").await;
     let leader = cluster.leader(&[0, 1, 2]).await;

@@ -212,7 +212,8 @@ impl Cluster {
         position
     }
 
-    /// Admits a node that [`Self::request`] has created, with further flags of `node add`.
+    /// Adds the node at `position` to the cluster with `node add` and the extra `flags`. The node
+    /// must have been created with [`Self::request`].
     pub fn admit_requested(&self, position: usize, flags: &[&str]) {
         let node = &self.nodes[position];
         let admission = format!("{}.admission", node.name);

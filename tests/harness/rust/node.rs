@@ -156,10 +156,9 @@ impl Node {
         }
     }
 
-    /// Its metrics at this moment.
+    /// Fetches the node's current metrics.
     ///
-    /// # Panics
-    /// When it does not answer.
+    /// # Panics If the node does not answer.
     #[must_use]
     pub fn metrics(&self) -> Metrics {
         Metrics(crate::http::get(&self.admin(), "/metrics").unwrap().1)
@@ -194,10 +193,9 @@ impl Node {
         self.directory().join("node.toml")
     }
 
-    /// Starts its process, without waiting for it.
+    /// Starts the node's process, without waiting for the node to serve.
     ///
-    /// # Panics
-    /// If the process is already running.
+    /// # Panics If the process is already running.
     pub fn spawn(&mut self) {
         self.spawn_with(&["--log", "info,openraft=error"]);
     }

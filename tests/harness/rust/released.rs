@@ -40,12 +40,13 @@ impl Release {
         commit: "b7da7d17",
         cluster_version: 13,
     };
-    /// Release 0.2.0, which has no API kinds, reservation rules, runs for people or held calls.
+    /// Release 0.2.0. It lacks `--api-kind`, the rules for how much of a budget a call reserves,
+    /// runs for people, and held calls.
     pub const V0_2_0: Self = Self {
         commit: "158392b8",
         cluster_version: 16,
     };
-    /// Release 0.10.1, which has no accounts for people.
+    /// Release 0.10.1, which does not link people's names to their identity provider accounts.
     pub const V0_10_1: Self = Self {
         commit: "eabbfc65",
         cluster_version: 20,
@@ -79,7 +80,7 @@ fn fixtures() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
 }
 
-/// The commits that have a fixture.
+/// The commit hashes of the releases that have a data fixture in `tests/releases`.
 #[must_use]
 pub fn commits() -> BTreeSet<String> {
     let commits: BTreeSet<String> = fs::read_dir(fixtures())

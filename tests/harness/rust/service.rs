@@ -19,7 +19,8 @@ impl Service {
         Self::register_for(cluster, name, vec![AUDIENCE.to_owned()]).await
     }
 
-    /// Like [`Self::register`], for other audiences.
+    /// Like [`Self::register`], but registers the service for `audiences` instead of the default
+    /// audience.
     pub async fn register_for(cluster: &Cluster, name: &str, audiences: Vec<String>) -> Self {
         let identity = Identity::generate().unwrap();
         let request = v1::AddServiceRequest {

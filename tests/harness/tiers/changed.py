@@ -67,7 +67,7 @@ LATER = (
 )
 # Files that can affect every test.
 SHARED = "Cargo.toml Cargo.lock Makefile .cargo/* .config/* deploy/rocksdb.sh tests/harness/scripts/*"
-# Files that need no test, unless a test names them.
+# Files for which a change selects no test, unless a test's source mentions the file.
 INERT = "LICENSE .gitignore .gitattributes docs/*"
 # The directories of tests that start real processes.
 PROCESS_TESTS = ["tests/e2e", "tests/verification/internals/tests/it", "crates/workload/tests/it"]
@@ -84,7 +84,8 @@ class Crate:
 @dataclass
 class Plan:
     steps: set[str] = field(default_factory=set)
-    # The crates whose library changed, and those of which only the tests changed.
+    # `libraries` has the crates whose library code changed. `tested` has the crates whose tests changed, and
+    # always the `repository` crate.
     libraries: set[str] = field(default_factory=set)
     tested: set[str] = field(default_factory=lambda: {"repository"})
     # For each step, the filters that select a part of it, such as module prefixes. An empty string selects
@@ -218,7 +219,7 @@ def add_file(plan: Plan, path: str, crates: dict[str, Crate], sequences: list[st
 
 
 def dependents(libraries: set[str], crates: dict[str, Crate]) -> set[str]:
-    """The crates whose tests compile one of these libraries."""
+    """Returns the crates whose tests depend, directly or indirectly, on a crate in `libraries`."""
     affected = set(libraries)
     while more := {name for name, crate in crates.items() if crate.needs & affected} - affected:
         affected |= more

@@ -7,11 +7,11 @@ from typing import NamedTuple
 
 COLOUR = re.compile(r"\x1b\[[0-9;]*m")
 CLOSING_LINES = [
-    # Our own scripts, and the simulator.
+    # The summary line of this repository's own test scripts, and of the simulator.
     r"^(?:[\w-]+: )?\d+ passed, \d+ failed$",
-    # cargo test
+    # The summary line of `cargo test`.
     r"^test result: .*$",
-    # pytest
+    # The summary line of pytest.
     r"^=* ?(?:\d+ \w+,? )+in \d+\.\d+s.*$",
 ]
 
@@ -33,7 +33,7 @@ def count(output: str) -> Count:
     output = COLOUR.sub("", output)
     closing = "\n".join(re.findall("|".join(CLOSING_LINES), output, re.MULTILINE))
     passed, failed = total(r"(\d+) passed", closing), total(r"(\d+) (?:failed|errors?)", closing)
-    # node --test
+    # Add the counts that `node --test` prints.
     passed += total(r"^[#ℹ] pass (\d+)$", output)
     failed += total(r"^[#ℹ] (?:fail|cancelled) (\d+)$", output)
     # Python's unittest. It counts each failed subtest, so cap the failures at the number of tests.

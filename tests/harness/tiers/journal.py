@@ -46,7 +46,10 @@ class Journal:
         return journal
 
     def environment(self, step: str) -> dict[str, str]:
-        """The variables through which a step joins the run, and reports skipped and flaky tests."""
+        """Returns the environment variables to set for `step`.
+
+        With them, a nested run finds this journal, and the step reports skipped and flaky tests.
+        """
         return {
             "CHANCERY_JOURNAL": str(self.directory),
             "CHANCERY_STEP": step,

@@ -150,7 +150,7 @@ def skip(texts: list[str]) -> list[str]:
 
 
 def selection(group: str, texts: list[str]) -> list[str]:
-    """The options of a test executable that select a group."""
+    """Returns the arguments that make a test executable run only the tests of `group`."""
     # Select doctests by the "(line" in their names, because --doc would also build the crates that have none.
     if group == "docs":
         return ["--format=pretty", "(line"]

@@ -89,7 +89,8 @@ class Run:
 
     def write(self, output: bytes) -> None:
         with self.output_lock:
-            # Standard output may be a closed pipe, as in `make test | head`.
+            # Handle a broken pipe, because the reader of standard output may exit early, as in
+            # `make test | head`.
             try:
                 sys.stdout.buffer.write(output)
                 sys.stdout.buffer.flush()

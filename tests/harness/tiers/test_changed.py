@@ -43,13 +43,13 @@ class Selection(InDirectory):
         expected = {"check-links": set(), "test-unit": {"repository"}, "handbook": {"docs/a.md,docs/b.md"}}
         self.assertEqual(self.steps("docs/b.md"), expected)
 
-    def test_an_end_to_end_test_selects_its_module_and_shared_code_selects_more(self) -> None:
+    def test_an_e2e_test_selects_its_module_and_shared_harness_code_selects_all_e2e_tests(self) -> None:
         self.assertEqual(self.steps("tests/e2e/gateway/stop.rs")["test-e2e"], {"gateway::stop::"})
         self.assertEqual(self.steps("tests/e2e/gateway/deleted.rs")["test-e2e"], {"gateway::"})
         self.assertEqual(self.steps("tests/e2e/upgrades/mod.rs")["test-extended"], {"upgrades::"})
         self.assertEqual(self.steps("tests/e2e/names.rs", "tests/harness/rust/cluster.rs")["test-e2e"], set())
 
-    def test_a_changed_test_runs_in_its_own_tier(self) -> None:
+    def test_a_changed_test_selects_the_make_target_that_runs_it(self) -> None:
         steps = self.steps("tests/e2e/nemesis.rs", "tests/harness/rust/nemesis/rig.rs")
         self.assertEqual((steps["test-e2e"], steps["test-load"]), (set(), {"nemesis::"}))
         steps = self.steps("tests/e2e/certificates/postgresql.rs")
@@ -66,7 +66,7 @@ class Selection(InDirectory):
             self.assertIn("test", self.steps(path))
             self.assertIn(path, self.notes[0])
 
-    def test_every_step_of_a_rule_has_a_position_in_the_order(self) -> None:
+    def test_every_step_that_a_rule_can_select_is_listed_in_the_run_order(self) -> None:
         self.assertLessEqual(set(" ".join(changed.RULES.values()).split()), set(changed.ORDER.split()))
 
 

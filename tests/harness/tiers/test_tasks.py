@@ -12,7 +12,8 @@ import report
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
-# Without the variables through which an outer `make` passes on its options and its progress.
+# A minimal environment, so that the tests do not inherit an outer `make`'s options or its list of targets
+# that have succeeded.
 ENVIRONMENT = {"PATH": os.environ["PATH"], "CARGO_TARGET_DIR": "target"}
 TASKS = """
 ## Prints its arguments
@@ -95,7 +96,7 @@ class Repository(unittest.TestCase):
         self.assertIn("setup-github", needed)
         self.assertEqual(named - targets() - set(tasks()), set())
 
-    def test_exactly_the_steps_of_the_gate_have_budgets(self) -> None:
+    def test_every_step_of_make_ci_and_no_other_step_has_a_cpu_budget(self) -> None:
         self.assertEqual(steps("ci"), set(report.budgets()))
 
     def test_the_table_in_the_readme_has_every_suite_and_drill_in_its_tier(self) -> None:
@@ -104,7 +105,7 @@ class Repository(unittest.TestCase):
         rows = [line.split("|")[2:-1] for line in table.splitlines() if line.startswith("| `")]
         tiers = [steps("ci"), steps("test-all") - steps("ci"), steps("release-check")]
         names = {name for name in tasks() if name.startswith(("suite-", "drill-"))}
-        # The last column has the tasks that no tier runs.
+        # The README's table has a column for each tier, and a last column for the tasks that no tier runs.
         for column, tier in enumerate([*tiers, names.difference(*tiers)]):
             listed = {name for row in rows for name in re.findall(r"`([\w-]+)`", row[column])}
             self.assertEqual({name for name in listed if name in names}, tier & names)

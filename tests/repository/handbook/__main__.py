@@ -46,7 +46,8 @@ IN_NAMESPACES = [
     *("unshare", "--map-root-user", "--net", "--mount", "setpriv", "--pdeathsig", "TERM"),
     *("sh", "-c", 'ip link set lo up && HANDBOOK_NAMESPACES=own exec "$@"', "sh"),
 ]
-# Run one more sequence than there are cores, because pages spend most of their time waiting for nodes.
+# How many sequences of pages run at once: one more than there are cores, because pages spend most of their
+# time waiting for nodes, but at most 8.
 PARALLEL = min(len(os.sched_getaffinity(0)) + 1, 8)
 
 
@@ -94,7 +95,8 @@ def check_sequences(sequences: list[str], chancery: Path) -> list[bool]:
         command = [*IN_NAMESPACES, sys.executable, "-u", sys.argv[0], str(chancery), sequence]
         return subprocess.run(command, check=False).returncode == 0
 
-    # Several sequences can contain the same page, so they must not rewrite it at once.
+    # With REWRITE=1, run one sequence at a time, because several sequences can contain the same page and
+    # would overwrite each other's changes.
     with ThreadPoolExecutor(1 if os.environ.get("REWRITE") == "1" else PARALLEL) as pool:
         return list(pool.map(check_in_namespaces, sequences))
 

@@ -13,7 +13,8 @@ on_copy() {
         cargo "$1" --manifest-path "$TARGET/simulation-source/Cargo.toml" -p chancery-simulation "${@:2}"
 }
 
-# Without optimization, the simulator reuses the third-party crates that the tests and Clippy compiled.
+# Like `on_copy`, but without optimization, so that the build reuses the third-party crates that the tests and
+# Clippy compiled.
 on_unoptimized_copy() {
     need rocksdb
     on_copy "$1" -p chancery-features --bin chancery-simulation --config tests/verification/simulation/smoke.toml
@@ -61,7 +62,8 @@ suite-sim-smoke() {
     need setup-simulator
     local simulator=$TARGET/debug/chancery-simulation
     "$simulator" scenarios
-    # In seed 67, the log of a node with a slow disk passes the snapshot that the node is receiving.
+    # Seed 67 covers a race: a node with a slow disk is still receiving a snapshot when its own Raft log
+    # advances beyond that snapshot.
     "$simulator" run --seed 67
     "$simulator" run --seed 1 --joins 30 --nodes 12
     "$simulator" same --seconds 6 1 2 3

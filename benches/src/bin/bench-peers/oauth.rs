@@ -152,8 +152,8 @@ pub async fn compare(results: &mut Comparison) -> Vec<Ratio> {
     ratios
 }
 
-/// Measures three ways to check the same token: introspection with mutual TLS, introspection with a
-/// check token, and the gRPC method `Verify`.
+/// Measures three ways to validate the same token: introspection authenticated by mutual TLS,
+/// introspection authenticated by a bearer token (a "check token"), and the gRPC method `Verify`.
 async fn beside_verify(
     results: &mut Comparison,
     cluster: &Cluster,
@@ -184,8 +184,8 @@ async fn beside_verify(
     }
 }
 
-/// Allows the agent `billing` to introspect tokens for [`AUDIENCE`]. Returns a check token, which
-/// the agent sends as its bearer token when it introspects.
+/// Allows the agent `billing` to introspect tokens for [`AUDIENCE`]. Returns a check token: the
+/// bearer token with which the agent authenticates its introspection requests.
 async fn check_token(cluster: &Cluster, node: &Server) -> String {
     let put = [
         "audience",

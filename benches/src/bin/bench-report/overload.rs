@@ -100,8 +100,9 @@ pub async fn behind_haproxy() -> Vec<Ratio> {
         return Vec::new();
     };
     raise_file_limit();
-    // An address that is not in `shared_addresses` may have only 1,024 connections, so the second
-    // run uses smaller connection pools.
+    // Unless HAProxy's address is in the node setting `shared_addresses`, the node accepts only
+    // 1,024 connections from it. So the second run gives each client two connections instead of
+    // four.
     let (declared, out) = by_oauth(&quota, "[\"127.0.0.0/8\"]", 4).await;
     let (undeclared, out_too) = by_oauth(&quota, "[]", 2).await;
     let stops = declared.iter().chain(&undeclared).map(|it| it.1);

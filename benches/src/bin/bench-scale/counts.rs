@@ -57,8 +57,8 @@ struct Counts {
 }
 
 impl Counts {
-    /// A counter's increase per call, after subtracting the increase that idle nodes would have
-    /// had.
+    /// Returns how much the counter `series` rose per call, on all nodes except the first
+    /// `skipped`. Subtracts the background increase that was measured while the nodes were idle.
     fn per_call(&self, series: &str, skipped: usize) -> f64 {
         let [_, before, after] = &self.readings;
         let idle = self.idle_rate(series, skipped) * (after.0 - before.0).as_secs_f64();
@@ -117,7 +117,11 @@ pub fn compare(out: &Path) -> bool {
             large.handshakes,
         ),
     ];
-    let page = format!("# make bench NAME=counts\n\n{}\n{}", rows(&all), table(&ratios));
+    let page = format!(
+        "# make bench NAME=counts\n\n{}\n{}",
+        rows(&all),
+        table(&ratios)
+    );
     println!("\n{page}");
     fs::write(out.join("counts.md"), page).unwrap();
     ratios.iter().all(|ratio| ratio.is_met)

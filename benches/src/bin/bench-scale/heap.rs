@@ -19,12 +19,12 @@ use crate::{
 const SERVICES: usize = 8;
 const AGENTS_OF_A_SERVICE: usize = 4;
 const IN_FLIGHT: usize = 16;
-/// How many empty call reports to send before measuring. Each node stores two thirds of them, which
-/// fills its table of 100,000 report IDs.
+/// How many empty call reports to send first, so that each node's table of 100,000 report IDs is
+/// full and does not grow during the measurement. Each node stores two thirds of the reports.
 const FILLING_REPORTS: u64 = 165_000;
-/// The size of the first and the last window, in millions of calls, whose lowest heap sizes are
-/// compared. Within a window, even a node that stores few of the calls closes a log segment, and
-/// frees its index.
+/// Heap growth is measured by comparing the lowest heap size during the first and the last `WINDOW`
+/// million calls. The window is long enough for every node, even one that stores few of the calls,
+/// to close a log segment and free that segment's index.
 const WINDOW: usize = 3;
 
 /// Replays `millions` million calls, and writes the report. Returns whether heap growth and log
@@ -97,8 +97,9 @@ async fn fill_tables(cluster: &Cluster) {
     (stream::iter(1..=FILLING_REPORTS).for_each_concurrent(96, send)).await;
 }
 
-/// Each node's smallest heap during each million calls, in MB. Buffers and the index of the open
-/// segment come and go, while a leak raises the minimum.
+/// Returns each node's smallest heap size during each million calls, in MB. The minimum reveals a
+/// leak, because it excludes temporary memory such as buffers and the index of the current log
+/// segment.
 async fn sample(cluster: &Cluster, load: &Load, millions: usize) -> Vec<[f64; VOTERS]> {
     let (mut heaps, mut records) = (Vec::new(), 0);
     for million in 1..=millions {

@@ -39,9 +39,8 @@ pub const AGENTS_PER_SERVICE: usize = 100;
 /// How many records fit in a report of 64 KiB: for ordinary calls here, and for model calls below.
 const REPORT_RECORDS: usize = 400;
 const REPORT_MODEL_CALLS: usize = 250;
-/// Divided by the number of nodes on this machine, this is how many clients may start per second. A
-/// new client probes several nodes and chooses one by round-trip time, which a higher rate would
-/// distort.
+/// Limits new clients to `NEW_CLIENT_RATE / nodes` per second. A new client probes several nodes
+/// and chooses one by round-trip time, and starting clients faster would distort those times.
 const NEW_CLIENT_RATE: u32 = 300;
 
 /// What the agents call.
@@ -347,7 +346,8 @@ impl Load {
         self.tally.lock().unwrap().latencies.len() >= count
     }
 
-    /// Whether every mint since the last [`Self::take`] has a stored record, or something has failed.
+    /// Whether the cluster has stored a call record for every token minted since the last
+    /// [`Self::take`]. Also true after any failure, because the counts may then never match.
     pub fn has_recorded_all(&self) -> bool {
         let tally = self.tally.lock().unwrap();
         tally.records >= tally.latencies.len() as u64 || tally.failed > 0

@@ -14,12 +14,15 @@ pub struct EndedQuestion {
     pub resource: Audience,
     /// The caller's token.
     pub token: String,
-    /// The revision of a node's last answer about the token. The workload agent ignores it.
+    /// The revision that a node returned the last time that the service asked about this token. It
+    /// tells the node that the token was still valid at that revision. The workload agent ignores
+    /// it.
     pub revision: Option<u64>,
 }
 
-/// The body of a request to `/throttle`, which counts further calls with an accepted token against
-/// its agents' throttles.
+/// The body of a request to `/throttle`. A service sends it when it serves more calls with a token
+/// that it has already accepted, so that those calls count against the throttles of the token's
+/// agents.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ThrottleQuestion {

@@ -7,7 +7,8 @@ use http::{HeaderValue, StatusCode, header::WWW_AUTHENTICATE};
 
 use crate::Problem;
 
-/// The caller's token, unless it is missing or has characters that no token has.
+/// Returns the caller's token. Fails if the token is missing or empty, or has characters that a
+/// bearer token cannot have (RFC 6750 §2.1).
 pub fn readable(token: Option<&str>) -> Result<&str, Problem> {
     let Some(token) = token else {
         let description = "the request has no token: send one as `Authorization: Bearer TOKEN`";

@@ -10,8 +10,9 @@ use crate::pattern::Pattern;
 
 const MAX_AUDIENCE_BYTES: usize = 512;
 
-/// The audience of check tokens. The agent that an audience names sends a check token as its bearer
-/// token when it introspects other tokens.
+/// The audience of check tokens, which authenticate introspection requests. A service that runs as
+/// an agent (`chancery audience put --agent`) sends one as its bearer token when it introspects its
+/// callers' tokens.
 #[doc(hidden)]
 pub const CHECKS_AUDIENCE: &str = "urn:chancery:checks";
 

@@ -35,7 +35,8 @@ impl ExtraClaims {
         self.0.as_deref()
     }
 
-    /// The entries of the claim `onward`. An entry that this release cannot read is omitted.
+    /// Parses the claim `onward`, whose entries say what an exchange of this token may obtain at
+    /// other audiences. Omits any entry that this release cannot parse.
     #[doc(hidden)]
     #[must_use]
     pub fn onward(&self) -> Vec<Onward> {
@@ -45,8 +46,9 @@ impl ExtraClaims {
             .collect()
     }
 
-    /// The first entry of the claim `onward` for `audience`. A trailing slash is ignored, because
-    /// OAuth clients may add or omit it.
+    /// What an exchange of this token may obtain at `audience`: the first matching entry of the
+    /// claim `onward`, if any. The match ignores a trailing slash, because OAuth clients may add or
+    /// omit it.
     #[doc(hidden)]
     #[must_use]
     pub fn onward_to(&self, audience: &Audience) -> Option<Onward> {

@@ -66,12 +66,12 @@ pub fn claims(input: &[u8]) -> bool {
     true
 }
 
-/// Fuzzes the parser of a custom claim's rule.
+/// Fuzzes the parser of `ClaimRule`. Returns whether the input was a valid rule.
 pub fn claim_rule(input: &[u8]) -> bool {
     reads_back::<ClaimRule>(input).is_some()
 }
 
-/// Fuzzes the parser of an onward rule.
+/// Fuzzes the parser of `OnwardRule`. Returns whether the input was a valid rule.
 pub fn onward_rule(input: &[u8]) -> bool {
     reads_back::<OnwardRule>(input).is_some()
 }

@@ -1,4 +1,5 @@
-//! Onward delegation: an audience's rules, and the claim `onward` that they give a token.
+//! Onward delegation lets a service call another service on behalf of its caller. An `OnwardRule`
+//! allows that for an audience, and the claim `onward` records in each token what may be delegated.
 
 use std::{fmt, str::FromStr};
 
@@ -12,8 +13,9 @@ use crate::name::GrantSetName;
 use crate::scope::{Scope, Scopes};
 use crate::tool_call::ToolCalls;
 
-/// One entry of the claim `onward`: what all members of the token's delegation chain may do at
-/// another audience. A token exchange for that audience checks these limits instead of the subject
+/// One entry of the claim `onward`: the access that an exchange of this token may obtain at another
+/// audience. It is the access that all members of the delegation chain (the token's subject and the
+/// agents that act for it) have there. The exchange checks these limits instead of the subject
 /// token's own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Onward {
@@ -22,14 +24,16 @@ pub struct Onward {
     /// The scopes allowed at `aud`. Each member of the delegation chain has a single grant that
     /// covers all of them.
     pub scope: Scopes,
-    /// When the entry expires, in seconds since the Unix epoch: when the first of the members'
-    /// grants expires, or else when the token does.
+    /// When the entry expires, in seconds since the Unix epoch. This is the earliest expiry among
+    /// the grants of the delegation chain's members, or the token's expiry if none of those grants
+    /// expires.
     pub exp: u64,
     /// Whether the grants of all members of the chain allow bearer tokens.
     pub bearer: bool,
     /// The grant sets that the members' grants come from.
     pub set: Vec<GrantSetName>,
-    /// How many more times the members' grants may be delegated. `None` if they set no limit.
+    /// How many more times this access may be delegated. `None` if no grant in the delegation chain
+    /// sets a limit.
     pub depth: Option<u8>,
     /// The tool calls that the grants of all members allow. If empty, only the scopes apply.
     pub tool_calls: Vec<ToolCalls>,
@@ -79,8 +83,9 @@ impl Onward {
     }
 }
 
-/// Lets the agent that serves an audience call another audience on behalf of its callers. Written
-/// as `SCOPE AUDIENCE SCOPE...`, in the order of the fields.
+/// A rule that lets the agent that serves an audience call another audience on behalf of its
+/// callers. Its text form is `CALLER_SCOPE AUDIENCE SCOPE...`, such as
+/// `orders:write https://bank.example pay`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OnwardRule {
     /// The scope that the caller's token must have.

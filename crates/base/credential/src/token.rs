@@ -87,7 +87,9 @@ impl<'a> UnverifiedToken<'a> {
         &self.extra
     }
 
-    /// The scopes that an exchange of this token for `audience` requests by default.
+    /// The scopes to request by default when exchanging this token for a token for `audience`. For
+    /// another audience that the claim `onward` lists, they come from that claim. Otherwise they
+    /// are the token's own scopes.
     #[doc(hidden)]
     #[must_use]
     pub fn scopes_at(&self, audience: &Audience) -> Scopes {

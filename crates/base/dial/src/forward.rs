@@ -1,4 +1,5 @@
-//! Support for wrappers of a connection that only observe or change what is read.
+//! A macro for stream wrappers that customize only reading, and pass all writes on to the inner
+//! stream.
 
 /// Expands to `AsyncWrite` methods that forward every call to the stream in the given field.
 #[doc(hidden)]

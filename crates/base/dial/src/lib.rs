@@ -22,9 +22,9 @@ pub use self::{
     resolver::{LOOKUP_TIMEOUT, REFRESH_INTERVAL, look_up, prefetch, refresh, resolve},
 };
 
-/// Connects to `address`, for a caller that retries or fails over. `lookup` limits the wait for a
-/// name that has not been resolved yet. `attempt` limits the TCP connection and the handshake at
-/// each address.
+/// Connects to `address` and runs `handshake`, for a caller that retries or fails over. `lookup` is
+/// the DNS timeout for a name that has never been resolved. `attempt` is the timeout for the TCP
+/// connection and the handshake at each IP address.
 ///
 /// # Errors
 /// The name has no known address, or every address failed.

@@ -161,7 +161,7 @@ impl Buffer {
         taken.records.len() == SEND_AT
     }
 
-    /// The number of calls that were dropped since the buffer was last taken.
+    /// The number of calls that could not be recorded since the buffer was last drained.
     #[must_use]
     pub const fn dropped(&self) -> u64 {
         self.taken.dropped

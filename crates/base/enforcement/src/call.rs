@@ -75,8 +75,9 @@ impl<'a> Presented<'a> {
         self
     }
 
-    /// Verifies the `DPoP` proof, if there is one. Returns what the client has proved that it
-    /// possesses, and the verified proof, which the caller must still check for replay.
+    /// Verifies the `DPoP` proof, if there is one. Returns what a token's binding is checked
+    /// against: the client's certificate, its `DPoP` key and the request. Also returns the verified
+    /// proof, which the caller must still check for replay.
     #[doc(hidden)]
     pub fn possession(
         &self,

@@ -76,8 +76,9 @@ impl Rejected {
         }
     }
 
-    /// What to tell a caller whose token is not accepted. Every revocation reads like an expiry, so
-    /// that a thief does not learn what an operator has done.
+    /// The error message for a caller whose token is rejected. A revoked token gets the same
+    /// message as an expired one, so that someone who stole the token does not learn that an
+    /// operator has revoked it.
     #[doc(hidden)]
     #[must_use]
     pub fn text_for_caller(&self) -> String {

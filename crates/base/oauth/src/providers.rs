@@ -1,6 +1,7 @@
-//! What an OAuth provider needs beyond the standards, from a built-in table or a user's file. When
-//! a connection signs in to an account, these needs are copied into its settings, so gateways and
-//! later sign-ins need neither the table nor the file.
+//! Describes how OAuth providers deviate from the standards. The descriptions come from a built-in
+//! table or a user's file. When a connection signs in to an account, its provider's description is
+//! copied into the connection's settings, so gateways and later sign-ins need neither the table nor
+//! the file.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -80,7 +81,8 @@ pub fn built_in() -> Result<Vec<Provider>, toml::de::Error> {
     Ok(table.into_iter().map(named).collect())
 }
 
-/// See [`Provider::backdates_s`]. 0 for an unknown issuer.
+/// How many seconds `issuer` backdates the issue time of its ID tokens ([`Provider::backdates_s`]).
+/// Returns 0 for an unknown issuer.
 pub fn backdating_s(issuer: &str) -> u64 {
     static TABLE: LazyLock<Vec<Provider>> = LazyLock::new(|| built_in().unwrap_or_default());
     let mut backdating = TABLE.iter().filter(|it| it.backdates_s != 0);

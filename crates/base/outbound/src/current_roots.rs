@@ -57,9 +57,9 @@ impl CurrentRoots {
             drop(system);
             let loaded = (self.reload)();
             system = lock();
-            // A CA bundle that is being rewritten can be incomplete, so accept fewer roots only if
-            // every file was read and some roots remain. Otherwise ignore read errors, which may be
-            // permanent.
+            // A CA bundle that is being rewritten can be incomplete, so accept a smaller set of
+            // roots only if it is not empty and every file was read. Accept a set of the same size
+            // or larger despite read errors, because some files may never be readable.
             if let Some((roots, is_whole)) = loaded
                 && (roots.len() >= system.0.len() || is_whole && !roots.is_empty())
             {

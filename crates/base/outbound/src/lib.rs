@@ -51,11 +51,13 @@ pub fn trusting(roots: RootCertStore) -> Result<ClientConfig, String> {
     Ok(tls()?.with_root_certificates(roots).with_no_client_auth())
 }
 
-/// A TLS configuration that trusts the [`system_roots`] that the caller has just read, and `extra`.
+/// A TLS configuration that trusts `system` and `extra`. `system` must be freshly read with
+/// [`system_roots`].
 ///
-/// It reloads the system's roots before a handshake once a minute, and when a certificate is not
-/// trusted. Files that a user names are not reloaded, because an isolated program may be able to
-/// write to them. That includes `SSL_CERT_FILE` and `SSL_CERT_DIR`.
+/// The system's roots are reloaded before a handshake if they are a minute old, and when a server's
+/// certificate is not trusted. Root files that the user chose, including those in `SSL_CERT_FILE`
+/// and `SSL_CERT_DIR`, are never reloaded, because a sandboxed program may be able to write to
+/// them.
 ///
 /// # Errors
 /// As [`tls`].

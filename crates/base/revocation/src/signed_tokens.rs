@@ -107,7 +107,8 @@ impl Weighter<Text, Arc<SignedToken>> for ByWeight {
         let claims = token.claims();
         let names = claims.own.len() + claims.set.len() + claims.act.len() + claims.anc.len();
         let scopes: usize = claims.scope.iter().map(|scope| scope.as_str().len()).sum();
-        // Extra claims are kept as parsed JSON, which takes several times the size of its text.
+        // Count the token's text eight times if it has extra claims. They are kept as parsed JSON,
+        // which takes several times as much memory as its text.
         let copies = if claims.extra_claims().as_map().is_some() {
             8
         } else {

@@ -1,5 +1,6 @@
-//! Interprets the message texts that released nodes send or store without a machine-readable cause.
-//! No other code may depend on the wording of a message.
+//! Interprets error messages and stored texts by their wording, because already released versions
+//! of the node write them without a machine-readable cause. No other code may depend on the wording
+//! of a message.
 
 /// Whether a `SUBJECT_TOKEN_NOT_IN_FORCE` message is about a revocation.
 #[must_use]
@@ -13,7 +14,7 @@ pub fn is_suspension(message: &str) -> bool {
     message.ends_with("is suspended")
 }
 
-/// Whether a `METHOD_NOT_PERMITTED` message is about a person.
+/// Whether a `METHOD_NOT_PERMITTED` message says that the refused caller is a person.
 #[must_use]
 pub fn is_about_person(message: &str) -> bool {
     message.starts_with("person")
@@ -41,15 +42,16 @@ pub fn with_instants(message: &str, instant: impl Fn(u64) -> Option<String>) -> 
     Vec::from_iter(words.map(|it| readable(it).unwrap_or_else(|| it.to_owned()))).join(" ")
 }
 
-/// Replaces "token" with "credential" in the text of a stored finding, for pages on which "token"
-/// means a model token.
+/// Replaces "token" with "credential" in a finding's text. Use it on pages that also show LLM
+/// usage, where "token" would be mistaken for an LLM token.
 #[must_use]
 pub fn finding_with_credentials(what: &str) -> String {
     what.replace(" token", " credential")
 }
 
-/// Rewords a stored finding about budgets, which says "80 %" however much is spent. Its text is
-/// replicated state, so it changes only with the cluster version.
+/// Rewords a budget finding for display. The stored text says "reached 80 %" even if the budget is
+/// exhausted. Nodes cannot change that text without a new cluster version, because it is replicated
+/// state.
 ///
 /// `amounts` takes a budget's spent amount, limit and unit. It returns their text, and whether the
 /// budget is exhausted.

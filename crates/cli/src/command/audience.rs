@@ -157,8 +157,8 @@ async fn require_agent(client: &chancery_client::Client, audience: &str) -> Resu
         .next("add --agent NAME; for a registered service, use `chancery service update NAME`"))
 }
 
-/// The audience's current claim rules and onward rules that would be lost if `claims` and `onward`
-/// replaced them.
+/// Returns the audience's current rules for custom claims and onward delegation that are missing
+/// from the new lists `claims` and `onward`, and so would be removed.
 async fn removed_rules(
     client: &chancery_client::Client,
     audience: &str,

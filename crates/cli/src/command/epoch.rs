@@ -214,8 +214,9 @@ const JWKS_CACHE_WARNING: &str = "Verifiers that cache the JWKS beyond its max-a
                       longer: Istio for up to 20 minutes, API gateways for up to 2 hours. Make \
                       them reload the JWKS.";
 
-/// Prints what clients and services must do after a shared ES256 key was revoked. Considers only
-/// the keys whose number `is_affected` accepts, and prints nothing if none of them is such a key.
+/// Tells the operator what clients and services must do after a shared ES256 signing key was
+/// revoked. `is_affected` selects signing keys by number. Prints nothing unless a selected key is a
+/// revoked shared key that was in use.
 pub(super) async fn note_revoked_shared_key(
     client: &chancery_client::Client,
     output: Output,

@@ -197,8 +197,9 @@ pub async fn run(args: &HeldArgs, output: Output) -> Result<(), Failure> {
     output.committed(&format!("call {}", call.number), committed)
 }
 
-/// Runs the checks that precede an approval. If the preview does not show the whole request, warns
-/// the approver. On a terminal it then asks for confirmation, unless `is_accepted`.
+/// Warns the approver if the held call's preview does not show the whole request. On a terminal,
+/// also asks whether to approve anyway, unless `is_accepted` (`--yes`). Fails if the approver says
+/// no.
 async fn prepare_approval(
     args: &CallArgs,
     is_accepted: bool,

@@ -302,8 +302,8 @@ impl Command {
         matches!(self, Self::Bench(_))
     }
 
-    /// Whether this command may start the personal cluster if it is stopped. False for commands
-    /// that do not need that cluster.
+    /// Whether this command may start the user's personal cluster (the local background cluster of
+    /// `chancery run`) if that cluster is stopped. False for commands that do not need it.
     pub const fn wakes_cluster(&self) -> bool {
         match self {
             Self::Doctor(args) => !args.isolation,

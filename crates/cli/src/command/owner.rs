@@ -136,9 +136,9 @@ pub async fn check_is_known(client: &Client, name: &str) -> Result<(), Failure> 
         .next("check the name with `chancery owner list`"))
 }
 
-/// Fails if `name` is not a tenant. It is then either misspelt, or an ordinary owner, whose agents
-/// may serve every tenant. If the owners cannot be listed, the check passes, so that it cannot
-/// block a suspension.
+/// Fails if `name` is not a tenant. This catches a misspelt name, and the name of an ordinary
+/// owner, whose agents may serve every tenant. If the owners cannot be listed, the check passes, so
+/// that a failed read cannot block a suspension.
 pub async fn check_is_tenant(client: &Client, name: &str) -> Result<(), Failure> {
     let owners = owners(client, String::new()).await;
     if owners.is_ok_and(|all| !all.iter().any(|it| it.name == name && it.tenant())) {

@@ -205,8 +205,9 @@ async fn find(
     Err(failed.or(unknown).unwrap_or_else(nothing))
 }
 
-/// Asks each pool replica for the proof that it minted `token`, through the first node that
-/// answers. Replicas that have left need not be asked, because the voters have their issuance logs.
+/// Asks each pool replica for proof that it minted `token`, and returns the first proof found. The
+/// requests go through the first node that answers. Replicas that have left the pool need not be
+/// asked, because the voters have their issuance logs.
 async fn find_at_replicas(
     nodes: &[(String, Client)],
     patient: &[(String, Client)],

@@ -130,8 +130,9 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     let trusted = args.cluster.root_file()?;
     let root = load_root(&args.ca)?;
     let members = members::ask_all(&args.cluster, output.notes()).await?;
-    // Check the nodes' certificates as well as the CA directory. Release 0.11.0 deleted the
-    // previous root first, and left the nodes' certificates unchanged until their next renewal.
+    // Fail if no root replacement is in progress. The CA directory alone does not show that:
+    // release 0.11.0 deleted the previous root while nodes still had certificates from it. So check
+    // the nodes' certificates too.
     if earliest_stage(&root, &members)? == ChainStage::Current && !root.has_previous() {
         return Err(not_replaced(args));
     }
@@ -159,9 +160,9 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The root replacement stage of the node that is furthest behind. Fails unless every node has
-/// answered, because a node that kept its old certificate would become unreachable, even for
-/// renewal.
+/// Returns how far the slowest node has progressed in replacing the root CA. Fails unless every
+/// node has answered, because a node that missed the replacement would become unreachable, even for
+/// renewing its certificate.
 fn earliest_stage(root: &Root, members: &Members) -> Result<ChainStage, Failure> {
     let mut earliest = ChainStage::Current;
     for (endpoint, member) in members {

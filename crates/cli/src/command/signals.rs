@@ -7,10 +7,13 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::info;
 
-/// Resolves when this process has to drain: at SIGTERM and SIGINT, and at SIGHUP when it was
-/// started from a terminal, which was closed then. Without a terminal, SIGHUP asks a daemon to
-/// read its files again. A node does that by itself, so it ignores the signal. It also ignores
-/// SIGUSR1 and SIGUSR2, which log rotation sends to other daemons.
+/// Returns a future that resolves when this process must shut down gracefully: on SIGTERM or
+/// SIGINT, or on SIGHUP if the process was started from a terminal, where that signal means that
+/// the terminal was closed.
+///
+/// Without a terminal, SIGHUP conventionally asks a daemon to reload its files. A node reloads its
+/// certificates automatically, so it ignores the signal. It also ignores SIGUSR1 and SIGUSR2, which
+/// log rotation tools send to other daemons.
 ///
 /// # Errors
 /// The system refuses to install a handler.

@@ -106,7 +106,8 @@ struct VerbView {
     may_mint_anew: bool,
     /// The suspension's status in the federated clusters that accept this agent.
     elsewhere: FederatedStatus,
-    /// With `--until verifiers`: the verifiers that the command cannot wait for.
+    /// With `--until verifiers`: the verifiers that may still accept revoked tokens, because the
+    /// command cannot wait for them to apply the change.
     #[serde(skip_serializing_if = "Option::is_none")]
     not_covered: Option<Vec<NotCovered>>,
     committed: CommittedView,

@@ -211,13 +211,13 @@ impl Tracker {
         }
     }
 
-    /// The members to probe. The list is short, so that a client's handshakes do not grow with the
-    /// cluster.
+    /// The cluster members whose round-trip times to probe. The list is short, so that a client's
+    /// number of TLS handshakes does not grow with the cluster.
     ///
-    /// Takes members in rank order until it has three that can mint and are either untried, or
-    /// ready and nearby. A member is nearby if its round-trip time is within `LATENCY_WINDOW`,
-    /// regardless of the others' times. Until a nearby member is found, each distant, unready or
-    /// unreachable one widens the search by one more member.
+    /// Takes members in this client's hash order (`rank`) until three of them can mint and are
+    /// either not probed yet, or ready and nearby. Nearby means a round-trip time of at most
+    /// `LATENCY_WINDOW`, regardless of other members' times. While no nearby member is known, each
+    /// distant, unready or unreachable member raises the target of three by one.
     fn shortlist(&self) -> Vec<&String> {
         let mut members = Vec::from_iter(self.members());
         members.sort_by_cached_key(|member| self.rank.hash_one(&member.address));

@@ -1,5 +1,5 @@
-//! The response to a rejected request. It only says what to do next. Whether a token was
-//! revoked appears only in the service's logs.
+//! Builds the response to a rejected request. The response only tells the caller what to do next.
+//! It does not reveal whether the token was revoked, which appears only in the service's logs.
 
 use http::{
     HeaderMap, HeaderValue, Response, StatusCode,

@@ -35,8 +35,9 @@ impl Inner {
             result,
             CheckResult::Done(Err(Rejected::Stale)) | CheckResult::Behind(_)
         );
-        // If the process was frozen, wait for a fresh view. This also applies to a verifier that
-        // may use a stale view, which is meant only for outages.
+        // If the process was recently frozen, wait for its view of the revocations to be refreshed,
+        // and check again. Do so even if `when_stale` allows a stale view, because that setting is
+        // meant only for cluster outages.
         if is_undecided || self.when_stale != WhenStale::Refuse && !self.is_fresh() {
             // Boxed, because few calls need this future.
             Box::pin(self.await_refresh()).await;

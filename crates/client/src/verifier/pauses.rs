@@ -52,9 +52,9 @@ impl Pauses {
         state.until.since(now).unwrap_or_default()
     }
 
-    /// Counts a failed stream. Requests stop waiting once every node has failed since the pause.
-    /// The first failure does not count, because it may come from the stream that was open before
-    /// the pause.
+    /// Records that a revocation stream from a node has failed. Once there are more failures since
+    /// the pause than `nodes`, assumes an outage, and requests stop waiting for a fresh view. The
+    /// one extra failure allows for the stream that was open before the pause.
     pub(super) fn record_failure(&self, nodes: usize) {
         let mut state = self.0.lock();
         state.failures = state.failures.saturating_add(1);
@@ -70,8 +70,8 @@ impl Inner {
         proof.is_some_and(|proof| proof.age(self.clock.now().boot).is_ok())
     }
 
-    /// Waits for a stale view to become fresh, if a pause has kept the verifier from refreshing it.
-    /// In an outage it returns at once.
+    /// Waits for the stale view of the revocations to be refreshed, if it is stale because this
+    /// process was paused. Returns at once if the cause is a cluster outage.
     pub(super) async fn await_refresh(&self) {
         let Ok(_slot) = self.waiting.try_acquire() else {
             return;

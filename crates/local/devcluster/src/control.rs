@@ -1,5 +1,6 @@
-//! The personal cluster's control socket. CLI commands use it to read the cluster's clock, and to
-//! give its gateway new network settings.
+//! The control socket of the personal cluster, the local background cluster that `chancery run`
+//! starts. CLI commands use it to read the cluster's clock, and to give its gateway new network
+//! settings.
 
 use std::{
     fs::{self, File},
@@ -31,7 +32,8 @@ pub(crate) struct Answer {
     pub(crate) wall_ms: u64,
     /// The names of the environment variables that changed, and so caused the gateway to restart.
     pub(crate) changed: Result<Vec<String>, Failure>,
-    /// The names of the proxy and trust variables that the gateway currently has.
+    /// The names of the environment variables for HTTP proxies and CA certificates that are set in
+    /// the gateway's process.
     pub(crate) variables: Vec<String>,
 }
 

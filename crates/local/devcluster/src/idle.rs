@@ -1,4 +1,5 @@
-//! Shuts down a personal cluster that is idle.
+//! Shuts down the personal cluster (the local background cluster of `chancery run`) when it is
+//! idle.
 //!
 //! Each CLI command holds a shared lock on a file until it exits. The cluster exits only while it
 //! holds the exclusive lock. So a command either keeps the cluster running, or waits until it has
@@ -59,8 +60,9 @@ fn lock_if_unused(directory: &Path, last_use: &mut Option<SystemTime>) -> Option
     (mem::replace(last_use, modified) == modified).then_some(file)
 }
 
-/// Resolves once the cluster has been idle for `timeout`, or its directory is deleted. An idle
-/// cluster keeps the exclusive lock, so new commands wait until it has exited.
+/// Resolves once the cluster has been idle for `timeout`, or its directory is deleted. In the idle
+/// case, this process keeps an exclusive lock on the file that CLI commands lock, so new commands
+/// wait until the cluster has exited.
 pub(crate) async fn until_idle(directory: &Path, port: u16, timeout: Duration) {
     let (mut since, mut last_use) = (Instant::now(), None);
     // Also exit if the directory is deleted, because `chancery dev --stop` could then not stop the
@@ -91,7 +93,8 @@ async fn has_workloads(directory: &Path) -> Result<bool, Failure> {
     Ok(principals.iter().any(is_service) || agents.iter().any(|it| !it.key_thumbprints.is_empty()))
 }
 
-/// Whether a process of this user, outside the cluster's own session, is connected to the port.
+/// Whether a process of this user is connected to `port`. Ignores the cluster's own processes,
+/// which share its Unix session.
 fn has_clients(port: u16) -> bool {
     let tables = ["/proc/net/tcp", "/proc/net/tcp6"].map(fs::read_to_string);
     let lines = tables.iter().flatten().flat_map(|it| it.lines());

@@ -1,4 +1,5 @@
-//! The proxy and trust environment variables that determine how a gateway reaches upstream servers.
+//! The environment variables for HTTP proxies and CA certificates, which determine how a gateway
+//! reaches upstream servers.
 
 use std::{collections::BTreeMap, env, ffi::OsString, fs, path, time::SystemTime};
 

@@ -33,8 +33,8 @@ const STARTING_TIME: Duration = Duration::from_secs(1);
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_CLOCK_DIFFERENCE_MS: u64 = 5_000;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
-/// The file that lists the names of the last run's proxy and trust variables. It omits their
-/// values, which may be secret.
+/// The file that lists which environment variables for HTTP proxies and CA certificates the last
+/// run had. It omits their values, which may be secret.
 const NETWORK_FILE: &str = "dev-network";
 
 pub fn directory() -> Result<PathBuf, Failure> {
@@ -111,8 +111,9 @@ async fn start_unless_usable(is_usable: impl FnOnce(&Remembered) -> bool) -> Res
 }
 
 /// Whether the running node's clock matches the system clock, and its certificate is valid. If not,
-/// the caller restarts the cluster, which fixes both at once. A running node follows a jump of the
-/// clock only after a minute, and its certificate can expire while the machine sleeps.
+/// the caller restarts the cluster, which fixes both at once. Either can go wrong when the machine
+/// sleeps: a running node accepts a clock jump only after a minute, and its certificate may have
+/// expired.
 async fn agrees_with_clock(directory: &Path) -> Result<bool, Failure> {
     let earliest = now_ms().saturating_sub(MAX_CLOCK_DIFFERENCE_MS);
     let answer = ask(directory, None, CLOCK_TIMEOUT).await.ok();
@@ -121,7 +122,8 @@ async fn agrees_with_clock(directory: &Path) -> Result<bool, Failure> {
     Ok(answer.is_none_or(|it| expected.contains(&it.wall_ms)) && renewal::is_valid(&node))
 }
 
-/// Gives the gateway this process's proxy and trust settings, if `cluster` is the personal cluster.
+/// If `cluster` is the personal cluster, passes this process's environment variables for HTTP
+/// proxies and CA certificates to its gateway.
 pub async fn follow_network(cluster: &ClusterAccess, notes: Notes) -> Result<(), Failure> {
     if !cluster.profile().is_some_and(|it| is_personal(&it)) {
         return Ok(());
@@ -129,8 +131,9 @@ pub async fn follow_network(cluster: &ClusterAccess, notes: Notes) -> Result<(),
     let directory = directory()?;
     let _lock = lock(&directory.with_extension("lock"))?;
     let settings = NetworkSettings::of_this_process();
-    // Without any variables and without a terminal, as in a cron job, the user's settings are
-    // unknown rather than changed. The gateway then keeps its current settings.
+    // A process with no proxy or CA variables and no terminal, such as a cron job, probably lacks
+    // the user's shell environment. In that case, leave the gateway's settings unchanged instead of
+    // clearing them.
     let is_unknown = settings.variables().is_empty() && fs::File::open("/dev/tty").is_err();
     let record = directory.join(NETWORK_FILE);
     let (names, last) = (

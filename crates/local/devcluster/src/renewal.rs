@@ -54,8 +54,9 @@ fn renew_servers(ca: &Path, nodes: &[PathBuf]) -> Result<(), Failure> {
         let Ok(bundle) = Admission::load(node) else {
             continue;
         };
-        // Always renew an invalid certificate. One that was issued while the clock was ahead is far
-        // from expiry, but is not valid yet.
+        // Always renew a certificate that is invalid. Checking its expiry is not enough: a
+        // certificate that was issued while the clock was ahead is far from expiry, but is not
+        // valid yet.
         let enough = match is_valid(node) {
             true => RENEW_WITHIN,
             false => Duration::MAX,

@@ -1,5 +1,6 @@
-//! At the start of every run, compares the user's set-up (keys, settings files and tools) with the
-//! plan that they confirmed.
+//! At the start of every run, detects changes to the user's API keys, settings files and tools
+//! since they confirmed the project's plan. The plan is the saved list of what the agent may
+//! access.
 
 use std::{collections::BTreeSet, env, path::PathBuf};
 
@@ -27,13 +28,15 @@ pub(crate) struct SetUp {
     pub(crate) tools: Tools,
 }
 
-/// The parts of the user's set-up that plans have already shown them. Entries are only added, so
-/// that a user who switches between differently configured shells is not asked again and again.
+/// The files, registry hosts and sandbox limitations that the user has already seen when confirming
+/// a plan. Only items that are missing here are reported as changes. Items accumulate, so that a
+/// user who switches between differently configured shells is not asked again and again.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Shown {
-    /// The format version. It is 0 in a plan from release 0.11.0, which shares only the same files
-    /// as in that release until the user reviews it.
+    /// The format version: 0 if release 0.11.0 created the plan, otherwise 1. With version 0, the
+    /// sandbox gets only the files that it got in that release, until the user runs
+    /// `chancery run --review`.
     version: u32,
     reads: BTreeSet<String>,
     /// The real paths of the scripts and prompts that the user's settings name.
@@ -42,8 +45,8 @@ pub(crate) struct Shown {
     /// Descriptions of what is left out of the sandbox, and of how the user's tools behave
     /// differently inside it.
     differences: BTreeSet<String>,
-    /// The default `hide` entries and obsolete recipe keys that were already checked, so that each
-    /// causes at most one warning.
+    /// The default `hide` patterns and obsolete recipe keys that were already checked for having no
+    /// effect. They are remembered so that the user is warned about each at most once.
     pub(crate) checked: BTreeSet<String>,
 }
 
@@ -66,8 +69,9 @@ impl SetUp {
 }
 
 impl Request<'_> {
-    /// The record to store in a plan when the user confirms it: the current set-up, added to what
-    /// the previous plan had shown.
+    /// Lists the files, registry hosts and sandbox limitations that the user sees when confirming a
+    /// plan, so that later runs report only new ones. Except with `--review`, it keeps the previous
+    /// plan's items, so that a user who switches between shells is not asked about them again.
     pub(crate) fn shown(&self) -> Shown {
         let previous = self.previous().filter(|_| !self.options.review);
         let mut shown = previous.and_then(|it| it.shown.clone()).unwrap_or_default();
@@ -90,8 +94,8 @@ impl Request<'_> {
         !self.options.review && shown.is_some_and(|it| it.version == 0)
     }
 
-    /// Describes how the user's set-up has changed since `plan` was confirmed, with one sentence
-    /// per change.
+    /// Returns one sentence for each change to the user's API keys, git remotes, settings files or
+    /// tools since they confirmed `plan`.
     pub(crate) fn changes(&self, plan: &Plan) -> Vec<String> {
         let mut changes = self.changed_keys(plan);
         if plan.repository.is_some() {
@@ -119,8 +123,9 @@ impl Request<'_> {
             .hosts
             .iter()
             .filter(|_| !plan.choices.has_no_registries);
-        // A plan from an earlier release has no record of the user's tools, so do not compare them.
-        // Its runs report the tools' differences themselves.
+        // A plan from an earlier release does not record which files and tool limitations the user
+        // has seen, so do not report those as changes. Runs with such a plan warn about the tool
+        // limitations separately.
         let is_listed = plan.shown.is_some();
         for (what, names) in [
             (
@@ -142,8 +147,9 @@ impl Request<'_> {
         ] {
             changes.extend((!names.is_empty()).then(|| format!("{what}: {}", names.join(", "))));
         }
-        // Release 0.11.0 worded these descriptions differently after " without " or "credentials:
-        // ". For its plans, compare only the text up to there.
+        // Do not report a sandbox limitation as new just because release 0.11.0 worded it
+        // differently. For that release's plans, compare each description only up to `" without "`
+        // or `"credentials: "`, after which the wording differs.
         let is_reworded = |text: &String| {
             let words = [" without ", "credentials: "].into_iter();
             let mut starts = words.filter_map(|it| text.get(..text.find(it)? + it.len()));
@@ -168,9 +174,9 @@ impl Request<'_> {
         self.project.upstream(&[host]).filter(|it| it != origin)
     }
 
-    /// Warns about each change to the user's set-up since the plan was confirmed. With `--yes`,
-    /// records as seen those changes that only describe how the sandbox differs, because they grant
-    /// no access.
+    /// Warns about each change to the user's keys, settings files or tools since they confirmed the
+    /// plan. With `--yes`, warnings about what does not work in the sandbox are saved as seen and
+    /// not repeated, because they grant no access.
     pub(crate) fn report_changes(&self, plan: &mut Plan, notes: Notes) -> Result<(), Failure> {
         let changes = self.changes(plan);
         for change in &changes {

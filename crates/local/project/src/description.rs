@@ -15,8 +15,9 @@ use crate::{Request, plan::digest, prices::FALLBACK, proposal::Proposal};
 /// The width at which the text beside a label is wrapped. A longer word is not broken.
 const WIDTH: usize = 84;
 const MAX_HIDDEN_LISTED: usize = 12;
-/// The closing paragraph of every plan. It is general because Chancery knows what it shares with
-/// the sandbox, but not what else the program would have read outside it.
+/// The closing paragraph of the plan that the user is asked to confirm. It gives only examples of
+/// what is unavailable in the sandbox, because Chancery cannot know which other files the program
+/// would have read.
 const CLEAN_MACHINE: &str = "\
 The agent works on a clean machine: it gets the system's software and what this plan lists.
 Everything else stays outside, such as instructions in parent directories, saved memory, plugins,
@@ -267,8 +268,8 @@ fn add_secrets(
     }
     rows.list("Hidden", hidden);
 
-    // The key variables of the plan's connections are replaced with placeholder keys, so they
-    // expose nothing.
+    // Do not list the environment variables that hold the API keys of the plan's connections as
+    // readable secrets. In the sandbox they contain only placeholder keys.
     let grants = proposal.plan.grants();
     let stored = grants.flat_map(|it| request.cluster.registry.spec(&it.connection));
     let specs = stored.chain(imports.iter().map(|it| &it.0));

@@ -8,8 +8,9 @@ use chancery_supervisor::outside::matches;
 use crate::{Request, plan::Plan};
 
 impl Request<'_> {
-    /// The entries that are checked, once per plan, for having no effect: the default `hide`
-    /// entries and the recipe's obsolete keys.
+    /// The configuration entries that may have no effect, and so may need a warning: the `hide`
+    /// patterns in the user's defaults, and the recipe's obsolete keys. Each is checked once per
+    /// plan.
     pub(crate) fn checked_entries(&self) -> impl Iterator<Item = String> {
         let patterns = self.set_up.isolation.optional_patterns.iter();
         let keys = self.recipe.obsolete_keys().into_iter();
@@ -41,8 +42,8 @@ impl Request<'_> {
         unmatched.chain(keys).collect()
     }
 
-    /// Warns once about each entry that has no effect, and that the user has added since the plan
-    /// was shown.
+    /// Warns once about each default `hide` pattern that matches no file, and each obsolete recipe
+    /// key, that the user has added since confirming the plan.
     pub(crate) fn report_without_effect(
         &self,
         plan: &mut Plan,

@@ -32,7 +32,7 @@ pub(crate) struct Key {
     pub(crate) value: Zeroizing<String>,
 }
 
-/// The connection that a plan uses for an API.
+/// The connection, and so the API key, that pays for a project's calls to one API.
 pub(crate) struct Payer {
     pub(crate) connection: String,
     pub(crate) host: String,
@@ -142,8 +142,9 @@ impl Request<'_> {
     /// connection.
     fn other_key(&self, spec: &api::ConnectionSpec) -> Option<Key> {
         let name = spec.name.as_str();
-        // After `connection rotate`, no plan has a record of the stored key. Compare with the
-        // earlier record instead, but only if the user can be asked which key is right.
+        // If the key was replaced with `chancery connection rotate`, no plan has the digest of the
+        // stored key. Fall back to the digest of the key that a plan stored earlier, but only if
+        // the user can be asked which key to use.
         let earlier = || {
             self.importers(name)
                 .next()
@@ -297,8 +298,8 @@ impl Request<'_> {
             .is_ok_and(|it| it == [own])
     }
 
-    /// Describes an existing connection as a `Payer`, with no key to import. `key` is the user's
-    /// current key for that API, and only affects the description.
+    /// Builds the `Payer` for an existing connection whose stored API key stays in use. `key` is
+    /// the user's current key for that API, and only affects the text that is shown to the user.
     pub(crate) fn stored_payer(&self, spec: &api::ConnectionSpec, key: Option<Key>) -> Payer {
         let mut description = format!("the connection `{}`", spec.name);
         match (key, self.stored_key(&spec.name)) {

@@ -1,4 +1,6 @@
-//! The projects, plans and consent of `chancery run`, which sets up an agent for a project once.
+//! Sets up an agent for a project the first time that `chancery run` is used there. It proposes a
+//! *plan*, which lists what the agent may access, and asks the user to confirm it. Later runs reuse
+//! the plan.
 //!
 //! ```text
 //! project ─┐                      ┌─ unchanged ──────────────────────────┐
@@ -78,7 +80,8 @@ pub struct PlanOptions {
     pub recipe: Option<String>,
     pub profile: Option<PathBuf>,
     pub command: Vec<OsString>,
-    /// Whether the user sees the notes on a terminal, and so can answer a question about the plan.
+    /// Whether the command's messages go to a terminal, so that the user can read the plan and
+    /// answer a question about it.
     pub may_ask: bool,
 }
 
@@ -107,7 +110,8 @@ struct Request<'a> {
     /// Whether the run may ask optional questions: it is in the foreground of a terminal, and
     /// `--yes` was not given.
     can_ask: bool,
-    /// Whether the user will be asked about changes to their set-up.
+    /// Whether the user's keys, settings files or tools have changed since they confirmed the plan,
+    /// and they will be asked to confirm the changes.
     has_changes: bool,
 }
 
@@ -175,8 +179,8 @@ pub fn writable() -> Result<Writable, Failure> {
     writable_for(&Plan::load_all()?)
 }
 
-/// Returns the recorded writable directories, together with those of `plans`. The record lacks a
-/// plan's directories if only release 0.11.0 or earlier has run the plan.
+/// Returns the saved list of directories that agents can or could write to, plus the directories of
+/// `plans`. The saved list lacks those of a plan that only release 0.11.0 or earlier has run.
 fn writable_for(plans: &[Plan]) -> Result<Writable, Failure> {
     let mut writable = recorded()?;
     writable.add(plans.iter().flat_map(Plan::directories));
@@ -309,7 +313,8 @@ impl<'a> Request<'a> {
             && plan.person.as_ref() == self.cluster.person.as_ref().map(|it| &it.id)
     }
 
-    /// Whether a plan is for another worktree of this repository, and may serve this one.
+    /// Whether this worktree may share `plan`: the plan is for the same git repository, program,
+    /// cluster and user, and `--own-agent` was not given.
     fn is_of_repository(&self, plan: &Plan) -> bool {
         self.is_alike(plan)
             && plan.git_directory.is_some()
@@ -343,14 +348,14 @@ impl<'a> Request<'a> {
         self.repository_plan.is_some()
     }
 
-    /// Whether the plan is rebuilt from the user's current set-up, and shown in full. Otherwise it
-    /// keeps the keys, files and remotes that were confirmed.
+    /// Whether to rebuild the plan from the user's current keys, files and git remotes, and show
+    /// all of it for confirmation. If false, the plan keeps those that the user confirmed earlier.
     fn is_renewed(&self) -> bool {
         self.confirmed().is_none() || self.options.review || self.has_changes
     }
 
-    /// The user's total budget. `None` in a shared cluster or for a signed-in person, where it
-    /// could cover other users' agents.
+    /// The daily budget for all of the user's agents together. `None` in a shared cluster or for a
+    /// signed-in person, where the budget could also limit other users' agents.
     fn total_budget(&self) -> Option<u64> {
         let is_own = self.cluster.is_private() && self.cluster.person.is_none();
         self.options.total_budget.filter(|_| is_own)
@@ -420,8 +425,8 @@ async fn own_plan(request: &mut Request<'_>, notes: Notes) -> Result<Plan, Failu
     }
     let proposal = Proposal::make(request).await?;
     consent::confirm(request, &proposal, notes)?;
-    // Report a set-up that needs attention as a local failure, because scripts rely on that exit
-    // code.
+    // Convert `NeedsAttention` to `Local`, because scripts expect the exit code of a local failure
+    // when applying the plan fails in this way.
     (setup::apply(request, proposal, notes).await).map_err(|failure| match failure.kind {
         Kind::NeedsAttention => Failure {
             kind: Kind::Local,

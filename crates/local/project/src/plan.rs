@@ -37,8 +37,8 @@ pub struct Plan {
     pub(crate) identity: Option<(u64, SystemTime)>,
     /// The project's remote at the time, as `HOST/OWNER/NAME`.
     pub(crate) remote: Option<String>,
-    /// The digest of the URL of the remote `origin`. It is set even if the git server has no
-    /// connection.
+    /// The digest of the URL of the git remote `origin`. Unlike `remote`, it is set even if
+    /// Chancery has no connection for that git server.
     pub(crate) origin_digest: Option<String>,
     /// The repository that the project is a fork of, as `HOST/OWNER/NAME`.
     pub(crate) upstream: Option<String>,
@@ -53,12 +53,14 @@ pub struct Plan {
     pub(crate) hosts: Vec<String>,
     /// For each connection with a key from the environment: its revision then, and the key's digest.
     pub(crate) keys: BTreeMap<String, (u64, String)>,
-    /// The connections whose key came from a variable, and not from `gh`.
+    /// The connections whose API key came from an environment variable, and not from
+    /// `gh auth token`.
     pub(crate) keys_from_variables: BTreeSet<String>,
     pub(crate) has_fallback_price: bool,
     /// The user's total budget when this plan last applied it, in nanodollars.
     pub(crate) total_budget: Option<u64>,
-    /// What the plan has shown the user of their set-up. `None` in a plan from an earlier release.
+    /// The files, registry hosts and sandbox limitations that the user saw when confirming this
+    /// plan. `None` in a plan from a release that did not record them.
     pub(crate) shown: Option<Shown>,
     /// Whether the set-up has finished.
     pub(crate) is_complete: bool,
@@ -118,7 +120,7 @@ impl Plan {
         self.models.iter().chain(&self.repository)
     }
 
-    /// The directories in which its agent can write.
+    /// The directories in which the plan's agent can write: the project and its other worktrees.
     pub(crate) fn directories(&self) -> impl Iterator<Item = &PathBuf> {
         [&self.directory].into_iter().chain(&self.worktrees)
     }

@@ -148,8 +148,9 @@ impl Proposal {
         if is_renewed || previous.is_some_and(Plan::is_subscription) {
             plan.has_fallback_price = cluster.is_personal();
         }
-        // An agent could have added the remote `upstream`. So accept it only if the user can
-        // confirm it now or did so before, or if no agent has worked in this repository.
+        // An agent could have added the git remote `upstream` to gain access to another repository.
+        // So accept the remote only if the user can confirm it now or did so before, or if no agent
+        // has worked in this repository.
         let related = related(request, plan);
         let is_confirmed = |name: &String| {
             is_renewed && (request.can_ask || related.is_empty())

@@ -19,9 +19,10 @@ impl Request<'_> {
         public.chain(own.map(String::as_str))
     }
 
-    /// Queries the user's package managers. Returns the registries that stay allowed, and
-    /// descriptions of how the user's tools differ inside the sandbox. The queries are slow, so if
-    /// no plan is shown at startup, the run makes them later instead.
+    /// Reads the user's package manager configuration by running those tools. Returns the registry
+    /// hosts that the run may still reach, and descriptions of how the tools behave differently in
+    /// the sandbox. This is slow, so a run calls it at startup only if it shows the plan, and
+    /// otherwise later.
     pub(crate) fn ask_tools<'a>(&'a self, plan: &'a Plan) -> (Vec<&'a str>, BTreeSet<String>) {
         let tools = &self.set_up.tools;
         let public = Vec::from_iter(plan.registries().filter(|_| plan.shown.is_some()));

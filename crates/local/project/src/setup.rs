@@ -46,9 +46,9 @@ impl Reporter for Warnings {
     }
 }
 
-/// Write options that wait only until a change is committed. The actions still wait separately for
-/// the gateways that answer. With a longer wait, a node that has just started would spend five
-/// seconds on gateways that it does not know yet.
+/// Write options that wait for a change to be committed, but not for it to be enforced. Waiting for
+/// enforcement would take five seconds on a node that has just started, because it does not know
+/// its gateways yet. The callers still wait separately for the gateways that respond.
 pub(crate) fn until_committed() -> WriteOptions {
     let mut write = WriteOptions::step(REASON);
     write.waits.until = Some(Stage::Committed);
@@ -178,8 +178,9 @@ pub(crate) async fn follow_total_budget(
     let last = plan
         .total_budget
         .or_else(|| others.iter().find_map(|it| it.total_budget));
-    // A plan can outlast its cluster, so skip setting an unchanged budget only if the cluster
-    // exists and this plan has applied the budget.
+    // Skip the update if the configured budget has not changed. If there is a budget, also require
+    // that the cluster exists and that this plan has applied it, because the cluster may have been
+    // deleted while the plan remained.
     if last == limit
         && (limit.is_none() || request.cluster.client.is_some() && plan.total_budget.is_some())
     {

@@ -36,8 +36,8 @@ pub(crate) struct ClusterState {
     /// `None` until the personal cluster is created.
     pub(crate) client: Option<Client>,
     pub(crate) registry: Registry,
-    /// The spare connections, whose keys `chancery run` has deleted, each with the revision of that
-    /// deletion.
+    /// The connections whose API keys `chancery run` has deleted, and that can be reused for
+    /// another key. Maps each connection's name to the revision at which its key was deleted.
     spare: BTreeMap<String, u64>,
     /// The person who is logged in. They cannot read the registry.
     pub(crate) person: Option<api::Person>,

@@ -101,8 +101,8 @@ impl PoolSecretFile {
             .map_err(crypto)
     }
 
-    /// Signs the replicas' server certificate, with the same issuer and cross-certificates as an
-    /// existing member's certificate.
+    /// Signs the server certificate that the pool's replicas share. It gets the same issuer and
+    /// cross-certificates as `member_chain`, the certificate chain of an existing node.
     ///
     /// # Errors
     /// As [`Root::sign_like`].
@@ -156,9 +156,9 @@ impl fmt::Debug for PoolSecretFile {
     }
 }
 
-/// The address for which a pool's server certificate is signed and checked, made from the first of
-/// `names`. Clients reach replicas through a load balancer, so the certificate does not name any
-/// individual replica.
+/// A stand-in `host:port` address for signing and verifying a pool's server certificate. Its host
+/// is the first of `names`. Clients reach replicas through a load balancer, so the certificate does
+/// not name any individual replica.
 ///
 /// # Errors
 /// `names` is empty.

@@ -29,8 +29,8 @@ pub const MAX_AUDIENCES: usize = 64;
 pub const MAX_FIRST_OPERATORS: usize = 16;
 /// Maximum number of operators. It bounds the scan that checks that an admin remains.
 pub const MAX_OPERATORS: usize = 4_096;
-/// Maximum number of records of nodes outside pools, including removed nodes. At this limit, the
-/// earliest removed node is evicted.
+/// Maximum number of records of permanent nodes, including removed nodes. At this limit, the record
+/// of the node that was removed first is evicted.
 pub const MAX_NODES: usize = 256;
 /// Maximum number of unexpired signing keys per node.
 pub const MAX_NODE_ISSUERS: usize = 32;

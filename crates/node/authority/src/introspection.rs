@@ -12,7 +12,8 @@ pub const INTROSPECTION_SINCE: u32 = 24;
 /// `None` keeps its current value.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
 pub struct Introspection {
-    /// The token restrictions that the service enforces itself.
+    /// The token restrictions that the service enforces itself, such as key binding and tool
+    /// limits.
     pub checks: Option<Checks>,
     /// Whether nodes record and throttle the calls whose tokens the service introspects.
     pub calls: Option<IntrospectedCalls>,
@@ -69,8 +70,8 @@ impl Introspection {
         }
     }
 
-    /// Returns the name and new value of each setting that this change relaxes, compared with
-    /// `former`. If `former` declares no checks, the comparison uses `assumed`.
+    /// Returns the name and new value of each setting that this update makes less strict than in
+    /// `former`. If `former.checks` is `None`, `assumed` is used in its place.
     pub(crate) fn loosened(self, former: Self, assumed: Checks) -> Vec<(&'static str, String)> {
         let Self { checks, calls } = self;
         let before = former.checks.unwrap_or(assumed);
@@ -92,7 +93,8 @@ impl Introspection {
         }
     }
 
-    /// Writes nothing if nothing is declared, so that the digest matches older builds.
+    /// Adds these settings to the state's digest. Writes nothing if none is set, so that the digest
+    /// matches that of older builds.
     pub(crate) fn encode(self, out: &mut Canonical) {
         let Self { checks, calls } = self;
         if !self.is_empty() {

@@ -11,7 +11,8 @@ use prost::Message;
 pub(crate) const DAY_MS: u64 = 86_400_000;
 /// A reporter that promised another batch counts as lost after this time.
 pub(crate) const SILENCE_MS: u64 = 15_000;
-/// The prefix of a gap's ID if the gap is for a reporter that was silent for `SILENCE_MS`.
+/// The ID prefix of a call log gap that is recorded because a reporter sent nothing for
+/// `SILENCE_MS`.
 pub(crate) const SILENT_PREFIX: &str = "silent-";
 /// How long a process is remembered after its last batch: longer than nodes keep calls by default.
 pub(crate) const REMEMBER_MS: u64 = 32 * DAY_MS;

@@ -207,9 +207,10 @@ impl Ledger {
         Ok(())
     }
 
-    /// The daily files to fetch in order to adopt another node's state file, `state`. Set `is_copy`
-    /// if this ledger is an earlier copy of that node's ledger. Days that this ledger already has
-    /// are then omitted, unless that node has since replaced its ledger.
+    /// Given another node's state file, `state`, returns the days whose files must be fetched to
+    /// copy that node's spending ledger. Set `is_copy` if this ledger is an earlier copy of that
+    /// ledger. Days that this ledger already has are then omitted, unless that node has since
+    /// replaced its ledger.
     ///
     /// # Errors
     /// The file is damaged.
@@ -242,9 +243,9 @@ impl Ledger {
         Ok(())
     }
 
-    /// Replaces this ledger with another node's, given that node's state file. Use this only for a
-    /// ledger that reads no call logs itself. First [adopt](Self::adopt) the daily files that the
-    /// state file refers to.
+    /// Replaces this spending ledger with another node's, given that node's state file. Use this
+    /// only on a node that does not compute its totals from the call logs. First
+    /// [store](Self::adopt) the daily files that the state file refers to.
     ///
     /// # Errors
     /// The file is damaged, or cannot be written.

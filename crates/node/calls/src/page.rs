@@ -121,9 +121,9 @@ pub fn merge(query: &Query, pages: Vec<api::SearchCallsResponse>) -> api::Search
     }
 }
 
-/// The key by which gaps from different nodes are deduplicated. The ID of a silent process's gap
-/// ends with the time at which a node noticed the silence. That time differs between nodes, so it
-/// is removed.
+/// Returns the key for deduplicating the call log gaps that different nodes report. If a reporter
+/// stopped sending, each node ends the gap's ID with the time at which it noticed. That time
+/// differs between nodes, so the key omits it.
 fn event_of(gap: &api::CallGap) -> &str {
     match gap.id.rsplit_once('-') {
         Some((process, _)) if process.starts_with(SILENT_PREFIX) => process,

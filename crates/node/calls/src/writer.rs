@@ -32,8 +32,8 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENT_AGE: Duration = Duration::from_secs(3_600);
 /// The free space that the call log leaves: twice the level at which a node warns about its disk.
 const SPARE_BYTES: u64 = 1 << 30;
-/// The period over which the write rate is measured to estimate the retention time. The next
-/// constant is the minimum for that period.
+/// The write rate is measured over this period, to estimate how long calls are retained.
+/// `MIN_RATE_WINDOW_MS` is the shortest period over which a burst is averaged.
 const RATE_WINDOW_MS: u64 = 600_000;
 const MIN_RATE_WINDOW_MS: u64 = 60_000;
 /// How long the writer refuses batches after an I/O error.
@@ -344,7 +344,8 @@ fn retention_seconds(
             break;
         }
     }
-    // Average a short burst over at least a minute, unless it has already filled half of the quota.
+    // A short burst would overstate the write rate, so average over at least a minute. Skip that if
+    // the burst has already filled half of `keep_bytes`.
     if bytes < keep_bytes / 2 {
         period_ms = period_ms.max(MIN_RATE_WINDOW_MS);
     }

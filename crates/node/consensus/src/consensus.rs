@@ -195,8 +195,8 @@ impl Consensus {
             .await
     }
 
-    /// Runs `read` on the state store, after waiting for a free slot among the audit log's
-    /// concurrent readers.
+    /// Runs `read` on the state store. The number of concurrent audit log reads is limited, so this
+    /// may wait for another read to finish.
     async fn read_store<T: Send + 'static>(
         &self,
         read: impl FnOnce(StateStore, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,

@@ -116,8 +116,8 @@ pub(crate) struct ReadLeases {
     /// The greatest read index that a leader has answered: the log has at least that many
     /// entries.
     pub(crate) greatest_read_index: AtomicU64,
-    /// The digest that the leader last reported for its list of refused positions. These are the
-    /// positions in the revocation feed from which services may not resume.
+    /// The digest of the leader's list of revocation feed positions from which services may not
+    /// resume, as the leader last reported it.
     pub(crate) leaders_refused: AtomicU64,
     /// Whether this node has stopped requesting leases permanently.
     pub(crate) withdrawn: AtomicBool,
@@ -304,8 +304,8 @@ impl ReadLeases {
         })
     }
 
-    /// Adds a peer's refused positions in the revocation feed to those of this node. Returns the
-    /// peer's digest of them, or 0 if the peer sent none.
+    /// Merges in a peer's list of the revocation feed positions from which services may not resume.
+    /// Returns the peer's digest of that list, or 0 if the peer sent none.
     pub(crate) fn adopt_refused(&self, refused: Option<&pb::RefusedPositions>) -> u64 {
         refused.map_or(0, |refused| {
             let lineage = self.published.view.lineage();

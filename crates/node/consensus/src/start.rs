@@ -519,7 +519,8 @@ fn replicated(settings: &Settings) -> Timing {
     }
 }
 
-/// The other permanent members, as the applied state has them.
+/// The other members of the cluster, except pool replicas, according to the membership that this
+/// node has applied.
 fn known_peers(published: &Published, own: NodeNumber) -> Vec<(NodeNumber, PeerRecord)> {
     let membership = published.position.read().membership.clone();
     let state = published.state.read();

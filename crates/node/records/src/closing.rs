@@ -206,7 +206,8 @@ impl SegmentProcessor {
                 rollup_writer.add_from(segment, input, length)
             })
         });
-        // Reads the segment to roll it up, unless that was already done during compression.
+        // Add the segment to the hourly rollups. This reads the segment, unless it was already
+        // added during compression above.
         rollup_writer.add(segment)?;
         Ok(Closed {
             segment,

@@ -126,8 +126,8 @@ impl InheritedLog {
         Ok(all)
     }
 
-    /// The receipt for the handover of this node's logs, or `None` if the handover has not
-    /// finished.
+    /// The receipt that confirms that this departed node's logs have been copied, or `None` if the
+    /// copy has not finished.
     ///
     /// # Errors
     /// The receipt cannot be read.

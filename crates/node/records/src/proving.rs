@@ -19,25 +19,26 @@ use super::{
     walk::segments,
 };
 
-/// Where [`next_head`] stopped reading, so that the next call hashes only newer records. Older
-/// records need not be read again: tampering with them is detected by comparing them with their
-/// committed heads.
+/// Where [`next_head`] stopped reading the issuance log, so that the next call hashes only newer
+/// records. A head is a checkpoint of that log, with a Merkle root, that is committed to the Raft
+/// log. Older records need not be read again, because their committed heads reveal any tampering.
 #[derive(Default)]
 pub struct HeadPosition {
     reader: Option<SegmentReader>,
-    /// The Merkle tree over the records between the last committed head (`noted`) and the position
-    /// of `reader`.
+    /// The Merkle tree over the records between the last committed checkpoint (`noted`) and the
+    /// position of `reader`.
     tree: TreeBuilder,
     noted: Option<(u64, u64)>,
-    /// The first segment that `next_head` examines. It moves past each closed segment that has no
-    /// new records. Such a segment gets no head, and examining it again would discard `reader`.
+    /// The first segment that `next_head` examines. It is advanced past closed segments that have
+    /// no new records. They never get a checkpoint, and examining one again would discard `reader`.
     first_segment: u64,
 }
 
 impl HeadPosition {
-    /// Prepares to compute the head that follows `noted` and ends at `end`, reusing the previous
-    /// call's work where possible. If no head was committed since that call, the reader and the
-    /// tree are kept. If that call's head was committed, the reader is kept and a new tree begins.
+    /// Prepares to hash the records between the last committed checkpoint, `noted`, and `end`.
+    /// Reuses the work of the previous `next_head` call where possible. If no checkpoint was
+    /// committed since that call, the reader and the Merkle tree are kept. If that call's
+    /// checkpoint was committed, the reader is kept and a new tree begins.
     fn continue_with(&mut self, noted: Option<(u64, u64)>, end: &RecordsHead) {
         let is_before_end =
             |it: &SegmentReader| it.header().segment == end.segment && it.offset() <= end.length;
@@ -54,10 +55,11 @@ impl HeadPosition {
     }
 }
 
-/// Computes the next head to commit: that of the first segment with records after `noted`, the
-/// segment and record count of the last committed head. `present` is the end of the synced records.
-/// Returns `None` if everything up to `present` is committed. A head need not be committed: the next
-/// call with the same `position` then extends it.
+/// Computes the issuance log's next checkpoint (head) to commit. `noted` is the segment and record
+/// count of the last committed head, and `present` is the end of the synced records. The new head
+/// covers the first segment that has records after `noted`. Returns `None` if everything up to
+/// `present` is committed. If the caller does not commit the result, the next call with the same
+/// `position` extends it.
 ///
 /// `is_wanted` is polled periodically. Once it returns false, the read is cancelled with an error.
 ///

@@ -1,6 +1,7 @@
-//! Cluster-wide agent activity, at most a few seconds old. Every node reports its mints, its
-//! refusals and the calls that services reported to it to the core nodes, which all keep the same
-//! table. A core node that starts, or that missed a report, fetches the whole table from another.
+//! Cluster-wide agent activity, at most a few seconds old. Every node sends the core nodes a report
+//! of its mints, its refusals and the calls that services reported to it. All core nodes build the
+//! same activity table from these reports. A core node that starts, or that missed a report,
+//! fetches the whole table from another.
 //!
 //! The table is locked only briefly, and never by a thread that consensus needs: reports from other
 //! nodes wait in a queue.
@@ -92,12 +93,14 @@ impl AgentsActivity {
         read(&self.table.read())
     }
 
-    /// Whether this node keeps the table. If not, a core node has to answer in its place.
+    /// Whether this node keeps the activity table. If not, it must forward activity queries to a
+    /// core node.
     pub fn has_table(&self) -> bool {
         !self.is_reporter_only.load(Ordering::Relaxed)
     }
 
-    /// The default limit of a throttle for this agent.
+    /// The rate limit to use if an operator throttles this agent without giving one. It is derived
+    /// from the agent's past activity.
     pub fn usual_limit(&self, agent: &SpiffeId) -> u64 {
         let known = self.read(|table| table.agent(agent).cloned());
         known.unwrap_or_default().usual_limit(self.now())
@@ -142,8 +145,9 @@ impl AgentsActivity {
         SystemClock::boot().since(heard.get(&node)?.at)
     }
 
-    /// Merges the other nodes' reports. Only the leader looks up their unknown keys, so that each
-    /// counts once.
+    /// Merges the queued activity reports from other nodes into the table. The reports also list
+    /// unregistered keys that callers used. Only the leader checks whether an agent once had those
+    /// keys, so that each use is counted once.
     fn take_waiting(&self, is_leader: bool) {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         for (from, report) in waiting {
@@ -190,7 +194,8 @@ impl AgentsActivity {
         self.noticed.lock().extend(noticed);
     }
 
-    /// Takes the calls that services reported to this node, and adds them to the table if it has one.
+    /// Drains and returns the call totals that services reported to this node. If this node keeps
+    /// the activity table, also adds them to it.
     fn take_calls(&self, is_registered: impl Fn(&SpiffeId) -> bool) -> CallReport {
         let sums = std::mem::take(&mut *self.calls.lock());
         let mut report = sums.into_report(self.now(), is_registered);

@@ -37,8 +37,8 @@ impl Outbox {
         }
     }
 
-    /// Queues activity reports for each of `peers`; an empty report if there was no activity.
-    /// Returns the last report's process and number.
+    /// Queues activity reports for each of `peers`, or one empty report if there was no activity.
+    /// Returns this process's ID and the sequence number of the last report.
     pub(crate) fn add(
         &mut self,
         uses: &[Uses],

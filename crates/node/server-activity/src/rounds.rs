@@ -93,9 +93,10 @@ impl AgentsActivity {
         }
     }
 
-    /// Returns the node's role for this round. Fetches the activity table when the node becomes a
-    /// core node, and discards it some time after the node stops being one. An outdated table would
-    /// make active agents look idle if the node became a core node again.
+    /// Returns the node's role for this round of exchanging activity. Fetches the activity table
+    /// when the node becomes a core node. Discards the table some time after the node stops being
+    /// one, because an outdated table would make active agents look idle if the node became a core
+    /// node again.
     async fn change_role(
         &self,
         role: Role,
@@ -307,8 +308,9 @@ impl AgentsActivity {
                 known.number = report.number;
             }
         }
-        // The peer's table makes up for missed reports from that peer. It also makes up for those
-        // from non-core nodes, which keep no table of their own to fetch.
+        // Clear the missed-report flag (`lacks`) of the peer, because its table includes all of its
+        // own reports. Also clear the flags of non-core nodes, which keep no table: a core node's
+        // table is the only source for their missed reports.
         let completed = heard.iter_mut();
         for (_, known) in completed.filter(|(node, _)| **node == peer || !core.contains(node)) {
             known.lacks = false;

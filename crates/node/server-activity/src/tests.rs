@@ -71,7 +71,7 @@ fn fetching_any_core_nodes_table_recovers_a_missed_report_from_a_read_replica() 
 }
 
 #[test]
-fn all_reports_of_a_large_round_are_queued() {
+fn no_activity_is_dropped_when_one_round_has_too_much_for_a_single_report() {
     let (mut outbox, all) = (Outbox::new(7), vec![uses(1, 1); 60_000]);
     outbox.add(&all, &CallReport::default(), &BTreeMap::new(), &[NODE]);
     let queued = outbox.queues().flat_map(|(_, queue)| queue.iter());

@@ -47,6 +47,6 @@ pub struct Components {
     pub forwarded: Arc<ForwardedRequests>,
     /// The API's runtime, on which forwarded requests run too.
     pub runtime: Handle,
-    /// The runtime for reports of calls.
+    /// The Tokio runtime that handles the call log reports that gateways and services send.
     pub reports_runtime: Handle,
 }

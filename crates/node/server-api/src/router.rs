@@ -73,7 +73,8 @@ const MESSAGE_BYTES: usize = Limits::MESSAGE_BYTES;
 const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
 const LEASE_BUDGETS: &str = "/chancery.v1.BudgetService/LeaseBudgets";
 
-/// The methods that run on the runtime for reports.
+/// The paths of the methods that report calls to the call log. They run on a separate Tokio
+/// runtime, so that they do not delay mints.
 const REPORT_CALLS: &str = "/chancery.v1.CallService/ReportCalls";
 const RECORD_CALLS: &str = "/chancery.v1.CallService/RecordCalls";
 

@@ -20,8 +20,9 @@ use tokio::{
 use tracing::warn;
 
 const EVERY: Duration = Duration::from_secs(60);
-/// How often new records are hashed for the next head. Hashing a minute's records in one burst
-/// would exhaust a CPU quota, and the kernel would then throttle the whole node.
+/// How often new issuance records are hashed into the Merkle tree whose root is committed each
+/// minute. Hashing a minute's records in one burst would exhaust a CPU quota, and the kernel would
+/// then throttle the whole node.
 const HASH_EVERY: Duration = Duration::from_secs(1);
 /// The delay after startup before the first head of the issuance log is committed.
 const FIRST: Duration = Duration::from_secs(5);
@@ -78,7 +79,9 @@ impl LogHeads {
         }
     }
 
-    /// Hashes new records as they are synced, until the next head is `due` or a segment has ended.
+    /// Hashes new issuance records as they reach the disk. Returns at `due`, when the log's next
+    /// head (its length and Merkle root) must be committed, or earlier if a segment of the log has
+    /// ended.
     async fn hash_until(&self, due: Instant) {
         let mut hashed = None;
         while Instant::now() + HASH_EVERY < due {
@@ -92,8 +95,8 @@ impl LogHeads {
                 continue;
             }
             match self.next(*noted, present, Urgency::None).await {
-                // Stop hashing, because each further attempt would read the whole segment. The next
-                // commit of a head logs the problem.
+                // The records could not be read back. Stop hashing, because each retry would read
+                // the whole segment. The problem is logged when the log's head is next committed.
                 Ok(Some(RecordsHead { tree: None, .. })) | Err(_) => break,
                 Ok(Some(head)) if head.segment < present.segment => return,
                 Ok(_) => {}

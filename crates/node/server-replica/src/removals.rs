@@ -44,8 +44,8 @@ pub trait Handovers: Send + Sync {
     /// The error says why too few voters can store a copy.
     fn may_leave<'a>(&'a self, record: &'a NodeRecord) -> BoxFuture<'a, Result<bool, String>>;
 
-    /// Call this after a node has left the membership. Records a gap if the node's logs were not
-    /// copied.
+    /// Call this after a node has left the Raft membership. If the voters did not copy the node's
+    /// logs, records that those logs are missing.
     fn note_departure<'a>(&'a self, record: &'a NodeRecord) -> BoxFuture<'a, ()>;
 }
 
@@ -115,9 +115,9 @@ enum Task {
 #[derive(Clone, Copy, Default)]
 struct Silence {
     lasted: Duration,
-    /// The most bytes that any attempt to send this member a snapshot has reached. Only a new
-    /// maximum shows that the member is alive, because each attempt reads ahead before it has
-    /// connected.
+    /// The highest byte count that any attempt to send this member a snapshot has reached. Only a
+    /// new maximum counts as a sign of life, because every attempt reads some bytes of the snapshot
+    /// before it connects, even if the member is down.
     snapshot_bytes: u64,
 }
 
@@ -125,8 +125,9 @@ struct Silence {
 struct Term<'a> {
     consensus: &'a Consensus,
     handovers: &'a dyn Handovers,
-    /// How long each member has been silent. It is counted in ticks, so that neither an election
-    /// nor a pause of this process makes a replica look dead.
+    /// How long the leader has not heard from each member. The time is counted in ticks of the
+    /// leader's loop, so that neither an election nor a pause of this process makes a replica look
+    /// dead.
     silences: Mutex<BTreeMap<NodeNumber, Silence>>,
     turns: Semaphore,
 }

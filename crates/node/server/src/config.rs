@@ -393,8 +393,8 @@ impl Config {
                 "10 to 86400, or 0",
             )?;
         }
-        // The maximum of 80 % keeps one service below the 16,384 rows that the table of verifiers
-        // allows per principal.
+        // Each node tracks at most 16,384 connected verifiers per principal. Limiting a service to
+        // 80 % of the node's connections keeps it below that number.
         within(
             "service_share_percent",
             self.service_share_percent.into(),

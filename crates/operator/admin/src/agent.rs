@@ -82,7 +82,7 @@ pub async fn add_owner(write: &WriteRequest, client: &Client, name: &str) -> Res
     }
 }
 
-/// Replaces a registration, unless it has changed since `changed_at`.
+/// Replaces an agent's registration, unless it has changed since the revision `changed_at`.
 pub async fn update(
     client: &Client,
     write: &WriteRequest,

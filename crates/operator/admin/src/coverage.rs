@@ -35,15 +35,16 @@ pub enum Kind {
     JwksOnly,
     /// Like `JwksOnly`, but the audience's tokens also have a status list.
     StatusList,
-    /// The service has no stream open, and has not introspected a token.
+    /// The service has no subscription to a node, and has not introspected a token.
     NotConnected,
-    /// The service is marked as reporting its own calls, but has no stream open.
+    /// The service is configured to report its own calls, but has no subscription to a node.
     SelfReported,
     /// The service introspects, and has not opted in to throttles.
     IntrospectionWithoutThrottles,
     /// The service introspects, and may cache the answers.
     IntrospectionCache,
-    /// The service asks a node about each call, and polls while work runs.
+    /// The service asks a node about each new call, but stops work in progress only at its next
+    /// poll for revocations.
     RunningWork,
     /// The cluster did not say how some tokens are verified.
     Unknown,
@@ -54,7 +55,7 @@ pub enum Kind {
 pub struct NotCovered {
     pub kind: Kind,
     pub audiences: BTreeSet<String>,
-    /// Their services and agents, such as `service:ledger`.
+    /// The services and agents that verify tokens for these audiences, such as `service:ledger`.
     pub verifiers: BTreeSet<String>,
     /// The consequence, as text for the user.
     pub effect: String,
@@ -90,7 +91,7 @@ pub async fn not_covered(
     classify(&listed, promise)
 }
 
-/// Calls `ListCoverage`.
+/// Asks the cluster how the tokens for each of the subject's audiences are verified.
 pub async fn list(
     client: &Client,
     subject: Subject,
@@ -244,7 +245,7 @@ mod tests {
     use super::{Kind::*, *};
 
     #[test]
-    fn each_command_names_the_verifiers_that_it_does_not_reach() {
+    fn verifiers_are_classified_by_why_revocation_throttling_or_recording_may_miss_them() {
         let kinds = |[revocations, policy, introspects]: [bool; 3], calls: IntrospectedCalls| {
             let verifier = api::VerifierUse {
                 watches_revocations: revocations,

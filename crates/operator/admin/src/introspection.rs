@@ -15,7 +15,8 @@ const CALLS: [(&str, api::IntrospectedCalls); 3] = [
     ("self-reported", api::IntrospectedCalls::SelfReported),
 ];
 
-/// Parses `checks` and `calls`. `None` if neither is given.
+/// Parses a service's introspection settings: the token restrictions that it `checks` itself, and
+/// how nodes treat its `calls`. Returns `None` if neither is given.
 pub fn parse(
     checks: Option<&[String]>,
     calls: Option<&str>,
@@ -51,10 +52,10 @@ fn parse_checks(words: &[String]) -> Result<api::ServiceChecks, String> {
     Ok(checks)
 }
 
-/// The settings in the words that [`parse`] reads.
+/// A service's introspection settings for display, in the syntax that [`parse`] accepts.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct IntrospectionView {
-    /// `None` if the service has declared nothing.
+    /// The token restrictions that the service checks itself. `None` if it has not declared them.
     pub checks: Option<Vec<&'static str>>,
     pub calls: &'static str,
 }

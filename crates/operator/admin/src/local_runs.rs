@@ -42,7 +42,7 @@ pub struct LocalRun {
     pub outcome: String,
     /// Each blocked host, and the option that allows it.
     pub blocked: BTreeMap<String, String>,
-    /// Why each host was blocked, for hosts that a plan would normally allow.
+    /// Why each host was blocked. Lists only the hosts that the user would expect to be allowed.
     pub block_reasons: BTreeMap<String, String>,
     pub interventions: Vec<Intervention>,
     /// When the last intervention was added, in milliseconds since the Unix epoch.
@@ -51,12 +51,14 @@ pub struct LocalRun {
     pub omits_calls: bool,
 }
 
-/// A call that the program was refused, or a change that the sandbox undid or warned about.
+/// An event in a run to report to the user: one of the program's calls was refused, or the sandbox
+/// undid or warned about a change that the program made.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Intervention {
     pub what: String,
-    /// Advice for the user. It must never be executed.
+    /// Advice for the user on how to fix the problem. The program that was run can influence this
+    /// text, so never execute it as a command.
     pub fix: String,
     /// The reason code of a refused call. Empty for an intervention by the sandbox.
     pub reason: String,

@@ -7,10 +7,11 @@ pub enum Warning {
     AudienceIsNoUrl,
     /// A rule, scope or value in a grant probably matches no call.
     IneffectiveRule,
-    /// Another grant allows what this one limits.
+    /// A grant's limits can be bypassed, because a broader grant or rule allows the calls that they
+    /// exclude.
     BypassedLimits,
-    /// Another grant allows, without approval, calls for which this grant requires it. Also used if
-    /// that check could not be completed.
+    /// One grant requires approval for some calls, but another grant allows them without approval.
+    /// Also used if the search for such grants could not be completed.
     BypassedApproval,
     /// Other grants or grant sets remain after a removal.
     RemainingAccess,
@@ -18,9 +19,10 @@ pub enum Warning {
     NewOwner,
     UnknownConnection,
     UnknownSubject,
-    /// A budget for all model APIs leaves out other connections.
+    /// A budget for all model APIs does not apply to the connections that are not model APIs.
     NotCovered,
-    /// A budget refuses calls, because their usage or price is unknown.
+    /// A budget will refuse some calls, because their token usage or their price cannot be
+    /// determined.
     Unmetered,
     /// A gateway cannot enforce the change yet.
     GatewayBehind,

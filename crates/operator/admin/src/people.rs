@@ -23,8 +23,8 @@ pub async fn require_support(client: &Client, what: &str) -> Result<(), Failure>
 
 /// The first cluster version with runs for people.
 const RUNS_FOR_PEOPLE_SINCE: u32 = 20;
-/// The first cluster version in which a person's run without isolation blocks approvals by all of
-/// that person's logins.
+/// From this cluster version on, a person who has a run without isolation cannot approve held calls
+/// from any of their logins.
 const EXPOSED_LOGINS_SINCE: u32 = 22;
 
 /// Returns a warning that says who gains or loses a right when the cluster version is raised from

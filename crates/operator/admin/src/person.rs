@@ -121,7 +121,8 @@ pub fn person_id(platforms: &api::ListPlatformsResponse, name: &str) -> Result<S
     Ok(platforms.renamed_people.get(&id).cloned().unwrap_or(id))
 }
 
-/// The people, other than the one that [`person_id`] finds, who now have this name at their provider.
+/// Returns the SPIFFE IDs of the other people who have `name` at their identity provider. The
+/// person that [`person_id`] resolves `name` to is excluded.
 pub fn namesakes(platforms: &api::ListPlatformsResponse, name: &str) -> BTreeSet<String> {
     let (shared, found) = (
         id_by_rules(platforms, name).ok(),

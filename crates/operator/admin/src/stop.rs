@@ -88,8 +88,8 @@ impl Stop {
         }
     }
 
-    /// Converts the response for display without waiting. Warns if the audit reason was truncated,
-    /// and names the nodes that delay enforcement.
+    /// Converts a committed change for display, without waiting for it to be enforced. Warns if the
+    /// audit reason was truncated, and names the nodes that delay enforcement.
     pub fn view(&self, committed: Option<api::Committed>) -> Result<CommittedView, Failure> {
         if committed
             .as_ref()
@@ -297,8 +297,9 @@ removals!(
     RemovePrincipalResponse
 );
 
-/// Removes an object with the RPC of `request`, retrying as `retry_removal` describes. The
-/// response is `None` if it was lost and `is_gone` confirmed the removal.
+/// Sends the removal `request`, and retries it until it is applied (see `retry_removal`). Returns
+/// the commit and the response. The response is `None` if it was lost, but `is_gone` confirmed that
+/// the object was removed.
 pub async fn remove<T: Removal>(
     client: &Client,
     begin: impl Fn() -> Result<Stop, Failure>,

@@ -127,7 +127,8 @@ impl Cluster {
         Ok(self.reads.send(request).await?)
     }
 
-    /// The tenant of this name, if there is one and the owners can be read.
+    /// Looks up the tenant called `name`. `None` if there is no such tenant, or if listing the
+    /// owners fails.
     pub(crate) async fn tenant(&self, name: &str) -> Option<api::Owner> {
         // Owners are listed in name order, starting after a given name. Start after a prefix of
         // `name`, to skip most of the owners that sort before it.

@@ -32,9 +32,9 @@ pub(crate) async fn advice(client: &Client, nodes: &[NodeReport]) -> Option<Stri
     advice_for(&Vec::from_iter(admins), settings.settings?.second_person)
 }
 
-/// Returns advice if losing one key would leave too few admins to replace it. That takes one admin,
-/// or two with two-person approval (`has_approval`). `admins` has the name and the number of keys
-/// of each admin with no expiry date.
+/// Returns advice if losing one key would leave too few admins to register a replacement key.
+/// Registering a key takes one admin, or two if two-person approval is enabled (`has_approval`).
+/// `admins` lists each admin that has no expiry date, as (name, number of keys).
 fn advice_for(admins: &[(&str, usize)], has_approval: bool) -> Option<String> {
     let (needed, effect, spare) = match has_approval {
         true => (2, "nobody to approve an admin's changes", "third"),

@@ -100,7 +100,8 @@ async fn prices(
                     )
                 }
                 None if supports_details && list.models.iter().any(|it| !it.is_manual) => {
-                    // Not a finding, because an upgrade must not make a healthy cluster fail the check.
+                    // Print a note instead of a finding. Prices that an older release imported have
+                    // no date, and an upgrade must not make a healthy cluster fail `doctor`.
                     notes.note(&format!(
                         "the prices of {name} have no date: `chancery price import` renews them"
                     ));

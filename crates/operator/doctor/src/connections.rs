@@ -1,4 +1,5 @@
-//! Finds what keeps connections from being opened: slow name servers, and quotas that are nearly used up.
+//! Finds problems with opening network connections to nodes: slow DNS lookups, and callers that
+//! have nearly used up their quota of connections or streams.
 
 use chancery_admin::ClusterAccess;
 
@@ -9,7 +10,8 @@ use crate::{examination::NodeReport, finding::Finding};
 const SLOW_LOOKUP_S: f64 = 1.0;
 /// A quota is reported once this fraction of it is in use.
 const NEARLY_FULL: f64 = 0.8;
-/// Below this limit on open files, a node lowers its quotas.
+/// If a node's limit on open files is below this number, the node lowers its callers' connection
+/// quotas.
 const ENOUGH_OPEN_FILES: f64 = 23_024.0;
 const FIX_DNS: &str = "check that the first name server in that machine's /etc/resolv.conf answers";
 

@@ -15,7 +15,8 @@ use crate::{
 /// An exporter reports every 15 s.
 const SILENT_MS: u64 = 60_000;
 const DELAYED_MS: u64 = 300_000;
-/// The shortest retention that leaves time to repair an exporter.
+/// Warn if a node keeps its call log for less than this. Records could then be deleted before a
+/// failed exporter is repaired.
 const SHORT_RETENTION_S: u64 = 7_200;
 const KEEP_MORE: &str = "raise `calls.keep_bytes` or `calls.keep_seconds` in the node's `node.toml`; \
     the call log also uses at most a quarter of the disk";
@@ -43,9 +44,9 @@ pub(crate) fn check(reports: Vec<api::ExporterStatus>, nodes: &[NodeReport]) -> 
     findings(reports, retention.min())
 }
 
-/// Returns the findings about exporters. An exporter may not reach every node, so only its newest
-/// report is checked. `shortest` is the shortest call log retention in seconds, with the name of
-/// that node.
+/// Returns the findings about exporters. Only each exporter's newest report is checked, because a
+/// node that the exporter cannot reach holds a stale report. `shortest` is the shortest call log
+/// retention of any node, in seconds, with that node's name.
 fn findings(mut reports: Vec<api::ExporterStatus>, shortest: Option<(u64, &str)>) -> Vec<Finding> {
     reports.sort_by_key(|it| std::cmp::Reverse(it.age_ms));
     let newest = BTreeMap::from_iter(reports.iter().map(|it| ((&it.destination, &it.state), it)));
@@ -94,8 +95,9 @@ fn finding(report: &api::ExporterStatus, shortest: Option<(u64, &str)>) -> Optio
         "{what}, and {node} deletes calls after {}",
         duration(seconds)
     );
-    // Only a stopped exporter is a fault. A running one reports its longest delay over all logs,
-    // which may only mean that a stopped node's issuance log cannot be read.
+    // Report a fault only if the exporter has stopped. A running exporter gets a warning, because
+    // its delay is the maximum over all logs. That delay may come from a stopped node's unreadable
+    // issuance log, and not from the call log.
     Some(match report.age_ms > SILENT_MS {
         true => Finding::fault(None, what, next),
         false => Finding::warning(None, what, next),

@@ -1,5 +1,6 @@
-//! Finds services that have introspected bound or tool-limited tokens, but have not declared
-//! whether they enforce those restrictions.
+//! Finds services that may ignore a token's restrictions. These services have introspected tokens
+//! that are bound to a key or certificate, or limited to certain tools, but have not declared
+//! whether they enforce that.
 
 use std::collections::BTreeSet;
 

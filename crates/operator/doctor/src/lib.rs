@@ -56,8 +56,8 @@ pub struct Diagnosis {
     pub nodes: usize,
     /// The error, if no node has answered.
     pub outage: Option<Failure>,
-    /// Advice, if losing one key would lock the operators out. It is not in `findings`, because the
-    /// cluster works.
+    /// Advice to show if losing one admin's key would lock the operators out. It is kept apart from
+    /// `findings`, because the cluster is healthy.
     pub lockout: Option<String>,
 }
 

@@ -1,4 +1,4 @@
-//! Says what a restart of all nodes would do to the cluster's shared ES256 key.
+//! Produces a note if restarting all nodes at once could lose the cluster's shared ES256 key.
 
 use chancery_client::api::node::Standing;
 

@@ -37,8 +37,9 @@ struct OldGateways {
     lack_operations: bool,
     /// The names and addresses of those that cannot hold a call.
     without_approvals: Vec<String>,
-    /// The names and addresses of the gateways on which a timed approval of a merge covers any base
-    /// branch.
+    /// The names and addresses of the gateways that lack the `approval-details` capability. On
+    /// these, approving a merge for a period (`--for`) allows merges into any base branch, not only
+    /// the approved one.
     without_details: Vec<String>,
 }
 

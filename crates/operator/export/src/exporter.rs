@@ -91,7 +91,8 @@ struct Exporter<'a> {
     due: BTreeMap<LogId, Instant>,
     /// For each failing log, the number of failures in a row and the last one.
     failing: BTreeMap<LogId, (u32, Failure)>,
-    /// The logs of pool replicas that did not answer the last read.
+    /// The logs that could not be read at the last attempt, because their pool replica did not
+    /// answer.
     absent: BTreeSet<LogId>,
     mint_readers: BTreeMap<u64, MintReader>,
     /// Caches whether each owner is a tenant. That never changes, so entries do not expire.

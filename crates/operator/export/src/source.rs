@@ -88,7 +88,8 @@ impl Source {
         wait(client.send(request))
     }
 
-    /// The registered owners. Archives have no registry.
+    /// Lists the cluster's owners. Returns an empty list if the source is an archive, because
+    /// archives do not store owners.
     pub(crate) fn owners(&self) -> Result<Vec<api::Owner>, Failure> {
         let Self::Cluster(client) = self else {
             return Ok(Vec::new());

@@ -57,7 +57,7 @@ impl Problems {
     }
 }
 
-/// The names in a node's server certificate: its pod's, and the [`service_names`].
+/// Returns the names for a node's server certificate: the pod's DNS name and the [`service_names`].
 fn certificate_names(
     extra: &[String],
     pod: PodName,
@@ -70,8 +70,8 @@ fn certificate_names(
     .concat())
 }
 
-/// The names that clients call any node by: the Service's, `localhost` for port forwarding, and
-/// `extra`.
+/// Returns the host names through which clients can reach any node: the Kubernetes Service's name,
+/// `localhost` for port forwarding, and the names in `extra`.
 pub fn service_names(extra: &[String], namespace: &str) -> Result<Vec<SubjectName>, Failure> {
     let own = [format!("chancery.{namespace}.svc"), "localhost".to_owned()];
     let names = own.iter().chain(extra);

@@ -69,7 +69,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_low_points_after_the_first_sixth_count() {
+    fn growth_is_measured_by_minimum_memory_use_and_ignores_the_warm_up() {
         assert_eq!(has_grown(|at| if at < 10 { 20 } else { 100 }), Some(false));
         let rising_peaks = |at| 100 + at % 2 * at * 5;
         assert_eq!(has_grown(rising_peaks), Some(false));
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn a_process_that_ended_early_has_no_verdict() {
+    fn low_points_are_none_if_the_samples_stop_before_the_last_sixth_of_the_run() {
         let samples = [(Duration::from_secs(15), 1.0)];
         assert_eq!(LowPoints::of(&samples, Duration::from_secs(60)), None);
     }

@@ -25,7 +25,8 @@ pub struct Draft {
 
 impl Draft {
     /// Reads the join request, checks the root CA and signs the node's certificate, so that errors
-    /// appear before the cluster is changed. The certificate also gets the cluster's names.
+    /// appear before the cluster is changed. The certificate covers `names`, and the host names
+    /// that the cluster requires of every node.
     pub async fn new(
         request: &Path,
         names: &[SubjectName],

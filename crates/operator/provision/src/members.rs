@@ -18,18 +18,20 @@ use crate::names;
 /// How long one node may take to answer.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
 
-/// A node, or a replica pool's secret, whose server certificate chain has been read.
+/// A holder of a server certificate, with its current chain. It is either a permanent node or one
+/// of a replica pool's secrets, which each have a certificate.
 pub struct Member {
     pub name: PrincipalName,
     api_address: String,
     pub chain: String,
     client: Client,
-    /// The member's node number, if requests must be addressed to it because `client` may reach
-    /// another node, which then forwards them.
+    /// The node number to address requests to, so that whichever node `client` reaches forwards
+    /// them to this member. `None` if no forwarding is needed.
     forwarded: Option<u64>,
     /// Whether the certificate was read from the member directly, instead of through another node.
     is_direct: bool,
-    /// Whether this is a pool's secret, whose certificate is in the replicated state.
+    /// Whether this is a replica pool's secret instead of a node. Its certificate is then stored in
+    /// the cluster's replicated state.
     is_pool: bool,
 }
 

@@ -17,8 +17,9 @@ pub async fn find(client: &Client, name: &str) -> Result<Option<api::Pool>, Fail
         .find(|pool| pool.name == name))
 }
 
-/// Generates a pool's secret file. Its endpoints are the nodes' addresses, followed by the issuer
-/// URL's address, which still works after those nodes are replaced.
+/// Generates the secret file with which replicas join a pool. The file lists the nodes' addresses
+/// as endpoints. It also lists the issuer URL's address last, which still works after those nodes
+/// are replaced.
 pub async fn new_secret(
     name: &PrincipalName,
     root: &Root,
@@ -91,8 +92,8 @@ pub async fn add_secret(
     Ok(write.send(client.send(request)).await?.committed)
 }
 
-/// Fails if any pool has a secret file that does not contain `root`. New replicas could not join
-/// with that file once the previous root is retired.
+/// Fails if any pool's secret file does not list `root` among its trusted root CAs. New replicas
+/// could not join with that file once the previous root is retired.
 pub async fn check_secrets_trust(client: &Client, root: &Root) -> Result<(), Failure> {
     let key = chancery_files::spki_from_pem(root.certificate_pem()).map_err(Failure::local)?;
     let key = KeyThumbprint::of_spki(&key).to_string();

@@ -1,4 +1,5 @@
-//! Runs a pool replica: joins or resumes, serves, and deletes its files after it has left.
+//! The life cycle of a pool replica. It joins the cluster or resumes from its files, serves
+//! requests, and deletes its files after it leaves the cluster.
 
 use std::{
     fs::{self, File},
@@ -25,7 +26,8 @@ use crate::{bundle, serve::failure};
 /// The subdirectory with the current replica's files.
 pub const REPLICA_DIRECTORY: &str = "replica";
 
-/// The subdirectory with the issuance log of the last replica that could not hand it over.
+/// The subdirectory that keeps an issuance log which a replica could not send to the cluster before
+/// it left. Only the latest such log is kept.
 const UNSENT_DIRECTORY: &str = "unsent-records";
 
 const RETRY_PAUSE: Duration = Duration::from_secs(2);

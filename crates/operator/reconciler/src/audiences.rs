@@ -1,4 +1,5 @@
-//! Parses the tables `[audience."URL"]`, and plans their changes. An omitted key keeps its setting.
+//! Parses the `[audience."URL"]` tables of the TOML files, and plans the changes to audiences. If a
+//! table omits a key, that setting keeps its current value.
 
 use std::collections::BTreeMap;
 
@@ -55,7 +56,8 @@ impl Entry {
     }
 }
 
-/// Adds the changes of audiences to a plan, after those of the agents that they name.
+/// Appends the changes to audiences to `planned`. They must come after the changes to agents,
+/// because an audience can name an agent.
 pub async fn extend(
     client: &Client,
     desired: &DesiredState,

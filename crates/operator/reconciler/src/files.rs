@@ -95,7 +95,8 @@ pub struct Complete {
     pub grant_sets: Vec<String>,
     /// Name patterns of the services that the files list completely.
     pub services: Vec<String>,
-    /// Patterns of the audiences whose settings the files list completely.
+    /// Patterns of the audiences that the files manage completely. If a matching audience is not in
+    /// the files, its settings are removed from the cluster.
     pub audiences: Vec<String>,
     /// Name patterns of the connections that the files list completely.
     pub connections: Vec<String>,

@@ -1,4 +1,5 @@
-//! Signs in at OAuth providers: the logins of people and operators, and connections' accounts.
+//! OAuth sign-in, both for the logins of people and operators and for the accounts that connections
+//! use at outside APIs.
 
 #![forbid(unsafe_code)]
 

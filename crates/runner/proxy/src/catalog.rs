@@ -233,7 +233,8 @@ impl Table {
         }
     }
 
-    /// Whether the run acts for a person, so that a grant for the agent alone may not be enough.
+    /// Whether the run acts for a person. If so, a call may need a grant for the person as well as
+    /// for the agent.
     pub(crate) const fn has_person(&self) -> bool {
         self.who.person.is_some()
     }
@@ -319,9 +320,12 @@ impl Grant {
             ..Default::default()
         }
         .to_released();
-        // Do not back off after a failed mint: a call is waiting, and the first call after `resume`
-        // must succeed. The program's request rate bounds the rate of mints. Tokens can be renewed
-        // late in their lifetime, because a gateway lets streams outlive their tokens.
+        // Do not back off after a failed mint, because a call is waiting for the token, and the
+        // first call after a suspended agent is resumed must succeed. Mints are retried no faster
+        // than the program sends requests.
+        //
+        // Refreshing a token as late as 80 % of its lifetime is safe, because a gateway does not
+        // cut off a stream when its token expires.
         let policy = TokenPolicy {
             refresh_from: 50,
             refresh_to: 80,

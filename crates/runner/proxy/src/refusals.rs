@@ -44,8 +44,8 @@ pub struct RefusedCall {
     pub message: String,
     /// The connection's name, if it is known.
     pub connection: Option<String>,
-    /// If no grant allows the call: its first operation or its MCP tool, or an empty string if it
-    /// has neither.
+    /// Set only if the call was refused because no grant allows it. Holds the name of the call's
+    /// first operation or of its MCP tool, or an empty string if it has neither.
     pub operation: Option<String>,
     /// The narrowest grant that would allow the call. It is derived from the request alone.
     pub grant: Option<String>,

@@ -35,7 +35,8 @@ pub enum Alert {
     Budget,
     /// An API has rejected a connection's key.
     RejectedKey,
-    /// The sandbox has intervened. The program has no influence on this text.
+    /// The sandbox has detected a change to a hidden file, or to git settings or hooks. The
+    /// description is a fixed string, so the program cannot influence it.
     Sandbox(&'static str),
     /// This host was blocked.
     Host(String),

@@ -34,11 +34,12 @@ pub struct Started {
     pub sockets: Sockets,
     /// Bound to `127.0.0.1:53` inside.
     pub dns: UdpSocket,
-    /// One for each of [`SandboxSpec::ports`].
+    /// One listening socket for each port in [`SandboxSpec::ports`].
     pub listeners: Vec<TcpListener>,
 }
 
-/// A change that the monitor has undone, or that the user should check.
+/// A warning about a change to a protected file during a run. Either the sandbox has undone the
+/// change, or the user should review it.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Warning {
     /// True if the warning is about a hidden file, and false if it is about a git repository.

@@ -61,7 +61,8 @@ pub struct SandboxSpec {
     pub home: Option<(PathBuf, PathBuf)>,
     pub writable: Vec<PathBuf>,
     pub readable: Vec<PathBuf>,
-    /// Parts of toolchains that `PATH` does not lead to. They are read-only, and need not exist.
+    /// Toolchain files and directories to share that cannot be found through `PATH`. They are
+    /// shared read-only, and need not exist.
     pub toolchains: Vec<PathBuf>,
     /// Read-only files to create in the sandbox. Maps each path inside to the original file's path
     /// and the copy's content.
@@ -101,7 +102,8 @@ pub struct SandboxSpec {
     pub ports: Vec<u16>,
     /// Further addresses of the loopback interface.
     pub addresses: Vec<IpAddr>,
-    /// Set if the sandbox only runs a tool to query its settings. It selects the files that the
-    /// tool sees, and the working directory is then empty.
+    /// Set if the sandbox only runs a tool, such as a package manager, to query its settings. The
+    /// value selects whether the tool sees the user's files or a run's. The working directory is
+    /// empty in both cases.
     pub view: Option<View>,
 }

@@ -37,7 +37,7 @@ pub(crate) struct Found {
     /// The files among `secrets` that were recognized by their content.
     pub(crate) key_files: Vec<PathBuf>,
     pub(crate) possible_secrets: Vec<PathBuf>,
-    /// The files with a stored API key.
+    /// The files that contain one of the API keys that `chancery run` has stored.
     pub(crate) api_keys: BTreeSet<PathBuf>,
     /// If this is `Some`, the search appends every file that it examines, even one whose content it
     /// does not read.

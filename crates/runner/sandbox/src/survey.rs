@@ -26,9 +26,11 @@ const MAX_SEARCHED_BYTES: u64 = 32 << 20;
 pub struct Survey {
     /// The top-level paths of the shared toolchains, and the files that git's settings come from.
     pub taken: BTreeSet<PathBuf>,
-    /// The directories of programs.
+    /// The shared directories that contain executables, such as those in `PATH`. Excludes
+    /// `/usr/bin` and the other standard system directories.
     pub programs: BTreeSet<PathBuf>,
-    /// The hidden parts of Conda's prefixes.
+    /// The paths inside shared Conda installations that are hidden, because they may hold private
+    /// data.
     pub hidden: Vec<PathBuf>,
     /// The paths that are not shared, because they are reached through an untrusted symbolic link
     /// in another project.
@@ -79,7 +81,8 @@ impl Survey {
 #[derive(Default)]
 pub struct Secrets {
     pub hidden: BTreeSet<PathBuf>,
-    /// The visible files with a stored API key.
+    /// The files that the program can read and that contain one of the API keys that `chancery run`
+    /// has stored.
     pub api_keys: BTreeSet<PathBuf>,
     /// Whether some visible files were too large, or too many, to be searched for those keys.
     pub is_partial: bool,

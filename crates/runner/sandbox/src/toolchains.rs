@@ -37,8 +37,8 @@ const PREFIX_PARTS: &[&str] = &[
 /// Homebrew, Conda, a JDK, Go and Maven.
 const INSTALLATIONS: [&str; 5] = ["Cellar", CONDA, "lib/jvm.cfg", "pkg/tool", "bin/m2.conf"];
 const CONDA: &str = "conda-meta";
-/// What is hidden of a Conda prefix: other environments, channels' URLs with their tokens, and the
-/// variables that the user has saved.
+/// The paths to hide inside a shared Conda installation. They hold other environments, channel URLs
+/// that may include tokens, and the user's saved environment variables.
 const CONDA_PRIVATE: &str = "conda-bld conda-meta/history conda-meta/state envs etc/conda/activate.d \
     etc/conda/deactivate.d etc/conda/env_vars.d pkgs";
 /// Links in these stay within the system, and there are too many to follow at every start.
@@ -47,9 +47,11 @@ const DISTRIBUTION: [&str; 4] = ["/bin", "/sbin", "/usr/bin", "/usr/sbin"];
 /// The paths that [`share`] found while it shared the toolchains.
 #[derive(Default)]
 pub(crate) struct Shared {
-    /// The directories of programs.
+    /// The shared directories that contain executables, such as those in `PATH`. Excludes those in
+    /// `DISTRIBUTION`.
     pub(crate) programs: BTreeSet<PathBuf>,
-    /// The hidden parts of Conda's prefixes.
+    /// The paths inside shared Conda installations that are hidden, because they may hold private
+    /// data (see `CONDA_PRIVATE`).
     pub(crate) hidden: Vec<PathBuf>,
     /// The paths that are not shared, because they are reached through an untrusted symbolic link
     /// in another project.

@@ -60,8 +60,8 @@ impl View {
                 .mounts
                 .extend(is_shown.then_some((path, Mount::Hidden)));
         }
-        // Mount an empty directory at the real working directory's path, because tools also read
-        // settings in its parent directories.
+        // Give the tool an empty working directory at the same path as the real one. The path must
+        // match, because tools also read settings from the parent directories.
         layout
             .mounts
             .insert(plan.directory.clone(), Mount::Temporary);

@@ -1,6 +1,9 @@
-//! Tells the cluster which of the user's keys a program without isolation can read, so that those
-//! keys cannot approve the program's calls. By itself, the cluster knows only who started a run,
-//! and for a run with an enrolment secret not even that.
+//! Prevents a program without isolation from approving its own held calls with one of the user's
+//! keys. This module tells the cluster which keys the program can read, and the cluster then
+//! refuses approvals from them.
+//!
+//! The cluster cannot find those keys itself. It knows at most who started the run, and not even
+//! that if the run used an enrolment secret.
 
 use std::{collections::BTreeSet, path::Path};
 
@@ -19,16 +22,18 @@ const NO_APPROVER: [&str; 3] = ["METHOD_NOT_PERMITTED", "REGISTRATION_EXPIRED", 
 
 /// The profiles that a run's program can read.
 pub(crate) struct ReadableKeys {
-    /// The selected profile. `None` if there is no program, or if the program is isolated and its
-    /// instance is not saved for later runs.
+    /// The profile that the user selected for this run. `None` if no keys are exposed: either no
+    /// program is started, or it is isolated and its instance is not saved for a later run, which
+    /// might not be isolated.
     selected: Option<ClusterAccess>,
     /// The (instance number, key) pairs that need not be reported again.
     reported: BTreeSet<(u64, KeyThumbprint)>,
 }
 
 impl ReadableKeys {
-    /// `started` is the instance's number if the selected profile has just started it. The cluster
-    /// then already knows that profile's key, so it is not reported.
+    /// Creates the tracker for a run. `started` is the instance's number if the selected profile
+    /// has just created that instance. The cluster then already knows that profile's key, so the
+    /// key is marked as reported.
     pub(crate) fn of(options: &EnrolmentOptions, started: Option<u64>) -> Self {
         let is_exposed = options.has_program && (!options.is_isolated || options.is_saved);
         let own = |number| Some((number, identity_of(&options.cluster)?.key_thumbprint()));
@@ -49,8 +54,9 @@ impl ReadableKeys {
         [selected.clone()].into_iter().chain(others).collect()
     }
 
-    /// Reports to the cluster each readable key that has not been reported yet, such as that of a
-    /// later login. `home`, `client` and `number` belong to the run's instance.
+    /// Tells the cluster about each key that the program can read and that has not been reported
+    /// yet, for example because the user logged in after the run started. `home`, `client` and
+    /// `number` are the directory, client and number of the run's instance.
     pub(crate) async fn report(
         &mut self,
         home: &Path,

@@ -73,9 +73,12 @@ impl EnrolmentOptions {
         self.agent.as_deref().unwrap_or("the agent")
     }
 
-    /// Whether retrying this failed enrolment is pointless without a new secret. Retries can
-    /// succeed with an identity provider, which replaces its token, and with a registrar's profile,
-    /// which creates secrets. A token command that prints another agent's token is not retried.
+    /// Returns true if enrolment should not be retried after `failure`, typically because it needs
+    /// a new enrolment secret.
+    ///
+    /// A retry can usually succeed with an identity provider, which issues new tokens, or with a
+    /// registrar's profile, which creates new secrets. It is pointless if the token command prints
+    /// another agent's token.
     pub(crate) fn needs_new_secret(&self, failure: &Failure) -> bool {
         match (&self.platform, &self.secret) {
             (Some(_), _) => self.token_command.is_some() && failure.kind == Kind::Usage,

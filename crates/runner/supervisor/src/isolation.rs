@@ -86,15 +86,18 @@ pub struct IsolationOptions {
     pub optional_patterns: Vec<(String, PathBuf)>,
     /// Whether the program gets filtered copies of the package managers' settings.
     pub has_package_settings: bool,
-    /// Whether a plan has already told the user how their tools behave differently in the sandbox.
-    /// If not, the run reports that.
+    /// Whether the user has already been told how their tools behave differently in the sandbox, in
+    /// the plan that `chancery run` asked them to confirm. If false, the run prints those
+    /// differences as warnings.
     pub is_planned: bool,
-    /// Whether the plan was made by release 0.11.0, which shared fewer of pnpm's files.
+    /// Whether the user confirmed this project's sandbox settings under release 0.11.0. That
+    /// release shared fewer of pnpm's files, so the run does not share the additional ones.
     pub has_earlier_plan: bool,
-    /// The queries to the user's package managers that decide whether the public registries in
-    /// `hosts` stay allowed.
+    /// Queries the user's package managers for their registry settings. A public package registry
+    /// in `hosts` is blocked if a private package could be requested from it.
     pub questions: Option<Arc<Questions>>,
-    /// The directories of the user's plans, in which agents can write.
+    /// The project directories for which the user has confirmed a `chancery run` plan. Agents can
+    /// write to them.
     pub projects: Vec<PathBuf>,
     /// The SHA-256 digests of the API keys that `chancery run` has stored, in hexadecimal.
     pub key_digests: Vec<String>,

@@ -18,7 +18,8 @@ use parking_lot::Mutex;
 use crate::{Instance, RunOptions};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The most refused calls that are kept. The sandbox limits its own warnings.
+/// The maximum number of refused calls in a run's entry. Sandbox warnings are exempt, because the
+/// sandbox limits their number itself.
 const MAX_CALLS: usize = 200;
 const MAX_CALLS_PER_REASON: usize = 50;
 
@@ -65,7 +66,8 @@ impl LocalRunWriter {
             .insert(host.to_owned(), why.to_owned());
     }
 
-    /// Returns whether the intervention is new, and was kept.
+    /// Adds a refused call or a sandbox warning to the run's entry. Returns false if it was
+    /// dropped, as a duplicate or because of a limit.
     pub(crate) fn add(&self, new: Intervention) -> bool {
         let mut run = self.0.lock();
         let all = &run.interventions;

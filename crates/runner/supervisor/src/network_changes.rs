@@ -151,8 +151,8 @@ impl Ports {
                 .listen(listener, tasks)
                 .map_err(|error| error.to_string())?;
         }
-        // Compute the hosts again, because a package registry's pending check may have removed its
-        // host in the meantime.
+        // Compute the allowed hosts again. While the ports were being opened, a background check of
+        // the package managers' settings may have blocked a public package registry.
         self.network.set_hosts(self.hosts_after(&change)?);
         for port in &change.unpublish {
             if let Some((_, mut tasks)) = self.published.remove(port) {

@@ -46,7 +46,7 @@ const FINAL_REASONS: [&str; 8] = [
     reasons::TENANT_SUSPENDED,
 ];
 
-/// The reasons that only a new login resolves.
+/// The reason codes of the refusals that persist until the person logs in again.
 const LOGIN_REASONS: [&str; 2] = [reasons::LOGIN_REQUIRED, "LOGIN_TOO_OLD"];
 
 /// Whether a reason code says that a login's person, or their tenant, is suspended.
@@ -83,7 +83,7 @@ pub(crate) fn time_left(person: &api::Person) -> Duration {
     Duration::from_secs(person.valid_for_s.unwrap_or_else(by_own_clock))
 }
 
-/// What the cluster has said about an instance's person.
+/// The cluster's latest information about the person for whom an instance acts.
 #[derive(Clone)]
 struct Access {
     person: api::Person,
@@ -103,7 +103,7 @@ impl Access {
     }
 }
 
-/// The instance's client, and the cluster's latest answer about its person.
+/// The instance's client, and the current access of the person for whom the instance acts.
 type Subject = (Client, Access);
 
 /// Confirms an instance's person in the background, until it is dropped.
@@ -114,8 +114,9 @@ pub(crate) struct Confirmer {
 }
 
 impl Confirmer {
-    /// Confirms the person once, and then starts the background task. An instance from an earlier
-    /// run cannot mint until that first confirmation.
+    /// Sends the person's ID token to the cluster, and then starts the background task that keeps
+    /// sending new ones. The first token is sent before returning, because an instance reused from
+    /// an earlier run cannot mint until then.
     pub(crate) async fn start(
         login: Arc<Login>,
         client: &Client,

@@ -15,7 +15,7 @@ use chancery_files::{certificates, managed};
 
 use crate::{identity::EnrolmentOptions, instance_dir::Instance};
 
-/// The file that keeps [`RootCopy::previous`] for a saved instance.
+/// The file that stores [`RootCopy::previous`] between runs, if the instance is saved for reuse.
 const PREVIOUS_FILE: &str = "root.pem.source";
 const INTERVAL: Duration = Duration::from_secs(2);
 /// How many symbolic links are followed, as in Linux.
@@ -91,7 +91,8 @@ impl RootCopy {
         self.previous = roots;
     }
 
-    /// Copies each change of the source, until the future is dropped.
+    /// Polls the source file, and updates the copy whenever the source changes. Runs until the
+    /// future is dropped.
     pub(crate) async fn follow(mut self) {
         loop {
             tokio::time::sleep(INTERVAL).await;
@@ -117,9 +118,11 @@ impl RootCopy {
         (self.extract)(text.ok()?).filter(|roots| certificates(roots).is_ok())
     }
 
-    /// Replaces the copy with `roots`, and returns whether the copy now contains them. Does nothing
-    /// if the source's previous content has no root in common with the copy. The source then
-    /// belongs to another cluster, as a default profile may.
+    /// Writes `roots` to the copy. Returns true if the copy contains `roots` afterwards.
+    ///
+    /// Writes nothing if the copy has no certificate in common with the source's previous content.
+    /// That means that the source belongs to another cluster, which can happen if it is the default
+    /// profile.
     fn replace_copy(&self, roots: &str) -> bool {
         let copy = managed::read(&self.copy).unwrap_or_default();
         let [copied, previous] =
@@ -140,7 +143,8 @@ fn absolute(mut directory: PathBuf, mut path: &Path) -> PathBuf {
     directory.join(path)
 }
 
-/// Whether resolving `path` enters one of `directories`, also by way of a symbolic link.
+/// Whether resolving `path` passes through one of `directories`, directly or by a symbolic link.
+/// Also returns true if the links are nested more than `links` deep.
 fn leads_through(path: &Path, directories: &[PathBuf], links: usize) -> bool {
     path.ancestors().any(|step| match step.read_link() {
         Ok(target) => {
@@ -161,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_copy_follows_source_changes_except_partial_writes_and_other_clusters_roots() {
+    fn root_copy_is_updated_unless_the_source_is_half_written_or_from_another_cluster() {
         let [old, new, other] = [(); 3].map(|()| {
             let pem = Identity::generate().unwrap().certificate_pem();
             pem.replace('\r', "")

@@ -198,8 +198,8 @@ async fn run_in(
     if options.terminate_on_suspension {
         Program::adopt_orphans()?;
     }
-    // Without isolation, `writable` is empty, so notification programs are not restricted. The
-    // agent's program could then start anything itself anyway.
+    // `writable` holds the paths from which notification programs must not be run. It is empty
+    // without isolation, because the agent's program can then run any command itself.
     let spec = options.isolation.as_ref().map(IsolationOptions::spec);
     let writable = spec.transpose()?.unwrap_or_default().projects;
     let summary = options.summary.then(|| Summary::begin(options, &prepared));

@@ -8,7 +8,8 @@ use tokio::{io::AsyncReadExt as _, process::Command};
 use zeroize::Zeroizing;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
-/// Four times the longest token that a node reads.
+/// The most output that is read from the command. It is four times the size of the longest token
+/// that a node accepts.
 const MAX_OUTPUT_BYTES: u64 = 64 << 10;
 
 /// Runs `script` in a shell, and returns the token that it prints. Its standard error goes to the

@@ -1,5 +1,6 @@
-//! Records every path that has been writable in one of the user's sandboxes. What an agent wrote
-//! there remains after its run, its plan and the agent itself are gone.
+//! Records every path that has been writable in one of the user's sandboxes, so that later runs can
+//! distrust the programs and symbolic links there. The record is kept across runs, because files
+//! that an agent wrote remain after the agent is removed.
 
 use std::{env, fs, path::PathBuf};
 
@@ -15,7 +16,8 @@ const HEADING: &str = "\
 # no newer link in them. After you have checked a path, you can delete its line.
 ";
 
-/// The path of the record. It is beside the plans, where no isolated program can reach it.
+/// The path of the file that lists the writable paths. It is in the user's Chancery configuration
+/// directory, which no sandboxed program can reach.
 fn file() -> Option<PathBuf> {
     Some(directories::config()?.join("projects/writable.toml"))
 }
@@ -33,8 +35,8 @@ pub fn recorded() -> Result<Writable, Failure> {
     Ok(writable)
 }
 
-/// Adds the paths of a sandbox to the record, and drops those that no longer exist. Call it before
-/// the program starts, but only once the sandbox has accepted its paths.
+/// Adds a sandbox's writable paths to `writable.toml`, and drops recorded paths that no longer
+/// exist. Call it after the sandbox has validated its paths, and before the program starts.
 pub(crate) fn record(sandbox: &Writable) -> Result<(), Failure> {
     // Skip the home directory and its ancestors. A sandbox mounts the agent's own home there, so
     // the user's home is not writable even if a directory above it is.

@@ -42,7 +42,7 @@ CODES = {
 
 @dataclass(eq=False)
 class Refused(Exception):
-    """The status with which a call ends."""
+    """Ends a gRPC call with this status code and message."""
 
     code: grpc.StatusCode
     details: str
@@ -75,7 +75,7 @@ class Refused(Exception):
 
 @dataclass(frozen=True)
 class Method:
-    """A protected method."""
+    """A gRPC method whose calls need a token."""
 
     guard: Guard
     name: str
@@ -136,7 +136,10 @@ class Guard:
     async def admit(
         self, method: Method, question: dict[str, Any], on_end: Callable[[Refused], object]
     ) -> AdmittedCall:
-        """Verify, throttle and report a call, or raise `Refused`. The caller must `close` it."""
+        """Verify, throttle and report a call, or raise `Refused`.
+
+        Call `close()` on the returned object when the gRPC call ends.
+        """
         following = follow(self._endpoint, question, method.name)
         try:
             claims = following.known() or await following.verify()
@@ -186,7 +189,10 @@ class AdmittedCall:
         self._watcher = spawn(self._watch(on_end))
 
     def check(self) -> None:
-        """Raise `Stopped` if no further message may pass. It may be called in any thread."""
+        """Raise `Stopped` if the call has ended, or its token is no longer valid.
+
+        It may be called in any thread.
+        """
         if time.time() >= self._expires:
             self._note_expiry()
         self.caller.check()

@@ -72,7 +72,7 @@ def time_left(details: Any, began: float) -> float:
 
 
 def authorized(details: Any, token: str, began: float) -> dict[str, Any]:
-    """The fields of a call's details, with the token."""
+    """Copy a call's details, adding the token and reducing the timeout by the time spent."""
     metadata = [(key, value) for key, value in details.metadata or () if key != "authorization"]
     return {
         "method": details.method,

@@ -77,7 +77,10 @@ def protect_in_thread(method: Method, behavior: Behavior) -> Behavior:
 
 
 def _abort(context: Any, refusal: Refused) -> None:
-    """End the call. In an asyncio server this returns, and otherwise it raises."""
+    """End the call with the refusal's status.
+
+    In a synchronous server this raises an exception. In an asyncio server it returns.
+    """
     if refusal.trailers:
         context.set_trailing_metadata(refusal.trailers)
     context.abort(refusal.code, refusal.details)
@@ -90,8 +93,9 @@ def _admitted(
     loop = background_loop()
     admitting = method.guard.admit(method, method.guard.question(context), on_end)
     call = asyncio.run_coroutine_threadsafe(admitting, loop).result()
-    # Set the current caller only for unary calls. A stream sets it in its handler's thread, because
-    # its generator may be closed in another context, where the reset would fail.
+    # Set the `current` context variable here only for unary calls. A streaming call sets it in its
+    # handler's thread instead. gRPC may close a stream's generator in another context, where
+    # `current.reset()` would fail.
     previous = None if method.is_stream else current.set(call.caller)
     try:
         yield call

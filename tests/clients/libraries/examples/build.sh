@@ -35,7 +35,8 @@ for pair in typescript-example:ledger.ts typescript-mcp-example:server.ts; do
     program "${pair%:*}" "$(sed -n 's/node\.js" "$@"/'"$file"'" "$3"/p' "$into/typescript")"
 done
 
-# Both Envoys share one workload agent, and have the certificate of the suite's agent `echo`.
+# Runs the Envoy example's two proxies, one for the service and one for the calling agent. They share one
+# workload agent, which gives both the certificate of the suite's agent `echo`.
 program envoy-example 'mkdir -p envoy/v1 && echo 42 >envoy/v1/balance
 python3 -m http.server --bind 127.0.0.1 --directory envoy 8002 &
 chancery workload profiles/echo "$CHANCERY_PROFILE" --socket "$PWD/envoy/socket" &

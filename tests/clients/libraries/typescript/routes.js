@@ -1,4 +1,5 @@
-// The routes of the suite's service and client, for either entry point. Each returns a status and a body.
+// The routes of the suite's service and client, shared by node.js and workerd.js. Each route returns a status
+// and a body.
 
 async function work(caller, id) {
   console.log(`began ${id}`);

@@ -1,6 +1,9 @@
-//! `make drill NAME=records` kills gateways and nodes at random during 10,000 writes, and panics unless
-//! every write that the upstream server received has one record. `make bench NAME=records` measures the
-//! latency that recording in advance adds, and the size of a record on a node.
+//! `make drill NAME=records` kills gateways and nodes at random during 10,000 writes through the
+//! gateways. It panics unless every write that the upstream server received has one record in the
+//! call log.
+//!
+//! `make bench NAME=records` measures the latency that a gateway adds by storing a call's record
+//! before it forwards the call, and the size of a record on a node.
 
 use std::{
     collections::BTreeSet,

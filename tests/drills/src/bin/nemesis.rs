@@ -1,7 +1,9 @@
-//! Runs rounds of the nemesis: `make drill NAME=nemesis ROUNDS=100`; `FROM=` continues an earlier run.
+//! Injects random faults into real nodes, in rounds: `make drill NAME=nemesis ROUNDS=100`. `FROM=n`
+//! continues an earlier run at round n.
 //!
-//! Each round has a cluster of its own and follows from its number. Its counts are added to a log,
-//! whose sums over all runs are printed at the end.
+//! Each round has its own cluster, and uses the round number as its random seed. Each round's
+//! result counts are appended to a log, and the totals of all runs in that log are printed at the
+//! end.
 
 use std::{path::PathBuf, process::ExitCode};
 

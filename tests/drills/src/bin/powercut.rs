@@ -1,7 +1,8 @@
-//! Runs rounds with power losses: `make drill NAME=powercut ROUNDS=100`; `FROM=` continues an earlier run.
+//! Simulates power failures on real nodes, in rounds: `make drill NAME=powercut ROUNDS=100`.
+//! `FROM=n` continues an earlier run at round n.
 //!
-//! A cluster is used for ten rounds, so that its disks already have data. The counts of each round
-//! are added to a log, whose sums over all runs are printed at the end.
+//! A cluster is used for ten rounds, so that its disks already have data. Each round's result
+//! counts are appended to a log, and the totals of all runs in that log are printed at the end.
 
 use std::{path::PathBuf, process::ExitCode};
 

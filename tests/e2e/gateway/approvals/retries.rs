@@ -64,7 +64,7 @@ async fn a_sent_call_can_be_approved_again_only_if_the_api_definitely_refused_it
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_header_that_differs_on_retry_is_reported_and_can_be_declared_varying_for_mcp() {
+async fn an_mcp_retry_with_a_changed_header_is_refused_until_it_is_listed_in_varying_headers() {
     let d = Deployment::start(NO_WAIT).await;
     d.add_connection(
         "shop",

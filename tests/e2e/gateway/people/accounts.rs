@@ -1,5 +1,6 @@
-//! Tests that a person is identified by their account even if their user name changes, and that
-//! they can approve calls only with a login that no run could have read.
+//! Tests that a person is identified by their account at the identity provider, even if their user
+//! name changes. Also tests that a call cannot be approved with a login whose key an agent's run
+//! could have read.
 
 use chancery_tests::{cluster::Cluster, gateway::text_body};
 
@@ -122,7 +123,7 @@ async fn an_enrolled_runs_call_cannot_be_approved_with_an_operator_key_that_the_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_login_in_another_profile_cannot_approve_after_an_operators_run_could_read_it() {
+async fn a_login_cannot_approve_calls_after_an_operators_unisolated_run_could_read_its_key() {
     let c = company().await;
     c.log_in("ann");
     let _operators_run = c.run("profile");
@@ -162,7 +163,7 @@ async fn a_disabled_person_approves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn login_fails_if_the_providers_tokens_could_not_sustain_a_run() {
+async fn login_fails_if_refreshed_id_tokens_are_too_old_or_do_not_match_the_same_rule() {
     let c = Company::with_grace(300).await;
     c.provider.accounts().omits_groups = true;
     let (succeeded, printed) = c.try_login("ann", "");

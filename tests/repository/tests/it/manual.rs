@@ -9,7 +9,8 @@ use crate::tree::{files, root};
 const MAX_PAGES: usize = 82;
 const MAX_WORDS: usize = 95_000;
 
-/// The pages that released messages, alerts and packages refer to, and that must therefore stay.
+/// The pages that released messages, alerts and packages link to. They must not be moved or
+/// deleted.
 const RELEASED_PAGES: &[&str] = &[
     "getting-started/install.md",
     "go.md",
@@ -36,7 +37,7 @@ const RELEASED_PAGES: &[&str] = &[
     "typescript.md",
 ];
 
-/// The text of each page by its path in `docs`, without the design decisions.
+/// Maps each manual page's path in `docs` to its text. Leaves out the design decision records.
 fn pages() -> BTreeMap<String, String> {
     let docs = root().join("docs");
     let mut pages = BTreeMap::new();

@@ -1,5 +1,6 @@
-//! The code that runs agents starts the user's programs only through `Writable::command`, which keeps
-//! them away from whatever an agent can write.
+//! Checks that the code that runs agents starts the user's installed programs only through
+//! `Writable::command`. That function ensures that neither the program's path nor its environment
+//! leads to files that an agent can write.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! `tests/harness/tiers/steps.py`, which runs the suites of `make test`.
+//! Tests `tests/harness/tiers/steps.py`, the script that runs the suites of `make test`.
 
 use std::{fs, path::Path, process::Command};
 

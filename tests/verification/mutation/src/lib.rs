@@ -1,6 +1,7 @@
-//! The mistakes that a simulated cluster can make on purpose, each where a programmer could make it
-//! in the product. The product does not contain them: `make suite NAME=sim` adds `mistakes.patch` to a
-//! copy of the sources. A simulator makes only the mistake that was selected with [`make`].
+//! Lists the bugs (mutations) that can be injected into a simulated cluster, to check that the
+//! simulator detects them. The product does not contain them: `make suite NAME=sim` applies
+//! `mistakes.patch` to a copy of the sources. Only the bug that was selected with [`make`] is
+//! active in a run.
 
 #![forbid(unsafe_code)]
 
@@ -132,11 +133,12 @@ mutations! {
     LearnerRefused = "learner-refused",
     /// a caller that requests a new read lease is given an earlier one
     LeaseReused = "lease-reused",
-    /// a new renewal interval takes effect only after the old one has passed
+    /// a changed lease renewal interval takes effect only after the previous interval has elapsed
     TickKept = "tick-kept",
     /// a leader that is unreachable, quarantined or leaving does not hand over
     UnfitLeads = "unfit-leads",
-    /// an unfit leader hands over to a voter without checking that the voter can reach a majority
+    /// a leader that should step down transfers leadership without checking that its successor can
+    /// reach a majority
     SuccessorUnprobed = "successor-unprobed",
     /// a Raft append times out after three seconds, even on a slow link
     BulkTimeout = "bulk-timeout",

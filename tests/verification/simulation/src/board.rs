@@ -41,8 +41,8 @@ struct BoardState {
     wanted: Vec<u64>,
     /// Machines that are to be deleted.
     scrapped: Vec<u64>,
-    /// Whether the simulated operators have finished the work that keeps the fault phase running,
-    /// such as scaling a pool.
+    /// Whether the simulated operators have finished their work, such as scaling a pool. Setting
+    /// this ends the phase in which faults are injected.
     is_trial_done: bool,
     admitted: BTreeSet<u64>,
     admitted_at: u64,

@@ -50,7 +50,8 @@ pub enum Fault {
     /// Large packets from a node to some others are lost, and later data on the same connections
     /// does not arrive.
     Narrow(u64, Vec<u64>, u64),
-    /// A firewall drops new connections between a node and the other nodes.
+    /// `(node, direction, effect on open connections, duration)`: a firewall drops new connections
+    /// between the node and the other nodes.
     Firewall(u64, Blocked, OpenConnections, u64),
     /// `(node, kilobits a second, duration)`: the links to and from the node are slow.
     Bandwidth(u64, u64, u64),
@@ -213,8 +214,9 @@ impl Fault {
         }
     }
 
-    /// Chooses a random firewall rule for the node `one`. The rule often outlasts the time limit
-    /// for a majority to serve again, so the cluster must recover while the rule still applies.
+    /// Chooses a random firewall rule for the node `one`. The rule often lasts longer than the time
+    /// that the cluster is allowed for recovery, so a majority must serve again while the rule
+    /// still applies.
     fn firewall(random: &mut fastrand::Rng, one: u64) -> Self {
         let blocked = [Blocked::Incoming, Blocked::Outgoing, Blocked::Both][random.usize(0..3)];
         let open = [

@@ -53,8 +53,8 @@ pub async fn work(mut client: Client, plan: Plan) {
     client.board.enter(Phase::Over);
 }
 
-/// Like [`work`], but a pool grows and shrinks meanwhile. It makes fewer writes, because each write
-/// is applied by every one of the many nodes.
+/// Like [`work`], but also grows and shrinks a replica pool. Sends commands at a lower rate,
+/// because every node applies each one, which is slow to simulate with many nodes.
 async fn work_with_pool(mut client: Client, churn: Churn, voters: usize) {
     upgrade(&mut client).await;
     pools::create(&mut client).await;

@@ -7,7 +7,8 @@ use chancery_credential::{KeyThumbprint, NodeNumber, Revision};
 
 use crate::{client::Client, cluster::peer_signer, network::replica_address};
 
-/// The largest size of the pool after its first peak. Simulating many nodes is slow.
+/// The maximum number of replicas once the pool has reached its peak size (`Churn::nodes`). It is
+/// small because simulating many nodes is slow.
 const USUAL_SIZE: usize = 16;
 const ATTEMPT: Duration = Duration::from_secs(2);
 
@@ -56,8 +57,8 @@ pub async fn scale(client: &mut Client, churn: Churn, voters: usize) {
             true => client.random.usize(1..=peak.min(USUAL_SIZE)),
             false => peak,
         };
-        // Delete the machines of replicas that the leader has removed, because a fault kept them
-        // silent for too long.
+        // The leader removes a replica that a fault has kept unreachable for too long. Delete the
+        // machines of those replicas.
         for removed in running.extract_if(.., |it| is_leaving(client, *it)) {
             client.board.scrap(removed);
         }
@@ -142,7 +143,7 @@ async fn stop(client: Client, replica: u64) {
     client.board.scrap(replica);
 }
 
-/// Waits until neither the membership nor the state of any voter mentions a replica.
+/// Waits until every voter has removed all pool replicas from its Raft membership and its state.
 pub async fn await_forgotten(client: &mut Client, voters: usize) {
     let is_clean = |state: &State| {
         state.nodes().count() == voters && state.issuers().all(|it| it.node.0 <= voters as u64)

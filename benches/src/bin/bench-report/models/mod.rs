@@ -106,8 +106,8 @@ pub async fn model_traffic(out: &Path) -> Vec<Ratio> {
     ratios(&prompts, &streams)
 }
 
-/// Measures the gateway's CPU time for a long conversation, in this build and in each binary in
-/// `CHANCERY_COMPARED`.
+/// Measures the gateway's CPU time for a model request with 400 messages. Compares this build with
+/// the other `chancery` binaries that the environment variable `CHANCERY_COMPARED` lists.
 pub async fn conversation() -> Vec<Ratio> {
     let (ours, others) = (deploy(Build::this()).await, compared().await);
     let mut routes = vec![Route::both_hops(BOTH, &ours, COUNTED, HTTP1).await];
@@ -133,7 +133,8 @@ pub async fn conversation() -> Vec<Ratio> {
     }))
 }
 
-/// A deployment of each binary in `CHANCERY_COMPARED`, with the name of its route.
+/// Starts a node and a gateway with each binary that the environment variable `CHANCERY_COMPARED`
+/// lists. Returns each deployment with its label in the results.
 async fn compared() -> Vec<(String, Deployment)> {
     let mut others = Vec::new();
     for path in env::var("CHANCERY_COMPARED")

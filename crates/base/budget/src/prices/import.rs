@@ -283,8 +283,8 @@ fn exclude(model: &mut ModelPrice, skipped: &[(String, String)]) {
     }
 }
 
-/// Converts one model's entry in the price file. The flag is false if the entry prices only one of
-/// input and output.
+/// Converts one model's entry in the price file. Also returns whether the entry is complete: false
+/// if it has an input price without an output price, or the reverse.
 fn convert(value: &Value, with_variants: bool, now: u64) -> Result<(ModelPrice, bool), String> {
     let mut members = value.as_object().into_iter().flatten();
     if let Some((name, _)) =

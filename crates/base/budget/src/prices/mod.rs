@@ -257,7 +257,7 @@ impl Quote {
         let rate = rate_of(model, tier, usage.context(), self.at).or(UNKNOWN_MODEL.rates.first());
         let mut cost = rate.map(Rate::of).unwrap_or_default().cost(usage, requests);
         // If the connection has imported prices, its price for `*` (all other models) is only a
-        // guess, so mark the call as partly priced.
+        // guess. In that case, set `is_partial` to show that the computed cost may be inexact.
         let is_fallback = model.name == "*" && self.prices.0.iter().any(|it| !it.1.is_manual);
         cost.is_partial |= is_fallback || !has_tier(model, tier);
         cost

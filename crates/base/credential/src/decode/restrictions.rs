@@ -82,7 +82,8 @@ fn values(value: &Value<'_>) -> Result<ArgumentValues, Malformed> {
     let Value::Object(members) = value else {
         return Err(expected(DETAILS, what));
     };
-    // Accept the members in any order, because inside the claim `onward` they are sorted by name.
+    // Accept the JSON object's members in any order. Their order varies, because they are sorted by
+    // name when the restriction is nested in the claim `onward`.
     match members.as_slice() {
         _ if members.iter().any(|it| it.0 == "one_of") => {
             let mut all = Alternatives::default();

@@ -81,7 +81,8 @@ impl IsolationArgs {
         self.read(agent, self.save_isolation, notes)
     }
 
-    /// Like `options`, but never saves the options and prints no notes.
+    /// Returns the given and the saved isolation options of `agent`. Unlike `options`, it never
+    /// saves them and prints no notes.
     pub fn preview(&self, agent: &str) -> Result<IsolationOptions, Failure> {
         self.read(Some(agent), None, &Silent)
     }

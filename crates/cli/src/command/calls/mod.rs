@@ -150,8 +150,9 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
         .search(client.as_ref(), request.clone(), &filter, limit, visit)
         .await?;
     notes.totals = totals;
-    // Warn about verifiers whose calls may be missing. Skip that for a search by call details,
-    // because only gateways record those.
+    // Warn about verifiers whose calls may be missing from the call log. Skip the warning if the
+    // search filters by details that only gateways record, because other verifiers' calls could not
+    // match anyway.
     if let Some(client) = client.as_ref().filter(|_| !is_by_details) {
         notes.not_covered = args.not_covered(client, &request).await;
     }
@@ -311,8 +312,9 @@ impl CallsArgs {
         )
     }
 
-    /// The verifiers whose calls may be missing from this search. Empty for a connection, and for a
-    /// signed-in person, who is not permitted to list verifiers.
+    /// The verifiers whose calls may be missing from this search's results. Empty if the search is
+    /// for a connection's calls, or if the caller is a signed-in person, who is not permitted to
+    /// list verifiers.
     async fn not_covered(
         &self,
         client: &Client,

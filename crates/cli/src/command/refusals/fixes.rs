@@ -44,8 +44,8 @@ pub(super) struct Refusal {
     pub(super) what: String,
     /// The command as a user would type it, or advice.
     pub(super) fix: String,
-    /// The arguments with which `--allow` runs `chancery` to apply the fix. Empty if the fix is not
-    /// a command.
+    /// The arguments of the `chancery` command that applies the fix when the user selects it with
+    /// `--allow`. Empty if the fix is only advice.
     pub(super) command: Vec<String>,
 }
 
@@ -88,8 +88,8 @@ impl Refusal {
         !self.command.is_empty() || matches!(self.cause, Cause::Host { .. })
     }
 
-    /// A string that identifies this refusal's fix, so that the fix keeps its number in later
-    /// lists.
+    /// A stable identifier for this refusal's fix. `chancery refusals` uses it to show the fix
+    /// under the same number each time that it lists the run's refusals.
     pub(super) fn key(&self) -> String {
         match &self.cause {
             Cause::Host { option } => option.clone(),
@@ -260,9 +260,10 @@ fn covers(held: &[api::Grant], grant: &str) -> bool {
     })
 }
 
-/// Returns the run's refusals from the call log, with their fixes. Also removes entries from
-/// `local`, the run's own list, if the call log yields their fix or if the agent already has the
-/// missing grant.
+/// Reads the run's refused calls from the call log, and returns them with their fixes.
+///
+/// `local` lists the refusals that the run recorded itself. An entry is removed from it if the call
+/// log yields a fix for the same refusal, or if the agent already has the missing grant.
 async fn calls(
     run: &LocalRun,
     client: &Client,
@@ -291,7 +292,7 @@ async fn calls(
                 payer = &token.subject;
                 None
             }
-            // Held calls are listed separately, for as long as they are held.
+            // Skip calls that need approval. They are listed separately while they wait for it.
             "CALL_NEEDS_APPROVAL" => None,
             "MODEL_NOT_PRICED" => Some(unpriced(connection, record)),
             "" => (registry.spec(connection).ok())
@@ -377,8 +378,9 @@ fn raise(status: &api::BudgetStatus, agent: &str, connections: &[&str]) -> Optio
         Unit::Nanodollars => (DOLLAR, 5 * DOLLAR),
         _ => (1, 100_000),
     };
-    // Cap the refused reservation when computing the new limit, because the agent chooses how much
-    // its call reserves.
+    // Raise the limit by enough for the refused call (`status.refused`), but cap that amount. The
+    // agent controls how much budget its call requests, and could otherwise inflate the suggested
+    // limit.
     let needed = status.refused.min(budget.limit.max(large_call));
     let step = needed.max(budget.limit / 2).max(1);
     let limit = budget.limit.max(usage.spent).saturating_add(step);

@@ -137,9 +137,9 @@ fn choose_run(name: Option<&str>, cluster: &ClusterAccess) -> Result<LocalRun, F
     })
 }
 
-/// Numbers the fixes. A fix keeps the number that it had in earlier lists for this run. Otherwise
-/// the agent could change what a number means between the user's reading the list and passing
-/// `--allow`.
+/// Assigns each fix the number by which `--allow` selects it. A fix keeps its number from earlier
+/// listings of this run. Otherwise the agent could cause new refusals after the user has read the
+/// list, and so change which fix a number selects.
 fn number(run: &LocalRun, refusals: &mut Vec<Refusal>) -> io::Result<()> {
     let directory = local_runs::directory().ok_or(io::ErrorKind::NotFound)?;
     let path = directory.join(format!("{:015}-{}.refusals", run.started_ms, run.id));
@@ -226,7 +226,8 @@ async fn allow(
     }
 }
 
-/// Runs a command of Chancery's in this process, with all of its checks and without a shell.
+/// Runs the `chancery` subcommand in `words` in this process, without a shell. It is parsed and
+/// validated as if the user had typed it.
 async fn execute(words: &[&str], profile: Option<&Path>, output: Output) -> Result<(), Failure> {
     let profile = profile.map(|it| ["--profile".as_ref(), it.as_os_str()]);
     let words = ["chancery"].iter().chain(words).map(std::ffi::OsStr::new);

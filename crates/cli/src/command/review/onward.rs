@@ -39,8 +39,10 @@ impl OnwardRules {
         Ok(all)
     }
 
-    /// Adds a use at time `now` to `uses` for each grant that onward rules lead to, directly or
-    /// indirectly, from a grant that was used since `since`.
+    /// Marks grants that are needed for onward delegation as used, so that the access review keeps
+    /// them. Starts from the grants used since `since`, and follows the onward rules from audience
+    /// to audience. Each grant for an audience that this reaches gets an entry in `uses`, dated
+    /// `now`.
     pub fn add_uses(
         &self,
         grants: &[api::Grant],

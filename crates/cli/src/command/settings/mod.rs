@@ -327,8 +327,8 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     }
     let client = args.cluster.client()?;
     let former = current(&client, String::new()).await?;
-    // Check the cluster version first, because an older node would ignore the names and apply the
-    // rest of the change.
+    // Refuse `--server-name` if the cluster version is too low. An older node would silently ignore
+    // the server names, and apply only the other settings.
     if change.server_names.is_some() && status(&client).await?.cluster_version < SERVER_NAMES_SINCE
     {
         return Err(Failure::refused(format_args!(

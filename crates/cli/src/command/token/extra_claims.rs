@@ -1,4 +1,5 @@
-//! A token's tenant, custom claims and onward entries, as commands print them.
+//! Formats a token's tenant, custom claims and onward delegation (the claim `onward`) for command
+//! output.
 
 use chancery_credential::ExtraClaims;
 use serde::Serialize;
@@ -10,7 +11,8 @@ pub struct ExtraClaimsView {
     tenant: Option<String>,
     #[serde(skip_serializing_if = "Map::is_empty")]
     custom_claims: Map<String, Value>,
-    /// The audience and scopes of each onward entry.
+    /// The other audiences for which the token can be exchanged (the claim `onward`), each with its
+    /// scopes.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     onward: Vec<String>,
 }

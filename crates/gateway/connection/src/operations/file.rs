@@ -139,8 +139,8 @@ pub(super) fn parse(text: &str) -> Result<File, InvalidRoutes> {
     Ok(file)
 }
 
-/// Parses the route file of an MCP server, and returns its `varying-headers`. Fails if the file has
-/// any other key.
+/// Parses the route file of an MCP server, and returns its `varying-headers`: the headers that may
+/// differ between an approved call and its retry. Fails if the file has any other key.
 pub(super) fn only_varying_headers(text: &str) -> Result<Vec<String>, InvalidRoutes> {
     let keys: toml::Table = toml::from_str(text).unwrap_or_default();
     if keys.keys().any(|it| it != "varying-headers") {
@@ -151,7 +151,8 @@ pub(super) fn only_varying_headers(text: &str) -> Result<Vec<String>, InvalidRou
 }
 
 impl File {
-    /// The names in `varying-headers`, in lower case.
+    /// The lower-case names of the headers that may differ between an approved call and its retry
+    /// (`varying-headers`).
     pub(super) fn varying_headers(&self) -> Result<Vec<String>, InvalidRoutes> {
         let checked = |entry: &String| match http::HeaderName::try_from(
             entry.strip_suffix('*').unwrap_or(entry),

@@ -90,9 +90,9 @@ impl HeldCalls {
         Ok(self.client.send(poll).await?.calls.pop())
     }
 
-    /// Checks whether a call that was already sent under the approval of held call `number` may be
-    /// repeated. Fails until the cluster has forgotten that held call, or knows that the API
-    /// definitely refused it.
+    /// Prevents an approved call from running twice. The call was already sent under the approval
+    /// of held call `number`, so this fails unless the API definitely refused it, or the cluster no
+    /// longer has a record of that held call.
     pub(crate) async fn check_repeatable(&self, number: u64) -> Result<(), Refusal> {
         let found = self.find(number).await.map_err(|it| unavailable(&it))?;
         let may_have_run = |it: &api::HeldCall| {

@@ -44,8 +44,9 @@ pub(crate) struct Description<'a> {
     pub(crate) summary: String,
     /// Whether the request has no operation. Its resources may then be in its query.
     pub(crate) is_unclassified: bool,
-    /// Whether `summary` lacks the value of a resource. If so, a time-limited approval covers only
-    /// this call, and not others with the same summary.
+    /// Whether the value of one of the call's resources could not be read, and so is missing from
+    /// `summary`. A time-limited approval normally covers all calls with the same summary, but then
+    /// covers only this call.
     pub(crate) has_unknown_resource: bool,
     /// The commits that the call is bound to, or empty.
     pub(crate) effect: String,
@@ -148,8 +149,9 @@ impl Description<'_> {
                 .take(MAX_HEADER_HASHES)
                 .filter_map(|same| {
                     let values = same.iter().map(|it| it.1.as_bytes());
-                    // Salt the hash with `content`, of which only a prefix is stored, so that a
-                    // short header value cannot be guessed from its hash.
+                    // Salt the hash, so that a short header value cannot be guessed from it. The
+                    // salt is the content hash `content`, which cannot be read from the cluster
+                    // because only its first eight bytes are stored.
                     let short = *hash(values.chain([&*content])).first_chunk()?;
                     Some((same.first()?.0.to_string(), u32::from_be_bytes(short)))
                 })
@@ -180,9 +182,9 @@ impl Description<'_> {
         ])
     }
 
-    /// The part of the approver's preview that precedes the body: a long summary, the note, the
-    /// request line and the headers. It comes first so that a long body cannot push it out of the
-    /// preview.
+    /// Builds the part of the approver's preview that precedes the body: the summary if it is long,
+    /// the note, the request line and the headers. They come first so that truncating a long body
+    /// does not remove them.
     fn head(&self, bound: &[Header<'_>], varying: &[Header<'_>]) -> Vec<u8> {
         let mut text = Vec::new();
         let long = Some(&self.summary).filter(|it| it.len() > MAX_TEXT_BYTES / 2);

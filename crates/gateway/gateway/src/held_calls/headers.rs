@@ -35,7 +35,8 @@ const VARYING: [&str; 4] = [
 pub(super) type Header<'a> = (&'a HeaderName, &'a HeaderValue);
 
 /// Splits `headers` into those that a retry must repeat to use an approval, and those that may
-/// vary. Each list is sorted by name. `declared` has the route file's varying headers.
+/// vary. Each list is sorted by name. `declared` names the additional headers that the API's route
+/// file allows to vary.
 pub(super) fn split<'a>(
     headers: &'a HeaderMap,
     declared: &[String],

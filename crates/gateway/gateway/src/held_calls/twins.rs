@@ -24,7 +24,8 @@ const MAX_ATTEMPTS: usize = 4_096;
 
 #[derive(Default)]
 pub(crate) struct Twins {
-    /// The idempotency key in each slot that is in use, and how many attempts wait with it.
+    /// For each occupied slot, its idempotency key and the number of attempts with that key that
+    /// wait for approval.
     slots: Mutex<HashMap<SlotId, (Vec<u8>, usize)>>,
     /// The most recent approved attempts, newest first.
     attempts: Mutex<VecDeque<Attempt>>,
@@ -37,11 +38,13 @@ struct Attempt {
     dispatched: Dispatched,
 }
 
-/// The hash of a call and its caller, and a slot's number.
+/// Identifies a slot among identical calls that wait for approval: the hash of the call and its
+/// caller, and the slot's number.
 type SlotId = (Vec<u8>, u8);
 
-/// An attempt's hold on a numbered slot. The slot is free again once every attempt in it has
-/// dropped its hold.
+/// A guard that occupies a numbered slot while one attempt of a call waits for approval. Attempts
+/// with the same idempotency key share a slot, which becomes free when all of their guards are
+/// dropped.
 pub(crate) struct Slot<'a> {
     twins: &'a Twins,
     id: SlotId,
@@ -94,16 +97,17 @@ impl Slot<'_> {
         });
     }
 
-    /// The number of the held call under whose approval this gateway last sent this call with the
-    /// same idempotency key. `None` if it remembers no such attempt.
+    /// If this gateway has already sent this call with the same idempotency key, returns the number
+    /// of the held call whose approval it last used. `None` if it remembers no such attempt.
     pub(crate) fn sent_on(&self) -> Option<u64> {
         let attempts = self.twins.attempts.lock();
         let is_own = |it: &&Attempt| it.keyed_call == self.keyed_call && it.dispatched.is_set();
         attempts.iter().find(is_own).map(|it| it.request)
     }
 
-    /// Makes `request.digest` specific to this slot. Also sets `request.twin_digests` to the
-    /// digests of the free slots, whose approvals the call may use too.
+    /// Mixes this slot's number into `request.digest`, so that identical calls in different slots
+    /// need separate approvals. Also sets `request.twin_digests` to the digests of the free slots,
+    /// because a retry may use an approval that was given for one of those.
     pub(crate) fn apply(&self, request: &mut api::HoldCallRequest) {
         let digest = |number| match number {
             0 => request.digest.clone(),

@@ -162,9 +162,9 @@ impl Root {
     }
 
     /// Signs a certificate for a join bundle, and returns its chain and the root certificates to
-    /// trust. If the previous root should sign but its key is gone, the current root signs instead.
-    /// The node is then a stage ahead of the others, but would otherwise have no certificate at
-    /// all.
+    /// trust. It is signed by the same root as `node.chain`. If that is the previous root and its
+    /// private key is gone, the current root signs instead, so that the node still gets a
+    /// certificate.
     pub(crate) fn for_bundle(
         &self,
         node: NodeCertificate<'_>,

@@ -55,7 +55,7 @@ impl Scene {
 }
 
 #[test]
-fn renewed_and_new_certificates_keep_the_stage_of_a_replacement() {
+fn renewed_and_new_certificates_stay_at_the_same_stage_of_a_root_ca_replacement() {
     let (mut scene, now) = (Scene::new(), SystemTime::now());
     scene.replace_root();
     for stage in [
@@ -79,7 +79,8 @@ fn renewed_and_new_certificates_keep_the_stage_of_a_replacement() {
     assert!(!scene.ca.join(FORMER_KEY_FILE).exists());
 }
 
-/// Release 0.11.0 did not keep the previous root's key.
+/// The key is missing if release 0.11.0 replaced the root CA, because that release did not keep the
+/// previous root's key.
 #[test]
 fn a_renewal_that_needs_the_missing_previous_root_key_says_to_run_root_switch() {
     let mut scene = Scene::new();

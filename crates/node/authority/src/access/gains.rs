@@ -65,8 +65,8 @@ pub enum Grantee {
         /// The service's audiences after the command.
         audiences: Vec<Audience>,
     },
-    /// An audience. What it gains goes to the agent that it names, and to the holders of its
-    /// tokens.
+    /// An audience. New access in its settings benefits the holders of its tokens, and the agent
+    /// that is configured to introspect those tokens.
     Audience(Audience),
     /// An operator.
     Operator(PrincipalName),
@@ -105,7 +105,7 @@ pub enum Gain {
     WithoutPerson,
     /// An agent may act for every tenant.
     AnyTenant,
-    /// An audience's agent may call another audience for its callers.
+    /// The agent that serves an audience may call another audience on behalf of its callers.
     Onward(OnwardRule),
     /// A later expiry, in seconds since the Unix epoch; 0: never.
     Expiry(u64),
@@ -198,16 +198,16 @@ impl State {
                 let rules = TokenRules { ttl_s: Some(0), ..TokenRules::default() };
                 self.of_audience(audience, None, Introspection::default(), &rules)
             }
-            // Adding a tenant counts as a gain of access, because its name becomes a possible value
-            // of custom claims and of a person's tenant.
+            // Adding a tenant counts as a gain of access, because identity providers can then
+            // assign people to that tenant, and custom claims in tokens can contain its name.
             Command::AddOwner { name, is_tenant: true, description: _ } => {
                 one(Grantee::Cluster, vec![setting("tenant", name)])
             }
             Command::AddOperator(spec) => Some(of_new_operator(spec)),
             Command::UpdateOperator(change) => self.of_operator_change(change),
             Command::PutPlatform(spec) => Some(self.of_platform(spec)),
-            // Releasing a name counts as a gain of access, because another account can then get
-            // that person's budgets and records.
+            // Releasing a person's name lets another account take that name, along with the
+            // person's budgets and log records. So it counts as a gain of access.
             Command::ReleaseNames { platform, people } => {
                 let names = people.iter().map(|id| setting("released-name", id));
                 let all = people.is_empty().then(|| setting("released-names", "all"));
@@ -420,8 +420,9 @@ Command::CertifyIssuingCas(certification) => {
             ttl_s,
         } = rules;
         gains.extend(rules.new_claims(&current).map(|it| setting("claim", it)));
-        // If the audience gets a new agent, count every onward rule as a gain, including the
-        // existing ones.
+        // An onward rule lets the audience's agent call another audience for its callers. A new
+        // agent gains that access from the existing rules too, so treat all rules as new in that
+        // case.
         let known = if agent.is_some() {
             &[]
         } else {

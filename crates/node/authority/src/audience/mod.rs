@@ -42,7 +42,7 @@ pub struct AudienceRecord {
     pub asked_ms: u64,
 }
 
-/// The agent that an audience names.
+/// The agent that is configured to introspect an audience's tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AudienceAgent {
     /// The agent's SPIFFE ID.

@@ -12,8 +12,8 @@ const MAX_CLAIM_RULES: usize = 32;
 const MAX_CLAIMS_BYTES: usize = 2_048;
 const MAX_ONWARD_RULES: usize = 16;
 
-/// An audience's rules for its tokens. In an update, a field that is `None` keeps its current
-/// value. Requires cluster version 25.
+/// An audience's custom claims, onward delegation rules and default token lifetime. In an update, a
+/// field that is `None` keeps its current value. Requires cluster version 25.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenRules {
     /// The custom claims, in order.
@@ -38,7 +38,7 @@ impl TokenRules {
         self.claims.as_deref().unwrap_or_default()
     }
 
-    /// The onward rules.
+    /// The rules that let this audience's agent call other audiences on behalf of its callers.
     #[must_use]
     pub fn onward(&self) -> &[OnwardRule] {
         self.onward.as_deref().unwrap_or_default()
@@ -97,9 +97,9 @@ impl TokenRules {
         }
     }
 
-    /// The claim rules in this update that can give a token a value that it could not get under
-    /// `current`. An earlier rule for a claim shadows later ones, so an existing rule also counts
-    /// as new if the rules before it for the same claim have changed.
+    /// Returns the custom claim rules in this update that can put a value in a token that the
+    /// `current` rules could not. An earlier rule for a claim takes precedence over later ones. So
+    /// an unchanged rule is also returned if the rules before it for the same claim have changed.
     pub(crate) fn new_claims<'a>(
         &'a self,
         current: &'a Self,

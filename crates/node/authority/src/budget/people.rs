@@ -68,9 +68,10 @@ impl State {
         ledger
     }
 
-    /// Call this when a person's own budget `own` is removed. Returns the person's record under the
-    /// default budget, with the usage of `own` carried over, or `None` if no default applies.
-    /// Gateways stop reporting on `own`, so what they have leased of it counts as spent.
+    /// Call this when the budget `own`, which overrides the default budget for one person, is
+    /// removed. Returns the person's record under the default budget, with the usage of `own`
+    /// carried over, or `None` if no default applies. Gateways stop reporting usage of `own`, so
+    /// the amount that is set aside for them counts as spent.
     pub(super) fn after_own_budget(&self, own: &BudgetRecord, now_ms: u64) -> Option<BudgetRecord> {
         let BudgetSubject::Agent(person) = &own.key.subject else {
             return None;
@@ -88,8 +89,8 @@ impl State {
             ledger.slices.clear();
             (record.warned, record.refused) = (false, None);
         }
-        // The person's own budget started with the usage that the default had counted, so add only
-        // the difference.
+        // When `own` was created, it took over the person's usage under the default budget. Add
+        // only the difference, so that this usage is not counted twice.
         let charged = usage.spent.saturating_add(usage.leased);
         let missing = charged.saturating_sub(ledger.usage(now_ms).spent);
         ledger.settled = ledger.settled.saturating_add(missing);

@@ -70,8 +70,9 @@ impl Transition<'_> {
                 refused: None,
                 ledger: BudgetLedger {
                     reservation: match self.state.default_for(key) {
-                        // A person's own budget overrides only the default budget's limit, so
-                        // inherit the default's reservation rule.
+                        // A budget for one person overrides only the limit of the default
+                        // per-person budget. So copy the default's rule for how much of the budget
+                        // to reserve.
                         Some(default) if self.state.has_person_accounts() => {
                             default.ledger.reservation
                         }

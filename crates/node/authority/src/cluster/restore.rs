@@ -109,8 +109,9 @@ impl State {
         }
         let is_foreign = |row: &Row| match row {
             Row::Node(node) => node.is_pooled(),
-            // No pending change from before a restore may be approved. A change with `NO_NODE`
-            // skips the check of its entry node that ensures this, so erase the change.
+            // A pending change cannot be approved once the node that received it (`via`) is
+            // removed, and a restore removes every node except the survivor. That check is skipped
+            // if `via` is `NO_NODE` (a departed pool replica), so erase those changes.
             Row::Pending(pending) => pending.meta.via == crate::NO_NODE,
             _ => !row.key().table().is_inherited(),
         };

@@ -18,8 +18,8 @@ use crate::state::tables::Tables;
 use crate::suspension::link::{Link, Linked};
 use crate::transition::Transition;
 
-/// A list of commands to try without committing them, and a copy of the state that decides their
-/// outcomes. The commands change owners, grant sets, services, agents, audiences, gateways,
+/// A list of commands to try without committing them, and a copy of the parts of the state that
+/// they depend on. The commands change owners, grant sets, services, agents, audiences, gateways,
 /// connections or budgets.
 pub struct DryRun {
     state: State,

@@ -422,7 +422,8 @@ pub enum Command {
     /// Stores the names that identity providers' tokens give to people's accounts, for up to 256
     /// accounts.
     NotePeople(Vec<Naming>),
-    /// Frees people's names for other accounts.
+    /// Unbinds people's names from their identity provider accounts, so that other accounts can
+    /// take those names.
     ReleaseNames {
         /// The identity provider whose rules give the names.
         platform: PrincipalName,
@@ -430,8 +431,8 @@ pub enum Command {
         /// suspended.
         people: Vec<SpiffeId>,
     },
-    /// Records that an instance's program can read the key of the person or operator who sends this
-    /// command.
+    /// Records that the program running as this instance can read the private key of the person or
+    /// operator who sends this command. The program could use that key to approve its own calls.
     ExposeKey(InstanceNumber),
     /// Creates or changes a replica pool.
     PutPool(Box<PoolChange>),

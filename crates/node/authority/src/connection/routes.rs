@@ -31,8 +31,9 @@ impl Transition<'_> {
         routes: &str,
     ) -> Result<Answer, Rejection> {
         let record = self.known_connection(name)?;
-        // An MCP server has no routes. From cluster version 22 on it may still have a route file,
-        // to declare `varying-headers`.
+        // Routes describe HTTP APIs, so refuse a route file for an MCP server. From cluster version
+        // 22 on (`has_person_accounts`), accept the file, because it can also declare
+        // `varying-headers`.
         if record.rule_kind() != RuleKind::Http && !self.state.has_person_accounts() {
             return refuse(
                 Reason::RoutesInvalid,

@@ -49,9 +49,10 @@ impl State {
         }
     }
 
-    /// Whether the person who logged in with `key` is still confirmed: their account has presented
-    /// an ID token within the grace period, still has its name and is not suspended. A login
-    /// outlasts the grace period, so without this check a disabled person could still approve
+    /// Whether the person who logged in with `key` may still approve calls. Their account must have
+    /// presented an ID token within the grace period, and must not be suspended. The name under
+    /// which they logged in must still be bound to that account. A login outlasts the grace period,
+    /// so without this check a person whom the identity provider has disabled could still approve
     /// calls.
     ///
     /// Returns true if `key` is not a login key, and before cluster version 22.

@@ -33,7 +33,7 @@ use crate::state::encoding::Canonical;
 
 /// Maximum number of held calls in any state.
 pub const MAX_HELD_CALLS: usize = 16_384;
-/// Maximum number of open requests that one run makes for one subject.
+/// Maximum number of open approval requests that one run can have on behalf of one person or agent.
 pub const MAX_HELD_CALLS_OF_RUN: usize = 16;
 /// Maximum number of open requests for one person or delegating agent.
 const MAX_HELD_CALLS_OF_SUBJECT: usize = 64;
@@ -80,7 +80,7 @@ pub struct CallSpec {
     pub effect: String,
     /// Whether it supersedes the run's unclaimed requests with the same scope.
     pub supersedes: bool,
-    /// Its headers. From cluster version 22 on.
+    /// Hashes of the call's HTTP headers. From cluster version 22 on.
     pub headers: Option<CallHeaders>,
 }
 

@@ -59,8 +59,9 @@ impl State {
         let of_run = open(&run)
             .filter(|it| it.spec.run() == run && (!is_personal || it.spec.subject == spec.subject))
             .count();
-        // Also limit a person's calls in any state. Answered calls count against the cluster's
-        // limit, and people answer their own calls, so one person could otherwise reach that limit.
+        // Also limit the number of stored calls per person, including calls that are already
+        // approved or declined. Those still count toward `MAX_HELD_CALLS`, so one person could
+        // otherwise fill the cluster's table by answering their own calls.
         let kept = self
             .held_calls_of(&subject)
             .filter(|it| !it.spec.actors.is_empty());

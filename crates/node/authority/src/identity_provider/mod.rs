@@ -36,8 +36,9 @@ pub(crate) const PEOPLE_SINCE: u32 = 5;
 /// enrol.
 pub const PROVIDER_SUSPENSIONS_SINCE: u32 = 8;
 
-/// The claims that identify one pod, job or machine across its tokens, each with the first cluster
-/// version that uses it: those of Kubernetes, GitHub Actions, GitLab CI, EC2 and Compute Engine.
+/// The claims that identify a pod, job or machine, and are the same in all its tokens. In order,
+/// they are for Kubernetes, GitHub Actions, GitLab CI, EC2 and Compute Engine. Each is paired with
+/// the first cluster version that uses it.
 const WORKLOAD_CLAIMS: [(&str, u32); 5] = [
     ("/kubernetes.io/pod/uid", EFFECTS_SINCE),
     ("check_run_id", EFFECTS_SINCE),

@@ -49,8 +49,8 @@ pub struct InstanceRecord {
     pub run: Option<Box<Run>>,
     /// Who started it, if it is an interactive run. From cluster version 20 on.
     pub origin: Option<Box<Origin>>,
-    /// The people and operators, other than the person that the instance acts for, whose keys the
-    /// instance's program can read. Each is identified by a hash. From cluster version 22 on.
+    /// Hashes that identify the people and operators whose private keys the instance's program can
+    /// read. The person that the instance acts for is not listed. From cluster version 22 on.
     pub exposes: Box<[SecretHash]>,
 }
 

@@ -130,7 +130,8 @@ impl Transition<'_> {
 
     pub(crate) fn retire_node(&mut self, number: NodeNumber) -> Result<Answer, Rejection> {
         let node = self.current_node(number)?;
-        // Only an admin can begin the removal of a permanent node.
+        // A node may begin the removal of a pool replica only. Removing a permanent node takes an
+        // admin.
         if matches!(self.actor, Actor::Node(_)) && !node.is_pooled() {
             return Err(Rejection::new(Reason::RoleMissing, self.actor));
         }

@@ -204,8 +204,9 @@ impl State {
         }
         // The target of a removal could otherwise void it by revoking the node that it came through.
         let is_removal = has_effects && self.is_removal(&pending.meta.actor, &pending.command);
-        // Skip the check if `via` is `NO_NODE`: the change was sent through a pool replica that has
-        // since left.
+        // Check that the node that received the change (`via`) has not been removed or quarantined.
+        // Skip this if `via` is `NO_NODE`, which means that a pool replica received the change and
+        // has since left.
         if !is_removal && pending.meta.via != crate::NO_NODE {
             self.check_entry_node(&pending.meta).map_err(|rejection| {
                 match has_effects && rejection.reason() == Reason::ViaUnknown {

@@ -71,7 +71,8 @@ impl<'a> Sensitivity<'a> {
             (_, Gain::Audience(audience)) | (Grantee::Audience(audience), _) => {
                 overlaps(&audience.clone().into())
             }
-            // Whoever can act as an audience's agent can introspect that audience's tokens.
+            // An audience can name an agent that may introspect its tokens. If that audience is
+            // sensitive, then so is any change that widens who can act as the agent, or how.
             (
                 Grantee::Agent { id, .. },
                 Gain::Registration
@@ -137,9 +138,9 @@ impl<'a> Sensitivity<'a> {
                 Grantee::GrantSet(name) => self.grants_of_set(name),
                 _ => Vec::new(),
             },
-            // Leaving an owner affects the grants for connections on which that owner has a budget,
-            // because the budget stops applying. Leaving a tenant affects all grants, because the
-            // agent's tokens get different claims.
+            // When an agent loses an owner, that owner's budgets stop limiting it, so return its
+            // grants for the connections with such a budget. If the owner is a tenant, return all
+            // grants, because the agent's tokens get different claims.
             Gain::LeavesOwner(owner) => {
                 let Grantee::Agent { after, .. } = grantee else {
                     return Vec::new();

@@ -25,7 +25,8 @@ const OKTA_USER: &str = "00u";
 pub(super) type Account = (SecretHash, Option<SecretHash>);
 
 impl State {
-    /// The account claim that an operator has set for any provider with this issuer.
+    /// The name of the claim that identifies accounts at this issuer, if an operator has configured
+    /// one for any provider with this issuer.
     fn account_claim(&self, issuer: &str) -> Option<&str> {
         let specs = self.platforms().map(|it| &it.spec);
         let mut claims = specs

@@ -23,7 +23,8 @@ use crate::transition::{Transition, refuse};
 const MAX_EXPOSED: usize = 64;
 
 impl InstanceRecord {
-    /// The [owners](State::key_owner) of the keys that the instance's program can read.
+    /// The people and operators whose keys the instance's program can read, as
+    /// [hashes](State::key_owner).
     pub(crate) fn exposed_owners(&self) -> impl Iterator<Item = SecretHash> {
         let run = self.origin.as_ref().map(|it| &it.run);
         let person = run.and_then(|it| it.person.as_ref().filter(|_| !it.is_isolated));
@@ -115,8 +116,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Marks the keys that existing runs without isolation can read as exposed. Called when the
-    /// cluster is upgraded to version 22.
+    /// Marks the keys of everyone who has started a current run without isolation as exposed,
+    /// because the run's program can read them. Called when the cluster is upgraded to version 22.
     pub(crate) fn expose_existing_logins(&mut self) {
         let rows = self.state.tables.actor_rows.values().flatten();
         for row in rows.cloned().collect::<Vec<_>>() {
@@ -126,8 +127,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Records that the instance can read the keys of `owner`, if given. Then marks every login
-    /// that the instance can read as exposed.
+    /// Records that the instance's program can read the keys of `owner`, if given. Then sets
+    /// `is_exposed` on the logins of everyone whose keys the program can read.
     fn expose(&mut self, instance: &InstanceRecord, owner: Option<SecretHash>) {
         let mut instance = instance.clone();
         if let Some(owner) = owner.filter(|new| instance.exposed_owners().all(|it| it != *new)) {

@@ -84,7 +84,8 @@ pub struct LoginRecord {
     pub person: Person,
     /// When the key expires, in seconds since the Unix epoch.
     pub expires_at: u64,
-    /// Whether the program of a run without isolation could have read the key.
+    /// Whether an agent's program could have read this login's private key, because it ran without
+    /// isolation.
     pub is_exposed: bool,
 }
 
@@ -311,8 +312,9 @@ impl State {
         rows.find_map(|row| Some(self.person_in_row(row)?.account))
     }
 
-    /// Checks that the person's last login is within the setting `person_login_s`. A recent ID
-    /// token is not enough, because a provider may renew ID tokens without checking the account.
+    /// Checks that the person has logged in within the last `person_login_s` seconds, unless that
+    /// setting is 0. A recent ID token is not enough, because a provider may renew ID tokens
+    /// without checking the account.
     ///
     /// # Errors
     /// The person must log in again.

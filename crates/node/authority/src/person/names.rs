@@ -24,7 +24,7 @@ pub const PERSON_ACCOUNTS_SINCE: u32 = 22;
 /// Maximum number of accounts. Token exchanges stop adding accounts at half of this limit, so that
 /// they cannot block logins.
 const MAX_ACCOUNTS: usize = 200_000;
-/// Maximum number of names that one command lists.
+/// Maximum number of names that one `ReleaseNames` command can list.
 const MAX_RELEASED_AT_ONCE: usize = 64;
 
 /// A person's account at an identity provider.
@@ -36,15 +36,15 @@ pub struct PersonRecord {
     /// derived from `sub`, and finds the account after `sub` has changed. From cluster version 25
     /// on.
     pub alias: Option<SecretHash>,
-    /// The account's names. If several come from the same rule pattern, the first of them is in
-    /// use.
+    /// The account's names. If one identity provider rule's name pattern has produced several, the
+    /// account acts under the first of them.
     pub names: Vec<PersonName>,
     /// When the person last logged in, in seconds since the Unix epoch.
     pub logged_in_at: u64,
-    /// The newest [`Person::confirmed_at`] of the account.
+    /// When the account's newest ID token was issued. See [`Person::confirmed_at`].
     pub confirmed_at: u64,
-    /// The keys of the account's most recent logins. A refreshed ID token may repeat its nonce,
-    /// which names a login key, so this list prevents that key from being registered again.
+    /// The public keys of the account's most recent logins, which may not be registered again. An
+    /// ID token's nonce names the key to register, and a refreshed ID token may repeat that nonce.
     pub keys: Vec<KeyThumbprint>,
 }
 
@@ -65,7 +65,7 @@ pub struct PersonName {
 pub struct Naming {
     /// See [`PersonRecord::account`].
     pub account: SecretHash,
-    /// See [`PersonRecord::alias`]. Set if the record lacks it.
+    /// See [`PersonRecord::alias`]. Set only if the account's stored record has no alias yet.
     pub alias: Option<SecretHash>,
     /// See [`PersonName::pattern`].
     pub pattern: SecretHash,
@@ -205,8 +205,8 @@ impl State {
         })
     }
 
-    /// The renamed people whose new name also refers to another account, as pairs of the name that
-    /// the person keeps in Chancery and the new name.
+    /// The people whom a provider has renamed to a name that another account also has. Each pair is
+    /// the name that the person keeps in Chancery, and the new name.
     pub fn namesakes(&self) -> impl Iterator<Item = (&SpiffeId, &SpiffeId)> {
         self.tables
             .renamed_accounts
@@ -225,7 +225,8 @@ impl State {
             })
     }
 
-    /// Returns a suspended subject if `name`, or any name of the account, is suspended.
+    /// Checks `name` and all names of `account`, and returns the first one that is suspended, if
+    /// any.
     pub(crate) fn suspension_of(&self, account: &SecretHash, name: &SpiffeId) -> Option<Subject> {
         let names = self.names_of(account).chain([name]);
         let mut subjects = names.map(|it| Subject::Agent(it.clone()));
@@ -279,8 +280,9 @@ impl State {
     /// account, or `None` if the command would change nothing.
     #[must_use]
     pub fn noted(&self, naming: &Naming) -> Option<PersonRecord> {
-        // Store nothing if the name is suspended and another account was renamed to it, because
-        // that account's suspension may depend on the name.
+        // If the provider has renamed another account to this name, suspending the name also blocks
+        // that account. Binding the name to this account would unblock the other account, so store
+        // nothing while the name is suspended.
         let mut renamed = self
             .tables
             .renamed_accounts
@@ -293,9 +295,10 @@ impl State {
         }
         let mut record = self.with_name(naming, MAX_ACCOUNTS / 2)?;
         let name = (record.names.iter_mut()).find(|it| it.pattern == naming.pattern)?;
-        // While the account is suspended, keep `latest` unchanged, so that names that were
-        // suspended together are also resumed together. The exception is when `latest` was
-        // suspended before `id`, because that suspension may be aimed at someone else.
+        // An account's bound name (`id`) and its newest name at the provider (`latest`) are
+        // suspended and resumed together. So do not change `latest` while the account is suspended.
+        // The exception is when `latest` was suspended before `id`, because that suspension may be
+        // aimed at someone else.
         let since = |id: &SpiffeId| self.suspended_since(&Subject::Agent(id.clone()));
         let is_older = since(&name.latest).is_some_and(|it| Some(it) < since(&name.id));
         if is_older || self.suspension_of(&naming.account, &name.id).is_none() {
@@ -362,8 +365,8 @@ impl Transition<'_> {
         self.put(Row::Person(Arc::new(record)));
     }
 
-    /// Frees names for the next accounts that get them from the provider. An empty list stands for all
-    /// of the provider's names that are not suspended.
+    /// Unbinds the names in `people` from their accounts, so that other accounts can take them. An
+    /// empty list means all of the provider's names that are not suspended.
     pub(crate) fn release_names(
         &mut self,
         platform: &PrincipalName,
@@ -401,8 +404,8 @@ impl Transition<'_> {
             };
             let mut record = PersonRecord::clone(record);
             record.names.retain(|it| it.id != id);
-            // Keep a record without names while the account has logins, because the record prevents
-            // their keys from being registered again.
+            // Erase a record that has no names left, unless the account still has logins. The
+            // record is what prevents their login keys from being registered again.
             match record.names.is_empty() && self.state.logins_of(&account).next().is_none() {
                 true => self.erase(RowKey::Person(account)),
                 false => self.put(Row::Person(Arc::new(record))),

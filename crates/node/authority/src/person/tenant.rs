@@ -43,7 +43,7 @@ impl State {
     }
 }
 
-/// A claim's value, unless it is missing, empty or one of several.
+/// The value of the claim `name`. `None` if the claim is missing, is empty or has several values.
 pub(super) fn only_value<'a>(claims: &'a [PlatformClaim], name: &str) -> Option<&'a str> {
     let mut values = claims.iter().filter(|it| it.name == name);
     let first = values.next().filter(|it| !it.value.is_empty())?;

@@ -17,7 +17,7 @@ use crate::sso::{LONGEST_SIGN_IN_MS, SHORTEST_SIGN_IN_MS};
 use crate::state::row::{Row, RowKey};
 use crate::transition::{Transition, refuse};
 
-/// How many login keys an account remembers.
+/// How many recent login keys an account's record keeps, so that they cannot be registered again.
 const REMEMBERED_KEYS: usize = 2 * MAX_LOGINS;
 
 impl Transition<'_> {

@@ -20,7 +20,8 @@ use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::transition::{refuse, shortened};
 
-/// The first cluster version with replica pools, and in which the leader finishes removals.
+/// The first cluster version that supports replica pools. From this version on, the leader also
+/// completes the removal of a node by itself.
 pub const POOLS_SINCE: u32 = 26;
 
 /// Maximum sum of the sizes of all pools.
@@ -42,14 +43,15 @@ const DEFAULT_REMOVE_AFTER_S: u32 = 300;
 pub struct PoolRecord {
     /// The primary key.
     pub name: PrincipalName,
-    /// Maximum number of replicas that are not leaving. Lowering it removes none.
+    /// Maximum number of replicas, not counting those that are being removed. Lowering the limit
+    /// does not remove existing replicas.
     pub max_size: u32,
     /// The networks that contain the replicas' addresses; at least one.
     pub networks: Vec<IpNet>,
     /// How long a replica may be silent before the leader removes it, in seconds.
     pub remove_after_s: u32,
-    /// One secret, or two while the first is being replaced. The newest is last. A removed pool has
-    /// none, and stays on record only for its `retired_keys`.
+    /// The pool's join secrets, oldest first: one, or two during a rotation. A removed pool has
+    /// none. Its record is kept only so that its `retired_keys` cannot be registered again.
     pub secrets: Vec<PoolSecret>,
     /// The keys of the most recently retired secrets, which cannot be registered again.
     pub retired_keys: Vec<KeyThumbprint>,
@@ -67,7 +69,8 @@ pub struct PoolSecret {
     pub chain: String,
     /// The SHA-256 hash of the newest root certificate in the file.
     pub root: KeyThumbprint,
-    /// Whether a replica that had the secret was quarantined. No replica can join with it then.
+    /// Whether the secret may have been stolen, because a replica that had it was quarantined. No
+    /// replica can join with an exposed secret.
     pub is_exposed: bool,
 }
 
@@ -89,7 +92,8 @@ pub struct PoolChange {
     pub create: bool,
     /// See [`PoolRecord::max_size`].
     pub max_size: Option<u32>,
-    /// The complete list of networks. Replicas outside it must leave.
+    /// The new list of allowed networks, which replaces the current list. Replicas with addresses
+    /// outside these networks are removed.
     pub networks: Option<Vec<IpNet>>,
     /// See [`PoolRecord::remove_after_s`].
     pub remove_after_s: Option<u32>,
@@ -117,7 +121,7 @@ pub enum SecretChange {
 /// replica holds the pool secret's key, and that it answers with `peer_key` at `peer_address`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolJoin {
-    /// The pool and the secret.
+    /// The pool to join, and the key of the secret that the replica presented.
     pub pool: Pooled,
     /// The replica's address for its peers.
     pub peer_address: SocketAddr,
@@ -316,7 +320,8 @@ impl State {
         }
     }
 
-    /// Checks that a replica may join. A node does so before it connects to the replica's address.
+    /// Checks that a replica may join its pool. The node that receives the join request calls this
+    /// before it connects to the replica's address.
     ///
     /// # Errors
     /// The cause of the refusal.

@@ -134,8 +134,9 @@ impl Transition<'_> {
         if !compromised {
             return Ok(Answer::Nothing);
         }
-        // Revoke the replicas' own keys and every released shared key, because a replica whose
-        // record was erased may have held any released key.
+        // Revoke the replicas' own signing keys, and every shared signing key that has been handed
+        // out to the minting nodes. A departed replica whose record was erased may have held any of
+        // those shared keys.
         let revoked =
             self.revoke_where(|key| replicas.contains(&key.node) || key.release().is_some());
         for number in replicas {
@@ -186,9 +187,9 @@ impl Transition<'_> {
         self.drop_changes_of_departed_replicas();
     }
 
-    /// Sets `via` to `NO_NODE` in the pending changes that were sent through a departed replica, so
-    /// that they can still be approved. Behind a load balancer, their senders could not choose
-    /// another node.
+    /// Keeps the pending changes that were sent through a departed replica approvable. Approval
+    /// normally fails once the node that received a change (`via`) is removed, so this sets `via`
+    /// to `NO_NODE`. Senders behind a load balancer cannot choose which node receives their change.
     pub(crate) fn detach_changes_from(&mut self, replica: NodeNumber) {
         let sent = self.state.all_pending().filter(|it| it.meta.via == replica);
         for mut pending in Vec::from_iter(sent.map(|it| PendingRecord::clone(it))) {

@@ -163,7 +163,8 @@ pub enum AccessDenial {
     /// The person, or the person for whom the instance acts, is suspended.
     #[error("the person `{0}` is suspended")]
     PersonSuspended(SpiffeId),
-    /// The tenant of the token, or of the caller's person, is suspended.
+    /// The tenant that the token names, or the tenant of the person for whom the caller acts, is
+    /// suspended.
     #[error("the tenant `{0}` is suspended")]
     TenantSuspended(OwnerName),
     /// The instance's person has presented no recent ID token that the current rules accept.

@@ -181,9 +181,9 @@ impl Transition<'_> {
         }
     }
 
-    /// Removes an operator, ends their interactive runs and voids their unused approvals. Runs and
-    /// approvals outlast an expired registration or SSO session, so this also accepts the name of
-    /// an operator who has only those left.
+    /// Removes an operator, ends their interactive runs and cancels their unused approvals of held
+    /// calls. Runs and approvals can outlast an operator's registration or SSO session. So this
+    /// also works for an operator who has no record any more, but still has runs or approvals.
     pub(crate) fn remove_operator(&mut self, name: &PrincipalName) -> Result<Answer, Rejection> {
         let actor = Actor::Operator(name.clone());
         let Some(record) = self.state.operator(name).cloned() else {

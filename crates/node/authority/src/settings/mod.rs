@@ -87,8 +87,8 @@ macro_rules! define {
             /// bounds both the time to offboard a person, and the outage of their identity provider
             /// that runs survive. Needs cluster version 20.
             pub person_grace_s: u64,
-            /// How long after a person's last `chancery login` their ID tokens are refused, in
-            /// seconds. 0 disables this. Needs cluster version 22.
+            /// How long a person's ID tokens are accepted after their last `chancery login`, in
+            /// seconds. 0 means no limit. Needs cluster version 22.
             pub person_login_s: u64,
             /// Whether people and operators may approve the calls of their own runs that are not
             /// isolated, although such an agent can read their key. Needs cluster version 20.

@@ -61,7 +61,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_issuer_urls_host_is_required_once() {
+    fn required_names_include_the_issuer_urls_host_exactly_once() {
         let listed = ["lb.example".to_owned()];
         for (url, expected) in [
             ("https://id.example:7411/a:b", "id.example lb.example"),

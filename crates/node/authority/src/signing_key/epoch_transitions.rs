@@ -68,8 +68,9 @@ impl Transition<'_> {
         Ok(answer)
     }
 
-    /// Retires all persistent and shared signing keys, because in an emergency any key may have been
-    /// stolen. They belong to earlier epochs, and their nodes may be down.
+    /// Retires all persistent and shared signing keys for an emergency rotation, because any of
+    /// them may have been stolen. A new epoch does not replace these keys by itself, and the nodes
+    /// that hold them may be down.
     fn retire_persistent_keys(&mut self) {
         let issuers = self.state.issuers().filter(|issuer| issuer.is_lasting());
         let issuers: Vec<_> = issuers.cloned().collect();

@@ -1,8 +1,10 @@
-//! Signing keys (issuers) and epochs, which are their generations.
+//! Signing keys (called issuers in the code) and epochs. An epoch is one generation of signing
+//! keys.
 //!
 //! Each minting process registers a key in each epoch. A key is active ("open") until it is retired
-//! or revoked, and expires once all its tokens have. ES256 tokens are signed with the cluster's
-//! `shared` keys or, until the first of those is released, with each node's `persistent` keys.
+//! or revoked, and expires once all its tokens have expired. ES256 tokens are signed with a key
+//! that all nodes share (module `shared`). Until the first shared key is handed out to the nodes,
+//! each node uses its own keys (module `persistent`).
 
 mod epoch_transitions;
 pub(crate) mod persistent;
@@ -19,7 +21,8 @@ use self::shared::SharedKey;
 pub struct IssuerRecord {
     /// The sequential id. Below the next number to assign; never assigned twice.
     pub number: IssuerNumber,
-    /// The node that holds the private key. In the table of nodes, or `NO_NODE` for a shared key.
+    /// The node that holds the private key. It always has a record in the node table. For a shared
+    /// key, this is `NO_NODE`.
     pub node: NodeNumber,
     /// The key's epoch. Not after the newest epoch.
     pub epoch: EpochNumber,

@@ -45,8 +45,9 @@ impl State {
         self.nodes().filter(|node| node.mints()).count()
     }
 
-    /// Whether nodes register no in-memory ES256 keys, because the cluster has a shared key or is
-    /// large.
+    /// Whether nodes must leave the ES256 key out when they register a non-persistent (in-memory)
+    /// signing key. That is the case if the cluster uses a shared ES256 key, or has so many minting
+    /// nodes that the JWKS could exceed `MAX_ES256_KEYS`.
     #[must_use]
     pub fn omits_in_memory_es256(&self) -> bool {
         !self.has_per_node_es256()

@@ -15,10 +15,11 @@ use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::row::Row;
 use crate::transition::Transition;
 
-/// The message that the node's peer key and each new key sign to register a signing key. Fields are
-/// big-endian, and fixed-width or length-prefixed. The optional P-256 key and the kind of key come
-/// last. The cluster ID prevents replay into a restored cluster, and the previous key's number
-/// prevents replay into this one.
+/// The message that must be signed to register a signing key, both by the node's peer key and by
+/// each new key. Fields are big-endian, and fixed-width or length-prefixed. The optional P-256 key
+/// and the kind of key come last. The message includes the cluster ID, to prevent replay in a
+/// restored cluster, and the number of the node's previous key, to prevent replay in the same
+/// cluster.
 #[must_use]
 pub fn open_issuer_message(lineage: Lineage, request: &OpenIssuer) -> Vec<u8> {
     let mut message = b"chancery open-issuer v1\0".to_vec();
@@ -52,18 +53,18 @@ pub fn open_issuer_message(lineage: Lineage, request: &OpenIssuer) -> Vec<u8> {
 
 impl Transition<'_> {
     /// Registers a signing key and retires the node's other active keys, except those that the same
-    /// process registered in earlier epochs. In a planned rotation, the process uses its previous
-    /// key until the lead time has passed. A restarted process has a new number, so its
-    /// predecessor's keys are retired.
+    /// process registered in earlier epochs. In a planned rotation, the process keeps signing with
+    /// its previous key while verifiers learn the new one. A restarted process has a new process
+    /// number, so the keys of the earlier process are retired.
     ///
     /// Persistent keys stay active whichever process registered them. A node has at most two: the
     /// one that signs, and the next, which verifiers learn in the meantime.
     ///
-    /// A shared key belongs to no node, and replaces nothing.
+    /// A shared key belongs to no node, and registering one retires no other key.
     ///
-    /// The process number is not secret. A request with that number and a stolen peer key looks
-    /// like a rotation, until the real process registers its key for that epoch, which retires the
-    /// attacker's.
+    /// The process number is not secret. An attacker with that number and a stolen peer key can
+    /// register a key, which looks like a rotation. The attacker's key is retired when the real
+    /// process registers its own key for that epoch.
     pub(crate) fn open_issuer(&mut self, request: &OpenIssuer) -> Result<Answer, Rejection> {
         let node = self.known_node(request.node)?;
         check_may_open(&node)?;

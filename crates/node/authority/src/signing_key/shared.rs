@@ -37,7 +37,8 @@ pub(crate) const MAX_SHARED_KEYS: usize = 64;
 pub struct SharedKey {
     /// The log time of its registration, in milliseconds.
     pub registered_ms: u64,
-    /// `None` while the key is a standby.
+    /// When the key was handed out to all minting nodes for signing. `None` while the key is a
+    /// standby.
     pub released: Option<KeyRelease>,
     /// Every node that was allowed to hold the key as a standby, in ascending order.
     pub standby_holders: Vec<NodeNumber>,
@@ -53,7 +54,8 @@ pub struct KeyRelease {
 }
 
 impl IssuerRecord {
-    /// The key's release, if it is a shared key and no longer a standby.
+    /// When this shared key was handed out to all minting nodes for signing. `None` for a standby,
+    /// or if the key is not shared.
     #[must_use]
     pub fn release(&self) -> Option<KeyRelease> {
         self.shared.as_ref()?.released
@@ -85,8 +87,9 @@ impl State {
         (self.issuers_of(NO_NODE)).filter(|key| key.standing == SigningKeyStatus::Open)
     }
 
-    /// Whether each node still signs ES256 tokens with keys of its own. That ends when the first
-    /// shared key is released, or when no node has such a key.
+    /// Whether each node still signs ES256 tokens with its own keys instead of a shared key. From
+    /// cluster version 24 on, this is false once a shared key has been handed out for signing, or
+    /// if no node has an active ES256 key of its own.
     #[must_use]
     pub fn has_per_node_es256(&self) -> bool {
         let signs_es256 = |key: &Arc<IssuerRecord>| {

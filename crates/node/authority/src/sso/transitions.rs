@@ -68,8 +68,9 @@ impl Transition<'_> {
             ends_ms: self.now.log_ms.saturating_add(sign_in.valid_ms),
             barred: true,
         })));
-        // Void the operator's unused approvals if the new session has less access than the previous
-        // one. Also void them if the previous session has ended, because its roles are unknown.
+        // Cancel the operator's unused approvals of held calls if the new session has less access
+        // than the previous one. Also cancel them if the previous session has already ended,
+        // because its roles are then unknown and cannot be compared.
         if (former.as_ref()).is_none_or(|it| it.exceeds(terms.roles, &terms.owners)) {
             self.void_approvals_by(name);
         }
@@ -120,9 +121,9 @@ impl Transition<'_> {
         for operator in over.into_iter().cloned().collect::<Vec<_>>() {
             self.drop_operator(&operator);
         }
-        // Void the approvals of all operators who are not signed in. This includes those who signed
-        // out earlier, because their claims are unknown and cannot be checked against the new
-        // rules.
+        // The provider's rules have changed, so cancel the unused approvals of held calls by all
+        // operators who are not signed in. This includes those who signed out earlier, because
+        // their claims are unknown and cannot be checked against the new rules.
         if former.has_operators() && rules != Some(former) {
             self.void_approvals_of_absent_operators();
         }

@@ -83,7 +83,7 @@ pub(crate) struct Tables {
     pub(crate) held_calls: BTreeMap<Revision, Arc<HeldCallRecord>>,
     pub(crate) people: BTreeMap<SecretHash, Arc<PersonRecord>>,
     pub(crate) pools: BTreeMap<PrincipalName, Arc<PoolRecord>>,
-    /// Index: the account of each person's name.
+    /// Index: maps each person's name to the identity provider account that it is bound to.
     pub(crate) name_accounts: BTreeMap<SpiffeId, SecretHash>,
     /// Index: maps the hash of an account's stable claim, such as `oid`, to the key of its record.
     pub(crate) alias_accounts: BTreeMap<SecretHash, SecretHash>,

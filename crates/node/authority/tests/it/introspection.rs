@@ -117,13 +117,14 @@ fn a_team_operator_cannot_set_an_audiences_agent_or_change_that_agents_owner() {
 }
 
 #[test]
-fn naming_the_agent_of_a_sensitive_audience_and_giving_it_a_key_need_approval() {
+fn setting_a_sensitive_audiences_agent_or_changing_that_agents_key_needs_approval() {
     let mut world = world();
     world.require_approval("files");
     assert!(!waits(&mut world, name("mail", Some("a"))));
     assert!(waits(&mut world, name("files", Some("a"))));
-    // A key change must also wait while the first change is pending. Otherwise, approving that
-    // change would give access to a key that the approver has not seen.
+    // The change that makes `a` the agent of `files` is still pending. A change of the key of `a`
+    // must need approval already. Otherwise, approving the first change would give access to a key
+    // that the approver has not seen.
     let other_key = AgentSpec::new(agent_id("a"), owner("alice"), key("other"));
     assert!(waits(&mut world, update(other_key)));
     assert!(!is_named(&world));
@@ -162,7 +163,7 @@ fn only_loosening_a_sensitive_services_settings_needs_approval() {
 }
 
 #[test]
-fn a_services_new_audience_shows_the_approver_that_its_calls_will_not_be_recorded() {
+fn adding_an_audience_to_a_service_tells_the_approver_that_its_calls_are_not_recorded() {
     let mut world = world();
     world.must("rita", Command::AddService(service_spec("s")));
     let self_reported = Introspection {

@@ -406,7 +406,8 @@ fn combining_roles_grants_only_the_union_of_their_permissions() {
     for (command, allowed) in table(&world()) {
         let actor = Actor::Operator(principal("x"));
         let judged = |roles| command.check_permission(&actor, roles);
-        // Everybody may end their own sign-in, and report that their own key is exposed.
+        // Every role may sign out and report that its own key is exposed, so an auditor may send
+        // these two commands.
         let is_own = matches!(command, Command::SignOut | Command::ExposeKey(_));
         assert_eq!(judged(auditor).is_ok(), is_own, "{command:?}");
         assert!(judged(Roles::NONE).is_err(), "{command:?}");

@@ -159,7 +159,7 @@ fn raising_the_version_binds_existing_names_and_marks_existing_logins_as_exposed
 }
 
 #[test]
-fn a_login_is_exposed_unless_it_began_after_the_last_run_without_isolation_ended() {
+fn a_login_key_is_marked_exposed_if_it_existed_during_a_run_without_isolation() {
     let mut world = World::with_people();
     let run = world.run("person:ann", "run", false);
     world.log_in(world.person("ann"), "during").unwrap();
@@ -219,7 +219,7 @@ fn an_approval_ends_when_its_approver_is_removed_or_loses_a_role() {
 }
 
 #[test]
-fn an_approval_outlasts_an_sso_session_but_not_the_loss_of_its_role() {
+fn an_approval_survives_the_end_of_an_sso_session_but_not_the_loss_of_the_approvers_role() {
     let readers = rule("readers", &[Role::Auditor], &[]);
     let both = company(vec![
         rule("on-call", &[Role::Responder], &[]),
@@ -320,7 +320,7 @@ fn a_shared_services_limit_on_held_calls_applies_to_each_person_separately() {
 }
 
 #[test]
-fn a_persons_budget_inherits_the_reservation_rule_and_its_spending_survives_removal() {
+fn a_persons_budget_inherits_the_default_reservation_and_removing_it_keeps_its_spending() {
     let mut world = World::with_people();
     let [default, own] = ["each person", "users/ann"].map(|it| chancery_authority::BudgetKey {
         unit: chancery_authority::BudgetUnit::Tokens,
@@ -360,7 +360,7 @@ fn a_persons_budget_inherits_the_reservation_rule_and_its_spending_survives_remo
     }
 }
 
-/// Sets the account claim of the provider `staff`.
+/// Builds a command that makes the identity provider `staff` identify accounts by `claim`.
 fn identify_by(world: &World, claim: &str) -> Command {
     let mut spec = world
         .state
@@ -372,7 +372,8 @@ fn identify_by(world: &World, claim: &str) -> Command {
     Command::PutPlatform(spec)
 }
 
-/// Stores what a token with these claims says, and returns the name under which its account acts.
+/// Records the account and name from an ID token with these `name`, `sub` and `oid` claims. Returns
+/// the name that is bound to the account, or the reason for the refusal.
 fn name_by_oid(world: &mut World, [name, sub, oid]: [&str; 3]) -> Result<String, Reason> {
     let claims = [
         shown(name, sub),

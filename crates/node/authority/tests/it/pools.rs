@@ -49,7 +49,8 @@ pub fn create() -> Command {
     })
 }
 
-/// The join of a replica with the peer key of node `number`.
+/// Builds the command with which a replica at `ip` joins the pool `web`. The replica uses the test
+/// peer key of node `number`.
 pub fn joining(number: u64, secret: &str, ip: &str) -> Command {
     Command::JoinPool(Box::new(PoolJoin {
         pool: Pooled {
@@ -230,7 +231,7 @@ fn departed_replicas_leave_no_rows_once_their_keys_have_expired() {
 }
 
 #[test]
-fn a_compromised_pool_loses_every_key_that_a_present_or_departed_replica_could_use() {
+fn removing_a_compromised_pool_revokes_every_key_its_current_or_past_replicas_could_use() {
     let (mut world, signing, standby) = with_pool();
     let (departed, first) = join(&mut world, "first", "10.0.0.1");
     leave(&mut world, departed);

@@ -73,7 +73,7 @@ fn quarantine(world: &mut World, node: u64) {
 }
 
 #[test]
-fn a_new_cluster_releases_its_first_key_at_once_and_only_voters_get_the_standby() {
+fn a_new_cluster_signs_with_its_first_shared_key_at_once_and_only_voters_get_the_standby() {
     let (mut world, signing, standby) = with_keys();
     assert_eq!(keys_for(&world, 2), [signing, standby]);
     assert_eq!(keys_for(&world, 3), [signing]);
@@ -99,7 +99,7 @@ fn a_new_cluster_releases_its_first_key_at_once_and_only_voters_get_the_standby(
 }
 
 #[test]
-fn quarantining_a_replica_revokes_released_keys_even_if_retired_and_releases_the_standby() {
+fn quarantining_a_replica_revokes_current_and_retired_shared_keys_and_activates_standby() {
     let (mut world, previous, signing) = with_keys();
     let standby = register(&mut world, 1, true);
     world.must("node:2", Command::ReleaseIssuer(IssuerNumber(signing)));
@@ -116,7 +116,7 @@ fn quarantining_a_replica_revokes_released_keys_even_if_retired_and_releases_the
 }
 
 #[test]
-fn quarantining_a_node_that_voted_while_a_standby_existed_revokes_the_standby() {
+fn quarantining_a_former_voter_revokes_the_standby_keys_that_it_could_have_held() {
     let (mut world, _, seen) = with_keys();
     seat(&mut world, 3, Seat::Voter);
     seat(&mut world, 3, Seat::Learner);
@@ -161,7 +161,7 @@ fn quarantining_a_node_that_never_ran_revokes_no_shared_key() {
 }
 
 #[test]
-fn replicas_replace_the_keys_when_no_voter_may_mint() {
+fn read_replicas_register_new_shared_keys_when_all_voters_are_quarantined() {
     let (mut world, ..) = with_keys();
     quarantine(&mut world, 2);
     quarantine(&mut world, 1);

@@ -157,7 +157,7 @@ fn the_default_period_is_fixed_by_the_first_page() {
 }
 
 #[test]
-fn a_silent_process_has_one_gap_although_each_node_noticed_it_at_another_time() {
+fn a_gap_that_nodes_noticed_at_different_times_is_listed_once() {
     let page = |ids: [&str; 2]| api::SearchCallsResponse {
         gaps: Vec::from(ids.map(|id| api::CallGap {
             id: id.to_owned(),

@@ -1,4 +1,5 @@
-//! Encodes and decodes an audience's settings, and the introspection settings that services have too.
+//! Encodes and decodes an audience's settings, and the introspection settings of audiences and
+//! services.
 
 use chancery_authority::{
     AudienceAgent, AudienceRecord, Checks, IntrospectedCalls, Introspection, TokenRules,
@@ -97,7 +98,8 @@ pub(super) fn read_token_rules(rules: Option<&pb::TokenRules>) -> Result<TokenRu
     })
 }
 
-/// Reads an audience's agent, which is empty for nobody.
+/// Parses the ID of the agent that may introspect an audience's tokens. An empty string means that
+/// there is none.
 pub(super) fn read_agent(id: &str) -> Result<Option<SpiffeId>, Undecodable> {
     (!id.is_empty())
         .then(|| parse("an agent's id", id))

@@ -61,8 +61,8 @@ pub(crate) fn appended(result: &AppendResult<Types>) -> pb::AppendResponse {
         Ok(matching) => Outcome::Matching(pb::Matching {
             log_id: matching.as_ref().map(log_id),
         }),
-        // The hint is not sent to the leader, which finds the last matching entry by binary search
-        // instead.
+        // Drop openraft's hint about where the logs diverge. The leader finds the last matching
+        // entry by binary search instead.
         Err(AppendError::Conflict {
             log_id: at,
             hint: _,

@@ -1,4 +1,4 @@
-//! Replica pools.
+//! Converts replica pools and their commands to and from protobuf.
 
 use chancery_authority::{PoolChange, PoolJoin, PoolRecord, PoolSecret, Pooled, SecretChange};
 use chancery_wire::log::{self as pb, pool_change::Secret};
@@ -167,7 +167,7 @@ pub(super) fn read_row(row: &pb::Pool) -> Result<PoolRecord, Undecodable> {
 
 #[cfg(test)]
 pub(crate) mod samples {
-    //! Strategies for arbitrary pools.
+    //! Proptest strategies that generate arbitrary replica pools.
 
     use std::net::{IpAddr, SocketAddr};
 

@@ -109,7 +109,8 @@ struct LeaseRow {
     /// A revision that the leader has applied, and the deadline by which the node must report that
     /// it has applied that revision too. Both are replaced when the node reports it.
     due: (Revision, BootTime),
-    /// Whether the node has missed a deadline in `due`, and has not caught up since.
+    /// Whether the node failed to apply a revision by the deadline in `due`, and has not caught up
+    /// since.
     is_behind: bool,
 }
 
@@ -151,9 +152,9 @@ impl LeaseRow {
         if lacks(due) {
             self.is_behind |= is_overdue;
         } else {
-            // The node has reached the due revision. If the deadline has passed, that does not
-            // prove that the node has caught up, so it stays behind unless it also has the leader's
-            // current revision.
+            // The node has applied the revision in `due`, so set the next deadline. If this report
+            // is late, that revision may be long outdated. A node that was behind then stays
+            // behind, unless it also has the leader's current revision.
             self.is_behind &= is_overdue && lacks(lease.applied);
             self.due = (lease.applied, lease.now.plus(MAX_LAG));
         }
@@ -218,8 +219,8 @@ impl LeaseLedger {
         }
     }
 
-    /// Drops the rows of nodes for which `is_on_record` is false. A row is kept until
-    /// `verifiers_outlive` has passed since the node could last have answered a verifier.
+    /// Forgets the nodes for which `is_on_record` is false. Verifiers may rely on a node's last
+    /// answer for `verifiers_outlive`, so the node's row is kept until that time has passed.
     pub(crate) fn retain(
         &mut self,
         is_on_record: impl Fn(&NodeNumber) -> bool,

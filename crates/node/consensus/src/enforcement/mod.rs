@@ -312,8 +312,10 @@ impl Enforcer {
             ledger.set_key(node.number, node.peer_key.thumbprint());
             serving.push((node.number, node.removed_at.is_none()));
         }
-        // The record of a departed pool replica is erased even if the node table is not full. Pass
-        // `MAX_NODES` in that case, so that enforcement still waits for the replica's verifiers.
+        // Verifiers may still rely on answers from a node whose record was erased, so enforcement
+        // must wait for them. `forgotten` adds a placeholder for such nodes only if the node table
+        // is full. Pool replicas' records are erased even when it is not full, so pass `MAX_NODES`
+        // to force the placeholder.
         let forgotten = forgotten(if state.has_forgotten_nodes() {
             MAX_NODES
         } else {

@@ -43,25 +43,27 @@ pub trait Verifiers: Send + Sync + 'static {
     /// Notifies when the lowest revision reported by all verifiers, or by the gateways, changes.
     fn changes(&self) -> watch::Receiver<()>;
 
-    /// The services and gateways that resumed from a revision that was never committed.
+    /// The services and gateways that asked to resume the revocation feed from a revision that this
+    /// cluster never committed.
     fn ahead(&self) -> Vec<PrincipalName> {
         Vec::new()
     }
 
-    /// The positions in the revocation feed from which this node refuses to resume a service, to
-    /// send to a peer. If the peer's digest `known` shows that it already has them, the result
-    /// contains only the digest.
+    /// The positions in the revocation feed from which services may not resume, because the cluster
+    /// was reverted to an earlier state. The result is sent to a peer. If the peer's digest `known`
+    /// shows that it already has the positions, the result contains only the digest.
     fn refused_positions(&self, _known: u64) -> Option<RefusedPositions> {
         None
     }
 
-    /// Adds the feed positions that a peer refuses to those that this node refuses.
+    /// Merges in a peer's list of the revocation feed positions from which services may not resume.
     fn refuse_positions(&self, _: &RefusedPositions, _: Lineage) {}
 }
 
 impl Consensus {
-    /// The registered services and gateways that this node refuses to update, because they have seen
-    /// revisions that it lacks. No change is reported as enforced at all verifiers meanwhile.
+    /// The registered services and gateways to which this node sends no revocation updates, because
+    /// they have seen revisions that this node lacks. While there are any, no change is reported as
+    /// enforced at all verifiers.
     #[must_use]
     pub fn services_ahead(&self) -> Vec<PrincipalName> {
         let mut names = self.inner.reporter.enforcement.verifiers.ahead();

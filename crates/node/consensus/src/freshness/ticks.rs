@@ -1,7 +1,8 @@
 //! Schedules read lease renewals. A node renews one tick after its last request if a caller is
-//! waiting, if that request failed, or if the leader has changed. Otherwise it renews after a
-//! [`renewal_pause`], the longest pause that the lease duration F allows, and shortly before a heartbeat,
-//! so that the leader can use the heartbeats to confirm its answer.
+//! waiting, if that request failed, or if the leader has changed. Otherwise it waits for a
+//! [`renewal_pause`], the longest pause that the lease duration allows. That renewal is timed to
+//! arrive shortly before a heartbeat, so that the leader can use the heartbeat to confirm that it
+//! still leads.
 
 use std::{
     future::Future,

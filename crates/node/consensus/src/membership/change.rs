@@ -402,7 +402,8 @@ fn read_error(error: RaftError<Types, ClientWriteError<Types>>) -> ChangeError {
         RaftError::APIError(ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::InProgress(_),
         )) => in_progress(),
-        // A new leader must first commit an entry of its own, so the request is retried.
+        // A new leader cannot change the membership until it has committed an entry of its own.
+        // Return `NotLeader`, so that the request is retried.
         RaftError::APIError(ClientWriteError::ChangeMembershipError(
             ChangeMembershipError::UncommittedLeaderLog(_),
         )) => ChangeError::NotLeader(None),

@@ -66,7 +66,7 @@ impl Departures {
         now.since(*first.get_or_insert(now)).unwrap_or_default()
     }
 
-    /// Forgets other nodes than those to `keep`.
+    /// Keeps only the departure times of nodes for which `keep` is true.
     pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
         self.seen.lock().retain(|node, _| keep(node));
     }

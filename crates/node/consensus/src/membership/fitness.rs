@@ -1,6 +1,6 @@
-//! Whether a leader should hand over, and to whom. An unfit leader yields, but only if a fit voter
-//! can win (docs/decisions/0028). No node is kept from being elected: it may have the only complete
-//! log.
+//! Decides whether the leader should transfer its leadership, and to whom. An unfit leader (see
+//! `Unfit`) does so only if a fit voter can win the election (docs/decisions/0028). An unfit node
+//! may still be elected, because it may have the only complete log.
 
 use std::{collections::BTreeSet, time::Duration};
 

@@ -64,8 +64,9 @@ pub(crate) struct MembershipState {
     pub(crate) renewed: BTreeSet<NodeNumber>,
     /// Voters whose wall clocks are skewed. As leaders they would serve nothing and step down.
     pub(crate) off: BTreeSet<NodeNumber>,
-    /// Pool replicas. Their removals neither wait for others nor delay them, and do not need the
-    /// replica to answer.
+    /// The members that are pool replicas. A replica can be removed while another node's removal is
+    /// in progress, and does not block other removals. It can be removed even if it does not
+    /// respond.
     pub(crate) pooled: BTreeSet<NodeNumber>,
 }
 

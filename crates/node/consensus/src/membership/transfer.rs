@@ -1,5 +1,6 @@
-//! Transfers the leadership. A transfer cannot be cancelled: the leader serves nothing until the next
-//! election. So the successor is checked first, and a transfer that does not finish ends the term.
+//! Transfers the Raft leadership to another voter. Once started, a transfer cannot be cancelled,
+//! and the leader serves nothing until the next election. So the successor is checked first, and
+//! the leader resigns if the transfer does not finish in time.
 
 use std::time::Duration;
 
@@ -45,8 +46,8 @@ impl Members {
         tracing::info!(to = %node, "transferring the leadership");
         let vote = metrics_of(&self.raft).vote;
         self.start_transfer(node).await?;
-        // Wait for any election to finish. If the successor is too slow, this node may be
-        // re-elected, which shows as a new vote.
+        // Wait until a leader has been elected. That may be this node again, if the successor is
+        // too slow. In that case the leader is the same, but the Raft vote has changed.
         let is_elected = |metrics: &Metrics| {
             (metrics.current_leader).is_some_and(|it| it != self.own.0 || metrics.vote != vote)
         };

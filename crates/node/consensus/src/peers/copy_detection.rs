@@ -27,8 +27,9 @@ const RECALL_LIMIT: Duration = Duration::from_secs(1);
 /// A server name, which rustls requires. It is neither sent (as SNI) nor compared.
 const ANY_NAME: &str = "peer.chancery.invalid";
 
-/// Waits until the members' host names are resolved. Call this before probing for another copy of
-/// this node. With a slow name server, the probes would otherwise time out and miss the copy.
+/// Waits until the members' host names are resolved. Call this before probing for a second process
+/// that runs as this node. With a slow name server, the probes would otherwise time out and miss
+/// that process.
 pub(crate) async fn resolve_members(transport: &dyn Transport, members: &[&PeerRecord]) {
     let lookups = members
         .iter()

@@ -67,9 +67,10 @@ impl Lane {
         }
     }
 
-    /// Whether this lane's requests fall back to the control lane while this lane cannot connect. A
-    /// firewall may block new connections but keep the open ones. The leader then still grants read
-    /// leases over the control lane, so it must also accept commands and report their enforcement.
+    /// Whether this kind of traffic uses the control connection while its own connection cannot be
+    /// opened. A firewall may block new connections but keep the open ones. The leader then still
+    /// grants read leases over the control connection, so it must also be able to accept commands
+    /// and report their enforcement.
     const fn falls_back(self) -> bool {
         matches!(self, Self::Changes | Self::Enforcer)
     }
@@ -210,8 +211,9 @@ impl Dialer {
                     let connected = connector.connect(name.clone(), connection).await;
                     connected.inspect_err(|error| reports.observe(number, error))
                 };
-                // Set before dialing: if the request is cancelled, this future is no longer polled,
-                // and cannot record a failure.
+                // Mark the link as unconnected before dialing, instead of after a failure. If the
+                // request is cancelled, this future is not polled again, and could not record the
+                // failure.
                 attempts.is_unconnected.store(true, Ordering::Relaxed);
                 let addresses = transport.resolve(&address, LOOKUP_LIMIT).await?;
                 let limit = CONNECT_LIMIT + HANDSHAKE_LIMIT;
@@ -231,9 +233,9 @@ impl Dialer {
             .keep_alive_while_idle(true)
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(STREAM_WINDOW);
-        // Create the channel on Raft's runtime, because its tasks stay on the runtime that creates
-        // it. On the first caller's runtime, every later message could wait several times behind
-        // the API's queue of mints.
+        // Create the channel on Raft's runtime, because its background tasks stay on the runtime
+        // that creates it. If that were the API's runtime, messages to this peer would have to wait
+        // behind queued mint requests.
         let _entered = self.runtime.enter();
         Ok(
             PeerServiceClient::new(endpoint.connect_with_connector_lazy(dial))

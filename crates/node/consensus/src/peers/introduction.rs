@@ -45,9 +45,9 @@ impl Introduction {
         }
     }
 
-    /// Asks all known peers for the membership, concurrently and members first, so that falsely
-    /// reported peers cannot delay the real ones. Pool replicas are not asked, or an election would
-    /// make each of them connect to all others.
+    /// Asks all known peers for the membership, concurrently. Members are asked first, so that
+    /// made-up peers that another node has reported cannot delay them. Pool replicas are not asked,
+    /// because every replica would otherwise connect to every other replica during an election.
     async fn ask_all(&self) {
         let others = self.book.all().into_iter();
         let others =

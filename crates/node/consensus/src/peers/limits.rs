@@ -1,5 +1,5 @@
-//! Limits for the traffic between peers. Each is well above what an honest peer needs, so reaching
-//! one is an error and not a slow path.
+//! Limits for the traffic between peers. Each is well above what an honest peer needs, so exceeding
+//! one is treated as an error.
 
 use std::time::Duration;
 
@@ -33,8 +33,8 @@ pub(crate) const MAX_GROUPED_BYTES: usize = 2 * 1024;
 /// The size limit of a snapshot chunk, which its last row may exceed.
 pub(crate) const MAX_CHUNK_BYTES: usize = 1024 * 1024;
 
-/// The size limit of a snapshot chunk that is sent to a peer. The peer sees progress only when a
-/// whole chunk has arrived.
+/// The maximum size of a snapshot chunk that is sent to a peer. It is small because the peer gives
+/// up if no complete chunk arrives in time, even on a slow link.
 pub(crate) const MAX_SENT_CHUNK_BYTES: usize = 256 * 1024;
 
 /// The HTTP/2 flow-control window (RFC 9113 §6.9): the bytes that can be sent before the receiver

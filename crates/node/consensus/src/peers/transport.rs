@@ -25,8 +25,8 @@ impl<T: AsyncRead + AsyncWrite + Send + Unpin + 'static> Connection for T {}
 
 /// The network as one node sees it.
 pub trait Transport: Send + Sync + 'static {
-    /// The addresses of the `host:port` that a peer's record states. Waits at most `wait` for a
-    /// name that was never resolved.
+    /// Resolves `address`, a peer's `host:port`, to the addresses to connect to. If the host name
+    /// has never been resolved, waits at most `wait` for the lookup.
     fn resolve<'a>(
         &'a self,
         address: &'a str,
@@ -42,7 +42,8 @@ pub trait Transport: Send + Sync + 'static {
     fn accept(&self) -> Later<'_, io::Result<(Box<dyn Connection>, IpAddr)>>;
 }
 
-/// TCP, without Nagle's delay: a heartbeat does not wait for more bytes.
+/// A TCP transport with Nagle's algorithm disabled, so that small messages such as heartbeats are
+/// sent at once.
 #[derive(Debug)]
 pub struct TcpTransport {
     listener: TcpListener,

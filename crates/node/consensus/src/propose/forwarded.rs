@@ -98,8 +98,8 @@ impl Proposer {
                     _ => leader_only(),
                 }
             }
-            // Allow this from any node. `apply` later checks that the sender manages the shared
-            // keys.
+            // Accept this command from any node, and not only from the leader. When it is applied,
+            // the state machine checks that the sender may release shared signing keys.
             (Actor::Node(_), Command::ReleaseIssuer(_)) => Ok(()),
             // Allow a node to begin its own removal. `apply` later checks that the node is a pool
             // replica.

@@ -55,9 +55,10 @@ pub enum FirstNode {
 /// Who controls a restored cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Operators {
-    /// The key of the operator who gets the exclusive right to resume the cluster
-    /// ([`State::reserve_resumption`]). If it is `None` or not an eligible operator's key, that
-    /// right goes to the first eligible admin in `admin_keys`, if any.
+    /// The key of the operator who restores the cluster. A restored cluster starts suspended, and
+    /// only this operator may resume it ([`State::reserve_resumption`]). If this is `None` or not
+    /// an eligible operator's key, that right goes to the first eligible admin in `admin_keys`, if
+    /// any.
     pub restorer: Option<KeyThumbprint>,
     /// The admins whose keys the restore replaces, each with their new and only key.
     pub admin_keys: Vec<(PrincipalName, KeyThumbprint)>,
@@ -214,8 +215,9 @@ fn replace_admin_key(
         Command::UpdateOperator(change),
         reason,
     );
-    // Put the new cluster's ID into this entry, so that it differs between two restores of the same
-    // backup. Exporters tell such restores apart by the entry that follows the suspension.
+    // Put the new cluster's ID into this audit log entry, so that it differs between two restores
+    // of the same backup. To tell such restores apart, audit log exporters compare the entry that
+    // follows the restore's suspension of the cluster, which may be this one.
     entry.meta.request.random = identity.marker().cluster;
     Ok(entry)
 }
@@ -271,7 +273,8 @@ fn only_voter(
     ))
 }
 
-/// The audit log entry for a change that the restore itself has made at the state's revision.
+/// Builds the audit log entry for a change that the restore made directly, without Raft. The entry
+/// gets the state's current revision.
 fn offline_entry(
     state: &State,
     number: NodeNumber,

@@ -27,10 +27,10 @@ pub struct Survivor {
 }
 
 impl Survivor {
-    /// Opens the data directory of a node that does not run, and changes nothing in it.
+    /// Opens the data directory of a stopped node, and changes nothing in it.
     ///
     /// # Errors
-    /// The node runs, there is no data directory, or it is damaged.
+    /// The node is running, there is no data directory, or it is damaged.
     pub fn open(path: &Path) -> Result<Self, StartError> {
         let identity = DirectoryIdentity::of_directory(path)?.ok_or_else(|| {
             chancery_storage::Error::NotAMember {

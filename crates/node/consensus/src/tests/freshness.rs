@@ -84,7 +84,7 @@ async fn delayed_responses_do_not_confirm_a_deposed_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_that_answers_late_is_not_asked_more_often() {
+async fn a_node_does_not_request_read_leases_more_often_when_the_leader_answers_late() {
     const REQUESTS: u32 = 3;
     let mut cluster = Cluster::bootstrapped().await;
     cluster.join(2).await;

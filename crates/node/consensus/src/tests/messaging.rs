@@ -71,10 +71,11 @@ async fn a_handler_gets_the_sender_and_its_response_or_error_is_returned() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_message_does_not_wait_for_the_runtime_that_sent_the_first_one() {
+async fn a_message_is_delivered_even_if_the_runtime_that_sent_the_first_message_is_stalled() {
     let cluster = two_nodes().await;
     let send = || cluster.nodes[&1].send(NodeNumber(2), Message::default(), TIMEOUT);
-    // Outside `block_on`, this runtime runs none of its tasks, like one that is saturated.
+    // A current-thread runtime runs its tasks only inside `block_on`. After the first send, it
+    // therefore simulates an overloaded runtime.
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let stalled = builder.enable_all().build().unwrap();
     let first = tokio::task::block_in_place(|| stalled.block_on(send()));

@@ -186,9 +186,10 @@ fn a_leaf_is_the_json_of_its_mint() {
 }
 
 #[test]
-fn next_head_resumes_reading_whether_or_not_the_previous_head_was_committed() {
+fn next_head_does_not_reread_records_whether_or_not_the_previous_head_was_committed() {
     let node = TestNode::with(plain());
-    // A run without mints leaves a segment that never gets a head.
+    // Start and stop the node without minting. This leaves an empty segment, for which no
+    // checkpoint (head) is ever computed.
     close(node.start(1, 1));
     let records = node.start(2, 1);
     let recorder = records.recorder().clone();

@@ -1,4 +1,6 @@
-//! `ListCoverage`: a subject's audiences, and how their services use the cluster's nodes.
+//! `ListCoverage`: lists the audiences that a subject, such as an agent, can get tokens for, and
+//! how each audience's services check tokens with the cluster. This shows which services will
+//! notice a suspension.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -65,7 +67,8 @@ impl Calls {
                 audiences.insert(audience.to_string(), coverage);
             }
         }
-        // A `dns:` grant is for a name in the agent's certificates, and not for tokens.
+        // Omit grants for connections, and `dns:` grants. A `dns:` grant allows a name in the
+        // agent's certificates, and is not a token audience.
         audiences.retain(|it, _| !it.starts_with("connection:") && !it.starts_with("dns:"));
         let mut bytes = 0;
         for (audience, mut coverage) in audiences {
@@ -127,7 +130,8 @@ fn granted(state: &State, subject: &Subject) -> BTreeSet<AudiencePattern> {
     patterns
 }
 
-/// The audiences that have a service or settings.
+/// The audiences that a registered service accepts or that have audience settings, each with its
+/// verifiers.
 fn registered(state: &State) -> BTreeMap<Audience, api::AudienceCoverage> {
     let mut audiences = BTreeMap::<_, api::AudienceCoverage>::new();
     let verifier = |principal, settings| api::VerifierUse {

@@ -27,16 +27,17 @@ use tokio::{
 use super::{Calls, gaps::Cause, policy};
 
 const INTERVAL: Duration = Duration::from_secs(1);
-/// The interval between stores while the node is being removed. It is short, because no peer
-/// accepts the node's batches after the removal.
+/// How often queued call records are stored while the node is being removed. The interval is short,
+/// because no peer accepts the node's records after the removal.
 const INTERVAL_WHILE_LEAVING: Duration = Duration::from_millis(100);
-/// If a batch was promised but no calls have arrived, an empty batch is stored after this time.
-/// Readers of the call log expect a promised batch within five seconds.
+/// If the last batch in the call log announced another but no calls have arrived, an empty batch is
+/// stored after this time. Readers of the call log expect the announced batch within five seconds.
 const HEARTBEAT: Duration = Duration::from_secs(4);
-/// After this long without calls, the node stores a final batch that promises no further one.
+/// After this long without calls, the node stores a batch that is marked as final, so that readers
+/// of the call log expect no more.
 const CLOSE_AFTER: Duration = Duration::from_secs(60);
-/// After an idle period, calls wait at most this long for the node to log that more batches will
-/// follow.
+/// After an idle period, the node logs a marker that more batches will follow, so that a crash
+/// shows as a gap in the call log. Calls wait at most this long for that marker to be written.
 const PROMISE_TIMEOUT: Duration = Duration::from_millis(250);
 
 #[derive(Default)]
@@ -45,7 +46,7 @@ pub(super) struct EnforcementPoint {
     /// The replicated throttles from which `throttles` was built.
     source: Mutex<Arc<policy::Throttles>>,
     queue: Mutex<Queue>,
-    /// Makes the node store the queue at once.
+    /// Wakes the background task, so that it writes the queued records to the call log at once.
     wake: Notify,
     /// Wakes the calls that wait for the call log to record that another batch will follow.
     promised: watch::Sender<()>,
@@ -56,7 +57,8 @@ pub(super) struct EnforcementPoint {
 #[derive(Default)]
 struct Queue {
     buffer: Buffer,
-    /// Whether the newest batch in the call log promises another.
+    /// Whether the newest batch in the call log is marked as open, which tells readers to expect
+    /// another batch.
     is_promised: bool,
 }
 
@@ -151,9 +153,10 @@ impl Calls {
             if is_empty {
                 return;
             }
-            // Write an empty batch that promises more. Calls are waiting for it, so write it only
-            // to the local log. No peer needs a copy, because searches report a node that is down
-            // anyway.
+            // Write an empty batch that is marked as open, so that a crash before the next batch
+            // shows as a gap in the call log. Calls are waiting for this write, so make it only to
+            // the local log. No peer needs a copy, because a search already reports when a node is
+            // down.
             let (_, promise) =
                 self.next_batch(&mut reporter, api::RecordCallsRequest::default(), true);
             let _ = timeout(PROMISE_TIMEOUT, self.local.append(promise)).await;
@@ -197,7 +200,9 @@ impl Calls {
         }
     }
 
-    /// Numbers a report, and encodes it for the call log.
+    /// Gives a batch of call records the next sequence number, and encodes it for the call log.
+    /// `is_open` tells readers to expect another batch. Returns the updated report and its
+    /// encoding.
     fn next_batch(
         &self,
         reporter: &mut Reporter,
@@ -206,9 +211,9 @@ impl Calls {
     ) -> (api::RecordCallsRequest, axum::body::Bytes) {
         reporter.sequence += 1;
         reporter.last_batch = Some(SystemClock::boot());
-        // Use `process ^ 1` as the process ID, so that these batches have their own sequence
-        // numbers. The node's gaps use `process`, and its records of suspended agents' attempts use
-        // `!process`.
+        // Sequence numbers are per process ID, and this node writes three independent sequences.
+        // These batches use `process ^ 1` as their ID. Gap records use `process`, and records of
+        // suspended agents' attempts use `!process`.
         (report.process, report.sequence) = (self.local.process ^ 1, reporter.sequence);
         report.time_ms = SystemClock::wall_ms();
         report.is_open = is_open && self.has_details();

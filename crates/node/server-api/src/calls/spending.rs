@@ -1,6 +1,7 @@
-//! Keeps a core node's [`Ledger`] up to date, and answers `ListSpending` from it. A core node that is
-//! new, or was down for longer than calls are kept, copies the ledger of a peer. Other nodes forward
-//! the query. They keep a recent copy of the files, in case they are promoted or outlive the voters.
+//! Keeps a core node's [`Ledger`] of spending totals up to date, and answers `ListSpending` from
+//! it. A core node that is new, or was down for longer than calls are kept, copies the ledger of a
+//! peer. Other nodes forward the query to a core node. They also keep a recent copy of the ledger,
+//! in case they become core nodes or all voters are lost.
 
 use std::{
     fs::File,
@@ -35,8 +36,9 @@ const CHUNK_BYTES: u64 = 1 << 20;
 const MAX_FILE_BYTES: usize = 64 << 20;
 const GROUPS: [&str; 6] = ["day", "owner", "agent", "person", "connection", "model"];
 
-/// The pause between two reads of all logs. Each core node asks every member, so a larger cluster
-/// reads less often: up to 15 members, a core node sends at most three reads a second.
+/// The pause between two passes over all members' call logs. Each pass sends one request to every
+/// member, so the pause grows with the cluster. With up to 15 members, a core node sends at most
+/// three requests a second.
 fn read_interval(members: usize) -> Duration {
     MAINTAIN_EVERY * members.div_ceil(3).clamp(1, 5) as u32
 }

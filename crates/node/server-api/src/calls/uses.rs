@@ -38,7 +38,8 @@ impl Uses {
         self.update(caller, |it| it.call_policy.clone())
     }
 
-    /// Notes an introspection, with its token if that was active.
+    /// Records that `caller` introspected a token. `active` has the token's claims if the token was
+    /// valid.
     pub(crate) fn introspected(&self, caller: &Identity, active: Option<&Claims>) {
         let now = SystemClock::boot();
         self.update(caller, |it| {

@@ -145,8 +145,8 @@ impl Membership {
         let change = MembershipChange::Remove(node, how);
         let bars = how == Departure::Compromised && !record.barred;
         if record.removed_at.is_some() {
-            // A removed node may still know shared keys that are valid. If it is reported as
-            // compromised, quarantine it to revoke them.
+            // The node is already removed, but may still hold valid shared signing keys. If the
+            // operator reports it as compromised (`bars`), quarantine it to revoke those keys.
             if bars {
                 let revoke = Command::RevokeNode(node);
                 self.replica.command(caller, meta, revoke).await?;

@@ -379,7 +379,7 @@ fn admitted(
     committed: api::Committed,
 ) -> api::AddNodeResponse {
     let lineage = replica.consensus.view().lineage();
-    // The keys of nodes that are revoked or being removed must not be trusted.
+    // List the peers that the new node should trust. Omit nodes that are revoked or being removed.
     let peers = replica.consensus.read_state(|state| {
         let peers = state
             .permanent_nodes()

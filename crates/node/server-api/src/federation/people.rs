@@ -51,10 +51,11 @@ impl ProviderTokens {
         let read = |state: &State| {
             let person = state.person_in(&platform, &shown.claims, issued_at);
             let naming = state.naming(&platform.spec, &shown.claims);
-            // Decide whether the name needs a command of its own. For a new account with an
-            // accepted token, the command that follows, such as the login, binds the name. A
-            // suspended person gets no such command, so their name is bound here. Otherwise they
-            // could escape the suspension through a rename.
+            // Decide whether to submit a separate command that binds the person's name to their
+            // account. A new account with an accepted token needs none, because the next command,
+            // such as the login, binds the name. A suspended person never reaches that command, so
+            // bind their name here. Otherwise they could escape the suspension by changing their
+            // name at the provider.
             let is_new = naming.as_ref().is_some_and(|naming| {
                 (person.as_ref().ok().map(|it| &it.id) != Some(&naming.name)
                     || state.person_record(&naming.account).is_some())
@@ -192,7 +193,8 @@ impl ProviderTokens {
         self.confirmed(settled).await
     }
 
-    /// Stores what a new ID token proves about the calling person, or the person of the calling instance.
+    /// Validates a new ID token, and records that its person's account is still active. The token
+    /// must be for the calling person, or for the person on whose behalf the calling instance runs.
     pub(crate) async fn confirm(
         &self,
         caller: &Caller,
@@ -230,8 +232,9 @@ impl ProviderTokens {
         self.confirmed(settled).await
     }
 
-    /// Waits until `settled` finds the confirmation in the state, and builds the response. Fails
-    /// with `OUTCOME_UNKNOWN` if it was not stored.
+    /// Waits until the state shows that the person's new ID token was recorded, and builds the
+    /// response. `settled` returns the person once that is so. Fails with `OUTCOME_UNKNOWN` if the
+    /// token was not recorded.
     async fn confirmed(
         &self,
         settled: impl Fn(&State) -> Option<api::Person>,

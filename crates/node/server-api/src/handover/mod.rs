@@ -128,8 +128,8 @@ impl Handover {
         self.runtime.spawn_blocking(move || work(&store)).await?
     }
 
-    /// Records that a removed node's logs are missing, unless this node has a handover receipt for
-    /// them or the cluster never had them.
+    /// Records that a removed node's logs are missing. Does nothing if this node has a receipt for
+    /// a copy of those logs, or if the cluster never had them.
     pub(crate) async fn record_gap(&self, record: &NodeRecord) {
         let is_expected = self
             .replica

@@ -24,9 +24,10 @@ const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause between successful rounds of copying the logs of removed nodes.
 const PASS_EVERY: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// The minimum pause between two copying rounds, per stored receipt. A round examines every
-/// receipt, and a pool can add hundreds each day. Without the pause, the rounds would delay the
-/// handovers of replicas that are leaving.
+/// The minimum pause between two rounds of copying departed nodes' logs is this time multiplied by
+/// the number of stored receipts. A round examines every receipt (one per departed node), and a
+/// pool can add hundreds each day. Without the pause, the rounds would delay copying the logs of
+/// replicas that are leaving.
 const PAUSE_PER_RECEIPT: Duration = Duration::from_millis(5);
 /// A download is synced each time this many bytes arrive, so that it never stalls the Raft log.
 const SYNC_BYTES: u64 = 16 << 20;
@@ -121,8 +122,8 @@ impl Handover {
             .await
     }
 
-    /// Whether a handover receipt is obsolete: all files that it covers have expired, and the
-    /// node's record has been erased.
+    /// Whether the receipt for a departed node's copied logs is no longer needed: all of the copied
+    /// files have expired, and the node's record has been erased.
     fn is_obsolete(&self, node: NodeNumber, receipt_ms: u64) -> bool {
         self.store.has_expired(receipt_ms, self.now_ms())
             && self
@@ -230,13 +231,14 @@ impl Handover {
                     key_of(record) == offered.peer_key
                         && (record.removed_at.is_some() || (record.retiring && node == source))
                 }
-                // A node without a record has left if its number was ever assigned: its record was
-                // erased, or a restore dropped it.
+                // There is no record of this node. If its number was ever assigned, the node has
+                // left, and its record was erased or dropped by a restore.
                 None => node.0 < state.next_node(),
             });
-        // An incomplete receipt normally does not end the copying, because more copies of a lost
-        // node's calls may appear. A pool replica stores no calls, so its incomplete receipt is
-        // replaced only by a complete one.
+        // Decide whether this node already has everything that the peer offers. With an incomplete
+        // receipt it normally copies again, because the peer may have more of the lost node's call
+        // records. A pool replica stores no call records, so its logs are copied again only if the
+        // offered receipt is complete.
         let has_it = self.store.receipt(node).is_some_and(|own| {
             own.peer_key == offered.peer_key && (own.complete || own.is_pooled && !offered.complete)
         });
@@ -350,8 +352,9 @@ impl Handover {
         sending.await.map_err(io::Error::other)
     }
 
-    /// Asks `member` for its handover receipts: the one for `node` if given, and otherwise all. Returns
-    /// `None` if the member's release has no handovers.
+    /// Asks `member` which departed nodes' logs it has copied. The response has the receipt for
+    /// `node` if given, and otherwise all receipts. Returns `None` if the member runs an older
+    /// release that does not copy such logs.
     pub(super) async fn status_of(
         &self,
         member: NodeNumber,

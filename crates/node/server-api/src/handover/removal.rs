@@ -49,8 +49,9 @@ impl Handover {
             return Ok(true);
         }
         let key = key_of(record);
-        // A pool replica deletes its logs after this check. So when it checks its own handover,
-        // only a copy of its own receipt counts, and not a receipt that recorded it as lost.
+        // A pool replica deletes its logs once this check passes. So when it checks for copies of
+        // its own logs, a voter must hold the very receipt that the replica issued. A receipt that
+        // only records the logs as lost does not count.
         let own_ms = self.own_receipt.lock().as_ref().map(|it| it.time_ms);
         let is_copy = |it: &HandoverReceipt| {
             it.peer_key == key
@@ -67,8 +68,9 @@ impl Handover {
         let statuses = join_all(asking).await.into_iter().zip(&nodes.voters);
         let voters = statuses.map(|(status, voter)| match status {
             Ok(Some(it)) if it.receipts.iter().any(is_copy) => Voter::Done,
-            // A pool replica waits only for a majority of the voters, so treat a voter that is
-            // still copying as unreachable. That voter later gets the logs from the majority.
+            // A pool replica may leave once a majority of the voters have copied its logs. So treat
+            // a voter that is still copying them as unreachable, which does not hold up the
+            // removal. That voter later gets the logs from the other voters.
             Ok(Some(it)) if it.failure.is_empty() && record.is_pooled() => Voter::Unreachable,
             Ok(Some(it)) if it.failure.is_empty() => Voter::Copying,
             Ok(Some(it)) => Voter::Failed(format!("node {voter}: {}", it.failure)),

@@ -35,7 +35,8 @@ impl HandoverRequests {
 }
 
 impl Handover {
-    /// The handover receipts that this node holds: the one for `node` if given, and otherwise all.
+    /// Reports which departed nodes' logs this node has copied: the receipt for `node` if given,
+    /// and otherwise all receipts.
     pub(super) fn status(&self, node: Option<NodeNumber>) -> peer::GetHandoversResponse {
         let mut receipts = match node {
             Some(node) => self

@@ -44,10 +44,13 @@ impl Seen {
 }
 
 impl EstablishedIssuers {
-    /// Whether another serving node has a signing key that is at least `lead_ms` old. A key of
-    /// unknown age counts as old enough, unless it belongs to a pool replica. Pool replicas join
-    /// frequently, and counting their new keys would make all new voters unready at the same
-    /// moment.
+    /// Whether another serving node has a signing key that is at least `lead_ms` old, so that
+    /// verifiers have had time to fetch it. If so, a node with a newer key can report itself as not
+    /// ready without causing an outage.
+    ///
+    /// A key of unknown age counts as old enough, unless it belongs to a pool replica. Replicas
+    /// join often, and mistaking their new keys for old ones could make all voters with new keys
+    /// unready at once.
     pub(crate) fn any_exist(&self, consensus: &Consensus, lead_ms: u64) -> bool {
         let status = consensus.status();
         let seen = self.0.lock();

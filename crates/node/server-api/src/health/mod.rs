@@ -21,9 +21,9 @@ use chancery_server_minting::signing_keys::{ActiveIssuer, Signer};
 
 pub use self::established_issuers::EstablishedIssuers;
 
-/// How long a new process reports that it has no signing key while it waits for the shared ES256
-/// key. After this time it reports its own key, with which it can mint EdDSA tokens. The missing
-/// shared key then affects only its readiness.
+/// How long a new process hides its own signing key from the health report while it waits for the
+/// shared ES256 key. After this time it reports its own key, with which it can mint EdDSA tokens.
+/// The missing shared key then affects only its readiness.
 const SHARED_KEY_WAIT: Duration = Duration::from_secs(3);
 
 /// Whether the node is stopping.

@@ -241,12 +241,12 @@ impl HeldCalls {
     }
 }
 
-/// Finds the approval request that decides a call. `twins` are the digests of identical calls that
-/// wait at the same time.
+/// Finds the approval request whose answer applies to a call. `twins` are the digests of other,
+/// identical calls that are waiting at the same time.
 ///
-/// The call's own request is the default. An approved twin is used instead if the call's own
-/// request is missing, pending, used or declined. Failing that, a pending twin is used if the
-/// call's own request was used or declined.
+/// Normally this is the call's own request. If that is missing, pending, used or declined, an
+/// approved request for an identical call is returned instead. If there is none and the call's own
+/// request was used or declined, a pending request for an identical call is returned.
 fn request_for<'a>(
     state: &'a State,
     spec: &CallSpec,

@@ -20,7 +20,7 @@ const MAX_TOTAL_BYTES: usize = MAX_HELD_CALLS * (8 << 10);
 const RELEASED_CUT_BYTES: usize = (16 << 10) - 64;
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// A request as text for an approver.
+/// The text of a held call's request that is shown to an approver.
 #[derive(Clone)]
 pub(super) struct Preview {
     pub(super) state: PreviewState,

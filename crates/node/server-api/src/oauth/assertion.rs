@@ -175,8 +175,9 @@ impl OauthContext {
         )))
     }
 
-    /// Refuses an assertion that was signed before this process started, if the previous process may
-    /// have run 0.11.0 or earlier. Those releases do not store the assertions that they accept.
+    /// Refuses a client assertion that was signed before this process started, if the previous
+    /// process may have run 0.11.0 or earlier. Those releases do not store the assertions that they
+    /// accept, so a replay could not be detected.
     fn check_remembered(&self, issued_s: u64) -> Result<(), Status> {
         let version = || self.replica.consensus.read_state(State::version);
         if issued_s > self.assertions.began_s || version() >= INTROSPECTION_SINCE {

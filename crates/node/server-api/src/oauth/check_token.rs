@@ -1,5 +1,5 @@
-//! Check tokens: bearer tokens with which an audience's agent authenticates for introspection (RFC
-//! 7662 §2.1).
+//! Authentication with a check token. An agent that serves an audience mints this bearer token for
+//! itself, and presents it when it asks a node to introspect its callers' tokens (RFC 7662 §2.1).
 
 use std::pin::pin;
 
@@ -21,9 +21,10 @@ pub(super) fn bearer(headers: &HeaderMap) -> Option<&str> {
 }
 
 impl OauthRequest {
-    /// Authenticates the request by its bearer check token, and returns that token's agent. Returns
-    /// `None` if the request has no bearer token. The signature check is cached, but revocation is
-    /// checked on every request.
+    /// Authenticates the request by the token in its `Authorization: Bearer` header, and returns
+    /// that token's agent, or `None` if there is no such header. The token must have been minted
+    /// for authenticating to the token-checking endpoints. Its signature check is cached, but
+    /// revocation is checked on every request.
     pub(super) async fn checking_agent(&self) -> Result<Option<Identity>, Status> {
         let Some(token) = bearer(&self.headers) else {
             return Ok(None);
@@ -49,9 +50,9 @@ impl OauthRequest {
                     .await,
             );
         }
-        // Validating a token with an unknown signing key waits for newer state. Refuse to wait if
-        // the address has too many rejections, because the request would hold slots that other
-        // clients at that address need.
+        // If this node does not know the token's signing key, validation waits for the node to
+        // catch up. Fail instead of waiting if too many requests from this address have been
+        // rejected. A waiting request would use up quota that other clients at the address need.
         let mut checking = pin!(checker.authenticate(token, presented));
         let outcome = match checking.as_mut().now_or_never() {
             Some(outcome) => outcome,

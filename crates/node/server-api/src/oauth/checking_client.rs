@@ -8,18 +8,19 @@ use tonic::Status;
 use super::{OauthContext, request::OauthRequest};
 
 const VERIFY: &str = "/chancery.v1.TokenService/Verify";
-/// An agent may introspect tokens if it is allowed to call this method. Other clients must be
-/// allowed to call `VERIFY`.
+/// Introspection reuses the permissions of gRPC methods. An agent must be allowed to call
+/// `WHO_AM_I`, and any other client must be allowed to call `VERIFY`.
 const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
 
 /// The authenticated caller.
 pub(super) struct CheckingClient {
     pub(super) identity: Identity,
-    /// The key that authenticated it. `None` for a check token.
+    /// The key with which the client authenticated. `None` if it used a bearer token instead.
     key: Option<KeyThumbprint>,
 }
 
-/// The introspection settings that the node enforces on behalf of a service or an audience's agent.
+/// The introspection settings of the service or agent that serves an audience: which token
+/// restrictions it checks itself, and whether the node records or throttles its calls.
 #[derive(Clone, Copy)]
 pub(super) struct Enforcement {
     pub(super) checks: Checks,

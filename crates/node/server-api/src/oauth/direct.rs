@@ -1,9 +1,9 @@
-//! The stateless routes of the workload agent (the sidecar that checks tokens), served by the node
-//! for services that run without one.
+//! Serves the stateless HTTP routes of the workload agent (the sidecar that checks tokens) on the
+//! node, for services that run without a sidecar.
 //!
-//! The workload agent's answer, even a rejection, is wrapped in a response with status 200. Error
-//! responses count against the service's quota of rejections, so anybody could otherwise get a
-//! service blocked by sending it bad tokens.
+//! The answer that the sidecar would give, even a rejection, is wrapped in a response with status
+//! 200. The node blocks a client that gets too many error responses, so anybody could otherwise get
+//! a service blocked by sending it bad tokens.
 
 use std::sync::Arc;
 
@@ -43,7 +43,8 @@ enum Failure {
     Answer(Box<Problem>),
     /// The node refuses the service itself, or cannot answer.
     Refusal(Status),
-    /// The caller's token or call is not accepted.
+    /// The token or call that the service asked about is not accepted. This is also sent inside a
+    /// response with status 200.
     Rejected(Rejected),
 }
 
@@ -82,7 +83,8 @@ pub(super) async fn serve(State(context): State<Arc<OauthContext>>, request: Req
         }
         let body = match body {
             // The body is too long. It contains the headers of the service's caller, so the service
-            // is not at fault. Answer in a way that does not count as a rejection of the service.
+            // is not at fault. Wrap the error in a response with status 200, because the node
+            // blocks a service that gets too many error responses.
             Err(status) if status.code() == Code::InvalidArgument => {
                 let problem = Problem::bad_request("invalid_request", "the request is too large");
                 return Err(problem.about_token(None).into());
@@ -113,7 +115,7 @@ fn without_body() -> Value {
     json!({ "status": 204, "headers": {}, "body": null })
 }
 
-/// An authenticated service, or an audience's agent.
+/// An authenticated caller of these routes: a service, or an agent that serves an audience.
 struct Service<'a> {
     context: &'a OauthContext,
     client: CheckingClient,
@@ -124,8 +126,8 @@ impl Service<'_> {
     /// scheduler.
     async fn begin(&self, audience: &Audience) -> Result<(), Status> {
         let (context, identity) = (self.context, &self.client.identity);
-        // `find` retries after catching up, because the audience may just have been assigned to the
-        // client through another node.
+        // The audience may just have been assigned to the client through another node. So if the
+        // lookup fails, `find` waits for this node to catch up and tries again.
         let access = (context.replica).find(|| self.client.access_to(context, audience));
         if !matches!(access.await?, Some(Access::Serves(_))) {
             return Err(refuse(
@@ -178,7 +180,9 @@ impl Service<'_> {
         Ok(with_body(&ClaimsBody::of(signed.claims()), revision))
     }
 
-    /// Makes the checks of the SDK's `Verifier::admit`, in the same order.
+    /// Decides whether the service may serve a call that presents `token`. Makes the same checks as
+    /// the SDK's `Verifier::admit`, in the same order. Returns the verified token, and the revision
+    /// at which it was checked.
     async fn decide(
         &self,
         token: &str,

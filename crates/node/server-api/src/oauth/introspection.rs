@@ -1,7 +1,8 @@
 //! Token introspection (RFC 7662): returns whether a token is active, and its claims.
 //!
-//! An introspection by a service, or by an audience's agent, stands for a call to that service. The node
-//! records it, and enforces what the service's settings leave to the node.
+//! When the service or agent that serves a token's audience introspects the token, the node treats
+//! that as one call to the service. Depending on the service's settings, the node records the call,
+//! throttles it, and refuses tokens with restrictions that the service does not check.
 
 use std::sync::Arc;
 
@@ -33,7 +34,8 @@ use crate::revocation::checker::CheckOutcome;
 /// The `Accept` media type with which a client requests a signed response.
 const SIGNED: &str = "application/token-introspection+jwt";
 const INACTIVE: &[u8] = br#"{"active":false}"#;
-/// The method of an introspected call in the call log. The node does not learn the real one.
+/// The method name that the call log shows for a call that the node saw only as an introspection.
+/// An introspection does not tell the node which method of the service was called.
 const METHOD: &str = "introspect";
 const THROTTLED: &str = "AGENT_THROTTLED";
 
@@ -140,8 +142,8 @@ async fn introspect(
         record_foreign(context, client, "MALFORMED").await;
         return Ok(None);
     };
-    // `find` retries after catching up, because the audience may just have been assigned to the
-    // client through another node.
+    // The audience may just have been assigned to the client through another node. So if the lookup
+    // fails, `find` waits for this node to catch up and tries again.
     let access = context
         .replica
         .find(|| client.access(context, presented.claims()));
@@ -179,9 +181,9 @@ async fn introspect(
     Ok(active.and_then(|claims| active_response(token, claims)))
 }
 
-/// Enforces, on the service's behalf, what its settings leave to the node. Refuses a token with a
-/// restriction that the service does not check, and applies throttles if configured. The error is
-/// the reason code.
+/// Applies a service's introspection settings to a valid token. Refuses the token if it has a key
+/// binding or tool limits that the service does not check itself. Also applies the agent's throttle
+/// if the service has opted in. The error is the reason code.
 fn enforce(context: &OauthContext, access: Access, claims: &Claims) -> Result<(), &'static str> {
     let Access::Serves(Enforcement { checks, calls }) = access else {
         return Ok(());

@@ -63,7 +63,8 @@ const NARROWING: [(&[&str], &str); 10] = [
     ),
 ];
 
-/// The remedy for each [`normalized`] name in [`NARROWING`].
+/// Maps each parameter name in [`NARROWING`], once [`normalized`], to the advice in the error for a
+/// request that sends the parameter where it would be ignored.
 static REMEDIES: LazyLock<HashMap<String, &str>> = LazyLock::new(|| {
     let entries = NARROWING
         .iter()

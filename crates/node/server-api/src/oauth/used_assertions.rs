@@ -33,7 +33,7 @@ const WRITE_PAUSE: Duration = Duration::from_millis(10);
 /// The files of the current window, and of the previous one.
 const FILES: [&str; 2] = ["ASSERTIONS", "ASSERTIONS.old"];
 
-/// The beginning of an assertion's hash.
+/// Identifies an assertion in the cache: the first 8 bytes of its SHA-256 hash.
 type Id = [u8; 8];
 
 #[derive(Debug, PartialEq, Eq)]
@@ -84,7 +84,7 @@ struct Table {
 }
 
 impl UsedAssertions {
-    /// Reads what earlier processes have left in `directory`.
+    /// Loads the used assertions that this node's earlier processes saved in `directory`.
     pub(super) fn open(directory: &Path) -> Self {
         let paths = FILES.map(|name| directory.join(name));
         let mut table = Table::new(CAPACITY, SystemClock::boot());

@@ -1,4 +1,4 @@
-//! `AudienceService`: the token settings and the agent of each audience.
+//! `AudienceService`: manages each audience's token settings, and which agent serves the audience.
 
 use chancery_authority::{AudienceRecord, Command, Introspection, State, TokenRules};
 use chancery_credential::Audience;

@@ -133,7 +133,7 @@ impl Checker {
     /// Looks up a token that was just validated and refused. Returns it if its signature was valid,
     /// and `None` otherwise.
     pub(crate) fn signed(&self, token: &str) -> Option<Arc<SignedToken>> {
-        // Validating a token has cached it, unless its signature is wrong.
+        // Validation caches every token whose signature is valid, so a cache lookup is enough.
         match self.signed_tokens.read(token) {
             Ok(Presented::Signed(signed)) => Some(signed),
             _ => None,

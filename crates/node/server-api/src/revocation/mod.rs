@@ -151,9 +151,9 @@ impl RevocationService for Revocations {
             None => self.replica.wait_enforced(token.revision, wait, left).await,
         };
         if wait == Wait::Verifiers && !self.replica.consensus.services_ahead().is_empty() {
-            // The change cannot count as enforced at all verifiers while a service is ahead of the
-            // cluster. Wait out the timeout anyway, because the client would otherwise retry at
-            // once in a busy loop.
+            // A service has seen revisions that this node lacks, so the change cannot be reported
+            // as enforced at all verifiers. Wait out the timeout anyway, because the client would
+            // otherwise retry at once in a busy loop.
             let passed = SystemClock.now().boot.since(began).unwrap_or_default();
             tokio::time::sleep(within.saturating_sub(passed)).await;
         }

@@ -33,8 +33,8 @@ const URGENT_ONLY: usize = 256;
 /// The maximum number of connections per caller or address that are about to be closed, because
 /// they were evicted or may make only one request.
 const CLOSING_OF_ONE: usize = 128;
-/// Across all callers, one extra connection that is about to be closed is allowed for every this
-/// many connections in the node's limit.
+/// Sets how many connections may be about to close across all callers: the node's connection limit
+/// divided by this number. These connections are allowed in addition to that limit.
 const CONNECTIONS_PER_CLOSING: u32 = 40;
 /// How long a connection over its quota waits for its one request.
 const ONE_REQUEST_WITHIN: Duration = Duration::from_secs(2);
@@ -200,7 +200,8 @@ impl Callers {
         }
         Admitted {
             unauthenticated,
-            // The one request of an unauthenticated caller is served. It may be an operator's sign-in.
+            // Serve an unauthenticated caller's single request even though it is over quota,
+            // because the request may be an operator's sign-in.
             over_quota: exceeded.filter(|_| !unauthenticated).map(Arc::new),
             activity,
             kind,

@@ -150,8 +150,8 @@ pub enum QuotaKey {
     UnknownKeys,
     Address(IpAddr),
     SharedAddresses,
-    /// A client that has proved a credential, such as an identity provider's token, but is not a
-    /// principal yet.
+    /// A client that has authenticated with a credential, such as an identity provider's token, but
+    /// is not a registered principal yet.
     Credential(chancery_credential::KeyThumbprint),
     Agent(chancery_credential::SpiffeId),
     Instance(chancery_credential::InstanceNumber),

@@ -132,7 +132,7 @@ impl Callers {
         self.0.revalidate.send_replace(());
     }
 
-    /// Sends OAuth clients elsewhere before the node is removed.
+    /// Returns the drain that moves OAuth clients to other nodes before this node is removed.
     #[must_use]
     pub fn oauth_drain(&self) -> &Arc<super::OauthDrain> {
         &self.0.oauth_drain
@@ -192,8 +192,9 @@ impl Shared {
         self.draining.load(Ordering::Acquire)
     }
 
-    /// The key that the rejections of a caller are counted by: the principal whose key was proved,
-    /// else a credential that the request proved, else the unauthenticated callers of the address.
+    /// Returns the key under which a caller's rejected requests are counted. That is the principal
+    /// that owns the caller's key, or else the credential that the request authenticated with, or
+    /// else the caller's address.
     pub(super) fn quota_key(&self, connection: &Connection) -> QuotaKey {
         let holder = self.holder(connection.account(), connection.remote.ip());
         match connection.asserted {

@@ -86,7 +86,8 @@ pub struct Connection {
     /// The registered key that this request proved with an assertion. It overrides the connection's
     /// key.
     pub asserted: Option<KeyThumbprint>,
-    /// If this is a principal's connection and exceeds a connection quota, that quota.
+    /// The connection quota that this connection exceeds, if any. Always `None` for an
+    /// unauthenticated connection.
     pub over_quota: Option<Arc<QuotaExceeded>>,
     /// For an unauthenticated connection: whether it has made the one request that it may make while
     /// its address is blocked for too many rejections.

@@ -11,7 +11,8 @@ use tokio::{sync::watch, time::Instant};
 /// How long a drain takes: enough for a load balancer to see two failed probes a second apart, and
 /// for the last idle connections to close.
 const DRAIN_TIME: Duration = Duration::from_millis(4_500);
-/// If the removal is not continued for this long, the node takes OAuth clients again.
+/// If the drain is not requested again for this long, the node's removal is treated as abandoned,
+/// and the node accepts OAuth clients again.
 const ABANDONED_AFTER: Duration = Duration::from_secs(20);
 
 /// Whether this node is sending its OAuth clients elsewhere.

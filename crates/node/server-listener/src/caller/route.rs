@@ -35,7 +35,8 @@ pub enum Shape {
     Http,
     /// As `Http`, with a page of a list as the response.
     HttpPages,
-    /// Plain HTTP, `POST`: the OAuth endpoints, and the JSON routes that authenticate as they do.
+    /// Plain HTTP, `POST`: the OAuth endpoints, and the JSON routes that authenticate their clients
+    /// in the same way as those endpoints.
     Form,
 }
 
@@ -162,7 +163,8 @@ pub const VERIFY_PATH: &str = "/v1/verify";
 pub const ENDED_PATH: &str = "/v1/ended";
 /// Records the calls that a service has handled.
 pub const CALLS_PATH: &str = "/v1/calls";
-/// Counts further calls of a request against its agent's throttle.
+/// Counts extra calls against an agent's throttle when one request carries several, as a WebSocket
+/// or a JSON-RPC batch does. `/v1/verify` counts only the first call.
 pub const THROTTLE_PATH: &str = "/v1/throttle";
 /// The path of the liveness probe, which needs no authentication.
 pub const LIVE_PATH: &str = "/livez";

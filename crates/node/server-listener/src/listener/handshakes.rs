@@ -15,7 +15,8 @@ pub(super) struct Handshake(PoolSlot<IpAddr>);
 
 impl Handshakes {
     pub(super) fn within(limits: &Limits) -> Self {
-        // One address may use all slots while no other needs them: it may be a load balancer's.
+        // Set the limit per address to the total limit, because one address may be a load balancer
+        // with many clients. That address gives up slots when other addresses need them.
         Self(SlotPool::within(limits.handshakes, limits.handshakes))
     }
 

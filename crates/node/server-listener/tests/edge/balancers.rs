@@ -97,10 +97,11 @@ async fn a_full_node_closes_an_idle_unauthenticated_connection_for_a_principal()
 }
 
 #[tokio::test]
-async fn probes_get_through_many_silent_connections_and_busy_connections_stay_open() {
+async fn probes_are_answered_despite_many_silent_connections_without_evicting_busy_ones() {
     let node = node_with(|it| {
         it.connections = TWO;
-        // One over-quota connection is allowed per 40 connections, so this allows two.
+        // The node allows one over-quota connection for every 40 in `node_connections`, so 80
+        // allows two.
         it.node_connections = 80;
     })
     .await;

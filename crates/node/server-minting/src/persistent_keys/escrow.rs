@@ -67,15 +67,16 @@ impl<C: Clock> Escrow<C> {
         }
     }
 
-    /// Sets what this node tells its peers about itself.
+    /// Sets the status that this node reports to its peers: whether it signs with a persistent key
+    /// that verifiers know, and whether it was recently asked for an ES256 token.
     pub(super) fn set_status(&self, signs: bool, has_es256_clients: bool) {
         (self.has_es256_clients).store(has_es256_clients, Ordering::Release);
         self.signs.store(signs, Ordering::Release);
     }
 
-    /// Forgets all deposited keys. Call this on a node that is not a core node: it gets no
-    /// heartbeats from the depositors, so it would take a running node for stopped, and hand out
-    /// that node's keys.
+    /// Forgets the key-encryption keys that peers have deposited here. Call this on a node that is
+    /// not a core node. It gets no heartbeats from those peers, so it would treat a running peer as
+    /// stopped, and release that peer's keys to anyone with a copy of the peer's disk.
     pub(super) fn clear(&self) {
         self.peers.lock().clear();
     }

@@ -113,7 +113,7 @@ struct Facts {
     /// The open issuers that have used half of their capacity for revoked token ids.
     filling: Vec<IssuerNumber>,
     is_core: bool,
-    /// The other core nodes that mint, which hold this node's sealing keys.
+    /// The other core nodes that mint. They hold the keys that decrypt this node's persistent keys.
     peers: Vec<NodeNumber>,
     /// The other minting nodes, besides `peers`, whose persistent keys are old enough for verifiers
     /// to know them.
@@ -283,8 +283,8 @@ impl PersistentIssuers {
         }
         let waited = self.present_since.and_then(|since| now.since(since));
         self.others_sign = match self.others_sign {
-            // An emergency rotation retires the peers' keys. So an earlier "yes" stays valid only
-            // while some other node still has a key that verifiers know.
+            // An emergency rotation retires the peers' persistent keys. So `others_sign` stays true
+            // only while some other node still has a persistent key that verifiers know.
             Some(signs) => Some(signs && facts.has_established),
             // If no peer has answered in time, assume that no other node signs with a persistent
             // key.

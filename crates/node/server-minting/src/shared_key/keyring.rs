@@ -56,7 +56,8 @@ impl Keyring {
     }
 }
 
-/// Encrypts a private key under `secret`, for the node that `binding` names.
+/// Encrypts a private key with `secret`. Decrypting it requires the same `binding` (cluster ID and
+/// node number).
 pub(super) fn seal(key: &P256SigningKey, secret: &[u8], binding: KeyBinding) -> io::Result<Sealed> {
     let salt = random()?;
     let sealed = key.export(|scalar| Sealed::seal(secret, salt, scalar, binding, Duration::ZERO));

@@ -198,8 +198,8 @@ impl Task {
         }
     }
 
-    /// Brings the keyring, the files and the signer in line with the state. Returns the keys that
-    /// this node lacks.
+    /// Updates the keyring, the key files and the signer to match the shared keys in `snapshot`.
+    /// Returns the keys that this node lacks and must fetch from its peers.
     async fn follow_state(&mut self, snapshot: &Snapshot) -> Vec<Arc<IssuerRecord>> {
         let SharedKeyManager {
             keyring, signer, ..

@@ -28,7 +28,8 @@ const LONGEST_USE: Duration = Duration::from_millis(PERSISTENT_KEY_LIFETIME_MS);
 pub struct KeySchedule {
     /// How long each key signs.
     pub period: Duration,
-    /// How long a standby is published before every JWKS cache is assumed to have it.
+    /// How long a standby key must have been in the published JWKS before every verifier's cache is
+    /// assumed to contain it.
     pub lead: Duration,
     /// How long the previous key stays active after its successor starts to sign, so that nodes
     /// have time to fetch the successor.
@@ -66,7 +67,8 @@ struct Keys {
     /// How long the current shared key has been signing. `None` if no active shared key has started
     /// to sign.
     signing_for: Option<Duration>,
-    /// Whether the current key has used more than half of its capacity for revoked token IDs.
+    /// Whether the number of revoked tokens of the current key exceeds half of the limit per key.
+    /// If so, the key is replaced early.
     is_filling: bool,
     /// An older shared key, or a node's persistent key, that is still active.
     replaced: Option<IssuerNumber>,
@@ -116,8 +118,8 @@ impl KeySchedule {
             Some(time) => time >= LONGEST_USE,
             None => !keys.has_per_node_keys,
         };
-        // Release the oldest standby only once a younger one has been published for `lead`. An
-        // emergency rotation then still has a standby that JWKS caches know.
+        // Start signing with the oldest standby only once a younger standby has been published for
+        // `lead`. An emergency rotation can then still switch to a key that verifiers have cached.
         if must_release || younger.iter().any(|(_, age)| *age >= self.lead) {
             return Some(Action::Release(*oldest));
         }
@@ -144,7 +146,8 @@ mod tests {
         minute: u32,
         registered: u32,
         signing: Option<IssuerNumber>,
-        /// The minute of each release, and how long the key had been published by then.
+        /// For each key that started to sign: the minute at which it started, and how long it had
+        /// been published by then.
         releases: Vec<(u32, Duration)>,
     }
 
@@ -213,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn an_upgraded_cluster_releases_its_first_key_after_three_hours() {
+    fn an_upgraded_cluster_starts_signing_with_its_first_shared_key_after_three_hours() {
         let mut model = Model::default();
         model.keys.has_per_node_keys = true;
         model.run(12 * 60);
@@ -221,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_is_filling_with_revoked_tokens_is_replaced_within_three_hours() {
+    fn a_key_past_half_its_limit_of_revoked_tokens_is_replaced_within_three_hours() {
         let mut model = Model::default();
         model.run(60);
         model.keys.is_filling = true;

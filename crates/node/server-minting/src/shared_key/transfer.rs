@@ -97,12 +97,12 @@ pub(super) async fn request(
     (!keys.is_empty() || missing.len() == wanted.len()).then_some(Answer { keys, missing })
 }
 
-/// Returns the shared keys that `node` may hold. `None` unless one of the node's active in-memory
-/// keys signed the request.
+/// Returns the shared keys that `node` may hold. Returns `None` unless one of the node's active
+/// in-memory keys signed the request.
 ///
 /// The signature and the permission are checked against the same `state`. A stale state may not
-/// show that `node` was quarantined. That is safe: it also lacks every key that was released later,
-/// and the quarantine has revoked all the keys that the stale state allows.
+/// show that `node` was quarantined, but that is safe. The quarantine has revoked every key that
+/// the stale state allows, and the stale state allows no key that started to sign later.
 fn allowed_keys(
     state: &State,
     node: NodeNumber,

@@ -1,5 +1,6 @@
-//! The signing keys of this process: generated in locked memory, registered as issuers in the Raft
-//! log, and erased when they retire.
+//! The in-memory signing keys of this process. They are generated in locked memory, registered in
+//! the Raft log, and erased when they retire. The *lead* is the time that verifiers are given to
+//! learn of a new key.
 //!
 //! ```text
 //! first read lease ─► register ─► sign ("settling" until the rotation lead has passed)

@@ -55,7 +55,7 @@ pub(crate) struct KeyBinding {
 }
 
 impl KeyBinding {
-    /// The binding to this node.
+    /// Returns this node's cluster ID and node number, to which its encrypted keys are bound.
     pub(crate) fn of(consensus: &Consensus) -> Self {
         Self {
             lineage: consensus.view().lineage(),

@@ -32,8 +32,8 @@ pub struct ActiveIssuer {
     pub follows_another: bool,
     /// Signs by EdDSA.
     pub ed25519: SigningKey,
-    /// The key for ES256 tokens. `None` before cluster version 4, in a large cluster, or once the
-    /// cluster has a shared key.
+    /// The key for ES256 tokens. `None` before cluster version 4, in a cluster with more than ten
+    /// minting nodes, or once the cluster has a shared key.
     pub p256: Option<P256SigningKey>,
 }
 
@@ -98,7 +98,8 @@ impl PersistentIssuer {
 #[derive(Debug, Default)]
 pub struct Signer {
     active: ArcSwapOption<ActiveIssuer>,
-    /// The newest released shared key that this process holds.
+    /// The shared key that this process signs with: the newest one that it holds, excluding
+    /// standbys.
     shared: ArcSwapOption<PersistentIssuer>,
     /// Whether the cluster has switched from per-node ES256 keys to a shared key.
     uses_shared_key: AtomicBool,
@@ -179,8 +180,8 @@ impl Signer {
         }
     }
 
-    /// The persistent key whose publication delay has not passed yet. It signs early if the
-    /// in-memory signing key has no ES256 key.
+    /// Returns the persistent key that is waiting for verifiers to fetch it before it starts to
+    /// sign. It is used before that wait ends if the in-memory signing key has no ES256 key.
     pub(crate) fn upcoming(&self) -> Option<Arc<PersistentIssuer>> {
         self.upcoming.load_full()
     }
@@ -216,9 +217,9 @@ impl Signer {
         self.peers_have_es256_clients.store(have, Ordering::Release);
     }
 
-    /// Whether load balancers should avoid this node because it would refuse to mint ES256 tokens.
-    /// Waiting for a per-node persistent key takes 30 minutes, so that wait makes this true only if
-    /// the cluster has ES256 clients.
+    /// Whether load balancers should avoid this node because it has no key for ES256 tokens. A node
+    /// waits 30 minutes for a new persistent key. During that wait, this returns true only if this
+    /// node or its peers were recently asked for an ES256 token.
     pub fn refuses_es256(&self, view: &View) -> bool {
         let mut keys = [self.shared(), self.lasting()].into_iter().flatten();
         let is_needed =

@@ -345,9 +345,9 @@ pub(super) fn authorize_delegated(
     })
 }
 
-/// Returns the implicit grant for a check token. An agent has this grant while it is some
-/// audience's agent (`chancery audience put --agent`). Fails otherwise, or if the request has
-/// scopes or restrictions.
+/// Returns the implicit grant for a check token: the bearer token with which an agent authenticates
+/// when it asks a node to check its callers' tokens. Fails unless the agent serves an audience
+/// (`chancery audience put --agent`), or if the request has scopes or restrictions.
 #[cold]
 fn grant_for_checks(
     wanted: &TokenRequest,

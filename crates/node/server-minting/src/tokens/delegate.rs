@@ -56,9 +56,9 @@ impl Delegator<'_> {
 impl<C: Clock + Clone> Minter<C> {
     /// Changes `claims` so that the requester acts for `delegator`.
     ///
-    /// `onward` is set if the exchange is for another audience than the subject token's. It is then
-    /// used in place of the subject token, and an onward rule has already authorized the requester
-    /// to exchange it.
+    /// `onward` is set if the requested audience differs from the subject token's. It is a copy of
+    /// the subject token for the requested audience, and is used in place of the original. The
+    /// caller has already checked that a delegation rule lets the requester exchange it.
     pub(super) fn delegate(
         &self,
         claims: &mut Claims,
@@ -72,8 +72,9 @@ impl<C: Clock + Clone> Minter<C> {
         if wanted.narrowed.svid {
             return Err(NotDelegated::Svid.into());
         }
-        // Check tokens cannot be delegated. This also rejects a check token as the subject token:
-        // it has no onward entries, so it could only be exchanged for this same audience.
+        // Refuse to delegate a token whose purpose is to authenticate an agent for introspection.
+        // This check also keeps such a token from being the subject token of an exchange, because
+        // it can be exchanged only for its own audience.
         if wanted.audience.is_for_checks() {
             return Err(MintRefusal::DelegationNotGranted(wanted.audience.to_string()).into());
         }

@@ -10,8 +10,8 @@ use super::{
     delegate::Delegator,
 };
 
-/// A token request that the grants allow, with the state from which its tenant, custom claims and
-/// onward entries are computed.
+/// A token request that the grants allow, with the state needed to compute the token's tenant, its
+/// custom claims, and the other audiences for which it may be exchanged (its onward entries).
 #[derive(Clone, Copy)]
 pub struct Mint<'a> {
     pub wanted: &'a TokenRequest,
@@ -59,8 +59,8 @@ impl Mint<'_> {
         }
     }
 
-    /// Returns the extra claims that the token would get, and one line for each scope that would be
-    /// left out of its onward entries, with the reason.
+    /// Returns the extra claims that the token would get. Also returns one line for each scope that
+    /// the token could not pass on to another audience in an exchange, with the reason.
     pub fn preview(&self, allowed: &Allowed) -> Result<(ExtraClaims, Vec<String>), MintRefusal> {
         let (tenant, mut omitted) = (self.tenant()?, Vec::new());
         let exp = self.now.saturating_add(allowed.ttl_seconds);
@@ -83,8 +83,8 @@ impl Mint<'_> {
     }
 }
 
-/// Builds a token's extra claims: its tenant, its onward entries, and the custom claims that
-/// `rules` give to `scopes`.
+/// Builds a token's extra claims: its tenant, the other audiences for which it may be exchanged
+/// (`onward`), and the custom claims that `rules` define for `scopes`.
 pub(super) fn extra_claims(
     tenant: Option<&OwnerName>,
     onward: &[Onward],

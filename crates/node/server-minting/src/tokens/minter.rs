@@ -303,8 +303,8 @@ impl<C: Clock + Clone> Minter<C> {
     }
 
     /// Authorizes the request and signs the token. If a request for a connection is refused,
-    /// retries it with `approval=required` on every rule. A caller can thus narrow a grant that
-    /// needs approval without repeating that option.
+    /// retries it with `approval=required` on every rule. This lets a caller request part of a
+    /// grant that requires approval, without having to specify `approval=required` itself.
     fn authorise_and_sign(
         &self,
         serving: &Serving,
@@ -490,8 +490,8 @@ impl<C: Clock + Clone> Minter<C> {
         })
     }
 
-    /// Computes a token's extra claims (tenant, custom claims and onward entries). Call this once
-    /// `claims` is final.
+    /// Computes a token's extra claims: its tenant, its custom claims, and the other audiences for
+    /// which it may be exchanged. Call this once `claims` is final.
     fn extra_claims(
         &self,
         mint: Mint<'_>,

@@ -35,11 +35,12 @@ fn rules_for(audience: &Audience, scopes: &Scopes, directory: &Directory) -> Vec
         .collect()
 }
 
-/// For an onward exchange, returns a copy of the subject token that has the requested audience and
-/// the limits of its onward entry. Fails unless both a rule and an entry allow the request.
+/// Prepares an exchange of the subject token for another audience. Returns a copy of that token
+/// with the requested audience, and with the limits that the token lists for that audience (its
+/// onward entry). Fails unless both this entry and a current onward rule allow the request.
 ///
-/// Returns `None` if this is not an onward exchange: the audience is unchanged, or `agent` is not
-/// the agent that serves the subject token's audience.
+/// Returns `None` if the audience is unchanged, or if `agent` does not serve the subject token's
+/// audience.
 pub(super) fn substitute(
     (parent, extra): (&Claims, &ExtraClaims),
     agent: &SpiffeId,
@@ -56,9 +57,9 @@ pub(super) fn substitute(
         let audience = parent.aud.to_string();
         return Err(NotDelegated::Audience { audience, hint });
     }
-    // Report a missing entry before checking scopes. Without an entry, a request that names no
-    // scope has defaulted to the subject token's scopes, and would get a misleading error that no
-    // rule allows them.
+    // Fail if the subject token has no entry for the requested audience, before checking scopes.
+    // Without an entry, a request that names no scope defaults to the subject token's scopes, and
+    // the check below would misleadingly report that no rule allows them.
     let no_entry = || NotDelegated::NoOnwardEntry(wanted.audience.clone());
     extra.onward_to(&wanted.audience).ok_or_else(no_entry)?;
     let is_allowed = |scope: &&Scope| rules.iter().any(|it| it.scopes.contains(scope));
@@ -107,7 +108,8 @@ fn with_entry(parent: &Claims, entry: Onward) -> Claims {
 }
 
 impl Mint<'_> {
-    /// Computes the onward entries of a new token with these restrictions and this expiry.
+    /// Computes a new token's onward entries: the other audiences for which it may be exchanged,
+    /// with the limits at each. `restrictions` and `exp` are those of the new token.
     ///
     /// `is_valid` checks a copy of the subject token, made by `with_entry`, for revocations. `omit`
     /// is called with each scope that gets no entry, and the reason.

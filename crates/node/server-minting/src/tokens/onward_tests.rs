@@ -1,5 +1,6 @@
-//! For random grants, onward rules and tenants, no sequence of exchanges exceeds a member's grants,
-//! changes the tenant, keeps a custom claim without its scope, or survives a suspension.
+//! Property test of delegation, with random grants, rules and tenants. No sequence of token
+//! exchanges may exceed the grants of anyone in the delegation chain, change the tenant, keep a
+//! custom claim after dropping its scope, or produce a token that survives a suspension.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use super::{
     test_support::{MinterFixture, NOW, wanted_for},
 };
 
-/// Agents are numbered from 0, and each is the agent of the audience with its number.
+/// The number of agents. They are numbered from 0, and agent N serves audience N.
 const AGENTS: usize = 5;
 /// The number that stands for the person.
 const PERSON: usize = AGENTS;

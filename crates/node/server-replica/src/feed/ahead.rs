@@ -120,8 +120,9 @@ impl ServicesAhead {
         let _publishing = self.publishing.lock();
         let (mut lines, mut digest) = (String::new(), DefaultHasher::new());
         for (service, revisions) in &*self.positions.lock() {
-            // Leave a full list's positions out of the digest. A full list refuses every position,
-            // so nodes must get the same digest even if they filled it with different ones.
+            // If a service has reached `MAX_POSITIONS`, hash only its name. It is then refused at
+            // every revision, so two nodes must get the same digest even if they stored different
+            // revisions for it.
             let listed = (revisions.len() < MAX_POSITIONS).then_some(revisions);
             (service, listed).hash(&mut digest);
             for &revision in revisions {
@@ -154,9 +155,9 @@ impl RevocationFeed {
         };
         let ahead = &self.subscriptions.ahead;
         match reached {
-            // This error means that a read lease obtained after the call confirmed that the
-            // revision was never committed, so remember it. A node that only lags catches up or
-            // returns `STALE` instead.
+            // This error means that the node is up to date and the revision was never committed, so
+            // record the revision as refused. The node confirms this with a read lease obtained
+            // after the call arrived. A node that only lags catches up, or returns `STALE` instead.
             Err(status) if status.code() == Code::FailedPrecondition => ahead.remember(name, since),
             Ok(()) if ahead.is_refused(name, since.revision) => {}
             other => return other,
@@ -205,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_position_applies_to_one_service_and_ends_when_the_cluster_id_changes() {
+    fn a_refused_revision_is_refused_only_for_its_service_until_the_cluster_id_changes() {
         let (ahead, saved) = loaded("", LINEAGE);
         ahead.remember(&name(1), at(90));
         ahead.remember(&name(1), at(90));
@@ -225,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_sends_no_positions_to_a_peer_that_already_refuses_the_same_ones() {
+    fn refused_revisions_are_not_sent_to_a_peer_that_already_refuses_the_same_ones() {
         let [one, other] = [(), ()].map(|()| ServicesAhead::default());
         assert_eq!(one.for_peer(0), None);
         one.remember(&name(0), at(90));
@@ -238,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn invented_positions_take_bounded_memory_and_displace_no_others() {
+    fn a_flood_of_made_up_revisions_uses_bounded_memory_and_evicts_no_stored_revision() {
         let (ahead, saved) = loaded("", LINEAGE);
         ahead.remember(&name(0), at(90));
         (100..1_000).for_each(|revision| ahead.remember(&name(1), at(revision)));

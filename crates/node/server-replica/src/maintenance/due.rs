@@ -104,9 +104,9 @@ fn stream_grace(issuer: &IssuerRecord, state: &State) -> Duration {
     Duration::from_millis(if is_kept { LONGEST_STREAM_MS } else { 0 })
 }
 
-/// Whether an active signing key is due for retirement: a persistent key has reached its end time,
-/// or an in-memory key's epoch was superseded at least `follows` ago. Voters retire shared keys
-/// themselves.
+/// Whether an active signing key is due for retirement. A persistent key is due at its end time. An
+/// in-memory key is due once its epoch has been superseded for `follows`, the time that a rotation
+/// takes. Always false for a shared key, which the voters retire on their own schedule.
 fn is_over(
     issuer: &IssuerRecord,
     state: &State,

@@ -114,8 +114,8 @@ async fn run_once(
 
 /// Sends a command, and returns whether it was accepted.
 async fn send(consensus: &Consensus, command: Command) -> bool {
-    // Keep the reason "keeper": earlier releases write it, and programs may search the audit log
-    // for it.
+    // Use "keeper" as the reason in the audit log, because earlier releases write that value and
+    // programs may search for it.
     let Ok(proposal) = consensus.own_proposal(command.clone(), "keeper") else {
         return false;
     };

@@ -1,6 +1,6 @@
-//! The gauge of how much of their quotas callers use. Like the gauges in
+//! A gauge of the fraction of its quota that each busy caller uses. Like the gauges in
 //! [`budgets`](super::budgets), it is rendered at each scrape, because the metrics recorder would
-//! keep stale series for ever.
+//! keep stale series forever.
 
 use std::fmt::Write as _;
 

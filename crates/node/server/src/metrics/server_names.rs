@@ -1,6 +1,6 @@
-//! The gauge of the cluster's names that this node's certificate lacks. Like the gauges in
-//! [`budgets`](super::budgets), it is rendered at each scrape, because the metrics recorder would
-//! keep stale series for ever.
+//! A gauge that lists the cluster's host names that are missing from this node's TLS certificate.
+//! Like the gauges in [`budgets`](super::budgets), it is rendered at each scrape, because the
+//! metrics recorder would keep stale series forever.
 
 use std::fmt::Write as _;
 

@@ -30,8 +30,9 @@ pub(super) async fn retired(consensus: &Consensus) {
     }
 }
 
-/// Watches the replicated state for a new server certificate of the pool secret with which this
-/// replica joined, and writes it to `directory`, where the listener loads it. Never returns.
+/// Watches the replicated state for renewals of the server certificate that belongs to the pool
+/// secret with which this replica joined. Writes each new certificate to `directory`, from which
+/// the listener loads it. Never returns.
 pub(super) async fn follow_certificate(consensus: Consensus, directory: PathBuf) {
     let current = |state: &State| {
         let pooled = state.node(consensus.node())?.pool.as_ref()?;

@@ -556,8 +556,9 @@ impl Running {
         };
         let mut left = Ok(());
         if leaves {
-            // Close the call log and the activity statistics first. The handover ends the issuance
-            // log, and nothing that is sent after it reaches the voters.
+            // Flush the call log and the activity statistics before leaving. `pool::leave`
+            // finalizes the issuance log and hands it to the voters, and nothing that this node
+            // sends afterwards reaches them.
             close_calls.await;
             left = pool::leave(&self.consensus, &*self.handover)
                 .await

@@ -8,12 +8,14 @@ use chancery_files::{durable::if_present, managed::replace_public};
 use chancery_server_replica::feed::ahead::ServicesAhead;
 use tracing::error;
 
-/// The file is in the data directory, which `recover` replaces. Earlier releases ignore it.
+/// The name of the file that lists the refused revisions. It is in the data directory, so
+/// `chancery recover` discards it when it replaces that directory. Earlier releases ignore the
+/// file.
 const FILE: &str = "SERVICES_AHEAD";
 
 /// Loads the refused revisions from the file into `ahead`, and rewrites the file after each change.
-/// I/O errors are only logged, because neither a caller of the feed nor a bad file may be able to
-/// stop the node.
+/// I/O errors are only logged. Otherwise a bad file, or a service whose request triggers a write,
+/// could stop the node.
 pub(super) fn persist(ahead: &ServicesAhead, data: &Path, lineage: Lineage) {
     let path = data.join(FILE);
     let saved = if_present(std::fs::read(&path)).unwrap_or_else(|error| {

@@ -26,7 +26,8 @@ pub struct SetBudget {
     pub key: api::BudgetKey,
     /// `None` removes the budget.
     pub limit: Option<u64>,
-    /// How much of the budget a model call reserves. `None` keeps the current rule.
+    /// The rule for how much of the budget a model call reserves in advance. `None` keeps the
+    /// budget's current rule.
     pub rule: Option<api::ReservationRule>,
     /// Whether the subject is a person. People are not in the registry, so this skips the warning
     /// about an unregistered subject.
@@ -55,8 +56,9 @@ impl SetBudget {
         if key.connection != ALL_CONNECTIONS {
             registry.get(&key.connection)?;
         }
-        // Warn about coverage only if it is known which connections have prices. A cluster with a
-        // node of an earlier release does not report that.
+        // The warning below depends on which connections have prices. A cluster with a node of an
+        // earlier release does not report that, so skip the warning there unless the budget is for
+        // all connections.
         let is_known = !registry.requirements.is_empty() || key.connection == ALL_CONNECTIONS;
         if limit.is_some()
             && is_known
@@ -113,9 +115,9 @@ async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool
     }
 }
 
-/// Returns a warning in two cases: a budget for all model APIs leaves out some connections, or a
-/// token budget is for a connection that is not known as a model API, so that calls may be refused
-/// as uncountable.
+/// Returns a warning if a budget may not work as the user expects. A budget for all model APIs does
+/// not cover connections that are not known as model APIs. A token budget for one of those
+/// connections refuses calls whose token usage cannot be counted.
 pub fn coverage_warning<'a>(
     key: &api::BudgetKey,
     connections: impl Iterator<Item = &'a api::ConnectionSpec>,

@@ -20,7 +20,8 @@ use crate::{
 /// secret, or the tokens from an OAuth sign-in.
 #[expect(async_fn_in_trait, reason = "no caller needs the futures to be `Send`")]
 pub trait Credential {
-    /// Obtains and seals the credential. It may adapt the placeholder in `spec`.
+    /// Obtains the credential and encrypts it with `key`. May change the prefix of the placeholder
+    /// key in `spec`, so that the placeholder looks like the same kind of token as the credential.
     async fn seal(
         &mut self,
         change: &Change<'_>,
@@ -63,8 +64,8 @@ pub struct Change<'a> {
     cluster: &'a ClusterAccess,
     pub client: Client,
     pub registry: Registry,
-    /// Whether the user passed the sealing key explicitly. If so, the check that the key is still
-    /// in use is skipped.
+    /// Whether the user passed the sealing key explicitly. If not, the key comes from the profile,
+    /// and is refused if it appears to have been retired.
     pub is_key_given: bool,
 }
 

@@ -31,8 +31,8 @@ pub fn is_exhausted(status: &api::BudgetStatus) -> bool {
     status.refused > 0 || usage.is_some_and(|it| it.left == 0)
 }
 
-/// Finds the budget with this key. For a person, the result may be their copy of the default
-/// (`--each-person`) budget.
+/// Finds the budget with this key. For a person, the result may be the default budget that applies
+/// to each person separately (`--each-person`).
 pub async fn find(client: &Client, key: &api::BudgetKey) -> Result<Option<api::Budget>, Failure> {
     let mut request = api::ListBudgetsRequest::default();
     request.connection.clone_from(&key.connection);

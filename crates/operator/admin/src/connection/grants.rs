@@ -25,7 +25,9 @@ pub fn connection_of(grant: &api::Grant) -> Option<&str> {
     audience(grant).strip_prefix(AUDIENCE_PREFIX)
 }
 
-/// Checks and expands all the grants that an agent or a grant set will have, and warns about them.
+/// Expands the bundles in `grants` into rules, refuses grants that cannot work with their
+/// connections, and warns about likely mistakes. Pass all the grants that the agent or grant set
+/// will have.
 pub async fn resolve(
     client: &Client,
     grants: &mut [api::Grant],

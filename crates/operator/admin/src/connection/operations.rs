@@ -22,7 +22,8 @@ pub fn read_routes(path: &Path) -> Result<String, Failure> {
 }
 
 /// A capability that gateways have from release 0.11.0 on. Such a gateway reads `varying-headers`
-/// in route files, and limits a timed approval of a merge to that merge's base branch.
+/// in route files: the headers that may differ when an approved call is retried. It also limits a
+/// time-limited approval of a pull request's merge to that merge's base branch.
 pub const APPROVAL_DETAILS: &str = "approval-details";
 
 /// The built-in operations of an HTTP connection, together with those of a route file.
@@ -39,8 +40,8 @@ pub fn api_of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Fail
     check_routes(spec, routes)
 }
 
-/// Like [`api_of`], but also accepts an MCP connection, whose route file can declare
-/// `varying-headers`.
+/// Like [`api_of`], but also accepts an MCP connection. Its route file can only list the headers
+/// that may differ when an approved call is retried (`varying-headers`).
 pub fn check_routes(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
     let name = &spec.name;
     Api::of(spec, routes).map_err(|why| {

@@ -31,7 +31,7 @@ pub struct SecretInput {
     /// The file with the secret. With `-` or `None`, the secret is read from a hidden prompt or
     /// from standard input.
     pub file: Option<PathBuf>,
-    /// The secret itself, if the caller has found it.
+    /// The secret itself, if the calling code already has it.
     pub text: Option<Zeroizing<String>>,
 }
 

@@ -78,8 +78,8 @@ impl Warnings {
     }
 }
 
-/// Raises a budget's limit, and leaves its reservation rule unchanged. Fails unless `limit` is
-/// higher than the current one.
+/// Raises a budget's limit. Does not change how much of the budget each model call reserves. Fails
+/// unless `limit` is higher than the current limit.
 pub(super) async fn raise(
     client: &Client,
     key: &api::BudgetKey,

@@ -1,4 +1,5 @@
-//! The documents with which providers verify assertions, and where they are published.
+//! The OIDC discovery document and JWKS that providers such as AWS STS use to verify assertions,
+//! and the places where they are published.
 
 mod destination;
 mod documents;

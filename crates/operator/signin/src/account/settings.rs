@@ -17,7 +17,8 @@ use super::{
 };
 use crate::metadata::{ServerMetadata, has};
 
-/// Adds the settings that were not given. `choice` is the value of `--oauth-provider`.
+/// Fills in the OAuth settings of `api` that the user did not give, from the provider's description
+/// and by discovery. `choice` is the value of `--oauth-provider`.
 pub async fn complete(
     api: &mut Definition,
     choice: Option<&str>,

@@ -23,8 +23,8 @@ pub struct ClientSettings {
     pub secret: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scopes: Vec<String>,
-    /// Whether this provider was seen to revoke the new refresh token too when the previous one was
-    /// revoked.
+    /// Whether revoking a previous login's refresh token was seen to end the new login too. If so,
+    /// later logins do not revoke the same person's previous token.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub revokes_all: bool,
     /// The provider's name, if the last login was a person's.

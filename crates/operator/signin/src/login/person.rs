@@ -33,7 +33,7 @@ const LOCK_FILE: &str = "person.lock";
 const REFRESH_WAIT: Duration = Duration::from_secs(12);
 /// How long `login` and `logout` wait for a refresh. Its run may be suspended.
 const REPLACE_WAIT: Duration = Duration::from_secs(2);
-/// After the provider refuses a refresh, how long to wait before retrying a refresh token that may
+/// How long to wait before retrying a refresh token that the provider has refused, but that may
 /// still be valid.
 const REFUSAL_STANDS: Duration = Duration::from_secs(10);
 /// The maximum age of the ID token that is presented to the cluster before an approval. An older
@@ -154,7 +154,8 @@ impl Session {
             .revocation_ends
     }
 
-    /// Whether revoking this session's refresh token is expected to end the session `other`.
+    /// Whether revoking this session's refresh token is expected to end the session `other` too.
+    /// `scope` says how much the provider invalidates when a token is revoked.
     pub fn is_revoked_with(&self, other: &Self, scope: RevocationScope) -> bool {
         let [own, others] = [self, other].map(|it| claims(&it.id_token).unwrap_or_default());
         let shares = |names: &[&str]| names.iter().all(|it| own.get(it) == others.get(it));
@@ -312,8 +313,9 @@ pub fn is_person(cluster: &ClusterAccess) -> bool {
     matches!(starter(cluster), Ok(Starter::Person(_)))
 }
 
-/// Presents an ID token to the cluster, to confirm the person whose login key `client` uses.
-/// Returns that person, or `None` if the cluster is too old to support this.
+/// Sends an ID token to the cluster, to prove that the person logged in with `client` is still
+/// active at their identity provider. Returns that person, or `None` if the cluster is too old to
+/// support this.
 pub(super) async fn present_login(
     client: &Client,
     token: &str,
@@ -335,9 +337,9 @@ pub(super) async fn present_login(
     }
 }
 
-/// If a person is logged in with this profile, presents a fresh ID token to prove that they are
-/// still active. An approval requires that. If the provider is unreachable, does nothing, and the
-/// cluster decides by the last ID token.
+/// Call this before approving a held call. If a person is logged in with this profile, sends the
+/// cluster a fresh ID token to prove that they are still active. If the identity provider is
+/// unreachable, does nothing, and the cluster relies on the last ID token that it received.
 pub async fn confirm_approver(cluster: &ClusterAccess, client: &Client) -> Result<(), Failure> {
     let Starter::Person(login) = starter(cluster)? else {
         return Ok(());

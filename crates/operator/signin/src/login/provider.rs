@@ -201,7 +201,7 @@ impl Provider {
         self.id_token(&self.accepted(response.await)?)
     }
 
-    /// The body of a successful response.
+    /// Returns the body of a successful response. Converts an error response to a `Failure`.
     fn accepted(&self, response: Response) -> Result<Reply, Failure> {
         let (status, reply) = response.map_err(|why| refused(&why, &self.endpoint))?;
         let why = match (reply.text("error"), reply.text("error_description")) {

@@ -15,8 +15,8 @@ const ROUNDING: Duration = Duration::from_secs(3);
 const SAME_CLAIMS: &str = "ask the identity provider's administrator to put the same claims into refreshed \
     ID tokens as into the first, or ask a Chancery admin for a rule that needs only claims that both have";
 
-/// Renews the session's ID token, and presents it to the cluster. Returns how long one such token
-/// gives a run access.
+/// Tests that the login can be renewed: refreshes the session's ID token, and sends the new token
+/// to the cluster. Returns how long a run keeps its access with each refreshed token.
 pub(super) async fn test(
     session: &mut Session,
     client: &Client,
@@ -78,9 +78,9 @@ pub(super) async fn test(
     Ok(lasts)
 }
 
-/// Compares the access that the first and the renewed ID token give. A renewed token that lacks a
-/// claim can match a different rule, which then applies to every run. Fails if an agent is lost,
-/// and warns if the grant set differs.
+/// Checks that the renewed ID token gives the same access as the first one. If it lacks a claim, it
+/// can match a different identity provider rule, which then applies to every run. Fails if that
+/// rule omits one of the person's agents, and warns if it has a different grant set.
 fn compare_rules(first: &api::Person, renewed: &api::Person, notes: Notes) -> Result<(), Failure> {
     if let Some(lost) = first.agents.iter().find(|it| !renewed.agents.contains(it)) {
         let why = format_args!("it matches another rule, which does not list the agent {lost}");

@@ -76,8 +76,9 @@ pub type OnBlocked = Box<dyn Fn(&str, &str) + Send + Sync>;
 pub(crate) struct Policy {
     /// The hosts that the user has named.
     named: Mutex<Vec<HostPattern>>,
-    /// The hosts in `named` whose check is still pending, each with that check. A host is removed
-    /// from `named` if its check returns false.
+    /// The allowed hosts that must pass a check before their first use, each with its pending
+    /// check. If a check returns false, the host is removed from `named`, and so is no longer
+    /// allowed.
     unchecked: Mutex<Vec<(HostPattern, Shared<BoxFuture<'static, bool>>)>>,
     nodes: Vec<Authority>,
     /// The agent's grants as of the gate's last check.
@@ -227,8 +228,9 @@ impl Policy {
         if let Some((host, check)) = found {
             let has_passed = check.await;
             let mut unchecked = self.unchecked.lock();
-            // Only the first waiting connection removes the host. Otherwise a later one could
-            // remove it after the user has allowed it again.
+            // If the check failed, disallow the host. Several connections may be waiting for the
+            // same check, and only the first does this. A later one could otherwise disallow the
+            // host after the user has allowed it again.
             if !has_passed && unchecked.iter().any(|it| it.0 == host) {
                 self.named.lock().retain(|it| *it != host);
             }

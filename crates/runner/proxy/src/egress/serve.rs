@@ -87,8 +87,8 @@ impl Network {
         self.policy.close_disallowed();
     }
 
-    /// Makes the first connections to a named host wait for `check`. If that yields `false`, the host
-    /// is no longer allowed.
+    /// Makes connections to the allowed host `host` wait until `check` has finished. If `check`
+    /// returns `false`, the host is removed from the allowed hosts.
     pub fn check_before_use(
         &self,
         host: HostPattern,

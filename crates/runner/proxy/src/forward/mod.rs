@@ -39,7 +39,8 @@ use crate::{
 /// How many tokens are tried for one request.
 const MAX_TOKENS: usize = 3;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
-/// A call that needs approval counts as held if it has had no answer for this long.
+/// If a call that needs approval gets no response for this long, assume that the gateway is holding
+/// it for approval.
 const HELD_AFTER: Duration = Duration::from_secs(1);
 /// The refusals of a mint which show that the agent's grants have changed.
 const GRANT_CHANGED: [&str; 3] = [

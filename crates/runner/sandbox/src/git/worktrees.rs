@@ -71,8 +71,9 @@ impl Worktrees {
         worktrees
     }
 
-    /// Write-protects the worktree records that the user has added or replaced since the last
-    /// check, and restores each deleted `HEAD` file. Returns the files that it restored.
+    /// Protects git's metadata for the worktrees that are not shared with the sandbox
+    /// (`.git/worktrees/NAME`). Makes it read-only if the user has added or replaced it since the
+    /// last call, and restores any deleted `HEAD` file. Returns the restored files.
     pub(super) fn follow(
         &mut self,
         repositories: &BTreeSet<PathBuf>,

@@ -1,4 +1,5 @@
-//! Work outside the sandbox, which must not depend on anything that an agent can write.
+//! Helpers that run programs and access files outside the sandbox, without trusting anything that
+//! an agent could have written.
 
 mod home_file;
 mod programs;

@@ -20,8 +20,8 @@ use crate::{
 
 const TIMEOUT_SECONDS: u32 = 5;
 const SYSTEM_GIT: &str = "/usr/bin/git";
-/// The directory of Snap programs. Paths cannot be hidden from them, because they start through a
-/// set-user-ID program, which does not work in a user namespace.
+/// The directory of Snap programs. They run without agent-writable paths being hidden. Hiding needs
+/// a user namespace, and Snap's set-user-ID launcher does not work in one.
 const SNAPS: &str = "/snap/bin";
 
 impl Writable {

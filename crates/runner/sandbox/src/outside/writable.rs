@@ -19,7 +19,8 @@ use crate::{
 /// Every directory or file that has been writable in one of the user's sandboxes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Writable {
-    /// Each real path, and when it first became writable, in milliseconds of Unix time.
+    /// Maps each writable path, with symbolic links resolved, to the time when it first became
+    /// writable, in Unix milliseconds.
     pub since: BTreeMap<PathBuf, i64>,
     /// The real paths that the user shares with this run. Any link to one of them may be followed,
     /// because it exposes nothing new.
@@ -63,12 +64,12 @@ impl Writable {
         self.trusts(&resolved).then_some(resolved.path)
     }
 
-    /// Whether the links that lead to `resolved` are safe to follow. They are if the user shares
-    /// the target. Otherwise each link in a writable directory must predate the agents' access, and
-    /// the target must be inside that directory.
+    /// Whether the symbolic links that lead to `resolved` are safe to follow. They are safe if the
+    /// user has shared the target with the run. Otherwise, a link in an agent-writable directory
+    /// must be older than the agents' write access, and its target must be inside that directory.
     ///
-    /// An old link that leaves the directory is not trusted, because it could be from a run of
-    /// release 0.11.0 or earlier, which did not record writable paths.
+    /// An older link that points outside the directory could still be an agent's, because release
+    /// 0.11.0 and earlier did not record writable paths.
     pub(crate) fn trusts(&self, resolved: &Resolved) -> bool {
         let is_left = |directory: &PathBuf| {
             !resolved.path.starts_with(directory)
@@ -125,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_link_is_followed_only_if_it_is_old_and_stays_in_the_project_or_its_target_is_shared() {
+    fn links_need_a_shared_target_unless_they_predate_the_agent_and_stay_in_the_project() {
         let temporary = tempfile::tempdir().unwrap();
         let project = temporary.path().canonicalize().unwrap();
         let [link, target, leaving] = ["link", "target", "leaving"].map(|it| project.join(it));

@@ -26,7 +26,8 @@ const MAX_RECENT: usize = 100;
 #[derive(Clone)]
 pub(crate) struct Alerts {
     run: String,
-    /// `None` if the run has nowhere to write.
+    /// Writes the run's local history, which `chancery refusals` reads. `None` if this run keeps no
+    /// history.
     history: Option<LocalRunWriter>,
     traffic: SharedTraffic,
     /// The time, the reason code and the text of each recent note.
@@ -92,8 +93,9 @@ impl Alerts {
             format!("Refused call{to}{named} ({reason:.60})"),
             format!("{message:.2000}"),
         );
-        // Record only ordinary refusals. `chancery refusals` gets the state of budgets, held calls
-        // and keys from the cluster instead.
+        // Store only ordinary refusals in the run's history. Exhausted budgets, held calls and
+        // rejected API keys are not stored, because `chancery refusals` asks the cluster about
+        // those.
         let is_new = alert == Alert::Call
             && self.record(Intervention {
                 what,
@@ -141,7 +143,8 @@ impl Alerts {
         note.inspect(|it| self.notes.note_always(it));
     }
 
-    /// Whether the rate limit allows a note.
+    /// Whether the rate limit allows `note` to be printed. If so, the note is counted against the
+    /// limit.
     fn admit(&self, reason: &str, note: &str, now: Instant) -> bool {
         let mut recent = self.recent.lock();
         recent.retain(|it| now.saturating_duration_since(it.0) < QUIET_PERIOD);

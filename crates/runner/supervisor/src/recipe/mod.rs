@@ -41,8 +41,9 @@ pub struct Recipe {
     /// The SHA-256 of the user's own file, or empty if there is none.
     #[serde(skip)]
     pub digest: String,
-    /// The survey that the user confirmed in a plan. If this is `None`, the run shares none of the
-    /// files that hooks and settings refer to, and warns about them.
+    /// The files and settings that the user agreed to share when `chancery run` showed its plan. If
+    /// this is `None`, the run shares none of the files that hooks and settings refer to, and warns
+    /// about them.
     #[serde(skip)]
     pub confirmed: Option<Survey>,
     packages: Vec<String>,
@@ -183,7 +184,8 @@ impl Recipe {
         }
     }
 
-    /// The keys in the user's file that no longer have an effect.
+    /// Returns the keys in the user's recipe file that are accepted for compatibility, but have no
+    /// effect.
     pub fn obsolete_keys(&self) -> Vec<&'static str> {
         let in_project = self.settings.values().find_map(|it| it.in_project);
         let keys = [
@@ -237,7 +239,8 @@ impl Recipe {
 
     /// The user's regular file or directory that a path of the recipe stands for, if it exists.
     fn source(&self, path: &str) -> Option<PathBuf> {
-        // `moved_by` is sorted, so searching it backwards finds the longest matching path first.
+        // Check whether an environment variable relocates `path`. `moved_by` maps paths to such
+        // variables and is sorted, so searching it backwards finds the longest matching path first.
         let moved = self
             .moved_by
             .iter()
@@ -245,8 +248,8 @@ impl Recipe {
             .find_map(|(directory, variable)| {
                 let rest = Path::new(path).strip_prefix(directory).ok()?;
                 let mut place = PathBuf::from(env::var_os(variable)?);
-                // If the variable for a single settings file names a directory, append the file's
-                // name.
+                // If the variable relocates a single settings file but its value is a directory,
+                // look for the file in that directory.
                 if self.settings.contains_key(directory) && place.is_dir() {
                     place.push(Path::new(path).file_name()?);
                 }

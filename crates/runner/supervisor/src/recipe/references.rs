@@ -32,7 +32,8 @@ pub(super) struct References<'a> {
     pub(super) projects: &'a Writable,
     /// The real paths that are already visible in the sandbox.
     pub(super) visible: Vec<PathBuf>,
-    /// The real path of each file to share, by the path under which it is used.
+    /// The referenced files to share with the sandbox. Maps the path by which each is referenced to
+    /// that path with symbolic links resolved.
     pub(super) followed: BTreeMap<PathBuf, PathBuf>,
     /// The scripts, and the files named in settings, that cannot be shared with the sandbox.
     pub(super) missing: BTreeSet<PathBuf>,
@@ -61,8 +62,8 @@ impl References<'_> {
             let program = search_path()
                 .map(|it| it.join(word))
                 .find(|it| it.is_file());
-            // Skip version managers' shims and npm packages' programs, which come with their own
-            // files.
+            // Skip version managers' shims and npm packages' executables. They depend on other
+            // files of their installation, so they are not stand-alone scripts.
             let is_own = |it: &PathBuf| {
                 let real = it.canonicalize().unwrap_or_default();
                 !it.iter()
@@ -185,11 +186,12 @@ impl References<'_> {
         groups
     }
 
-    /// Adds `path` to `followed` if it may be shared, or to `missing` if it is needed but may not
-    /// be. Also adds the scripts that it refers to.
+    /// Records a referenced file in `followed` if it may be shared with the sandbox. Records it in
+    /// `missing` if it is needed but must not be shared. If the file is a script, also adds the
+    /// scripts that it refers to.
     ///
-    /// `is_trusted` means that no agent can write to the file that names `path`. If it is false,
-    /// nothing is shared.
+    /// `is_trusted` means that no agent can write to the file that contains the reference. If it is
+    /// false, nothing is shared.
     fn add(&mut self, path: &Path, must_be_script: bool, is_trusted: bool) {
         let is_system = |path: &Path| SYSTEM.split(' ').any(|it| path.starts_with(it));
         let home = env::home_dir().unwrap_or_default();

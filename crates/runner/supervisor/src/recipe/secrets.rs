@@ -7,7 +7,7 @@ use regex_lite::Regex;
 
 /// The text that replaces a secret. It is valid in a command, a URL and a header.
 const PLACEHOLDER: &str = "removed-by-chancery";
-/// The endings of the names under which programs store a secret.
+/// A setting whose name ends in one of these suffixes is assumed to hold a secret.
 const SECRET_NAMES: [&str; 7] = [
     "authorization",
     "credentials",

@@ -110,7 +110,8 @@ pub(super) struct Settings {
     /// Recipes for release 0.11.0 may have this key, which has no effect.
     pub(super) in_project: Option<IgnoredAny>,
     files: Vec<String>,
-    /// The tables of MCP servers, which are omitted even if a user's recipe replaces `omit`.
+    /// The settings tables that configure MCP servers. They are never copied into the sandbox, even
+    /// if a user's recipe overrides `omit`.
     servers: Vec<String>,
     saved: Vec<String>,
     defaults: Mapping,
@@ -186,8 +187,9 @@ impl Settings {
         (kept, selection)
     }
 
-    /// Rebuilds the sandbox's settings, `inside`, from the user's settings and the recipe's. Of the
-    /// agent's previous settings, only those that match `saved` are kept.
+    /// Rebuilds the settings file in the sandbox (`inside`) from the user's settings (`outside`)
+    /// and the values that the recipe sets. Existing values in `inside` are discarded, unless they
+    /// match the recipe's `saved` list.
     pub(super) fn apply(
         &self,
         inside: &mut Value,

@@ -29,7 +29,8 @@ pub struct Survey {
     /// The user's files that the recipe names, and the targets of symbolic links that lead out of
     /// its shared directories.
     pub reads: BTreeSet<String>,
-    /// The real path of each of the recipe's entries in `reads`.
+    /// Maps each path that the recipe names, and that is in `reads`, to its location on the host
+    /// with symbolic links resolved.
     pub sources: BTreeMap<String, PathBuf>,
     /// The scripts and prompts that the user's settings name, each with its real path. They are
     /// shared only with the user's consent.
@@ -39,27 +40,31 @@ pub struct Survey {
     /// Descriptions of what does not enter the sandbox: files that the recipe or a setting names
     /// but Chancery withholds, and settings that are not copied.
     pub left_out: BTreeSet<String>,
-    /// Whether `left_out` has a file behind a link that an agent could have made.
+    /// Whether any file was left out because its path goes through a symbolic link that an agent
+    /// could have created.
     pub has_refused_link: bool,
     pub(super) settings: Vec<(String, Settings, Value)>,
     /// Each shared path of the recipe, and its real path.
     pub shared: Vec<(String, PathBuf)>,
-    /// Pairs of a setting's value and the files that one reference in it matches. The setting works
-    /// only if at least one file of each of its pairs is shared.
+    /// The files that settings depend on. Each entry holds a setting's value, and the files that
+    /// match one file reference in that value. A value can have several entries, and is usable only
+    /// if each of them has at least one shared file.
     pub(super) needs: Vec<(String, Vec<PathBuf>)>,
-    /// The files that stay outside although a setting names them.
+    /// The files that a setting refers to, but that are not shared with the sandbox.
     pub(super) missing: BTreeSet<PathBuf>,
-    /// The links in shared directories.
+    /// The symbolic links directly inside the shared directories. Their targets are shared too.
     pub(super) links: Vec<PathBuf>,
     /// For files in a directory that an environment variable has relocated: each file's path inside
     /// the sandbox, and its path on the host.
     pub(super) moved: Vec<(PathBuf, PathBuf)>,
-    /// The variables that the recipe passes, with their values.
+    /// The user's environment variables that the recipe passes to the program, as (name, value).
     pub variables: Vec<(String, String)>,
 }
 
 impl Survey {
-    /// Leaves out the followed files to which the user has not consented.
+    /// Stops sharing the scripts and prompts in `followed` that the user has not consented to
+    /// share, and lists them as left out. `is_allowed` says whether the user has consented to a
+    /// file's real path.
     pub fn restrict(&mut self, is_allowed: impl Fn(&Path) -> bool) {
         let refused = self.followed.extract_if(.., |_, real| !is_allowed(real));
         for (path, _) in refused {
@@ -69,7 +74,7 @@ impl Survey {
     }
 }
 
-/// A path as its user would write it.
+/// Formats a path for display, with the home directory abbreviated to `~`.
 pub fn short(path: &Path) -> String {
     let home = env::home_dir().unwrap_or_else(|| "~".into());
     let homes = [home.canonicalize().ok(), Some(home)].into_iter().flatten();
@@ -186,8 +191,9 @@ impl Recipe {
             survey.reads.insert(path.clone());
             survey.sources.insert(path.clone(), real);
             covered.insert(source);
-            // A file that is shared as it is gets no filtered copy. It was read only to find its
-            // scripts and any secrets.
+            // Make a filtered copy of the settings file, unless the recipe shares the original. A
+            // shared original is parsed only to find the scripts that it refers to, and any secrets
+            // in it.
             if !self.share.contains(&path) {
                 survey.left_out.extend(selection.left_out);
                 survey.settings.push((path, settings, outside));
@@ -259,7 +265,8 @@ impl Recipe {
         })
     }
 
-    /// Chooses the recipe's variables, except those that seem to hold a secret.
+    /// Adds the environment variables that the recipe names to `survey`. A variable that seems to
+    /// hold a secret is listed as left out instead.
     fn add_variables(&self, survey: &mut Survey, isolation: &IsolationOptions) {
         for (name, value) in env::vars_os().filter(|it| !isolation.passes(&it.0)) {
             let (name, value) = (name.to_string_lossy().into_owned(), value.to_string_lossy());

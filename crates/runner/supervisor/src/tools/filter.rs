@@ -33,10 +33,11 @@ static URL: LazyLock<Option<Regex>> = LazyLock::new(|| {
 pub(super) struct Filter<'a> {
     tool: &'a Tool,
     pub(super) hosts: BTreeSet<String>,
-    /// Whether the tool could request a private package from its public registry, which must then
-    /// be blocked.
+    /// Whether the tool's public package registry must be blocked, because the tool could ask it
+    /// for a private package.
     pub(super) is_replaced: bool,
-    /// Whether the copy may lack a registry, because it drops a URL or a reference to further settings.
+    /// Whether the filtered copy may be missing one of the user's package registries. That is so if
+    /// a URL was dropped, or if the settings refer to another settings file.
     pub(super) is_partial: bool,
     pub(super) has_settings: bool,
     pub(super) left_out: BTreeSet<String>,
@@ -119,8 +120,9 @@ impl<'a> Filter<'a> {
                 }));
                 (!kept.is_empty()).then(|| kept.into())
             }
-            // Only non-empty lists are filtered here. An empty list is treated as a plain value,
-            // because it may be a safeguard that allows nothing.
+            // Filter a list item by item, and drop it if nothing is left. An empty list is handled
+            // below like a scalar, so that it can be kept: it may be an allowlist that deliberately
+            // allows nothing.
             Value::Sequence(items) if !items.is_empty() => {
                 let kept = Vec::from_iter(items.into_iter().filter_map(|it| self.tree(key, it)));
                 (!kept.is_empty()).then(|| kept.into())
@@ -208,8 +210,9 @@ impl<'a> Filter<'a> {
 
     /// Removes the credentials from the URLs in `text`. Returns `None` if a secret would remain.
     ///
-    /// Also returns `None` if the text refers to a variable, except for Maven. The program may lack
-    /// that variable, and the other tools would then ignore the whole file.
+    /// Also returns `None` if `text` refers to an environment variable, unless the tool is Maven.
+    /// The variable may be unset in the sandbox, and every tool except Maven would then ignore the
+    /// whole settings file.
     fn without_credentials(&mut self, text: &str, is_registry: bool) -> Option<String> {
         let (mut is_valid, mut hosts) = (true, Vec::new());
         let clean = URL.as_ref()?.replace_all(text, |url: &Captures<'_>| {
@@ -226,7 +229,9 @@ impl<'a> Filter<'a> {
                     (false, _) => authority.to_owned(),
                 }
             }));
-            // Conda's tokens follow `/t/`. Other registries put them anywhere in the path.
+            // Remove access tokens from the URL's path. Conda's token is the segment after `/t/`.
+            // Other registries can put a token anywhere, so any segment that looks like one is
+            // replaced.
             let mut path = Vec::from_iter(group(url, 4).split('/'));
             if let Some(at) = path.iter().rev().skip(1).rev().position(|it| *it == "t") {
                 path.drain(at..at + 2);
@@ -275,7 +280,7 @@ fn with_properties(url: &Captures<'_>, text: &str) -> Option<String> {
     Some(replaced.into_owned())
 }
 
-/// Whether one of the patterns matches a key.
+/// Whether the setting name `key` matches one of the space-separated `patterns`.
 pub(super) fn has_key(patterns: &str, key: &str) -> bool {
     let key = normalized(key);
     normalized(patterns).split(' ').any(|it| is_match(it, &key))

@@ -69,8 +69,8 @@ pub struct Tools {
 }
 
 impl IsolationOptions {
-    /// Computes the toolchains and settings that the program would get with package settings
-    /// enabled. Has no side effects. `program` is the command's first word.
+    /// Computes the toolchains and settings that the program would get if `has_package_settings`
+    /// were true. Has no side effects. `program` is the command's first word.
     #[must_use]
     pub fn tools(&self, program: &OsStr) -> Tools {
         let mut options = self.clone();
@@ -153,9 +153,11 @@ struct Setup<'a> {
     survey: Survey,
     tools: Tools,
     variables: BTreeMap<String, OsString>,
-    /// The files and variables that would apply with [`IsolationOptions::has_package_settings`].
+    /// The settings files and environment variables that are withheld from the program because
+    /// [`IsolationOptions::has_package_settings`] is false.
     unapplied: BTreeSet<String>,
-    /// The public registries of the tools whose copied settings may lack a private registry.
+    /// The public package registries of the tools whose filtered settings may be missing one of the
+    /// user's private registries.
     partial: BTreeSet<String>,
     /// The path of pnpm's store in the user's settings. `pnpm_store` is the path that the run uses.
     configured_store: Option<String>,
@@ -247,9 +249,10 @@ impl<'a> Setup<'a> {
                 }
             };
             for directory in directories {
-                // Skip files that are reached through a link, because a run without a plan may have
-                // created it. Files directly under the home directory or an install prefix are
-                // exempt.
+                // Skip files that are reached through a symbolic link. An agent could have created
+                // the link in an earlier run whose writable paths were not recorded. Links are
+                // allowed if `directory` is the home directory or a toolchain's installation
+                // directory.
                 let is_direct = |it: &PathBuf| {
                     directory == self.home
                         || pattern.starts_with("PREFIX")
@@ -299,8 +302,9 @@ impl<'a> Setup<'a> {
         if self.survey.is_given(&inside) {
             return;
         }
-        // The copy may lack a registry, so block the public one. Asking the tool for its settings
-        // would not help, because it is never run on a file that an agent can write.
+        // If the filtered copy of an agent-writable file may be missing a private registry, block
+        // the tool's public registry. The usual check, running the tool to list its registries,
+        // cannot see this file, because agent-writable files are hidden from it.
         if plan.projects.contains(&real) && filter.is_partial {
             self.tools.replaced.extend(tool.registry.clone());
         }
@@ -345,8 +349,9 @@ impl<'a> Setup<'a> {
             .extend((!is_toolchain).then(|| path.to_owned()));
     }
 
-    /// Checks the project's own settings files. If they name a registry that is hidden or not
-    /// allowed, blocks the public registry that the tool would use instead.
+    /// Checks the package manager's settings files in the project. If such a file names a private
+    /// registry, but the file is hidden or the registry's host is not allowed, blocks the public
+    /// registry that the tool would use instead.
     fn check_project(&mut self, tool: &Tool, plan: &SandboxSpec) {
         let directories = plan.directory.ancestors();
         let patterns = (directories.filter(|it| self.survey.is_given(it)))
@@ -423,8 +428,9 @@ impl<'a> Setup<'a> {
         }
     }
 
-    /// Passes on the directories above or below `directory` that the user has marked as trusted in
-    /// the tool, through the tool's environment variable.
+    /// Makes a tool such as mise trust the same project directories inside the sandbox as outside.
+    /// Adds the user's trusted directories that contain `directory`, or are inside it, to the
+    /// tool's environment variable for trusted paths.
     fn add_trust(&mut self, tool: &Tool, directory: &Path) {
         let Some((variable, links)) = &tool.trust else {
             return;
@@ -449,8 +455,9 @@ impl<'a> Setup<'a> {
             .or_else(|| filter.store.clone());
     }
 
-    /// Adds the shared paths to `self.tools`, with the differences that are unrelated to settings
-    /// files. `roots` are the home directories of the tools in `TABLE`.
+    /// Builds the summary for the user in `self.tools`: the shared paths, and notes on what works
+    /// differently in the sandbox for reasons other than settings files. `roots` are the home
+    /// directories of the tools in `TABLE`.
     fn describe(&mut self, roots: &[PathBuf]) {
         for path in &self.survey.taken {
             let root = roots
@@ -505,7 +512,8 @@ impl<'a> Setup<'a> {
     }
 }
 
-/// Cuts a path at the first word that is a version or a hash, as in `~/opt/jdk-*`.
+/// Shortens a path for display, by cutting it at the first version number or hash. For example,
+/// `~/opt/jdk-21.0.2` becomes `~/opt/jdk-*`, and `~/opt/node/22.1.0` becomes `~/opt/node`.
 fn without_version(path: &str) -> String {
     let is_version = |word: &&str| {
         let digits = word.matches(|it: char| it.is_ascii_digit()).count();

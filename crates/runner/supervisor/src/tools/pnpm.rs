@@ -45,7 +45,8 @@ impl Setup<'_> {
         let store = match &self.configured_store {
             Some(path) => in_home(path, &home),
             None if device(&data) == device(&plan.directory) => data.join("store"),
-            // For a project on another file system, pnpm uses a `.pnpm-store` there.
+            // If the project is on a different file system from pnpm's data directory, pnpm uses a
+            // `.pnpm-store` on the project's file system.
             None => (plan.directory.ancestors().map(|it| it.join(".pnpm-store")))
                 .find(|it| it.is_dir())?,
         };
@@ -75,8 +76,8 @@ impl Setup<'_> {
     }
 }
 
-/// Writes the store's path into the copies of the user's pnpm settings. If a file has no copy,
-/// writes to the file in the agent's home instead.
+/// Configures pnpm in the sandbox to use `store`. Writes the path into the sandbox's copy of each
+/// pnpm settings file. If there is no copy, writes it to the settings file in the agent's home.
 pub(super) fn set_store(store: &Path, home: &Path, plan: &mut SandboxSpec) {
     let path = serde_json::Value::from(store.to_string_lossy());
     for (name, start) in SETTINGS {

@@ -1,6 +1,7 @@
-//! Asks package managers for their registries and install-script policy, once with the user's
-//! settings and once with a run's. The answers can hold credentials, so only the names of settings
-//! leave this module.
+//! Runs package managers to learn which registries they use and whether they run install scripts.
+//! Each is run with the user's settings and with the sandbox's filtered settings, and the outputs
+//! are compared. The outputs can contain credentials, so this module exposes only the names of
+//! settings, never their values.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,8 +36,8 @@ pub(super) const REPLACED: &str = "your settings may have another source for its
 /// Pairs of a setting's name and its value, in which each URL is reduced to its host and port.
 type Settings = BTreeSet<(String, String)>;
 
-/// `Ok` if a tool may use the public registry, with an optional remark for the plan. `Err` holds
-/// the reason why it may not.
+/// The result of checking a package manager. `Ok` means that its public registry stays allowed, and
+/// may hold a remark to show the user. `Err` holds the reason for blocking the registry.
 type Verdict = Result<Option<String>, String>;
 
 /// The queries that one run makes to package managers about their settings. Each runs once, when
@@ -49,8 +50,8 @@ pub struct Questions {
     variables: BTreeMap<String, OsString>,
     /// The public registries that are already blocked because of what the settings files contain.
     replaced: BTreeSet<String>,
-    /// The public registries whose tools' copied settings may lack a private registry. They are
-    /// blocked if the tool fails to answer.
+    /// The public registries of the tools whose filtered settings may be missing a private
+    /// registry. Such a registry is blocked if running the tool to list its settings fails.
     partial: BTreeSet<String>,
     asked: Vec<(&'static Question, OnceLock<Verdict>)>,
 }
@@ -75,8 +76,9 @@ impl Questions {
         }
     }
 
-    /// Makes the program's first connection to each allowed public registry wait until that
-    /// registry's package managers have been asked. Their answers can block it.
+    /// Delays the program's first connection to each allowed public package registry until the
+    /// package managers that use it have listed their settings. The registry is then blocked if a
+    /// private package could be requested from it, or if a checked setting is lost in the sandbox.
     pub(crate) fn check_before_use(self: &Arc<Self>, network: &Network) {
         for host in network.hosts() {
             let (questions, name) = (self.clone(), host.to_string());
@@ -92,7 +94,8 @@ impl Questions {
         }
     }
 
-    /// Why a public registry is blocked, from the answers so far. It runs no package manager.
+    /// Explains why the public package registry `registry` is blocked. `None` if nothing known so
+    /// far blocks it. Uses only the checks that have finished, and runs no package manager.
     pub(crate) fn why_blocked(&self, registry: &str) -> Option<String> {
         let asked = self.asked.iter().filter(|it| it.0.registry == registry);
         let mut reasons = asked.filter_map(|it| it.1.get()?.as_ref().err().map(String::as_str));
@@ -120,7 +123,8 @@ impl Questions {
             .collect()
     }
 
-    /// A remark about each tool that failed to answer, but whose registry stays allowed.
+    /// Returns a remark for the user about each package manager that failed to list its settings,
+    /// but whose public registry stays allowed.
     pub fn remarks(&self) -> impl Iterator<Item = String> {
         (self.asked.iter()).filter_map(|it| it.1.get()?.clone().ok()?)
     }
@@ -148,9 +152,10 @@ impl Questions {
         let outside = match ask(View::User) {
             Ok(settings) if settings.is_empty() => return Ok(None),
             Ok(settings) => settings,
-            // A version manager's shim fails here if only projects choose the tool's version, or if
-            // it must first download the tool. Allow the registry anyway, unless the copied
-            // settings may be incomplete.
+            // A version manager's shim fails in this check if the tool's version is set only in
+            // project files, which are hidden, or if it must download the tool, because there is no
+            // network. Allow the registry anyway, unless the filtered settings may be missing a
+            // private registry.
             Err(cause) if cause == FAILED && !self.partial.contains(&question.registry) => {
                 return Ok(Some(format!(
                     "{name} does not start without a project or a network, so only its usual settings \

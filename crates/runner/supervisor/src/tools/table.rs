@@ -26,16 +26,17 @@ pub(super) struct Table {
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Question {
     pub(super) registry: String,
-    /// The candidate programs, of which the first installed one is used. The shell command is
-    /// `variable program arguments`.
+    /// The package manager's possible program names. The first one that is installed is run with
+    /// the shell command `variable program arguments`, where `variable` is an optional environment
+    /// assignment such as `PIP_NO_INPUT=1`.
     pub(super) programs: String,
     pub(super) variable: String,
     pub(super) arguments: String,
     /// The environment variable and the cache directory that let a launcher such as Corepack find
     /// the tool without downloading it.
     pub(super) downloads: Option<(String, String)>,
-    /// Text that every valid answer contains. `setting` is a regular expression that captures a
-    /// setting's key and value.
+    /// Text that the package manager's output must contain to be valid. `setting` is a regular
+    /// expression that captures each setting's key and value from that output.
     pub(super) marker: String,
     pub(super) setting: String,
     /// The keys that name a replacement for the public registry, as in [`Tool::replaces`].
@@ -44,8 +45,8 @@ pub(super) struct Question {
     pub(super) compares: String,
 }
 
-/// A version manager or package manager in `tools.toml`. Fields that hold lists are separated by
-/// spaces. A name pattern has at most one `*`.
+/// A version manager or package manager in `tools.toml`. A field that holds a list separates its
+/// items with spaces. A name pattern has at most one `*`.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Tool {
@@ -56,11 +57,12 @@ pub(super) struct Tool {
     /// The environment variable that lists the directories that the tool trusts, and a pattern for
     /// the symbolic links with which the tool records them.
     pub(super) trust: Option<(String, String)>,
-    /// The files that are copied. `../` stands for each directory above the working directory, and
-    /// `PREFIX/` for the parent of each directory of programs.
+    /// The settings files that are copied into the sandbox. A leading `../` stands for each
+    /// directory above the working directory. `PREFIX/` stands for each install prefix, such as
+    /// `/usr` for programs in `/usr/bin`.
     pub(super) files: String,
-    /// The tool's settings files in a project. An agent can write them, so they can cause a
-    /// registry to be blocked, but never to be allowed.
+    /// The tool's settings files in a project. An agent can write them, so they may make the
+    /// sandbox block a package registry, but never make it allow one.
     pub(super) project: String,
     pub(super) format: Format,
     /// Patterns for the environment variables that hold settings. In a pattern such as `PIP_*`, the
@@ -68,12 +70,13 @@ pub(super) struct Tool {
     pub(super) variables: String,
     /// The public registry of a package manager.
     pub(super) registry: Option<String>,
-    /// The keys that name a registry from which the tool could fall back to the public one. `adds`
-    /// lists the keys that name other registries. Keys are compared without case and punctuation.
+    /// The settings keys that replace the public package registry. If one names a private registry,
+    /// the sandbox blocks the public one, so that the tool cannot fall back to it. `adds` lists the
+    /// keys that name additional registries. Key comparisons ignore case and punctuation.
     pub(super) replaces: String,
     pub(super) adds: String,
-    /// The other keys that are copied. `omit` lists the keys that are left out without telling the
-    /// user.
+    /// The settings keys that are copied into the sandbox, besides those in `replaces` and `adds`.
+    /// `omit` lists the keys that are left out without telling the user.
     pub(super) keep: String,
     pub(super) omit: String,
 }
@@ -89,7 +92,7 @@ pub(super) enum Format {
     Toml,
     Yaml,
     Maven,
-    /// A program, or another file that cannot be filtered.
+    /// A settings file that is a script, or that cannot be filtered key by key for another reason.
     Opaque,
 }
 

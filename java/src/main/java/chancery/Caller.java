@@ -14,8 +14,8 @@ public final class Caller implements Principal {
     static final String ATTRIBUTE = Caller.class.getName();
     private static final long POLL_MS = 1000;
     /**
-     * How long {@link #check} waits for a node. Together with POLL_MS, work stops after five seconds without
-     * an answer.
+     * How long {@link #check} waits for a node. Added to POLL_MS, it makes {@code check} fail after five
+     * seconds without an answer.
      */
     private static final long PATIENCE_MS = 4000;
     private static final String STALE = "STALE";

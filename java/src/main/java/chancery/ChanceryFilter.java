@@ -57,8 +57,8 @@ public final class ChanceryFilter implements Filter {
             if (!isStop(error) || response.isCommitted()) {
                 throw error;
             }
-            // Respond with 403, because a 401 would make the client repeat a request that may have had an
-            // effect.
+            // The handler was interrupted because its token is no longer valid. Respond with 403, because a
+            // 401 would make the client repeat a request that may have had an effect.
             response.reset();
             http.setHeader("WWW-Authenticate", "Bearer error=\"invalid_token\"");
             refuse(http, 403, "stopped", "the request was stopped; it may have had an effect");
@@ -117,7 +117,8 @@ public final class ChanceryFilter implements Filter {
             question.put("token", credential.length == 2 ? credential[1] : "");
         }
         if (hasProof) {
-            // The Host header is ignored, because a server that replays a proof controls it.
+            // Build the URL from the configured origin instead of the Host header, which an attacker who
+            // replays a DPoP proof can choose.
             String path = request.getRequestURI();
             question.put("url", path.startsWith("/") && path.length() <= MAX_LENGTH ? origin + path : "");
             question.put("dpop", only(request, "DPoP"));

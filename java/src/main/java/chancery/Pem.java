@@ -36,7 +36,8 @@ final class Pem {
         try {
             return new String(Files.readAllBytes(Path.of(path)), UTF_8).replace("\ufeff", "").strip();
         } catch (IOException | InvalidPathException error) {
-            // The message omits the path, which may be a secret that was passed in its place.
+            // Keep the path out of the message, because the caller may have passed a secret instead of a path
+            // by mistake.
             throw new IllegalArgumentException("cannot read " + what + ": " + error.getClass().getSimpleName());
         }
     }

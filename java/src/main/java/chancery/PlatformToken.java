@@ -9,8 +9,8 @@ import java.util.concurrent.TimeoutException;
 import java.util.function.Supplier;
 
 /**
- * Caches the identity provider's token that the program's supplier returns, because each new token costs the
- * cluster a write.
+ * Caches the identity provider's token that the program's supplier returns. Each new token that a node sees
+ * enrols an instance, which costs a Raft log entry.
  */
 final class PlatformToken {
     private static final long ABANDON_MS = 30_000;

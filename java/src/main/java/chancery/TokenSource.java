@@ -42,7 +42,10 @@ public final class TokenSource {
     private final String origin;
     private final AtomicReference<Token> cached = new AtomicReference<>();
     private final ReentrantLock renewing = new ReentrantLock();
-    /** The sources from {@code forTenant} and {@code onBehalfOf}, by request parameters. All share this map. */
+    /**
+     * Caches the sources that {@code forTenant} and {@code onBehalfOf} return, by request parameters. Those
+     * sources share this map with the source that created them.
+     */
     private final Map<Map<String, String>, TokenSource> derived;
 
     private record Token(String value, Stopwatch age, long lifetimeMs, long renewAtMs) {}
@@ -203,8 +206,9 @@ public final class TokenSource {
         var age = new Stopwatch();
         long began = System.nanoTime();
         Answer answer = ask(issuer, null, within);
-        // If the credential was refused, retry once with a fresh one. An exchange reports that as
-        // `invalid_client`, because `invalid_grant` refers to the subject token there.
+        // If the node refused this program's credential, retry once with a fresh one. The error code for that
+        // is `invalid_grant`, except in a token exchange. There it is `invalid_client`, because
+        // `invalid_grant` refers to the subject token.
         if (answer.text("error").equals(isExchange() ? "invalid_client" : "invalid_grant")) {
             answer = ask(issuer, began, within);
         }

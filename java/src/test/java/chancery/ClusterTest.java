@@ -58,7 +58,7 @@ class ClusterTest {
     }
 
     @Test
-    void derivedSourcesAreReusedAndBounded() {
+    void tenantAndOnBehalfOfSourcesAreCachedUpToALimit() {
         var tokens = new TokenSource(UNUSED, "https://ledger.example");
         var first = tokens.forTenant("acme").onBehalfOf("ann");
         assertSame(first, tokens.onBehalfOf("ann").forTenant("acme"));

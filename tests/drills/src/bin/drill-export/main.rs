@@ -1,6 +1,8 @@
-//! `make drill NAME=export`: `drill-export RECORDS CHECKER…` reports calls to three nodes, and exports them
-//! while the exporter and the nodes are killed. It runs CHECKER in the directory that has `history`
-//! and `expected.json`. It then measures a second exporter, which starts with the whole backlog.
+//! `make drill NAME=export` runs `drill-export RECORDS CHECKER…`. It reports RECORDS calls to three
+//! nodes, and exports the call log while the exporter and the nodes are killed.
+//!
+//! It then runs the command CHECKER, which compares the exported files in `history` with
+//! `expected.json`. Finally, it measures how fast a new exporter exports the whole log.
 
 mod load;
 

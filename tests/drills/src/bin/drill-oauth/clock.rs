@@ -18,8 +18,9 @@ pub struct Clock {
 }
 
 impl Clock {
-    /// Returns the shared clock. If this process does not have the clock's library preloaded, runs
-    /// the drill again as a child process with that library, and exits with the child's status.
+    /// Returns the shared clock, which works through an `LD_PRELOAD` library that shifts the time.
+    /// If that library is not loaded yet, runs the drill again as a child process with the library,
+    /// and exits with the child's status.
     pub fn share() -> Self {
         if let Some(path) = env::var_os(FILE) {
             let file = File::options().write(true).open(path).unwrap();

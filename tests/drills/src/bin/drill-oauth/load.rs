@@ -48,7 +48,7 @@ pub struct Tally {
     pub keys: BTreeSet<String>,
     /// The `kid` of every shared key that the cluster has listed.
     pub shared_keys: BTreeSet<String>,
-    /// When Spring accepted each token, by `jti`.
+    /// When the Spring example service accepted each token, by `jti`.
     pub calls: HashMap<String, u64>,
     pub failures: Vec<Failure>,
 }
@@ -60,7 +60,8 @@ pub struct Failure {
 }
 
 impl Load {
-    /// Requests a token, has all readers verify it, and calls Spring with it. Never returns.
+    /// Repeatedly requests a token, has all JWKS readers verify it, and calls the Spring example
+    /// service with it. Never returns.
     pub async fn run_client(self: Arc<Self>, client: AssertingClient) {
         let (mut cluster, mut spring) = (self.connect(), HttpClient::new(&self.spring, None));
         loop {

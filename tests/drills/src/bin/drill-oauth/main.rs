@@ -54,8 +54,8 @@ const STEPS_PER_REFRESH: usize = 4;
 const LOAD_PER_STEP: Duration = Duration::from_millis(1_500);
 /// How long clients may take to notice that a killed node's connections have closed.
 const NOTICED_WITHIN_MS: u64 = 200;
-/// The number of steps from the first use of a shared key until an hour after the third key's first
-/// use.
+/// The length of the drill in clock jumps of `STEP` each. It covers the time from the first use of
+/// the first shared signing key until an hour after the third key comes into use.
 const STEPS: usize = 35;
 
 #[derive(Parser)]
@@ -67,9 +67,10 @@ struct Options {
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum Kind {
-    /// It passes TLS through, and Spring authenticates with its certificate.
+    /// HAProxy passes TLS through, so the Spring service authenticates with its certificate.
     Haproxy,
-    /// It terminates TLS, and Spring authenticates with a check token.
+    /// nginx terminates TLS, so the Spring service authenticates with a check token: a bearer token
+    /// that allows only introspection.
     Nginx,
 }
 
@@ -78,8 +79,8 @@ struct Drill {
     cluster: Cluster,
     balancer: Balancer,
     load: Arc<Load>,
-    /// The client with which the drill itself probes nodes. Behind nginx, Spring uses the same
-    /// agent.
+    /// The OAuth client with which the drill itself checks that nodes mint. Behind nginx, the
+    /// Spring service authenticates as this client's agent.
     own: AssertingClient,
     uses_check_token: bool,
     faults: Faults,
@@ -144,8 +145,8 @@ impl Drill {
             .build()
             .expect("the latest release's binary");
         let host = ISSUER.replace("https://", "");
-        // Keep the JWKS's maximum age short, because a starting node is not ready until it has
-        // passed. The JWKS readers ignore this setting.
+        // A starting node is not ready until cached copies of the JWKS have expired, so keep the
+        // cache time short. The drill's JWKS readers ignore this setting.
         let settings = ["--san", &host, "--jwks-max-age", "1s"];
         let mut cluster =
             Cluster::create_with(released, Network::loopback(), &settings, set_sealing_key).await;
@@ -326,7 +327,8 @@ impl Drill {
         }
     }
 
-    /// Waits until every running node mints, and the balancer uses it.
+    /// Waits until every running node can mint, and a token request through the load balancer
+    /// succeeds.
     async fn serving(&self) {
         let mints = async |mut client: HttpClient| {
             (client

@@ -9,7 +9,8 @@ use crate::{
     load::{Failure, Tally},
 };
 
-/// The timestamp of a gap in the call log is this long after the last batch that its reporter sent.
+/// How far back a gap in the call log reaches from its timestamp. A gap is timestamped this long
+/// after the reporter's last batch of calls, so any call in that period may be missing.
 const SILENCE_MS: u64 = 15_000;
 /// The maximum number of requests that may fail because they raced with the closing of an idle
 /// HTTP/1.1 connection. No server can prevent that race. The drill's clean shutdowns close about a
@@ -45,7 +46,8 @@ impl Faults {
                 _ if *failure.during_ms.end() < since_ms => earlier += 1,
                 0 | 502..=504 if overlaps(&self.outages, failure) => in_outages += 1,
                 0 | 502 if overlaps(&self.kills, failure) => at_kills += 1,
-                // Spring answers 503 if its second attempt reached the dying node too.
+                // The Spring service retries a failed introspection once. It answers 503 if the
+                // retry also reached the node that was being killed.
                 503 if failure.request == "Spring" && overlaps(&self.kills, failure) => {
                     at_kills += 1
                 }

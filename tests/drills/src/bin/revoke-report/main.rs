@@ -1,6 +1,7 @@
 //! Measures the time from a revocation to the last acceptance of the token, over all nodes and
 //! verifiers: in a healthy cluster, and while the leader is killed, a node is cut off or a node is
-//! paused. `make bench NAME=revocation` writes the page and the figure.
+//! paused. `make bench NAME=revocation` writes the results to `revocation-latency.md` and
+//! `revocation.svg` in the docs.
 
 mod commits;
 mod failover;

@@ -32,7 +32,7 @@ pub const PLACEMENTS: [Placement; 4] = [
     Placement::new("Two voters", 1, 2, 100),
 ];
 
-/// The latencies of one placement.
+/// The latencies measured for one `Placement` of nodes across regions.
 pub struct Latencies {
     pub registrations: Durations,
     pub suspensions: Durations,
@@ -71,7 +71,8 @@ impl Placement {
     pub async fn measure(&self) -> Latencies {
         let cluster = self.cluster().await;
         let operator = cluster.client(&[0], Some(cluster.operator_identity()), long_retries());
-        // This also adds the owner of the measured agents.
+        // Register one agent before measuring, because that also creates the owner that the
+        // measured agents need.
         Agent::register(&cluster, "first").await;
         let (mut registrations, mut suspensions) = (Vec::new(), Vec::new());
         for number in 0..AGENTS {

@@ -201,7 +201,8 @@ fn signing_key(number: usize, seed: [u8; 32]) -> [Secret; 2] {
 }
 
 /// Starts three nodes that log verbosely and trace every request, and a fourth whose keys come from
-/// random seeds that the test knows. The first node stores the shared keys under a `sealing_key`.
+/// random seeds that the test knows. The first node has the setting `sealing_key`, so it stores the
+/// shared signing keys encrypted.
 async fn cluster(collector: &Collector) -> (Cluster, Seeds) {
     let mut cluster = Cluster::of(3).await;
     let secret = cluster.path().join("sealing-key");

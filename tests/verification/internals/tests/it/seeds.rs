@@ -39,7 +39,8 @@ impl Seeds {
             .expect("the key was made from one of the seeds")
     }
 
-    /// Like [`Self::position`]; `None` for a key that another node made.
+    /// Like [`Self::position`], but returns `None` if the key was not generated from any of these
+    /// seeds.
     pub fn find(&self, public: &[u8]) -> Option<usize> {
         let is_seed = |seed: &[u8; 32]| {
             SigningKey::from_seed(seed).public().as_bytes() == public

@@ -142,7 +142,7 @@ async fn quarantining_a_replica_revokes_its_shared_key_and_a_cached_jwks_has_the
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_gets_only_the_shared_keys_it_may_hold_encrypted_and_must_sign_its_request() {
+async fn a_peer_must_sign_its_request_and_gets_only_permitted_shared_keys_in_encrypted_form() {
     let scene = Scene::new().await;
     let cluster = &scene.cluster;
     let peer_key = fs::read_to_string(cluster.nodes[REPLICA].directory().join("peer.key")).unwrap();

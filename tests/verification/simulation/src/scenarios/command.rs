@@ -105,7 +105,7 @@ impl Single {
         if let Some(mutation) = self.mutation {
             chancery_mutation::make(mutation);
         }
-        // Catch a panic here, because `violations` below reports it.
+        // If the scenario panics, continue, so that `violations` below can report the panic.
         let played = catch_unwind(AssertUnwindSafe(|| (scenario.play)(&mut script)));
         let violations = script.violations();
         if self.trace {

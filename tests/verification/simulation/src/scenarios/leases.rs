@@ -1,4 +1,5 @@
-//! Read leases: a node claims that its state is fresh only when a quorum has confirmed it.
+//! Scenarios for read leases: a node may treat its state as up to date only when a quorum has
+//! confirmed that it is.
 
 use std::time::Duration;
 
@@ -8,7 +9,7 @@ use chancery_revocation::BootTime;
 use super::{EVENTUALLY, STALE_WITHIN, ensure};
 use crate::world::{Checked, Script};
 
-/// The timeout of a lease request that a healthy cluster answers.
+/// The timeout for a lease request that is expected to succeed.
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) fn voters_and_learners_obtain_read_leases(script: &mut Script) -> Checked {

@@ -104,8 +104,8 @@ impl Script {
         self.finish("the suspension is enforced", limit, task)?
     }
 
-    /// Checks that no node mints any more after everything was suspended at `revision`, neither
-    /// while it catches up nor once it serves again.
+    /// Call this after `Subject::Everything` was suspended at `revision`. Checks that no node mints
+    /// another token, either while it catches up to `revision` or once it serves again.
     pub(super) fn expect_no_mints(&mut self, revision: Revision) -> Checked {
         let (since, nodes) = (self.now(), self.nodes());
         self.until("every node serves the suspension", EVENTUALLY, |script| {

@@ -48,8 +48,9 @@ pub(super) fn a_voter_catches_up_over_a_slow_link(script: &mut Script) -> Checke
     script.mint_at(&[behind], EVENTUALLY)
 }
 
-/// The leader cannot commit until the voter has caught up, so it appears stalled. The catch-up must
-/// finish anyway.
+/// A second follower is killed, so the leader cannot commit until the lagging voter has caught up
+/// over its slow link. The leader appears stalled meanwhile, but that must not prevent the voter
+/// from catching up.
 pub(super) fn a_voter_that_the_quorum_needs_catches_up_over_a_slow_link(
     script: &mut Script,
 ) -> Checked {

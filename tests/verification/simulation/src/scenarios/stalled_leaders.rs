@@ -1,5 +1,5 @@
-//! Leaders that answer but make no progress: within ten seconds, another leader enforces a
-//! suspension, or no node mints any more.
+//! Scenarios in which the leader answers requests but makes no progress. Within ten seconds of a
+//! suspension, either another leader must enforce it, or all nodes must stop minting.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Two regions with two voters each, and a third site with one: availability and enforcement time
-//! during partitions.
+//! Scenarios that test availability, and how long enforcement takes, during network partitions. The
+//! cluster has two regions with two voters each, and a third site with one voter.
 
 use std::time::Duration;
 

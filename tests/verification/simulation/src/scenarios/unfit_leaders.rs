@@ -15,8 +15,8 @@ use crate::{
     world::{Checked, Script},
 };
 
-/// How long each firewall rule lasts. It exceeds the time limit for a majority to serve again, so
-/// the cluster must recover while the rule still applies.
+/// How long each firewall rule lasts. This is longer than the time that the cluster is allowed for
+/// recovery, so a majority must serve again while the rule still applies.
 const RULE_LASTS: Duration = Duration::from_secs(12);
 /// How long a leader must keep its term to count as stable; longer than several hand-overs.
 const QUIET_PERIOD: Duration = Duration::from_secs(20);
@@ -57,8 +57,8 @@ pub(super) fn a_majority_serves_whichever_connections_of_the_leader_are_blocked(
             let lasts_us = RULE_LASTS.as_micros() as u64;
             script.inflict(Fault::Firewall(leader, blocked, open, lasts_us));
             let served = expect_to_serve(script, &script.others(&[leader]));
-            // Let the rule run to its end before returning an error, so that the oracle also
-            // reports a majority that does not serve.
+            // Wait until the firewall rule expires before returning an error. That gives the oracle
+            // (the simulator's invariant checker) time to detect and report the outage too.
             script.pass(ends.saturating_sub(script.now()));
             served.map_err(|why| format!("{why} ({blocked:?}, {open:?})"))?;
             script.mint_at(&nodes, EVENTUALLY)?;
@@ -67,8 +67,8 @@ pub(super) fn a_majority_serves_whichever_connections_of_the_leader_are_blocked(
     Ok(())
 }
 
-/// The leader is connected to only one other voter, which is enough for a quorum. The two followers
-/// must still serve.
+/// The leader can connect to only one of the two followers, which is enough for a quorum, and
+/// neither follower can connect to the leader. Both followers must still serve.
 pub(super) fn a_majority_serves_although_the_leader_cannot_reach_all_of_it(
     script: &mut Script,
 ) -> Checked {
@@ -84,7 +84,8 @@ pub(super) fn a_majority_serves_although_the_leader_cannot_reach_all_of_it(
     expect_to_serve(script, &others)
 }
 
-/// Only the connections that the leader has opened work, so nobody else could lead.
+/// A firewall blocks the followers' outgoing connections, so neither follower could win an
+/// election. The leader's own connections still work, so it must remain the leader.
 pub(super) fn the_leader_stays_if_no_voter_is_reachable(script: &mut Script) -> Checked {
     let nodes = script.nodes();
     let leader = script.leader(&nodes, EVENTUALLY)?;

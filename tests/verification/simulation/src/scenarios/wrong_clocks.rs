@@ -1,4 +1,4 @@
-//! Wall clocks that disagree.
+//! Scenarios in which the nodes' wall clocks disagree.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ const APART_MS: i64 = 3_000;
 /// Revokes a new token, and suspends `agent`.
 fn revoke_and_suspend(script: &mut Script, agent: usize) -> Checked {
     let nodes = script.nodes();
-    // Only the node with the middle clock is sure to get read leases.
+    // Mint at node 2, whose clock is between the other two. The other nodes may be refused read
+    // leases because of their clock skew.
     script.mint_at(&[2], EVENTUALLY)?;
     let token = script.newest_token().ok_or("no token was minted")?;
     let revocation = script.begin_enforcing(&nodes, Command::RevokeToken { token, agent: None });

@@ -13,8 +13,9 @@ const LIMIT_SYNCS: u64 = 20;
 pub(super) struct Availability {
     /// When a majority of the voters last served at the same time.
     served_us: u64,
-    /// The last time at which the leader was not quarantined, or a wrong clock could have prevented
-    /// its replacement.
+    /// The start of the time limit for replacing a quarantined leader: the last time at which the
+    /// leader was not quarantined, or a voter's clock was wrong (which can prevent the
+    /// replacement).
     led_by_member_us: u64,
 }
 

@@ -22,7 +22,8 @@ const CREATION_LIMIT: Duration = Duration::from_secs(60);
 /// A downtime that outlasts every scenario, in microseconds.
 const FOREVER_US: u64 = 3_600_000_000;
 
-/// A world without random faults or operators. Its nodes mint and check tokens continuously.
+/// A simulated cluster that a scenario controls. It has no random faults and no simulated
+/// operators. Its nodes mint and check tokens continuously.
 pub struct Script {
     world: World,
 }
@@ -34,8 +35,8 @@ impl Script {
         Self { world }
     }
 
-    /// Creates the cluster at the newest cluster version, with exact boot clocks, and waits until
-    /// every node mints.
+    /// Creates the cluster at the newest cluster version, removes the drift from every machine's
+    /// clock, and waits until every node mints.
     pub fn create_cluster(&mut self) -> Checked {
         let plan = self.world.plan.clone();
         let creation = self.spawn(|mut client| async move {
@@ -232,7 +233,8 @@ impl Script {
         }
     }
 
-    /// Begins a fault, which the oracle takes into account as in a random run.
+    /// Injects `fault`. The invariant checks allow for it just as they do for a randomly chosen
+    /// fault.
     pub fn inflict(&mut self, fault: Fault) {
         self.world.inflict(fault);
     }

@@ -190,10 +190,10 @@ fn mistakes_are_explained_without_quoting_a_secret() {
     }
 }
 
-/// `chancery run` builds a preset's connection without the options of `connection add`, so both
-/// ways must give the same connection.
+/// `chancery run` creates a connection directly from a preset, while `connection add --preset` goes
+/// through the CLI options. Both must give the same connection.
 #[test]
-fn a_key_only_preset_gives_the_same_connection_directly_and_through_the_cli_options() {
+fn a_preset_gives_the_same_connection_directly_and_through_the_cli_options() {
     let mut compared = 0;
     for (name, preset) in presets().unwrap() {
         let line = Line::parse_from(["add", "--preset", &name]);

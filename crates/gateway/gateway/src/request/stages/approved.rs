@@ -1,10 +1,12 @@
-//! The detour of a call that only a rule with `approval=required` allows.
+//! The additional request stages for a call that needs a person's approval, because only a rule
+//! with `approval=required` allows it.
 //!
 //! ```text
 //! Permitted ─► wait for an answer ─► Reserved ─► Credentialed ─► claim ─► Sent ─► report
 //! ```
 //!
-//! The claim comes last, so that a call that its budget refuses keeps its approval.
+//! Claiming an approval uses it up. That step comes just before sending, so that a call that is
+//! refused for lack of budget keeps its approval.
 
 use std::{sync::Arc, time::Duration};
 
@@ -62,7 +64,8 @@ pub(super) async fn forward(
         return Ok(response);
     }
     // Read the whole 4xx response, because only a complete response proves that the API refused the
-    // call. Store the refusal before forwarding it, because the agent may ask again immediately.
+    // call. Record the refusal in the cluster before forwarding it, because the agent may
+    // immediately request a new approval, which requires that record.
     let (head, body) = response.into_parts();
     let body = Limited::new(body, limit).collect().await.map_err(|_| {
         UNREACHABLE.because(format!(
@@ -79,8 +82,8 @@ pub(super) async fn forward(
     ))
 }
 
-/// Waits for approval, claims it, and sends the call. If the future is dropped before the approval,
-/// nothing is sent.
+/// Waits for approval, marks the approval as used, and sends the call. If the future is dropped
+/// before the approval, nothing is sent.
 async fn send<'a>(
     mut permitted: Permitted<'a>,
     via: &UpstreamResolver<'_>,
@@ -289,8 +292,9 @@ async fn bind(
             )
             .await?;
             pinned_body = Some(merge.pinned(&pull.head).map_err(not_approvable)?);
-            // Put the pull request's number, base and auto-merge flag in the summary. A
-            // time-limited approval covers any commit, so only the summary restricts it.
+            // Put the pull request's number, base branch and auto-merge flag in the summary. A
+            // time-limited approval covers every call with the same summary, at any commit, so
+            // these details keep it from covering other merges.
             let later = if merge.is_deferred {
                 ", auto-merge=true"
             } else {
@@ -310,8 +314,9 @@ async fn bind(
             }
             description.note = format!("The pull request's title: {:?}", pull.title);
         }
-        // Updating a pull request's branch merges into a branch that the summary does not name, so
-        // treat the target as an unknown resource.
+        // This call updates a pull request's branch by merging into it, but the summary does not
+        // name that branch. Mark the resource as unknown, so that a time-limited approval covers
+        // only this call.
         None if operations.iter().any(|it| it.name == "pulls.merge") => {
             description.has_unknown_resource = true;
         }

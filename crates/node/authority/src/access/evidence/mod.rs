@@ -22,7 +22,8 @@ pub enum EvidenceKind {
     /// A statement that a registered key signed, for one request to an OAuth endpoint (RFC 7523). The log names
     /// the key, as if a handshake had proved it, when the request revokes a token.
     Assertion,
-    /// The key in a replica pool's secret file, which the TLS handshake proved.
+    /// The key in a replica pool's secret file. The caller proved possession of it in the TLS
+    /// handshake.
     PoolSecret,
 }
 

@@ -15,7 +15,7 @@ pub const LOGIN_READ: &str = "L9: a login that an agent could read approves";
 pub const KEY_READ: &str = "L9: an operator approves the call of a run that can read their key";
 pub const UNCONFIRMED: &str = "L9: a person approves without a recent ID token";
 
-/// Whose keys a run can read.
+/// The person or operator who owns a key that a run's program can read.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Owner {
     Account(SecretHash),
@@ -32,7 +32,7 @@ pub struct Accounts {
     logins: BTreeMap<KeyThumbprint, SecretHash>,
     /// The login keys that have existed at the same time as a run that could read them.
     read: BTreeSet<KeyThumbprint>,
-    /// Who has made each enrolment secret for a run without isolation.
+    /// The person or operator who created each enrolment secret for a run without isolation.
     secrets: BTreeMap<SecretHash, Owner>,
     readers: BTreeSet<(InstanceNumber, Owner)>,
 }

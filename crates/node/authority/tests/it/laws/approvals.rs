@@ -16,8 +16,9 @@ use super::{
 };
 use crate::support::{budget::calls, owner};
 
-/// The permissions that these settings give a service: the more entries, the laxer the settings.
-/// `assumed` applies if they declare no checks.
+/// Lists what these introspection settings allow a service to do, so that two settings can be
+/// compared. A longer list means less strict settings. If `settings.checks` is `None`, `assumed` is
+/// used in its place.
 fn leniencies(settings: Introspection, assumed: Checks) -> Vec<&'static str> {
     let (checks, calls) = (settings.checks.unwrap_or(assumed), settings.calls);
     let all = [
@@ -36,7 +37,8 @@ fn leniencies(settings: Introspection, assumed: Checks) -> Vec<&'static str> {
     all.into_iter().filter(|it| it.1).map(|it| it.0).collect()
 }
 
-/// The values of the custom claims that an audience's tokens can have, with the scope and tenant of each.
+/// Describes every custom claim value that the audience's tokens can have, with the scopes and
+/// tenant that produce the value.
 fn claim_values(state: &State, audience: &Audience) -> Vec<String> {
     let rules = state
         .audience(audience)

@@ -122,7 +122,8 @@ impl Calls {
                 })?;
                 call.holder = (!release).then_some(*holder);
             }
-            // A call that the API has answered is never sent again on the same approval.
+            // Once the API has answered a call, its approval must not be used to send it again, so
+            // mark the call as closed.
             Command::ReportCall { number, .. } => self.0.get_mut(number).unwrap().close(),
             Command::RemoveOperator(name) => {
                 let removed = Some(Actor::Operator(name.clone()));

@@ -1,7 +1,8 @@
-//! The laws of suspension, approval and limits (`docs/concepts/laws.md`), checked after every step
-//! of randomly generated histories. `commands` and `runs` generate the steps. `access` computes who
-//! can obtain which access. `model`, `approvals`, `limits`, `accounts`, `people` and `calls` state
-//! the laws only in terms of that access.
+//! Property tests for the invariants ("laws") of suspension, approval and limits in
+//! `docs/concepts/laws.md`. They are checked after every step of a random sequence of commands,
+//! called a history. The modules `commands` and `runs` generate the steps, and `access` computes
+//! who can obtain which access. `model`, `approvals`, `limits`, `accounts`, `people` and `calls`
+//! state the laws only in terms of that access.
 //!
 //! Set `CHANCERY_HISTORIES=20000` to check more histories.
 

@@ -48,7 +48,8 @@ impl Generator<'_> {
                 let account = self.pick(&PEOPLE);
                 self.log_in(account).map(Step::Send)
             }
-            // Someone runs a saved instance without isolation.
+            // A person or operator runs an existing instance's program without isolation, so the
+            // program can read their key.
             44 => (self.pick_among(state.instances()))
                 .map(|it| self.by_one_of(&STARTERS, Command::ExposeKey(it.number))),
             45 => naming(
@@ -180,8 +181,8 @@ impl Generator<'_> {
         })
     }
 
-    /// A gateway claims a call, usually an approved one. It then returns the claim, reports the API's
-    /// answer, or crashes.
+    /// Generates the steps in which a gateway claims the right to send a held call, usually an
+    /// approved one. The gateway then releases its claim, reports the API's response, or crashes.
     fn attempt(&mut self) -> Vec<Step> {
         let calls = self.cluster.state.held_calls_after(Revision(0));
         let approved = calls

@@ -42,12 +42,14 @@ pub fn person_id(name: &str) -> SpiffeId {
     agent_id(&format!("users/{name}"))
 }
 
-/// The claims of an ID token of `staff` with this name and `sub`.
+/// The claims of an ID token from the identity provider `staff`, with this `name`, and `account` as
+/// its `sub`.
 pub fn shown(name: &str, account: &str) -> Vec<PlatformClaim> {
     claims(&[("groups", "developers"), ("name", name), ("sub", account)])
 }
 
-/// The account and name from an ID token of `staff` with this name, `sub` and `iat`.
+/// Builds the `Naming` (account and name) for an ID token from the identity provider `staff`, with
+/// this `name` and `iat`, and `account` as its `sub`.
 pub fn naming(state: &State, name: &str, account: &str, iat: u64) -> Option<Naming> {
     let spec = &state.platform(&principal("staff"))?.spec;
     let naming = state.naming(spec, &shown(name, account))?;

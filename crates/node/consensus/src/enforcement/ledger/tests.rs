@@ -458,7 +458,7 @@ fn a_node_with_one_unexpired_lease_is_not_listed_as_expired() {
 }
 
 #[test]
-fn a_node_that_stays_behind_gets_no_lease_and_delays_no_later_change() {
+fn a_lagging_node_gets_no_read_lease_and_does_not_delay_the_enforcement_of_later_changes() {
     let mut ledger = led_since(at(0));
     let ask = |ledger: &mut LeaseLedger, reported, applied, ms| {
         ledger.record_report(node(2), report(1, reported));

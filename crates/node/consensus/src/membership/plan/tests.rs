@@ -376,7 +376,7 @@ fn replacing_a_voters_key_requires_a_quorum_without_that_voter() {
 }
 
 #[test]
-fn a_pool_replica_leaves_even_if_silent_and_delays_no_other_removal() {
+fn an_unresponsive_pool_replica_can_be_removed_and_blocks_no_other_removal() {
     let mut members = members(3, 3);
     members.pooled.insert(SILENT_LEARNER);
     members.retiring.extend([SILENT_LEARNER, LEARNER]);

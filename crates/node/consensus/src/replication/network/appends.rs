@@ -31,11 +31,12 @@ use crate::{
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// The lowest bandwidth that the time limits allow for, in bytes a second (128 kbit/s).
 const LOWEST_BANDWIDTH: u64 = 16_000;
-/// The time limit for opening a stream, which can include connecting to a distant peer. A request
-/// uses three quarters of it (`RPCOption::soft_ttl`).
+/// The time limit for opening a stream, which can include connecting to a distant peer. It is
+/// passed as an `RPCOption`, so the request itself times out after three quarters of it
+/// (`RPCOption::soft_ttl`).
 const OPEN_LIMIT: Duration = Duration::from_secs(5);
-/// The longest delay of a heartbeat to a learner. It keeps a learner well within the time after which
-/// it counts as silent.
+/// The maximum extra delay before a heartbeat is sent to a learner, to save CPU time. It is well
+/// below the time after which the leader considers a learner unresponsive.
 const LEARNER_DELAY: Duration = Duration::from_millis(250);
 
 impl Network {
@@ -75,8 +76,9 @@ impl Network {
         opened
     }
 
-    /// Resolves when this node shuts down. openraft keeps the log open until each stream has ended,
-    /// so a frozen peer would otherwise delay the shutdown.
+    /// Resolves when this node shuts down, so that streams to peers can be aborted. openraft keeps
+    /// the log open until each stream has ended, so a frozen peer would otherwise delay the
+    /// shutdown.
     fn stopped(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut stopping = self.stopping.subscribe();
         async move {
@@ -84,8 +86,9 @@ impl Network {
         }
     }
 
-    /// Returns a function that replaces the connection for entries, after a timeout. That connection
-    /// may be stuck behind a proxy, or still hold the data of the stream that timed out.
+    /// Returns a function to call after a timeout. It replaces the connection that carries log
+    /// entries to this peer, because that connection may be stuck at a proxy, or may still have
+    /// data of the timed-out stream queued.
     fn reconnect(&self) -> impl Fn() + Clone + Send + use<> {
         let (dialer, target, lane) = (self.dialer.clone(), self.target, self.lane);
         move || {

@@ -24,10 +24,12 @@ pub enum ServiceEvent {
     Dropped,
 }
 
-/// The service. Streams send one message and then nothing; `MintStream` echoes what it is sent;
-/// unary requests and an instance's `MintStream` are read to their end and answered;
-/// `AgentService/List` waits until the test lets it answer. `/oauth/revoke` authenticates the key in its `x-key` header, as
-/// a client assertion would, and then waits too.
+/// A fake service for testing the listener. Streams send one message and then nothing, except that
+/// `MintStream` echoes what it is sent. Unary requests and an instance's `MintStream` are read to
+/// their end and answered.
+///
+/// `AgentService/List` and `/oauth/revoke` wait until the test lets them answer. Before it waits,
+/// `/oauth/revoke` authenticates the key in its `x-key` header, as a client assertion would.
 #[derive(Clone)]
 pub struct Probe {
     pub events: mpsc::UnboundedSender<ServiceEvent>,

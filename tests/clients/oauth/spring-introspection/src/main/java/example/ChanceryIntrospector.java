@@ -22,7 +22,11 @@ class ChanceryIntrospector implements OpaqueTokenIntrospector {
     /** The index of the node that answered most recently. The next request tries it first. */
     private volatile int current;
 
-    /** The service authenticates with its client certificate, or with the check token in a file. */
+    /**
+     * Creates an introspector for each node URL. The service authenticates to nodes with its client
+     * certificate or, if {@code checkTokenFile} is set, with the check token in that file: a bearer token
+     * that allows only introspection.
+     */
     ChanceryIntrospector(
             @Value("${introspection}") List<String> urls,
             @Value("${check-token-file:}") String checkTokenFile,
@@ -56,8 +60,8 @@ class ChanceryIntrospector implements OpaqueTokenIntrospector {
     }
 
     /**
-     * Tries each URL in turn, and then retries the first, because one load balancer URL can lead to several
-     * nodes.
+     * Introspects the token at each URL in turn until one answers. If all fail, tries the first URL once
+     * more, because it may be a load balancer that picks another node.
      */
     private OAuth2AuthenticatedPrincipal askAnyNode(String token) {
         for (int first = current, attempt = 0; ; attempt++) {
