@@ -85,7 +85,7 @@ pub(super) fn redacted(names: &[String], text: &str) -> Option<String> {
     let mut result = keys_in(text).fold(text.to_owned(), |text, it| text.replace(it, PLACEHOLDER));
     // Compiling the patterns is slow, so apply them only to text that could be a command or a URL,
     // and not to plain names and short values.
-    if text.contains([' ', '=', '/']) {
+    if text.contains([' ', '=', '/', ':']) {
         let replacement = format!("${{1}}{PLACEHOLDER}${{2}}");
         for form in &*IN_COMMANDS {
             result = form.replace_all(&result, replacement.as_str()).into_owned();
@@ -115,6 +115,7 @@ mod tests {
                 "Bash(GH_TOKEN=# gh pr list)",
             ),
             ("tool --api-key hunter2hunter2hunter2", "tool --api-key #"),
+            ("token:hunter2hunter2", "token:#"),
             ("Bash(env PGPASSWORD=hunter2&x)", "Bash(env PGPASSWORD=#)"),
             ("PASSWORD='hunter2 and more' psql", "PASSWORD='#' psql"),
             (
