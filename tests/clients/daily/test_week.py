@@ -52,7 +52,7 @@ class Week(unittest.TestCase):
     def connections(self) -> list[str]:
         return [it["name"] for it in json.loads(self.user.shell("chancery connection list --output json"))]
 
-    def test_each_run_uses_the_right_keys_through_a_week_of_setup_changes(self) -> None:
+    def test_each_project_keeps_its_own_api_keys_through_forks_worktrees_and_key_rotations(self) -> None:
         user, run, client = self.user, "chancery run claude", f"ANTHROPIC_API_KEY={CLIENT}"
         user.write(
             {".config/chancery/defaults.toml": 'branches = ["ada/*"]\ntotal-budget = 25\nhide = [".env"]'}

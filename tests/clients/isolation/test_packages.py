@@ -187,7 +187,7 @@ class Differences(PackagesTest):
         settings = f"npm config set prefix ~/.npm-global; npm config set --global @acme:registry={NPM_URL}"
         self.check_block(settings, "npm", "npm has other settings inside: @acme:registry", "npm i @acme/one")
 
-    def test_npm_ignore_scripts_missing_in_the_sandbox_blocks_the_public_registry(self) -> None:
+    def test_the_public_registry_is_blocked_if_the_sandbox_lacks_npms_ignore_scripts_setting(self) -> None:
         settings = "npm config set prefix ~/.npm-global; npm config set --global ignore-scripts=true"
         self.check_block(settings, "npm", "npm has other settings inside: ignore-scripts", "npm i one")
 

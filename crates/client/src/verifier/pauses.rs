@@ -52,9 +52,9 @@ impl Pauses {
         state.until.since(now).unwrap_or_default()
     }
 
-    /// Records that a revocation stream from a node has failed. Once there are more failures since
-    /// the pause than `nodes`, assumes an outage, and requests stop waiting for a fresh view. The
-    /// one extra failure allows for the stream that was open before the pause.
+    /// Records that a revocation stream from a node has failed. After this process was frozen,
+    /// requests wait for a fresh view. They stop waiting once more than `nodes` streams have failed,
+    /// which indicates an outage. The extra failure is the stream that was open before the freeze.
     pub(super) fn record_failure(&self, nodes: usize) {
         let mut state = self.0.lock();
         state.failures = state.failures.saturating_add(1);

@@ -22,9 +22,9 @@ const NO_APPROVER: [&str; 3] = ["METHOD_NOT_PERMITTED", "REGISTRATION_EXPIRED", 
 
 /// The profiles that a run's program can read.
 pub(crate) struct ReadableKeys {
-    /// The profile that the user selected for this run. `None` if no keys are exposed: either no
-    /// program is started, or it is isolated and its instance is not saved for a later run, which
-    /// might not be isolated.
+    /// The profile that the user selected for this run. `None` if no program is started, or if
+    /// the run is isolated. A run that saves its instance never counts as isolated, because a later
+    /// run could use that instance without isolation.
     selected: Option<ClusterAccess>,
     /// The (instance number, key) pairs that need not be reported again.
     reported: BTreeSet<(u64, KeyThumbprint)>,

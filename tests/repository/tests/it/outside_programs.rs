@@ -11,7 +11,7 @@ const STARTERS: [&str; 5] = [
     "local/devcluster/src/child.rs",
     // Runs `node --version`, but only for a run without isolation.
     "runner/proxy/src/environment/runtime.rs",
-    // Implements `Writable::command` itself.
+    // Defines `Writable::command`, through which all other files must start programs.
     "runner/sandbox/src/outside/programs.rs",
     // Starts Chancery's own binary, and the agent's program.
     "runner/supervisor/src/program/helper.rs",

@@ -137,7 +137,7 @@ impl State {
         (key.shared.is_some() || is_replaced) && self.manages_shared_keys(actor)
     }
 
-    /// Whether `actor` may register and release shared keys.
+    /// Whether `actor` may register a standby key, and make it the key that all nodes sign with.
     #[must_use]
     pub fn manages_shared_keys(&self, actor: &Actor) -> bool {
         matches!(actor, Actor::Node(node) if self.standby_holders().contains(node))

@@ -1,4 +1,4 @@
-//! Introspection settings, and the agent that an audience names.
+//! Introspection settings, including which agent serves an audience and may introspect its tokens.
 
 use chancery_authority::{
     AgentSpec, Answer, Checks, Command, INTROSPECTION_SINCE, IntrospectedCalls, Introspection,

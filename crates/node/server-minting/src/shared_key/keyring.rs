@@ -1,4 +1,5 @@
-//! The shared keys in this process's memory, and their copies on disk under `sealing_key`.
+//! The shared keys in this process's memory, and their copies on disk, which are encrypted with
+//! `sealing_key`.
 
 use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
 

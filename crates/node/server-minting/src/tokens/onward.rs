@@ -35,9 +35,10 @@ fn rules_for(audience: &Audience, scopes: &Scopes, directory: &Directory) -> Vec
         .collect()
 }
 
-/// Prepares an exchange of the subject token for another audience. Returns a copy of that token
-/// with the requested audience, and with the limits that the token lists for that audience (its
-/// onward entry). Fails unless both this entry and a current onward rule allow the request.
+/// Prepares an exchange of the subject token for another audience. A token lists the audiences that
+/// it may be exchanged for, with limits for each. Returns a copy of the subject token that has the
+/// requested audience and its limits. Fails unless both the token's list and the operator's current
+/// rules allow the request.
 ///
 /// Returns `None` if the audience is unchanged, or if `agent` does not serve the subject token's
 /// audience.
