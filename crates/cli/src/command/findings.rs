@@ -35,7 +35,7 @@ const FOLLOW_EVERY: Duration = Duration::from_secs(2);
     after_help = "\
 Anomaly detection compares each agent's rates of mints and calls with that agent's busiest periods
 in the last four weeks. It also reports many refused calls, and when an agent uses a service,
-grant, key or network for the first time. A rate is evaluated only after a week of observation.
+grant or network for the first time. A rate is evaluated only after a week of observation.
 
 A finding is either an alert, which is rarely a false positive, or a notice, which is worth
 checking. A closed finding is not raised again for an hour (a week with `close --safe`), unless
