@@ -35,11 +35,12 @@ type AudienceSettings struct {
 	// The SPIFFE ID of the agent that may introspect the audience's tokens. To change this or
 	// `introspection`, send an `AudienceChange`.
 	Agent *string `protobuf:"bytes,4,opt,name=agent,proto3,oneof" json:"agent,omitempty"`
-	// What nodes enforce when that agent introspects a token.
+	// What nodes enforce when the audience's `agent` introspects a token.
 	Introspection *IntrospectionSettings `protobuf:"bytes,5,opt,name=introspection,proto3,oneof" json:"introspection,omitempty"`
 	// The audience's custom claims. To change this, `onward` or `ttl_seconds`, send an `AudienceChange`.
 	Claims *AudienceRules `protobuf:"bytes,6,opt,name=claims,proto3,oneof" json:"claims,omitempty"`
-	// The audiences that the audience's agent may call for its callers.
+	// The onward rules: the other audiences that this audience's agent may call on behalf of its
+	// callers.
 	Onward *AudienceRules `protobuf:"bytes,7,opt,name=onward,proto3,oneof" json:"onward,omitempty"`
 	// The default lifetime of the audience's tokens, in seconds.
 	TtlSeconds    *uint32 `protobuf:"varint,8,opt,name=ttl_seconds,json=ttlSeconds,proto3,oneof" json:"ttl_seconds,omitempty"`
@@ -190,11 +191,12 @@ type AudienceChange struct {
 	// Whether tokens refer to a status list (draft-ietf-oauth-status-list). A status list lets
 	// verifiers that only use the JWKS detect revocations. If unset, this is unchanged.
 	StatusList *bool `protobuf:"varint,3,opt,name=status_list,json=statusList,proto3,oneof" json:"status_list,omitempty"`
-	// The SPIFFE ID of a registered agent that may introspect the audience's tokens, until it is
-	// removed. It needs no grant to get a check token, whose audience is `urn:chancery:checks`. An
-	// empty string names nobody. If unset, this is unchanged. Needs cluster version 24.
+	// The SPIFFE ID of a registered agent that may introspect the audience's tokens, until that agent
+	// is removed. The agent authenticates with a token for `urn:chancery:checks`, which it can mint
+	// without a grant. An empty string means no agent. If unset, this is unchanged. Needs cluster
+	// version 24.
 	Agent *string `protobuf:"bytes,4,opt,name=agent,proto3,oneof" json:"agent,omitempty"`
-	// What nodes enforce when that agent introspects a token.
+	// What nodes enforce when the audience's `agent` introspects a token.
 	Introspection *IntrospectionSettings `protobuf:"bytes,5,opt,name=introspection,proto3,oneof" json:"introspection,omitempty"`
 	// Replaces the custom claims: at most 32 rules of the form `NAME=VALUE [scope=SCOPE]`. `NAME[]=VALUE`
 	// adds a value to a list, and `{tenant}` in a value stands for the token's tenant. If unset, this is
@@ -204,8 +206,8 @@ type AudienceChange struct {
 	// has the first scope, the audience's agent may exchange it for a token with the other audience and
 	// scopes. If unset, this is unchanged.
 	Onward *AudienceRules `protobuf:"bytes,7,opt,name=onward,proto3,oneof" json:"onward,omitempty"`
-	// The lifetime of tokens whose request names none, in seconds. Grants and the cluster's maximum still
-	// limit it. 0 means the cluster's default. If unset, this is unchanged.
+	// The lifetime of a token whose request does not specify one, in seconds. Grants and the
+	// cluster's maximum still limit it. 0 means the cluster's default. If unset, this is unchanged.
 	TtlSeconds    *uint32 `protobuf:"varint,8,opt,name=ttl_seconds,json=ttlSeconds,proto3,oneof" json:"ttl_seconds,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

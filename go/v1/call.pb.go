@@ -2814,7 +2814,8 @@ func (x *ListSpendingResponse) GetDelegated() *Spending {
 // The request of `CallService.ListCoverage`.
 type ListCoverageRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Whose audiences to list. An unregistered name gets those of the whole cluster.
+	// The subject whose audiences are listed. If it names an agent or grant set that is not
+	// registered, the audiences of all agents are listed.
 	Subject       *Subject `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2864,7 +2865,8 @@ type ListCoverageResponse struct {
 	Audiences []*AudienceCoverage `protobuf:"bytes,1,rep,name=audiences,proto3" json:"audiences,omitempty"`
 	// The number of audiences that were left out to limit the response's size.
 	Omitted uint64 `protobuf:"varint,2,opt,name=omitted,proto3" json:"omitted,omitempty"`
-	// The names of the nodes that did not say how services use them.
+	// The names of the nodes that did not answer. Verifiers' activity at those nodes is missing from
+	// the response.
 	UnansweredNodes []string `protobuf:"bytes,3,rep,name=unanswered_nodes,json=unansweredNodes,proto3" json:"unanswered_nodes,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -2924,7 +2926,8 @@ func (x *ListCoverageResponse) GetUnansweredNodes() []string {
 // An audience, and the principals that may verify its tokens at a node.
 type AudienceCoverage struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The audience. A pattern stands for the audiences that match it and are not listed.
+	// The audience, or an audience pattern from a grant. A pattern's entry covers the matching
+	// audiences that have no entry of their own.
 	Audience string `protobuf:"bytes,1,opt,name=audience,proto3" json:"audience,omitempty"`
 	// The audience's services, and its agent. Anybody else can verify tokens only with the JWKS.
 	Verifiers []*VerifierUse `protobuf:"bytes,2,rep,name=verifiers,proto3" json:"verifiers,omitempty"`
@@ -2990,19 +2993,23 @@ type VerifierUse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// `service:<name>`, or `agent:<SPIFFE ID>`.
 	Principal string `protobuf:"bytes,1,opt,name=principal,proto3" json:"principal,omitempty"`
-	// What nodes enforce when it introspects a token.
+	// What nodes enforce when the principal introspects a token.
 	Introspection *IntrospectionSettings `protobuf:"bytes,2,opt,name=introspection,proto3" json:"introspection,omitempty"`
-	// Whether it has a stream of `RevocationService.Watch` open.
+	// Whether the principal has a `RevocationService.Watch` stream open.
 	WatchesRevocations bool `protobuf:"varint,3,opt,name=watches_revocations,json=watchesRevocations,proto3" json:"watches_revocations,omitempty"`
-	// Whether it has a stream of `CallService.WatchCallPolicy` open, as SDKs that report calls do.
+	// Whether the principal has a `CallService.WatchCallPolicy` stream open, as SDKs that report
+	// calls do.
 	WatchesCallPolicy bool `protobuf:"varint,4,opt,name=watches_call_policy,json=watchesCallPolicy,proto3" json:"watches_call_policy,omitempty"`
-	// Whether it has introspected a token within the last day.
+	// Whether the principal has introspected a token within the last day.
 	Introspects bool `protobuf:"varint,5,opt,name=introspects,proto3" json:"introspects,omitempty"`
-	// Whether it was told that a token that is bound to a certificate or key is active.
+	// Whether the principal has introspected a token that is bound to a certificate or key, and was
+	// told that it is active.
 	GotBoundToken bool `protobuf:"varint,6,opt,name=got_bound_token,json=gotBoundToken,proto3" json:"got_bound_token,omitempty"`
-	// Whether it was told that a token with tool limits is active.
+	// Whether the principal has introspected a token with tool limits, and was told that it is
+	// active.
 	GotToolLimitedToken bool `protobuf:"varint,7,opt,name=got_tool_limited_token,json=gotToolLimitedToken,proto3" json:"got_tool_limited_token,omitempty"`
-	// Whether it has called `/v1/verify` within the last day, as packages without a workload agent do.
+	// Whether the principal has called `/v1/verify` within the last day, as client libraries do when
+	// they run without a workload agent.
 	VerifiesDirectly bool `protobuf:"varint,8,opt,name=verifies_directly,json=verifiesDirectly,proto3" json:"verifies_directly,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache

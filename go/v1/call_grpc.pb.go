@@ -57,9 +57,10 @@ type CallServiceClient interface {
 	// Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
 	// operator may call it. Needs cluster version 16.
 	ListSpending(ctx context.Context, in *ListSpendingRequest, opts ...grpc.CallOption) (*ListSpendingResponse, error)
-	// Lists a subject's audiences, and how their tokens are verified. That shows where calls are not
-	// recorded or throttled, and where a suspension arrives late. Connections are left out, because
-	// gateways enforce everything. Any operator may call it.
+	// Lists the audiences that a subject has grants for, and how each audience's tokens are verified.
+	// This shows which services do not record or throttle calls, and which notice a suspension late.
+	// Connections are left out, because gateways always record, throttle and enforce suspensions. Any
+	// operator may call it.
 	ListCoverage(ctx context.Context, in *ListCoverageRequest, opts ...grpc.CallOption) (*ListCoverageResponse, error)
 }
 
@@ -188,9 +189,10 @@ type CallServiceServer interface {
 	// Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
 	// operator may call it. Needs cluster version 16.
 	ListSpending(context.Context, *ListSpendingRequest) (*ListSpendingResponse, error)
-	// Lists a subject's audiences, and how their tokens are verified. That shows where calls are not
-	// recorded or throttled, and where a suspension arrives late. Connections are left out, because
-	// gateways enforce everything. Any operator may call it.
+	// Lists the audiences that a subject has grants for, and how each audience's tokens are verified.
+	// This shows which services do not record or throttle calls, and which notice a suspension late.
+	// Connections are left out, because gateways always record, throttle and enforce suspensions. Any
+	// operator may call it.
 	ListCoverage(context.Context, *ListCoverageRequest) (*ListCoverageResponse, error)
 	mustEmbedUnimplementedCallServiceServer()
 }

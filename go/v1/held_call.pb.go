@@ -32,8 +32,9 @@ const (
 	HeldCallState_HELD_CALL_STATE_PENDING HeldCallState = 1
 	// It may be sent once, within 30 minutes.
 	HeldCallState_HELD_CALL_STATE_APPROVED HeldCallState = 2
-	// A gateway has claimed it, and may have sent it. It is kept for ten minutes. If `api_status` is a 4xx
-	// status other than 408, the same call becomes a new request.
+	// A gateway has claimed the call, and may have sent it. It is kept for ten minutes. If the API
+	// refused it with a 4xx status other than 408 (see `api_status`), repeating the call opens a new
+	// request for approval.
 	HeldCallState_HELD_CALL_STATE_CLAIMED HeldCallState = 3
 	// Until it expires, the same run may make any call with the same `summary`.
 	HeldCallState_HELD_CALL_STATE_APPROVED_FOR_A_TIME HeldCallState = 4
@@ -98,11 +99,11 @@ type PreviewState int32
 const (
 	// There is no preview.
 	PreviewState_PREVIEW_STATE_UNSPECIFIED PreviewState = 0
-	// All of it.
+	// The preview shows the whole request.
 	PreviewState_PREVIEW_STATE_WHOLE PreviewState = 1
 	// A part is left out, because the request is too long.
 	PreviewState_PREVIEW_STATE_CUT PreviewState = 2
-	// Its body is not text, or has an unknown content coding.
+	// The request's body cannot be shown, because it is not text or has an unknown content coding.
 	PreviewState_PREVIEW_STATE_UNREADABLE PreviewState = 3
 )
 
@@ -149,14 +150,14 @@ func (PreviewState) EnumDescriptor() ([]byte, []int) {
 	return file_chancery_v1_held_call_proto_rawDescGZIP(), []int{1}
 }
 
-// An earlier request for the same call, or for one that differs only in headers.
+// An earlier request for approval of the same call, or of a call that differs only in its headers.
 type EarlierAttempt struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// Its number.
 	Number uint64 `protobuf:"varint,1,opt,name=number,proto3" json:"number,omitempty"`
 	// The names of the headers that differ.
 	DifferingHeaders []string `protobuf:"bytes,2,rep,name=differing_headers,json=differingHeaders,proto3" json:"differing_headers,omitempty"`
-	// As in `HeldCall`.
+	// The HTTP status with which the API answered that attempt, if its gateway has reported one.
 	ApiStatus *uint32 `protobuf:"varint,3,opt,name=api_status,json=apiStatus,proto3,oneof" json:"api_status,omitempty"`
 	// Its state.
 	State         HeldCallState `protobuf:"varint,4,opt,name=state,proto3,enum=chancery.v1.HeldCallState" json:"state,omitempty"`
@@ -257,7 +258,8 @@ type HeldCall struct {
 	StartedBy string `protobuf:"bytes,15,opt,name=started_by,json=startedBy,proto3" json:"started_by,omitempty"`
 	// The HTTP status with which the API answered a claimed call, if its gateway has reported one.
 	ApiStatus *uint32 `protobuf:"varint,16,opt,name=api_status,json=apiStatus,proto3,oneof" json:"api_status,omitempty"`
-	// Set only when one pending call is read, and from cluster version 22 on.
+	// An earlier attempt at the same call. Set only when a single pending call is read, not in lists,
+	// and only from cluster version 22 on.
 	Earlier *EarlierAttempt `protobuf:"bytes,17,opt,name=earlier,proto3,oneof" json:"earlier,omitempty"`
 	// The tenant that the call is for, if any.
 	Tenant        *string `protobuf:"bytes,18,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
@@ -719,8 +721,9 @@ type HoldCallRequest struct {
 	Summary string `protobuf:"bytes,4,opt,name=summary,proto3" json:"summary,omitempty"`
 	// As in `HeldCall`: at most 1,024 bytes without control characters. It is stored in the audit log.
 	Effect string `protobuf:"bytes,5,opt,name=effect,proto3" json:"effect,omitempty"`
-	// The request for an approver to read: at most 960 KiB, whose only control character is the line feed.
-	// It is never stored on a disk. Nodes before 0.11.0 accept 16 KiB.
+	// The text of the request, for an approver to read. It has at most 960 KiB, and no control
+	// characters except line feeds. It is never stored on disk. Nodes before 0.11.0 accept only 16
+	// KiB.
 	Preview string `protobuf:"bytes,6,opt,name=preview,proto3" json:"preview,omitempty"`
 	// Whether a new request supersedes the run's unclaimed ones with the same `scope`.
 	Supersedes bool `protobuf:"varint,7,opt,name=supersedes,proto3" json:"supersedes,omitempty"`
@@ -728,10 +731,16 @@ type HoldCallRequest struct {
 	PreviewState *PreviewState `protobuf:"varint,8,opt,name=preview_state,json=previewState,proto3,enum=chancery.v1.PreviewState,oneof" json:"preview_state,omitempty"`
 	// The hash of the call without its headers, by which a node finds an `EarlierAttempt`.
 	ContentHash *uint64 `protobuf:"fixed64,9,opt,name=content_hash,json=contentHash,proto3,oneof" json:"content_hash,omitempty"`
-	// The names of at most 32 bound headers, each with a short hash of its value.
+	// The names of at most 32 headers that the approval is bound to, each with a short hash of its
+	// value.
 	HeaderHashes map[string]uint32 `protobuf:"bytes,10,rep,name=header_hashes,json=headerHashes,proto3" json:"header_hashes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"`
-	// The digests that identical calls have if they wait at the same time. A request for one of these is
-	// returned if only it is approved, or if it is pending and that for `digest` has been used or declined.
+	// The other digests under which an earlier attempt at this call may have been held. Identical
+	// calls that wait at the same time get different digests, so a retry's digest can differ from the
+	// original's.
+	//
+	// The node can return the approval request for one of these instead of the request for `digest`.
+	// It does so if only that other request is approved, or if it is pending and the request for
+	// `digest` has been used or declined.
 	TwinDigests   [][]byte `protobuf:"bytes,11,rep,name=twin_digests,json=twinDigests,proto3" json:"twin_digests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1010,8 +1019,8 @@ type ClaimHeldCallRequest struct {
 	Holder uint64 `protobuf:"fixed64,2,opt,name=holder,proto3" json:"holder,omitempty"`
 	// Returns the claim instead. Only a holder that has sent nothing, and never will, may do so.
 	Release bool `protobuf:"varint,3,opt,name=release,proto3" json:"release,omitempty"`
-	// Reports the status of the API's response instead. A 4xx response must have been complete. Ignored
-	// before cluster version 22.
+	// If set, reports the HTTP status of the API's response instead of claiming the call. Report a
+	// 4xx status only if the response was complete. Ignored before cluster version 22.
 	ApiStatus     *uint32 `protobuf:"varint,4,opt,name=api_status,json=apiStatus,proto3,oneof" json:"api_status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -962,7 +962,8 @@ type ConfirmPersonResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token of a state that has the confirmation.
 	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	// The person, with the new `valid_until`. For a login key, that of a run with this token.
+	// The person, with the new `valid_until`. If the caller is a person's login and not a run,
+	// `valid_until` is the time until which this ID token would let a run mint.
 	Person        *Person `protobuf:"bytes,2,opt,name=person,proto3" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -58,14 +58,16 @@ type InstanceServiceClient interface {
 	// last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
 	// version 4.
 	BeginRun(ctx context.Context, in *BeginRunRequest, opts ...grpc.CallOption) (*BeginRunResponse, error)
-	// Presents a new ID token for the calling instance's person. Without one, the instance stops minting
-	// when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
-	// version 20. From version 22, a person may also call it with their login key, which approves calls
-	// only while their account has a token that recent.
+	// Presents a new ID token for the calling instance's person. Without one, the instance stops
+	// minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
+	// version 20.
+	//
+	// From version 22, a person may also call it with their login key. That key can approve calls
+	// only while the account's latest ID token is within the same grace period.
 	ConfirmPerson(ctx context.Context, in *ConfirmPersonRequest, opts ...grpc.CallOption) (*ConfirmPersonResponse, error)
-	// Reports that an instance's program can read the calling operator's or person's key. The operator can
-	// then not approve the instance's calls, and the person's logins can approve no call. Needs cluster
-	// version 22.
+	// Reports that an instance's program can read the calling operator's or person's key. Afterwards,
+	// that operator cannot approve the instance's calls, and that person cannot approve any call from
+	// any login. Needs cluster version 22.
 	ExposeKey(ctx context.Context, in *ExposeKeyRequest, opts ...grpc.CallOption) (*ExposeKeyResponse, error)
 }
 
@@ -186,14 +188,16 @@ type InstanceServiceServer interface {
 	// last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
 	// version 4.
 	BeginRun(context.Context, *BeginRunRequest) (*BeginRunResponse, error)
-	// Presents a new ID token for the calling instance's person. Without one, the instance stops minting
-	// when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
-	// version 20. From version 22, a person may also call it with their login key, which approves calls
-	// only while their account has a token that recent.
+	// Presents a new ID token for the calling instance's person. Without one, the instance stops
+	// minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
+	// version 20.
+	//
+	// From version 22, a person may also call it with their login key. That key can approve calls
+	// only while the account's latest ID token is within the same grace period.
 	ConfirmPerson(context.Context, *ConfirmPersonRequest) (*ConfirmPersonResponse, error)
-	// Reports that an instance's program can read the calling operator's or person's key. The operator can
-	// then not approve the instance's calls, and the person's logins can approve no call. Needs cluster
-	// version 22.
+	// Reports that an instance's program can read the calling operator's or person's key. Afterwards,
+	// that operator cannot approve the instance's calls, and that person cannot approve any call from
+	// any login. Needs cluster version 22.
 	ExposeKey(context.Context, *ExposeKeyRequest) (*ExposeKeyResponse, error)
 	mustEmbedUnimplementedInstanceServiceServer()
 }

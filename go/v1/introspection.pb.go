@@ -31,7 +31,8 @@ const (
 	IntrospectedCalls_INTROSPECTED_CALLS_RECORD IntrospectedCalls = 1
 	// Nodes record the calls, and answer that a token is inactive while its agent is over a throttle.
 	IntrospectedCalls_INTROSPECTED_CALLS_THROTTLE IntrospectedCalls = 2
-	// Nodes do neither, because the service reports and throttles its calls itself.
+	// Nodes neither record nor throttle the calls, because the service reports and throttles them
+	// itself.
 	IntrospectedCalls_INTROSPECTED_CALLS_SELF_REPORTED IntrospectedCalls = 3
 )
 
@@ -82,8 +83,8 @@ func (IntrospectedCalls) EnumDescriptor() ([]byte, []int) {
 // unset keeps its value. Needs cluster version 24.
 type IntrospectionSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the service checks itself. If this is unset, bound and tool-limited tokens are active for
-	// a registered service, and inactive for an audience's agent.
+	// The restrictions that the service checks itself. If unset, introspection reports bound and
+	// tool-limited tokens as active to a registered service, and as inactive to an audience's agent.
 	Checks *ServiceChecks `protobuf:"bytes,1,opt,name=checks,proto3,oneof" json:"checks,omitempty"`
 	// What nodes do with the calls that the service introspects.
 	Calls         *IntrospectedCalls `protobuf:"varint,2,opt,name=calls,proto3,enum=chancery.v1.IntrospectedCalls,oneof" json:"calls,omitempty"`

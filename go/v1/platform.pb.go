@@ -561,11 +561,13 @@ type ListPlatformsResponse struct {
 	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
 	// The identity providers.
 	Platforms []*PlatformStatus `protobuf:"bytes,2,rep,name=platforms,proto3" json:"platforms,omitempty"`
-	// The people whom their provider has renamed, at most 4,096. Each key is the SPIFFE ID that the rules
-	// would give such a person now, and its value is the one that the person keeps.
+	// The people whose user name has changed at their identity provider, at most 4,096. Such a person
+	// keeps their original SPIFFE ID. Each key is the SPIFFE ID that the rules derive from the new
+	// user name, and its value is the original ID.
 	RenamedPeople map[string]string `protobuf:"bytes,3,rep,name=renamed_people,json=renamedPeople,proto3" json:"renamed_people,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The people whom their provider has given the name of another account, at most 4,096. Each key is the
-	// SPIFFE ID that such a person keeps, and its value is the one that the rules would give them now.
+	// The people whose user name at their identity provider has changed to a name that another
+	// account holds in Chancery, at most 4,096. Each key is the person's original SPIFFE ID, which
+	// they keep. Its value is the SPIFFE ID that the rules derive from the new user name.
 	Namesakes     map[string]string `protobuf:"bytes,4,rep,name=namesakes,proto3" json:"namesakes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

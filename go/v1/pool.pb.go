@@ -116,7 +116,8 @@ type PoolSecret struct {
 	RootThumbprint string `protobuf:"bytes,4,opt,name=root_thumbprint,json=rootThumbprint,proto3" json:"root_thumbprint,omitempty"`
 	// The number of replicas that joined with this secret, and are not leaving.
 	Replicas uint32 `protobuf:"varint,5,opt,name=replicas,proto3" json:"replicas,omitempty"`
-	// Whether a replica that had this secret was quarantined. No replica can join with it then.
+	// Whether a replica that had this secret was quarantined. If so, no replica can join with the
+	// secret.
 	Exposed       bool `protobuf:"varint,6,opt,name=exposed,proto3" json:"exposed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -203,14 +204,17 @@ type PutPoolRequest struct {
 	Name string `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// Whether the pool is new. It then needs a size, a network and a secret.
 	Create bool `protobuf:"varint,3,opt,name=create,proto3" json:"create,omitempty"`
-	// The maximum number of replicas. Lowering it removes none. All pools together can have 128.
+	// The maximum number of replicas. Lowering it does not remove running replicas. All pools
+	// together can have 128 replicas.
 	MaxSize *uint32 `protobuf:"varint,4,opt,name=max_size,json=maxSize,proto3,oneof" json:"max_size,omitempty"`
 	// The complete list of 1 to 16 networks.
 	Networks []string `protobuf:"bytes,5,rep,name=networks,proto3" json:"networks,omitempty"`
-	// From 5 to 3600. A new pool's default is 300.
+	// How long a replica may be silent before the leader removes it: from 5 to 3600 seconds. A new
+	// pool's default is 300.
 	RemoveAfterSeconds *uint32 `protobuf:"varint,6,opt,name=remove_after_seconds,json=removeAfterSeconds,proto3,oneof" json:"remove_after_seconds,omitempty"`
-	// A server certificate and its chain, in PEM. With `root_certificate`, its key becomes the pool's
-	// newest secret. Otherwise it replaces the certificate of the secret that has this key.
+	// A server certificate and its chain, in PEM. If `root_certificate` is also set, the
+	// certificate's key becomes the pool's newest secret. Otherwise the certificate replaces that of
+	// the existing secret with the same key.
 	CertificateChain string `protobuf:"bytes,7,opt,name=certificate_chain,json=certificateChain,proto3" json:"certificate_chain,omitempty"`
 	// The root certificates in a new secret's file, in PEM, newest first.
 	RootCertificate string `protobuf:"bytes,8,opt,name=root_certificate,json=rootCertificate,proto3" json:"root_certificate,omitempty"`

@@ -181,8 +181,8 @@ type ProveMintRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The token's id: its `jti` claim.
 	TokenId string `protobuf:"bytes,1,opt,name=token_id,json=tokenId,proto3" json:"token_id,omitempty"`
-	// The member that searches its logs, such as a pool replica. The default is the node that is
-	// called.
+	// The number of the node whose logs are searched, such as a pool replica. The default is the node
+	// that is called.
 	Node          uint64 `protobuf:"varint,2,opt,name=node,proto3" json:"node,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -132,7 +132,8 @@ type Settings struct {
 	PersonGraceS *uint64 `protobuf:"varint,21,opt,name=person_grace_s,json=personGraceS,proto3,oneof" json:"person_grace_s,omitempty"`
 	// Whether people and operators may approve the calls of their own runs that are not isolated.
 	UnisolatedSelfApproval *bool `protobuf:"varint,22,opt,name=unisolated_self_approval,json=unisolatedSelfApproval,proto3,oneof" json:"unisolated_self_approval,omitempty"`
-	// How long after a person's last login their ID tokens are refused, in seconds. 0 disables this.
+	// The maximum age of a person's last login, in seconds. After that, their ID tokens are refused
+	// until they log in again. 0 disables the limit.
 	PersonLoginS *uint64 `protobuf:"varint,23,opt,name=person_login_s,json=personLoginS,proto3,oneof" json:"person_login_s,omitempty"`
 	// The DNS names and IP addresses that every node's server certificate needs, besides the host of
 	// `issuer_url`.
@@ -439,8 +440,8 @@ type SettingsChange struct {
 	// Whether people and operators may approve the calls of their own runs that are not isolated. Needs
 	// cluster version 20.
 	UnisolatedSelfApproval *bool `protobuf:"varint,22,opt,name=unisolated_self_approval,json=unisolatedSelfApproval,proto3,oneof" json:"unisolated_self_approval,omitempty"`
-	// How long after a person's last login their ID tokens are refused: at least 10 seconds, or 0 to
-	// disable this. Needs cluster version 22.
+	// The maximum age of a person's last login, in seconds. After that, their ID tokens are refused
+	// until they log in again. At least 10, or 0 to disable the limit. Needs cluster version 22.
 	PersonLoginS *uint64 `protobuf:"varint,23,opt,name=person_login_s,json=personLoginS,proto3,oneof" json:"person_login_s,omitempty"`
 	// The complete new list of names for every node's server certificate, at most 32. Needs cluster
 	// version 23.

@@ -336,9 +336,9 @@ type MintRequest struct {
 	// signed with ES256, has no scopes and is not an access token. Put its audience in
 	// `limited_audience`.
 	Svid bool `protobuf:"varint,12,opt,name=svid,proto3" json:"svid,omitempty"`
-	// The tenant that the token is for. Only an agent with `Limits.any_tenant` chooses one: another
-	// agent's tokens have its own tenant, and an exchanged token has its subject's. A node of 0.11.0 or
-	// earlier ignores this field, so check the token's `tenant` claim.
+	// The tenant that the token is for. Only an agent with `Limits.any_tenant` can choose it. Other
+	// agents' tokens get the agent's own tenant, and an exchanged token gets the subject token's. A
+	// node of 0.11.0 or earlier ignores this field, so check the token's `tenant` claim.
 	Tenant        *string `protobuf:"bytes,13,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -683,8 +683,8 @@ class CanResponse(_message.Message):
 
     @_builtins.property
     def onward_omitted(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """If the mint is allowed: each scope of an onward rule that the token could not pass on, with the
-        reason.
+        """If the mint is allowed: the scopes in the audience's onward rules (`AudienceSettings.onward`)
+        that an exchange of this token could not obtain, each with the reason.
         """
 
     def __init__(

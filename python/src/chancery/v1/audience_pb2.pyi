@@ -51,7 +51,7 @@ class AudienceSettings(_message.Message):
     """The default lifetime of the audience's tokens, in seconds."""
     @_builtins.property
     def introspection(self) -> _introspection_pb2.IntrospectionSettings:
-        """What nodes enforce when that agent introspects a token."""
+        """What nodes enforce when the audience's `agent` introspects a token."""
 
     @_builtins.property
     def claims(self) -> Global___AudienceRules:
@@ -59,7 +59,9 @@ class AudienceSettings(_message.Message):
 
     @_builtins.property
     def onward(self) -> Global___AudienceRules:
-        """The audiences that the audience's agent may call for its callers."""
+        """The onward rules: the other audiences that this audience's agent may call on behalf of its
+        callers.
+        """
 
     def __init__(
         self,
@@ -149,17 +151,18 @@ class AudienceChange(_message.Message):
     verifiers that only use the JWKS detect revocations. If unset, this is unchanged.
     """
     agent: _builtins.str
-    """The SPIFFE ID of a registered agent that may introspect the audience's tokens, until it is
-    removed. It needs no grant to get a check token, whose audience is `urn:chancery:checks`. An
-    empty string names nobody. If unset, this is unchanged. Needs cluster version 24.
+    """The SPIFFE ID of a registered agent that may introspect the audience's tokens, until that agent
+    is removed. The agent authenticates with a token for `urn:chancery:checks`, which it can mint
+    without a grant. An empty string means no agent. If unset, this is unchanged. Needs cluster
+    version 24.
     """
     ttl_seconds: _builtins.int
-    """The lifetime of tokens whose request names none, in seconds. Grants and the cluster's maximum still
-    limit it. 0 means the cluster's default. If unset, this is unchanged.
+    """The lifetime of a token whose request does not specify one, in seconds. Grants and the
+    cluster's maximum still limit it. 0 means the cluster's default. If unset, this is unchanged.
     """
     @_builtins.property
     def introspection(self) -> _introspection_pb2.IntrospectionSettings:
-        """What nodes enforce when that agent introspects a token."""
+        """What nodes enforce when the audience's `agent` introspects a token."""
 
     @_builtins.property
     def claims(self) -> Global___AudienceRules:

@@ -1478,7 +1478,9 @@ class ListCoverageRequest(_message.Message):
     SUBJECT_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def subject(self) -> _consistency_pb2.Subject:
-        """Whose audiences to list. An unregistered name gets those of the whole cluster."""
+        """The subject whose audiences are listed. If it names an agent or grant set that is not
+        registered, the audiences of all agents are listed.
+        """
 
     def __init__(
         self,
@@ -1510,7 +1512,9 @@ class ListCoverageResponse(_message.Message):
 
     @_builtins.property
     def unanswered_nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The names of the nodes that did not say how services use them."""
+        """The names of the nodes that did not answer. Verifiers' activity at those nodes is missing from
+        the response.
+        """
 
     def __init__(
         self,
@@ -1537,7 +1541,9 @@ class AudienceCoverage(_message.Message):
     VERIFIERS_FIELD_NUMBER: _builtins.int
     STATUS_LIST_FIELD_NUMBER: _builtins.int
     audience: _builtins.str
-    """The audience. A pattern stands for the audiences that match it and are not listed."""
+    """The audience, or an audience pattern from a grant. A pattern's entry covers the matching
+    audiences that have no entry of their own.
+    """
     status_list: _builtins.bool
     """Whether the audience's tokens refer to a status list."""
     @_builtins.property
@@ -1576,20 +1582,28 @@ class VerifierUse(_message.Message):
     principal: _builtins.str
     """`service:<name>`, or `agent:<SPIFFE ID>`."""
     watches_revocations: _builtins.bool
-    """Whether it has a stream of `RevocationService.Watch` open."""
+    """Whether the principal has a `RevocationService.Watch` stream open."""
     watches_call_policy: _builtins.bool
-    """Whether it has a stream of `CallService.WatchCallPolicy` open, as SDKs that report calls do."""
+    """Whether the principal has a `CallService.WatchCallPolicy` stream open, as SDKs that report
+    calls do.
+    """
     introspects: _builtins.bool
-    """Whether it has introspected a token within the last day."""
+    """Whether the principal has introspected a token within the last day."""
     got_bound_token: _builtins.bool
-    """Whether it was told that a token that is bound to a certificate or key is active."""
+    """Whether the principal has introspected a token that is bound to a certificate or key, and was
+    told that it is active.
+    """
     got_tool_limited_token: _builtins.bool
-    """Whether it was told that a token with tool limits is active."""
+    """Whether the principal has introspected a token with tool limits, and was told that it is
+    active.
+    """
     verifies_directly: _builtins.bool
-    """Whether it has called `/v1/verify` within the last day, as packages without a workload agent do."""
+    """Whether the principal has called `/v1/verify` within the last day, as client libraries do when
+    they run without a workload agent.
+    """
     @_builtins.property
     def introspection(self) -> _introspection_pb2.IntrospectionSettings:
-        """What nodes enforce when it introspects a token."""
+        """What nodes enforce when the principal introspects a token."""
 
     def __init__(
         self,

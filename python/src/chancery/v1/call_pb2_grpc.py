@@ -140,9 +140,10 @@ class CallServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ListCoverage(self, request, context):
-        """Lists a subject's audiences, and how their tokens are verified. That shows where calls are not
-        recorded or throttled, and where a suspension arrives late. Connections are left out, because
-        gateways enforce everything. Any operator may call it.
+        """Lists the audiences that a subject has grants for, and how each audience's tokens are verified.
+        This shows which services do not record or throttle calls, and which notice a suspension late.
+        Connections are left out, because gateways always record, throttle and enforce suspensions. Any
+        operator may call it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

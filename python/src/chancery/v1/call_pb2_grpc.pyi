@@ -62,9 +62,10 @@ class CallServiceStub:
     operator may call it. Needs cluster version 16.
     """
     ListCoverage: _grpc.UnaryUnaryMultiCallable[_call_pb2.ListCoverageRequest, _call_pb2.ListCoverageResponse]
-    """Lists a subject's audiences, and how their tokens are verified. That shows where calls are not
-    recorded or throttled, and where a suspension arrives late. Connections are left out, because
-    gateways enforce everything. Any operator may call it.
+    """Lists the audiences that a subject has grants for, and how each audience's tokens are verified.
+    This shows which services do not record or throttle calls, and which notice a suspension late.
+    Connections are left out, because gateways always record, throttle and enforce suspensions. Any
+    operator may call it.
     """
 
 @_typing.type_check_only
@@ -101,9 +102,10 @@ class CallServiceAsyncStub(CallServiceStub):
     operator may call it. Needs cluster version 16.
     """
     ListCoverage: _aio.UnaryUnaryMultiCallable[_call_pb2.ListCoverageRequest, _call_pb2.ListCoverageResponse]  # type: ignore[assignment]
-    """Lists a subject's audiences, and how their tokens are verified. That shows where calls are not
-    recorded or throttled, and where a suspension arrives late. Connections are left out, because
-    gateways enforce everything. Any operator may call it.
+    """Lists the audiences that a subject has grants for, and how each audience's tokens are verified.
+    This shows which services do not record or throttle calls, and which notice a suspension late.
+    Connections are left out, because gateways always record, throttle and enforce suspensions. Any
+    operator may call it.
     """
 
 class CallServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -185,9 +187,10 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _call_pb2.ListCoverageRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_call_pb2.ListCoverageResponse, _abc.Awaitable[_call_pb2.ListCoverageResponse]]:
-        """Lists a subject's audiences, and how their tokens are verified. That shows where calls are not
-        recorded or throttled, and where a suspension arrives late. Connections are left out, because
-        gateways enforce everything. Any operator may call it.
+        """Lists the audiences that a subject has grants for, and how each audience's tokens are verified.
+        This shows which services do not record or throttle calls, and which notice a suspension late.
+        Connections are left out, because gateways always record, throttle and enforce suspensions. Any
+        operator may call it.
         """
 
 def add_CallServiceServicer_to_server(servicer: CallServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

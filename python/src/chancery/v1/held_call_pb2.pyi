@@ -34,8 +34,9 @@ class _HeldCallStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_HeldCal
     HELD_CALL_STATE_APPROVED: _HeldCallState.ValueType  # 2
     """It may be sent once, within 30 minutes."""
     HELD_CALL_STATE_CLAIMED: _HeldCallState.ValueType  # 3
-    """A gateway has claimed it, and may have sent it. It is kept for ten minutes. If `api_status` is a 4xx
-    status other than 408, the same call becomes a new request.
+    """A gateway has claimed the call, and may have sent it. It is kept for ten minutes. If the API
+    refused it with a 4xx status other than 408 (see `api_status`), repeating the call opens a new
+    request for approval.
     """
     HELD_CALL_STATE_APPROVED_FOR_A_TIME: _HeldCallState.ValueType  # 4
     """Until it expires, the same run may make any call with the same `summary`."""
@@ -54,8 +55,9 @@ HELD_CALL_STATE_PENDING: HeldCallState.ValueType  # 1
 HELD_CALL_STATE_APPROVED: HeldCallState.ValueType  # 2
 """It may be sent once, within 30 minutes."""
 HELD_CALL_STATE_CLAIMED: HeldCallState.ValueType  # 3
-"""A gateway has claimed it, and may have sent it. It is kept for ten minutes. If `api_status` is a 4xx
-status other than 408, the same call becomes a new request.
+"""A gateway has claimed the call, and may have sent it. It is kept for ten minutes. If the API
+refused it with a 4xx status other than 408 (see `api_status`), repeating the call opens a new
+request for approval.
 """
 HELD_CALL_STATE_APPROVED_FOR_A_TIME: HeldCallState.ValueType  # 4
 """Until it expires, the same run may make any call with the same `summary`."""
@@ -74,11 +76,11 @@ class _PreviewStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_PreviewS
     PREVIEW_STATE_UNSPECIFIED: _PreviewState.ValueType  # 0
     """There is no preview."""
     PREVIEW_STATE_WHOLE: _PreviewState.ValueType  # 1
-    """All of it."""
+    """The preview shows the whole request."""
     PREVIEW_STATE_CUT: _PreviewState.ValueType  # 2
     """A part is left out, because the request is too long."""
     PREVIEW_STATE_UNREADABLE: _PreviewState.ValueType  # 3
-    """Its body is not text, or has an unknown content coding."""
+    """The request's body cannot be shown, because it is not text or has an unknown content coding."""
 
 class PreviewState(_PreviewState, metaclass=_PreviewStateEnumTypeWrapper):
     """How much of a request its preview shows."""
@@ -86,16 +88,16 @@ class PreviewState(_PreviewState, metaclass=_PreviewStateEnumTypeWrapper):
 PREVIEW_STATE_UNSPECIFIED: PreviewState.ValueType  # 0
 """There is no preview."""
 PREVIEW_STATE_WHOLE: PreviewState.ValueType  # 1
-"""All of it."""
+"""The preview shows the whole request."""
 PREVIEW_STATE_CUT: PreviewState.ValueType  # 2
 """A part is left out, because the request is too long."""
 PREVIEW_STATE_UNREADABLE: PreviewState.ValueType  # 3
-"""Its body is not text, or has an unknown content coding."""
+"""The request's body cannot be shown, because it is not text or has an unknown content coding."""
 Global___PreviewState: _TypeAlias = PreviewState  # noqa: Y015
 
 @_typing.final
 class EarlierAttempt(_message.Message):
-    """An earlier request for the same call, or for one that differs only in headers."""
+    """An earlier request for approval of the same call, or of a call that differs only in its headers."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -106,7 +108,7 @@ class EarlierAttempt(_message.Message):
     number: _builtins.int
     """Its number."""
     api_status: _builtins.int
-    """As in `HeldCall`."""
+    """The HTTP status with which the API answered that attempt, if its gateway has reported one."""
     state: Global___HeldCallState.ValueType
     """Its state."""
     @_builtins.property
@@ -195,7 +197,9 @@ class HeldCall(_message.Message):
 
     @_builtins.property
     def earlier(self) -> Global___EarlierAttempt:
-        """Set only when one pending call is read, and from cluster version 22 on."""
+        """An earlier attempt at the same call. Set only when a single pending call is read, not in lists,
+        and only from cluster version 22 on.
+        """
 
     def __init__(
         self,
@@ -437,8 +441,9 @@ class HoldCallRequest(_message.Message):
     effect: _builtins.str
     """As in `HeldCall`: at most 1,024 bytes without control characters. It is stored in the audit log."""
     preview: _builtins.str
-    """The request for an approver to read: at most 960 KiB, whose only control character is the line feed.
-    It is never stored on a disk. Nodes before 0.11.0 accept 16 KiB.
+    """The text of the request, for an approver to read. It has at most 960 KiB, and no control
+    characters except line feeds. It is never stored on disk. Nodes before 0.11.0 accept only 16
+    KiB.
     """
     supersedes: _builtins.bool
     """Whether a new request supersedes the run's unclaimed ones with the same `scope`."""
@@ -448,12 +453,19 @@ class HoldCallRequest(_message.Message):
     """The hash of the call without its headers, by which a node finds an `EarlierAttempt`."""
     @_builtins.property
     def header_hashes(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]:
-        """The names of at most 32 bound headers, each with a short hash of its value."""
+        """The names of at most 32 headers that the approval is bound to, each with a short hash of its
+        value.
+        """
 
     @_builtins.property
     def twin_digests(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """The digests that identical calls have if they wait at the same time. A request for one of these is
-        returned if only it is approved, or if it is pending and that for `digest` has been used or declined.
+        """The other digests under which an earlier attempt at this call may have been held. Identical
+        calls that wait at the same time get different digests, so a retry's digest can differ from the
+        original's.
+
+        The node can return the approval request for one of these instead of the request for `digest`.
+        It does so if only that other request is approved, or if it is pending and the request for
+        `digest` has been used or declined.
         """
 
     def __init__(
@@ -585,8 +597,8 @@ class ClaimHeldCallRequest(_message.Message):
     release: _builtins.bool
     """Returns the claim instead. Only a holder that has sent nothing, and never will, may do so."""
     api_status: _builtins.int
-    """Reports the status of the API's response instead. A 4xx response must have been complete. Ignored
-    before cluster version 22.
+    """If set, reports the HTTP status of the API's response instead of claiming the call. Report a
+    4xx status only if the response was complete. Ignored before cluster version 22.
     """
     def __init__(
         self,

@@ -137,19 +137,21 @@ class InstanceServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ConfirmPerson(self, request, context):
-        """Presents a new ID token for the calling instance's person. Without one, the instance stops minting
-        when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
-        version 20. From version 22, a person may also call it with their login key, which approves calls
-        only while their account has a token that recent.
+        """Presents a new ID token for the calling instance's person. Without one, the instance stops
+        minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
+        version 20.
+
+        From version 22, a person may also call it with their login key. That key can approve calls
+        only while the account's latest ID token is within the same grace period.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExposeKey(self, request, context):
-        """Reports that an instance's program can read the calling operator's or person's key. The operator can
-        then not approve the instance's calls, and the person's logins can approve no call. Needs cluster
-        version 22.
+        """Reports that an instance's program can read the calling operator's or person's key. Afterwards,
+        that operator cannot approve the instance's calls, and that person cannot approve any call from
+        any login. Needs cluster version 22.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

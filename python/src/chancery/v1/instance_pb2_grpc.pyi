@@ -63,15 +63,17 @@ class InstanceServiceStub:
     version 4.
     """
     ConfirmPerson: _grpc.UnaryUnaryMultiCallable[_instance_pb2.ConfirmPersonRequest, _instance_pb2.ConfirmPersonResponse]
-    """Presents a new ID token for the calling instance's person. Without one, the instance stops minting
-    when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
-    version 20. From version 22, a person may also call it with their login key, which approves calls
-    only while their account has a token that recent.
+    """Presents a new ID token for the calling instance's person. Without one, the instance stops
+    minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
+    version 20.
+
+    From version 22, a person may also call it with their login key. That key can approve calls
+    only while the account's latest ID token is within the same grace period.
     """
     ExposeKey: _grpc.UnaryUnaryMultiCallable[_instance_pb2.ExposeKeyRequest, _instance_pb2.ExposeKeyResponse]
-    """Reports that an instance's program can read the calling operator's or person's key. The operator can
-    then not approve the instance's calls, and the person's logins can approve no call. Needs cluster
-    version 22.
+    """Reports that an instance's program can read the calling operator's or person's key. Afterwards,
+    that operator cannot approve the instance's calls, and that person cannot approve any call from
+    any login. Needs cluster version 22.
     """
 
 @_typing.type_check_only
@@ -109,15 +111,17 @@ class InstanceServiceAsyncStub(InstanceServiceStub):
     version 4.
     """
     ConfirmPerson: _aio.UnaryUnaryMultiCallable[_instance_pb2.ConfirmPersonRequest, _instance_pb2.ConfirmPersonResponse]  # type: ignore[assignment]
-    """Presents a new ID token for the calling instance's person. Without one, the instance stops minting
-    when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
-    version 20. From version 22, a person may also call it with their login key, which approves calls
-    only while their account has a token that recent.
+    """Presents a new ID token for the calling instance's person. Without one, the instance stops
+    minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
+    version 20.
+
+    From version 22, a person may also call it with their login key. That key can approve calls
+    only while the account's latest ID token is within the same grace period.
     """
     ExposeKey: _aio.UnaryUnaryMultiCallable[_instance_pb2.ExposeKeyRequest, _instance_pb2.ExposeKeyResponse]  # type: ignore[assignment]
-    """Reports that an instance's program can read the calling operator's or person's key. The operator can
-    then not approve the instance's calls, and the person's logins can approve no call. Needs cluster
-    version 22.
+    """Reports that an instance's program can read the calling operator's or person's key. Afterwards,
+    that operator cannot approve the instance's calls, and that person cannot approve any call from
+    any login. Needs cluster version 22.
     """
 
 class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -194,10 +198,12 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _instance_pb2.ConfirmPersonRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.ConfirmPersonResponse, _abc.Awaitable[_instance_pb2.ConfirmPersonResponse]]:
-        """Presents a new ID token for the calling instance's person. Without one, the instance stops minting
-        when the setting `person_grace_s` has passed since the last token was issued. Needs cluster
-        version 20. From version 22, a person may also call it with their login key, which approves calls
-        only while their account has a token that recent.
+        """Presents a new ID token for the calling instance's person. Without one, the instance stops
+        minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
+        version 20.
+
+        From version 22, a person may also call it with their login key. That key can approve calls
+        only while the account's latest ID token is within the same grace period.
         """
 
     @_abc_1.abstractmethod
@@ -206,9 +212,9 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _instance_pb2.ExposeKeyRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.ExposeKeyResponse, _abc.Awaitable[_instance_pb2.ExposeKeyResponse]]:
-        """Reports that an instance's program can read the calling operator's or person's key. The operator can
-        then not approve the instance's calls, and the person's logins can approve no call. Needs cluster
-        version 22.
+        """Reports that an instance's program can read the calling operator's or person's key. Afterwards,
+        that operator cannot approve the instance's calls, and that person cannot approve any call from
+        any login. Needs cluster version 22.
         """
 
 def add_InstanceServiceServicer_to_server(servicer: InstanceServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -30,7 +30,9 @@ class _IntrospectedCallsEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Int
     INTROSPECTED_CALLS_THROTTLE: _IntrospectedCalls.ValueType  # 2
     """Nodes record the calls, and answer that a token is inactive while its agent is over a throttle."""
     INTROSPECTED_CALLS_SELF_REPORTED: _IntrospectedCalls.ValueType  # 3
-    """Nodes do neither, because the service reports and throttles its calls itself."""
+    """Nodes neither record nor throttle the calls, because the service reports and throttles them
+    itself.
+    """
 
 class IntrospectedCalls(_IntrospectedCalls, metaclass=_IntrospectedCallsEnumTypeWrapper):
     """What nodes do with the calls that a service introspects."""
@@ -42,7 +44,9 @@ INTROSPECTED_CALLS_RECORD: IntrospectedCalls.ValueType  # 1
 INTROSPECTED_CALLS_THROTTLE: IntrospectedCalls.ValueType  # 2
 """Nodes record the calls, and answer that a token is inactive while its agent is over a throttle."""
 INTROSPECTED_CALLS_SELF_REPORTED: IntrospectedCalls.ValueType  # 3
-"""Nodes do neither, because the service reports and throttles its calls itself."""
+"""Nodes neither record nor throttle the calls, because the service reports and throttles them
+itself.
+"""
 Global___IntrospectedCalls: _TypeAlias = IntrospectedCalls  # noqa: Y015
 
 @_typing.final
@@ -59,8 +63,8 @@ class IntrospectionSettings(_message.Message):
     """What nodes do with the calls that the service introspects."""
     @_builtins.property
     def checks(self) -> Global___ServiceChecks:
-        """What the service checks itself. If this is unset, bound and tool-limited tokens are active for
-        a registered service, and inactive for an audience's agent.
+        """The restrictions that the service checks itself. If unset, introspection reports bound and
+        tool-limited tokens as active to a registered service, and as inactive to an audience's agent.
         """
 
     def __init__(

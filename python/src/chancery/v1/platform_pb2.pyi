@@ -391,14 +391,16 @@ class ListPlatformsResponse(_message.Message):
 
     @_builtins.property
     def renamed_people(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """The people whom their provider has renamed, at most 4,096. Each key is the SPIFFE ID that the rules
-        would give such a person now, and its value is the one that the person keeps.
+        """The people whose user name has changed at their identity provider, at most 4,096. Such a person
+        keeps their original SPIFFE ID. Each key is the SPIFFE ID that the rules derive from the new
+        user name, and its value is the original ID.
         """
 
     @_builtins.property
     def namesakes(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """The people whom their provider has given the name of another account, at most 4,096. Each key is the
-        SPIFFE ID that such a person keeps, and its value is the one that the rules would give them now.
+        """The people whose user name at their identity provider has changed to a name that another
+        account holds in Chancery, at most 4,096. Each key is the person's original SPIFFE ID, which
+        they keep. Its value is the SPIFFE ID that the rules derive from the new user name.
         """
 
     def __init__(

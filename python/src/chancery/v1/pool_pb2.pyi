@@ -85,7 +85,9 @@ class PoolSecret(_message.Message):
     replicas: _builtins.int
     """The number of replicas that joined with this secret, and are not leaving."""
     exposed: _builtins.bool
-    """Whether a replica that had this secret was quarantined. No replica can join with it then."""
+    """Whether a replica that had this secret was quarantined. If so, no replica can join with the
+    secret.
+    """
     def __init__(
         self,
         *,
@@ -124,12 +126,17 @@ class PutPoolRequest(_message.Message):
     create: _builtins.bool
     """Whether the pool is new. It then needs a size, a network and a secret."""
     max_size: _builtins.int
-    """The maximum number of replicas. Lowering it removes none. All pools together can have 128."""
+    """The maximum number of replicas. Lowering it does not remove running replicas. All pools
+    together can have 128 replicas.
+    """
     remove_after_seconds: _builtins.int
-    """From 5 to 3600. A new pool's default is 300."""
+    """How long a replica may be silent before the leader removes it: from 5 to 3600 seconds. A new
+    pool's default is 300.
+    """
     certificate_chain: _builtins.str
-    """A server certificate and its chain, in PEM. With `root_certificate`, its key becomes the pool's
-    newest secret. Otherwise it replaces the certificate of the secret that has this key.
+    """A server certificate and its chain, in PEM. If `root_certificate` is also set, the
+    certificate's key becomes the pool's newest secret. Otherwise the certificate replaces that of
+    the existing secret with the same key.
     """
     root_certificate: _builtins.str
     """The root certificates in a new secret's file, in PEM, newest first."""

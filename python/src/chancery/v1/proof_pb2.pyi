@@ -107,8 +107,8 @@ class ProveMintRequest(_message.Message):
     token_id: _builtins.str
     """The token's id: its `jti` claim."""
     node: _builtins.int
-    """The member that searches its logs, such as a pool replica. The default is the node that is
-    called.
+    """The number of the node whose logs are searched, such as a pool replica. The default is the node
+    that is called.
     """
     def __init__(
         self,

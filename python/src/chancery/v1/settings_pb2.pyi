@@ -139,7 +139,9 @@ class Settings(_message.Message):
     unisolated_self_approval: _builtins.bool
     """Whether people and operators may approve the calls of their own runs that are not isolated."""
     person_login_s: _builtins.int
-    """How long after a person's last login their ID tokens are refused, in seconds. 0 disables this."""
+    """The maximum age of a person's last login, in seconds. After that, their ID tokens are refused
+    until they log in again. 0 disables the limit.
+    """
     @_builtins.property
     def sensitive(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Patterns of sensitive audiences. Giving an agent a grant for one of them also needs two-person
@@ -312,8 +314,8 @@ class SettingsChange(_message.Message):
     cluster version 20.
     """
     person_login_s: _builtins.int
-    """How long after a person's last login their ID tokens are refused: at least 10 seconds, or 0 to
-    disable this. Needs cluster version 22.
+    """The maximum age of a person's last login, in seconds. After that, their ID tokens are refused
+    until they log in again. At least 10, or 0 to disable the limit. Needs cluster version 22.
     """
     @_builtins.property
     def sensitive(self) -> Global___AudiencePatterns:

@@ -193,9 +193,9 @@ class MintRequest(_message.Message):
     `limited_audience`.
     """
     tenant: _builtins.str
-    """The tenant that the token is for. Only an agent with `Limits.any_tenant` chooses one: another
-    agent's tokens have its own tenant, and an exchanged token has its subject's. A node of 0.11.0 or
-    earlier ignores this field, so check the token's `tenant` claim.
+    """The tenant that the token is for. Only an agent with `Limits.any_tenant` can choose it. Other
+    agents' tokens get the agent's own tenant, and an exchanged token gets the subject token's. A
+    node of 0.11.0 or earlier ignores this field, so check the token's `tenant` claim.
     """
     @_builtins.property
     def scopes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
