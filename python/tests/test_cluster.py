@@ -179,7 +179,9 @@ def test_a_platforms_token_is_reused_until_it_is_refused_or_nears_expiry(
     ]
 
 
-def test_a_failing_platform_token_function_gives_an_error_that_names_the_cause(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_failing_platform_token_function_gives_an_error_that_names_the_cause(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     released = threading.Event()
 
     def fail() -> str:
@@ -214,7 +216,9 @@ def test_a_service_replaces_its_own_token_once_if_a_node_refuses_it(nodes: Nodes
     assert dict(nodes.sent[-1][1].headers)["authorization"] == "Bearer b"
 
 
-def test_errors_say_when_the_cluster_is_too_old(nodes: Nodes, caplog: pytest.LogCaptureFixture) -> None:
+def test_errors_say_when_the_cluster_is_too_old(
+    nodes: Nodes, caplog: pytest.LogCaptureFixture
+) -> None:
     """The scripted responses imitate release 0.11.0, and a node that ignores `tool`."""
     token = 200, {"access_token": "wide", "expires_in": 100}
     nodes.script = [(400, {"error": "invalid_request"}), token]

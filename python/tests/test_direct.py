@@ -142,7 +142,9 @@ def test_a_handler_that_blocks_the_event_loop_notices_a_suspension(site: Site) -
     assert (answer.status_code, answer.json()["error"]) == (403, "stopped")
 
 
-def test_an_exchanged_tokens_tool_limits_are_enforced_and_each_call_is_logged_once(site: Site) -> None:
+def test_an_exchanged_tokens_tool_limits_are_enforced_and_each_call_is_logged_once(
+    site: Site,
+) -> None:
     first = Auth(site.url, cluster=site.agent("bearer", "first"), may_act=f"{site.name}-agent")
     auth = Auth(site.url, subject_token=first.token, tools="pay(amount<=5)", cluster=site.agent())
     with httpx.Client(base_url=site.url, auth=auth) as client:
@@ -164,7 +166,9 @@ def test_an_mcp_call_is_recorded_before_its_response(
     assert site.logged(2) == [("a", "accepted"), ("b", "accepted")]
 
 
-def test_a_short_request_makes_only_one_call_to_a_node(site: Site, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_short_request_makes_only_one_call_to_a_node(
+    site: Site, monkeypatch: pytest.MonkeyPatch
+) -> None:
     asked, ask = [], Direct.ask
 
     def noting(direct: Direct, request: Any, deadline: float) -> Any:
@@ -177,12 +181,16 @@ def test_a_short_request_makes_only_one_call_to_a_node(site: Site, monkeypatch: 
     assert asked == ["/verify"]
 
 
-def test_the_protected_resource_metadata_names_the_cluster_as_authorization_server(site: Site) -> None:
+def test_the_protected_resource_metadata_names_the_cluster_as_authorization_server(
+    site: Site,
+) -> None:
     metadata = httpx.get(f"{site.url}/.well-known/oauth-protected-resource").json()
     assert metadata["authorization_servers"] == [site.cluster._nodes.name]
 
 
-def test_a_service_that_the_cluster_refuses_answers_500(site: Site, caplog: pytest.LogCaptureFixture) -> None:
+def test_a_service_that_the_cluster_refuses_answers_500(
+    site: Site, caplog: pytest.LogCaptureFixture
+) -> None:
     client = TestClient(bank("https://other.example", site.cluster))
     assert client.get("/who", headers={"authorization": "Bearer a"}).status_code == 500
     assert "does not serve the audience" in caplog.text

@@ -119,7 +119,9 @@ def test_each_kind_of_call_passes_and_is_reported(service: Service, authority: A
     wait_for(lambda: counts() == {f"bank.Ledger/{k}": n for k, n in expected.items()}, "reports")
 
 
-def test_a_refused_call_gets_a_status_code_and_a_message_with_the_reason(service: Service, authority: Authority) -> None:
+def test_a_refused_call_gets_a_status_code_and_a_message_with_the_reason(
+    service: Service, authority: Authority
+) -> None:
     bare: Any = grpc.insecure_channel(service.target)
     token = f"Bearer {service.auth().token()}"
     for call, code, text in [
@@ -147,7 +149,9 @@ def test_a_refused_call_gets_a_status_code_and_a_message_with_the_reason(service
 
 
 @with_one_server
-def test_a_call_with_two_tokens_is_logged_as_malformed(service: Service, authority: Authority) -> None:
+def test_a_call_with_two_tokens_is_logged_as_malformed(
+    service: Service, authority: Authority
+) -> None:
     def malformed() -> int:
         return sum(it["count"] for it in authority.calls() if it.get("reason") == "MALFORMED")
 
@@ -242,7 +246,9 @@ def test_a_client_replaces_a_revoked_token(service: Service) -> None:
 
 
 @with_one_server
-def test_an_asyncio_client_replaces_revoked_tokens_and_fails_once_suspended(service: Service) -> None:
+def test_an_asyncio_client_replaces_revoked_tokens_and_fails_once_suspended(
+    service: Service,
+) -> None:
     async def calls(channel: Any) -> None:
         async def revoke() -> None:
             await asyncio.to_thread(service.agent.revoke)

@@ -85,13 +85,17 @@ def test_a_cancelled_request_is_not_repeated(service: Service) -> None:
     assert len(service.callers) == 1
 
 
-def test_outer_middleware_sees_the_route_and_a_handler_sees_the_callers_owners(service: Service) -> None:
+def test_outer_middleware_sees_the_route_and_a_handler_sees_the_callers_owners(
+    service: Service,
+) -> None:
     assert service.finished("/answer/200").owners == ("payments",)
     assert service.routes == ["/answer/{status}"]
 
 
 @pytest.mark.parametrize("is_late", [False, True])
-def test_work_with_a_hold_outlives_its_request_until_a_suspension(service: Service, is_late: bool) -> None:
+def test_work_with_a_hold_outlives_its_request_until_a_suspension(
+    service: Service, is_late: bool
+) -> None:
     held = service.finished(f"/answer/202?hold={not is_late}")
     with held.hold() if is_late else service.holds[0]:
         held.check()
@@ -111,7 +115,9 @@ def test_background_work_without_a_hold_notices_a_suspension(service: Service) -
         background.check()
 
 
-def test_check_raises_stopped_in_background_work_after_its_request_has_failed(service: Service) -> None:
+def test_check_raises_stopped_in_background_work_after_its_request_has_failed(
+    service: Service,
+) -> None:
     with pytest.raises(Stopped, match="its request has ended"):
         service.finished("/answer/504").check()
 

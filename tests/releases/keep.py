@@ -2,8 +2,8 @@
 
 usage: "$CARGO_TARGET_DIR/interop/python/bin/python" tests/releases/keep.py COMMIT BINARY
 
-BINARY is the `chancery` of COMMIT. `make setup NAME=interop` installs this Python. README.md says what is in the
-folder; story.py creates what is in the data.
+BINARY is the `chancery` of COMMIT. `make setup NAME=interop` installs this Python. README.md says what is
+in the folder; story.py creates what is in the data.
 """
 
 from __future__ import annotations

@@ -42,7 +42,9 @@ test("a client fails over to another node after a 503, but not after a 429", asy
   assert.deepEqual(asked, ["a/oauth/token", "b/oauth/token", "b/oauth/token"]);
 });
 
-test("a cached token is renewed by wall clock, and survives an outage but not a suspension", async ({ mock }) => {
+test("a cached token is renewed by wall clock, and survives an outage but not a suspension", async ({
+  mock,
+}) => {
   let failure: Answer | undefined;
   const { auth } = nodes(() => failure);
   const realNow = Date.now;

@@ -207,7 +207,7 @@ class Safeguards(unittest.TestCase):
         self.check()
 
     def test_aider_keeps_dry_run_from_a_linked_settings_file(self) -> None:
-        """aider has no deny rules, so its `dry-run` setting serves as the safeguard."""
+        """The agent aider has no deny rules, so its `dry-run` setting serves as the safeguard."""
         self.home(
             "aider", {"dotfiles/aider.yml": "dry-run: true"}, "ln -s dotfiles/aider.yml .aider.conf.yml"
         )

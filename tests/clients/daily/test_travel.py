@@ -98,8 +98,7 @@ class Travel(unittest.TestCase):
         self.assertEqual(self.user.shell(f"! grep -rl {PASSWORD} ~"), "")
 
     def test_changed_root_certificates_take_effect_in_the_next_run(self) -> None:
-        """Guards against a known bug of daemons: keeping the certificates from startup (gradle/gradle#11143).
-        """
+        """Daemons often keep the certificates that they read at startup (gradle/gradle#11143)."""
         self.call()
         self.user.shell(f"cp {self.cluster}/profile/root.pem ~/roots.pem")
         self.assertIn("Changed: SSL_CERT_FILE", self.call("SSL_CERT_FILE=../roots.pem", 502))

@@ -92,8 +92,7 @@ class Changes(unittest.TestCase):
             self.check(step)
 
     def pause(self, language: str) -> None:
-        """Freezes a service and revokes a token. On resuming, it must refuse that token and accept a new one.
-        """
+        """A service that resumes from a freeze refuses a token revoked meanwhile, and accepts a new one."""
         url, service = URLS[language], f"{language}-service"
         old = mint(url)
         assert response(url, old).startswith("200")

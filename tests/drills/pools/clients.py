@@ -38,8 +38,7 @@ class Token:
 
 
 class MintError(Exception):
-    """A failed mint. `wait` is the delay in seconds before a retry, or None if the manual forbids retrying.
-    """
+    """A failed mint. `wait` is the seconds until a retry, or None if the manual forbids a retry."""
 
     def __init__(self, reason: str, wait: float | None, detail: str = "") -> None:
         super().__init__(f"{reason} {detail}")

@@ -109,8 +109,7 @@ def output_of(*command: str) -> str:
 
 
 def changed_files(base: str) -> tuple[str, list[str]]:
-    """Returns the base commit and the paths that differ from it. A renamed file is listed under both names.
-    """
+    """Returns the base commit and the paths that differ from it, with both names of a renamed file."""
     untracked = output_of("git", "ls-files", "-z", "--others", "--exclude-standard")
     tracked = output_of("git", "diff", "-z", "--name-only", "--no-renames", base or "HEAD", "--")
     files = sorted(filter(None, (tracked + untracked).split("\0")))

@@ -28,8 +28,7 @@ tasks: set[asyncio.Task[None]] = set()
 
 
 def say(text: str) -> None:
-    """Prints a line with a single write, so that output of a forked child and its parent cannot interleave.
-    """
+    """Prints a line with one write, so that a forked child and its parent cannot mix their output."""
     os.write(1, f"{text}\n".encode())
 
 
