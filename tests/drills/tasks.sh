@@ -32,8 +32,7 @@ drill-replace() {
     "$OPTIMIZED/drill-replace"
 }
 
-## Upgrade and crash a cluster and change its nodes, across three shared signing keys, behind HAProxy and
-## nginx
+## Test OAuth behind HAProxy and nginx through an upgrade, crashes, node changes and three key rotations
 drill-oauth() {
     need binary released-latest setup-interop setup-oauth
     cargo build --workspace --bin drill-oauth

@@ -53,8 +53,8 @@ export class DirectVerifier implements Verifier {
   }
 
   /**
-   * Returns a recorder that sends a request's calls before its handler runs, because the runtime may freeze
-   * the process after the response.
+   * Returns a recorder that reports a request's calls to the call log before the handler runs, because the
+   * runtime may freeze the process after the response.
    */
   recorder(): Recorder {
     const calls: Call[] = [];

@@ -96,8 +96,9 @@ impl VerifierSlot {
         };
     }
 
-    /// The nodes' latest refusal to say whether a profile belongs to an agent or a service. Returns
-    /// `None` if there was no refusal, or if no profile can still provide a verifier.
+    /// Explains why there is no verifier yet. Only a service's profile provides one, so the nodes are
+    /// asked whether each profile is a service's. Returns their latest refusal to answer, or `None`
+    /// if there was none or if no answer is awaited any more.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         self.0.refusal.lock().clone().filter(|_| self.is_awaited())
     }

@@ -53,8 +53,8 @@ files=(./*/tasks.sh deploy/*/tasks.sh tests/*/tasks.sh tests/*/*/tasks.sh)
 
 list() {
     awk -v prefix="$1-" 'index($0, prefix) == 1 && sub(/\(\) \{$/, "") {
-        printf "  %-19s %s\n", substr($0, length(prefix) + 1), substr(above, 4)
-    } { above = $0 }' "${files[@]}" | LC_ALL=C sort
+        printf "  %-19s %s\n", substr($0, length(prefix) + 1), text
+    } { text = /^## / ? text (text ? " " : "") substr($0, 4) : "" }' "${files[@]}" | LC_ALL=C sort
 }
 
 if [ "$1" = --list ]; then

@@ -250,9 +250,10 @@ impl State {
         }
     }
 
-    /// Returns the account's record, updated from `naming`. The name is added only if the account
-    /// has no name from the same pattern yet. Returns `None` if the name belongs to another
-    /// account, or if the account is new and `limit` accounts already exist.
+    /// Returns the account's record, updated from `naming`. Each of the identity provider's rules
+    /// builds names from a pattern, and an account keeps its first name for each pattern. Returns
+    /// `None` if the name belongs to another account, or if the account is new and `limit` accounts
+    /// already exist.
     fn with_name(&self, naming: &Naming, limit: usize) -> Option<PersonRecord> {
         let mut record = match self.person_record(&naming.account) {
             Some(known) => PersonRecord::clone(known),
