@@ -59,7 +59,7 @@ help-all: ## Also list the other commands, and each suite, drill, benchmark, che
 	@for kind in suite drill bench check setup; do echo; $(RUN_TASK) --list $$kind; done
 
 setup: ## Install the compilers and test tools (or print how), and compile RocksDB; NAME=… installs a suite's tools
-	@$(if $(NAME),$(RUN_TASK) "setup-$(NAME)",$(MAKE) --no-print-directory rocksdb install-test-tools && cargo fetch --locked --quiet)
+	@$(if $(NAME),$(RUN_TASK) "setup-$(NAME)",make --no-print-directory rocksdb install-test-tools && cargo fetch --locked --quiet)
 
 compilers:
 	@deploy/setup.sh
