@@ -9,3 +9,4 @@ await client.connect(new StreamableHTTPClientTransport(new URL(url), { fetch: ne
 const answer = await client.callTool({ name: "pay" });
 console.log(answer.content);
 await client.close();
+if (answer.isError) process.exitCode = 1;

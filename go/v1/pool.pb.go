@@ -207,7 +207,8 @@ type PutPoolRequest struct {
 	// The maximum number of replicas. Lowering it does not remove running replicas. All pools
 	// together can have 128 replicas.
 	MaxSize *uint32 `protobuf:"varint,4,opt,name=max_size,json=maxSize,proto3,oneof" json:"max_size,omitempty"`
-	// The complete list of 1 to 16 networks.
+	// The 1 to 16 networks from which replicas may join, in CIDR notation. They replace the pool's
+	// current networks.
 	Networks []string `protobuf:"bytes,5,rep,name=networks,proto3" json:"networks,omitempty"`
 	// How long a replica may be silent before the leader removes it: from 5 to 3600 seconds. A new
 	// pool's default is 300.

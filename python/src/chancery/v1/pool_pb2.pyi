@@ -148,7 +148,9 @@ class PutPoolRequest(_message.Message):
 
     @_builtins.property
     def networks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The complete list of 1 to 16 networks."""
+        """The 1 to 16 networks from which replicas may join, in CIDR notation. They replace the pool's
+        current networks.
+        """
 
     def __init__(
         self,
