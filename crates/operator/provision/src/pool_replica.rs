@@ -100,6 +100,12 @@ pub async fn serve(
             }
         }
     };
+    // A quarantined replica fails its handover at once, and would otherwise restart in a tight loop
+    // until its removal is complete.
+    let is_restarting = matches!(served, Some(Err(ServeError::NotHandedOver(_))));
+    if is_restarting && !is_stopped.load(Ordering::Relaxed) {
+        sleep(RETRY_PAUSE).await;
+    }
     // Check the stop signal again, because it may have arrived while the replica was already
     // leaving.
     let is_stopped = is_stopped.into_inner() || futures::FutureExt::now_or_never(stopped).is_some();
