@@ -227,7 +227,11 @@ pub(super) async fn note_revoked_shared_key(
         .filter(|key| key.node == 0 && key.state() == State::Revoked && is_affected(key.number));
     let (standbys, released): (Vec<&api::Issuer>, Vec<_>) = revoked.partition(|key| key.standby);
     let new_tokens = match standbys.is_empty() {
-        true => "They already have the next key, unless it is under two hours old.",
+        // The list may already lack a revoked standby, so this does not prove that none was revoked.
+        true => {
+            "They also reject new tokens if a voter was quarantined, or if the standby key is \
+                 under two hours old."
+        }
         false => "They also reject new tokens, because the standby key was revoked too.",
     };
     if !released.is_empty() {

@@ -160,9 +160,9 @@ pub fn install_bundle(
         let failure = Failure::from(error);
         if lacks_its_data {
             return failure.next(format_args!(
-                "stop the node's old process, move the `data` directory from the node's previous \
-                 directory to `{}`, and run the same command again",
-                dir.join("data").display()
+                "stop the node's old process, move `data`, `records` and `calls` from the node's \
+                 previous directory into `{}`, and run the same command again",
+                dir.display()
             ));
         }
         failure

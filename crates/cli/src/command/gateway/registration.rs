@@ -163,8 +163,8 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let (committed, _) = stop::remove(&client, begin, request, is_gone).await?;
     output.committed(&args.name, committed)?;
     output.note(
-        "\nnext: if the gateway's keys may have been stolen, rotate the sealing key, and replace \
-         every connection's secret at its provider",
+        "\nnext: if the gateway's keys may have been stolen, install new gateways with a new \
+         sealing key, and replace every connection's secret at its provider",
     );
     Ok(())
 }

@@ -82,10 +82,9 @@ pub async fn run(args: &ReadmitArgs, output: Output) -> Result<(), Failure> {
         &COLUMNS,
     )?;
     output.note(&format!(
-        "\nnext: on the node, stop the old process and move its `data` directory into DIR, the\n\
-         directory with the new keys. The node cannot rejoin without that data, which records \
-         its\n\
-         Raft votes. Then {}",
+        "\nnext: on the node, stop the old process and move its `data`, `records` and `calls`\n\
+         directories into DIR, the directory with the new keys. The node cannot rejoin without\n\
+         `data`, which records its Raft votes. Then {}",
         draft.steps_at_the_node(),
     ));
     Ok(())
