@@ -225,7 +225,12 @@ async fn grpcio_can_call_the_api_and_needs_a_client_certificate_for_protected_me
             assert!(refusal["answer"].is_object(), "{method}: {refusal}");
             continue;
         }
-        assert_eq!(refusal["code"], "UNAUTHENTICATED", "{method}: {refusal}");
+        // `GetReplica` needs no certificate either, but it refuses an empty request.
+        let code = match method.ends_with(".GetReplica") {
+            true => "INVALID_ARGUMENT",
+            false => "UNAUTHENTICATED",
+        };
+        assert_eq!(refusal["code"], code, "{method}: {refusal}");
         assert_eq!(refusal["rich"], true, "{method} has no details: {refusal}");
     }
 }
