@@ -2,11 +2,15 @@
 
 use std::{sync::Arc, time::Duration};
 
+use chancery_revocation::BootTime;
 use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use tonic::transport::{Channel, Endpoint};
 
-use crate::{endpoints::InvalidEndpoint, identity::SharedIdentity, roots::Roots};
+use crate::{
+    clock::SystemClock, endpoints::InvalidEndpoint, identity::SharedIdentity, roots::Roots,
+};
 
 /// How long a connection waits for the first DNS lookup of a name. After that, the lookup continues
 /// in the background. This is shorter than an attempt's default timeout, so that the error names
@@ -17,11 +21,15 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// When a channel's latest connection completed its handshake. `None` while it is still connecting.
+pub(crate) type ConnectedAt = Arc<Mutex<Option<BootTime>>>;
+
 /// A channel that connects at its first call, and again after a loss.
 pub(crate) fn channel(
     address: &str,
     roots: Arc<Roots>,
     identity: &SharedIdentity,
+    connected_at: ConnectedAt,
 ) -> Result<Channel, InvalidEndpoint> {
     let invalid = |why: &str| InvalidEndpoint::Address(address.to_owned(), why.to_owned());
     let authority = address.strip_prefix("https://").unwrap_or(address);
@@ -55,11 +63,14 @@ pub(crate) fn channel(
     let address = authority.to_owned();
     let connect = tower::service_fn(move |_| {
         let (address, name, roots) = (address.clone(), name.clone(), roots.clone());
+        let connected_at = connected_at.clone();
         async move {
+            *connected_at.lock() = None;
             let trust = roots.current().await;
             let handshake = |tcp| roots.handshake(trust.clone(), name.clone(), tcp);
             let stream = chancery_dial::dial(&address, LOOKUP_TIMEOUT, CONNECT_TIMEOUT, handshake);
-            stream.await.map(TokioIo::new)
+            (stream.await.map(TokioIo::new))
+                .inspect(|_| *connected_at.lock() = Some(SystemClock::boot()))
         }
     });
     Ok(endpoint.connect_with_connector_lazy(connect))

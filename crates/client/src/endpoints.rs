@@ -16,7 +16,7 @@ use tonic::{Status, transport::Channel};
 
 use crate::{
     clock::SystemClock,
-    connection,
+    connection::{self, ConnectedAt},
     dpop::ClusterNonce,
     error::{Refusal, reason_of},
     identity::SharedIdentity,
@@ -29,6 +29,9 @@ use crate::{
     statistics::Counters,
     trace::Traceparent,
 };
+
+/// A failed call replaces only a connection of this age, which limits the rate of TLS handshakes.
+const MIN_AGE_TO_RECONNECT: Duration = Duration::from_secs(1);
 
 /// An error in a client's configuration.
 #[derive(Debug, Error)]
@@ -56,10 +59,22 @@ pub(crate) struct Node {
     pub(crate) announcements: Arc<Announcements>,
     /// Whether the lazy channel has been handed out for a call, and so may be connected.
     is_used: AtomicBool,
+    connected_at: ConnectedAt,
 }
 
 impl Node {
-    fn new(address: &str, channel: Channel) -> Arc<Self> {
+    /// A node whose connection opens at its first call.
+    fn at(
+        address: &str,
+        roots: Arc<Roots>,
+        identity: &SharedIdentity,
+    ) -> Result<Arc<Self>, InvalidEndpoint> {
+        let connected_at = ConnectedAt::default();
+        let channel = connection::channel(address, roots, identity, connected_at.clone())?;
+        Ok(Self::new(address, channel, connected_at))
+    }
+
+    fn new(address: &str, channel: Channel, connected_at: ConnectedAt) -> Arc<Self> {
         let announcements = Arc::<Announcements>::default();
         Arc::new(Self {
             address: address.to_owned(),
@@ -67,6 +82,7 @@ impl Node {
             announcements,
             channel,
             is_used: AtomicBool::new(false),
+            connected_at,
         })
     }
 }
@@ -110,12 +126,7 @@ impl Endpoints {
         let roots = Roots::new(roots, identity)?;
         let seeds = normalized(addresses)?;
         let nodes = (seeds.iter())
-            .map(|it| {
-                Ok(Node::new(
-                    it,
-                    connection::channel(it, roots.clone(), identity)?,
-                ))
-            })
+            .map(|it| Node::at(it, roots.clone(), identity))
             .collect::<Result<_, InvalidEndpoint>>()?;
         Ok(Self {
             roots: Some(roots),
@@ -128,7 +139,9 @@ impl Endpoints {
     /// Uses existing channels, for tests and simulations.
     #[cfg(any(test, simulation))]
     pub(crate) fn over(channels: Vec<Channel>) -> Self {
-        let node = |(position, channel)| Node::new(&format!("endpoint {position}"), channel);
+        let node = |(position, channel)| {
+            Node::new(&format!("endpoint {position}"), channel, Arc::default())
+        };
         Self::fixed(channels.into_iter().enumerate().map(node).collect())
     }
 
@@ -162,6 +175,24 @@ impl Endpoints {
     /// Records that `node` failed, so that later calls prefer another node.
     pub(crate) fn avoid(&self, node: &Node, now: BootTime) {
         self.record_problem(node, Problem::Failed, now);
+        self.reconnect_if_only(node);
+    }
+
+    /// Gives later calls a new connection if `failed` is the client's only endpoint. That endpoint
+    /// may be a load balancer, where only a new connection can reach another node. Calls in flight
+    /// continue on the old connection.
+    fn reconnect_if_only(&self, failed: &Node) {
+        let connected_at = *failed.connected_at.lock();
+        if connected_at.is_some_and(|at| SystemClock::elapsed(at) >= MIN_AGE_TO_RECONNECT)
+            && let [only] = self.nodes.write().list.as_mut_slice()
+            && std::ptr::eq(only.as_ref(), failed)
+        {
+            // Stay on the old connection's runtime, because the caller's may stop or become idle.
+            let _runtime = failed.lane.runtime.enter();
+            if let Some(unconnected) = self.connect(&failed.address) {
+                *only = unconnected;
+            }
+        }
     }
 
     fn record_problem(&self, node: &Node, problem: Problem, now: BootTime) {
@@ -193,8 +224,7 @@ impl Endpoints {
 
     /// A node with a new connection, which opens at its first call. `None` for an invalid address.
     fn connect(&self, address: &str) -> Option<Arc<Node>> {
-        let channel = connection::channel(address, self.roots.clone()?, &self.identity).ok()?;
-        Some(Node::new(address, channel))
+        Node::at(address, self.roots.clone()?, &self.identity).ok()
     }
 
     pub(crate) fn addresses(&self) -> Vec<String> {

@@ -40,7 +40,7 @@ pub(crate) struct Lane {
     channel: Channel,
     announcements: Arc<Announcements>,
     /// The channel's runtime, which also reads the streams. A caller's runtime may be idle.
-    runtime: Handle,
+    pub(crate) runtime: Handle,
     in_flight: AtomicUsize,
     streams: Mutex<Streams>,
 }

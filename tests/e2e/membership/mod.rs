@@ -1,6 +1,7 @@
 //! Operators add, replace and remove nodes of clusters of real processes.
 
 mod announcements;
+mod balanced_clients;
 mod clients;
 mod copies;
 mod departures;
