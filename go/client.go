@@ -54,8 +54,6 @@ func startClient(p *profile, lookUp lookUpFunc) (_ *Client, err error) {
 	c.ctx, c.cancel = context.WithCancel(context.Background())
 	c.dialer = &dialer{profile: p, resolver: newResolver(c.ctx, lookUp)}
 	options := []grpc.DialOption{
-		// The dialer ignores HTTPS_PROXY, which `chancery agent run` sets for outside APIs.
-		grpc.WithContextDialer(c.dialer.dial),
 		grpc.WithTransportCredentials(dialerTLS{credentials.NewTLS(nil)}),
 		// By default, gRPC waits up to two minutes before it connects to a restarted node.
 		grpc.WithConnectParams(grpc.ConnectParams{
@@ -74,9 +72,8 @@ func startClient(p *profile, lookUp lookUpFunc) (_ *Client, err error) {
 	if p.pin != nil {
 		options = append(options, grpc.WithPerRPCCredentials(pinned(*p.pin)))
 	}
-	c.members, err = newMembership(p, func(address string) (*grpc.ClientConn, error) {
-		// The passthrough scheme makes gRPC pass the host name to the dialer unresolved.
-		return grpc.NewClient("passthrough:///"+address, options...)
+	c.members, err = newMembership(p, func(address string) (*channel, error) {
+		return newChannel(address, c.dialer, options)
 	})
 	if err != nil {
 		c.cancel()

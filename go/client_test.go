@@ -70,6 +70,29 @@ func TestClientFollowsTheMembership(t *testing.T) {
 	c.Run("token", "mint", "--profile", profile, "--audience", audience, "--scope", "ledger:read")
 }
 
+// A load balancer keeps a connection at a frozen node, and sends new connections to healthy ones.
+func TestClientWithOneAddressReconnectsWhenItsConnectionGoesSilent(t *testing.T) {
+	t.Parallel()
+	c := testcluster.Start(t, 1)
+	client, verifier := newClient(t, c.Agent("billing")), newVerifier(t, c.Service())
+	mint(t, client, readRequest())
+
+	frozen := time.Now()
+	c.Partition(func(l testcluster.Link) bool { return l.Opened.Before(frozen) })
+	// Keepalive pings would end the silent connections only after this deadline.
+	ctx, cancel := context.WithTimeout(t.Context(), 12*time.Second)
+	defer cancel()
+	token := must(client.Mint(ctx, readRequest()))
+	c.Enforce("token", "revoke", "--id="+token.ID)
+	eventually(t, "the verifier to learn of the revocation", func() bool {
+		_, err := verifier.Verify(ctx, token.Value(), nil)
+		return Reason(err) == "TOKEN_REVOKED"
+	})
+	if ctx.Err() != nil {
+		t.Error("the verifier kept its silent connection")
+	}
+}
+
 func TestServiceConfiguration(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 3)

@@ -10,8 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
-
 	pb "chancery/v1"
 )
 
@@ -34,7 +32,7 @@ var distantRetries = [...]time.Duration{5 * time.Second, 30 * time.Second, 2 * t
 // node is a seed or a member. membership.mu guards the fields after conn.
 type node struct {
 	address string
-	conn    *grpc.ClientConn
+	conn    *channel
 
 	usable    bool      // Calls may fail over to it: it is a seed, or was reached once.
 	reachable bool      // It was serving at the last contact.
@@ -55,7 +53,7 @@ func (n *node) host() string {
 // membership tracks the cluster's nodes, and chooses the one to call (decision 0059).
 type membership struct {
 	profile *profile
-	dial    func(address string) (*grpc.ClientConn, error)
+	dial    func(address string) (*channel, error)
 	refresh chan struct{} // Requests a poll after a failure.
 	chosen  chan struct{} // Closed after the first choice of a node.
 	rank    maphash.Seed  // Orders the members differently for each client.
@@ -67,7 +65,7 @@ type membership struct {
 	current *node // Never nil.
 }
 
-func newMembership(p *profile, dial func(string) (*grpc.ClientConn, error)) (*membership, error) {
+func newMembership(p *profile, dial func(string) (*channel, error)) (*membership, error) {
 	m := &membership{profile: p, dial: dial, refresh: make(chan struct{}, 1), chosen: make(chan struct{}), rank: maphash.MakeSeed()}
 	for _, seed := range p.seeds {
 		conn, err := dial(seed)
@@ -122,13 +120,18 @@ func (m *membership) awaitChoice(ctx context.Context) {
 	}
 }
 
-// avoid moves on from a node that failed a call.
+// avoid moves on from a node that failed a call. If calls can use no other address, it reconnects:
+// the address may be a load balancer's, where only a new connection can reach another node.
 func (m *membership) avoid(n *node) {
 	m.mu.Lock()
-	defer m.mu.Unlock()
 	n.failed = time.Now()
 	if m.current == n {
 		m.failOver()
+	}
+	isOnly := m.current == n
+	m.mu.Unlock()
+	if isOnly {
+		n.conn.reconnect()
 	}
 	notify(m.refresh)
 }

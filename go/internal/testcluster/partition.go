@@ -14,6 +14,7 @@ import (
 type Link struct {
 	To     *Node
 	IsPeer bool // Whether it goes to the port for other nodes.
+	Opened time.Time
 
 	isFrom func(pid int) bool
 }
@@ -54,7 +55,7 @@ func (c *Cluster) proxy(n *Node, isPeer bool) string {
 				client.Close()
 				continue
 			}
-			link := Link{n, isPeer, owner(client)}
+			link := Link{n, isPeer, time.Now(), owner(client)}
 			go c.forward(link, client, server)
 			go c.forward(link, server, client)
 		}
