@@ -73,7 +73,7 @@ bench-steps() {
     release_cargo bench -p chancery-benches --bench micro -- "${STEPS-}"
 }
 
-## Check the work of hot paths and whole requests against their budgets (needs valgrind); RECORD=1 resets those of requests
+## Check the instruction counts of hot paths and whole requests against their budgets (needs valgrind); RECORD=1 resets the request budgets
 bench-guard() {
     tests/harness/scripts/need.sh valgrind:valgrind || skip "bench-guard: valgrind is not installed"
     build_optimized --bin chancery --bin bench-guard

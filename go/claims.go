@@ -91,8 +91,8 @@ func TokenFrom(ctx context.Context) string {
 	return ""
 }
 
-// withCaller adds the caller's claims and token to ctx. It stores the token as a pointer, because
-// printing a context shows its string values.
+// withCaller adds the caller's claims and token to ctx. It stores a pointer to the token, so that
+// printing the context does not reveal the token.
 func withCaller(ctx context.Context, claims *Claims, authorization []string) context.Context {
 	token, _ := bearerToken(authorization)
 	return context.WithValue(context.WithValue(ctx, tokenKey{}, &token), claimsKey{}, claims)

@@ -25,8 +25,9 @@ type dialer struct {
 	open     sync.Map // Of *nodeConn.
 }
 
-// dial tries the addresses of a host with staggered starts, and returns the first connection that
-// completes its TLS handshake. An address that accepts TCP and then freezes does not hold it up.
+// dial tries each IP address of a host, starting the attempts a short time apart, and returns the
+// first connection that completes its TLS handshake. So an address that accepts TCP and then hangs
+// does not block the others.
 func (d *dialer) dial(ctx context.Context, address string) (net.Conn, error) {
 	name, port, err := net.SplitHostPort(address)
 	if err != nil {

@@ -162,7 +162,7 @@ func TestDialerCopesWithBadAddressesAndSlowNameServers(t *testing.T) {
 	})
 }
 
-func TestClientsFollowARootReplacementWithoutARestart(t *testing.T) {
+func TestClientsPickUpANewRootCertificateWithoutARestart(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
 	agent, service := c.Agent("billing"), c.Service()

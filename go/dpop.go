@@ -106,9 +106,11 @@ func splitURL(text string) (origin, path string) {
 	return strings.TrimSuffix(origin, port), cmp.Or(parts[2], "/")
 }
 
-// checkProof validates the request's DPoP proof. It returns the thumbprint of the signing key, or
-// nil if the proof is invalid, and the proof's entry for the replay cache. It ignores the Host
-// header, because a server that replays the proof controls that header.
+// checkProof validates the request's DPoP proof. It returns the thumbprint of the key that signed
+// the proof (nil if the proof is invalid), and an entry for the replay cache.
+//
+// The proof's URL is compared with the configured origin, and not with the Host header, because
+// whoever replays a stolen proof can set that header.
 func (v *Verifier) checkProof(r *http.Request, token string) (key *[32]byte, entry [32]byte) {
 	proofs := r.Header.Values("DPoP")
 	if len(proofs) != 1 || len(proofs[0]) > maxProofBytes {

@@ -62,8 +62,9 @@ const (
 	classOutcomeUnknown
 )
 
-// stoppedSubject matches the reason code and message of an exchange whose subject was revoked or
-// suspended. The message names that cause in parentheses: "summary (CAUSE): detail".
+// stoppedSubject matches the errors which say that the party for which the agent acts was revoked,
+// or that its grant set was suspended. It is applied to the reason code followed by the message,
+// which has the form "summary (CAUSE): detail".
 var stoppedSubject = regexp.MustCompile(`^(SUBJECT_TOKEN_NOT_IN_FORCE [^:]*_REVOKED|PERSON_NOT_GRANTED [^:]*GRANT_SET_SUSPENDED)\):`)
 
 // IsStopped reports whether err says that the agent, or something that it acts for, is suspended,

@@ -266,11 +266,13 @@ func (m *membership) update(ctx context.Context, isRegular bool) {
 	m.save()
 }
 
-// shortlist returns the nodes to probe, a limited set so that a client's TLS handshakes do not grow
-// with the cluster. It has every known address that is not in the cluster's member list. It then
-// takes members in this client's random order, until three can mint and are nearby (within
-// latencyWindow) or not yet probed. While none is nearby, each distant or unready member raises
-// that limit by one.
+// shortlist returns the nodes to probe. The list is limited, so that a larger cluster does not cost
+// the client more TLS handshakes.
+//
+// Members are added in this client's random order until there are three candidates. A candidate can
+// mint, and is either nearby (within latencyWindow) or not yet probed. While no member is nearby,
+// each distant or unready one adds another candidate. Known addresses that are not members are
+// always included.
 func (m *membership) shortlist() (nodes []*node) {
 	nearby, untried, missed := 0, 0, 0
 	for _, n := range slices.SortedFunc(slices.Values(m.nodes), m.compareRanks) {
@@ -309,10 +311,12 @@ func (m *membership) untried() []*node {
 	})
 }
 
-// takeDue returns the nodes of the shortlist to probe now. If current is not serving, it returns
-// all the other nodes. Otherwise it returns those that were not ready, and at most one whose last
-// probe has expired. That limit spreads the load: each probe costs a TLS handshake, and the probes
-// of clients that started together expire together.
+// takeDue returns the nodes of the shortlist to probe now. If the current node is not serving, all
+// the others are due. Otherwise the nodes that were not ready are due, plus at most one node whose
+// probe result is outdated.
+//
+// Outdated results are renewed one at a time, because each probe costs a TLS handshake, and clients
+// that started together would otherwise repeat all their probes at once.
 func (m *membership) takeDue(current *node, isServing bool) (due []*node) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

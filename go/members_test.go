@@ -69,7 +69,7 @@ func TestDistantMemberIsProbedAgainOnlyIfPreferred(t *testing.T) {
 	}
 }
 
-func TestLargeClusterIsProbedOnlyUpToThreeNearbyMembers(t *testing.T) {
+func TestAClientOfALargeClusterStopsProbingOnceThreeMembersAreNearby(t *testing.T) {
 	m := ranked(0, make([]time.Duration, 25)...)
 	m.profile = &profile{}
 	for _, n := range m.nodes {

@@ -10,9 +10,9 @@ const (
 	// minPause is the shortest gap between two calls to observe that counts as a pause of the
 	// process.
 	minPause = 500 * time.Millisecond
-	// refreshTimeout is how long requests wait for a fresh view after the process resumes from a
-	// pause. It is long enough for one ping to time out, because the connection may have been
-	// dropped silently.
+	// refreshTimeout is how long requests wait for the verifier's view to become fresh after a
+	// pause of the process. The connection to the node may have been dropped silently during the
+	// pause, so this leaves time for a ping to time out and reveal that.
 	refreshTimeout = 3 * time.Second
 )
 
@@ -37,9 +37,9 @@ func (p *pauses) observe(now time.Duration) time.Duration {
 	return p.until - now
 }
 
-// failed counts a failed revocation stream. Requests stop waiting once every node has failed since
-// the pause. The first failure does not count, because it may come from the stream that was open
-// before the pause.
+// failed records that a revocation stream failed, so that requests stop waiting for a fresh view
+// when no node is reachable. The wait ends after nodes+1 failures since the pause: one for each
+// node, and one for the stream that was open before the pause.
 func (p *pauses) failed(nodes int) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

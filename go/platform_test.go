@@ -18,7 +18,7 @@ import (
 	"chancery/internal/testcluster"
 )
 
-func TestAPlatformClientEnrolsAgainWithTheCurrentToken(t *testing.T) {
+func TestAPlatformClientRereadsItsTokenFileAndEnrolsAgainWhenItsInstanceEnds(t *testing.T) {
 	t.Parallel()
 	c := testcluster.Start(t, 1)
 	c.Agent("billing")
@@ -61,7 +61,7 @@ func TestAPlatformClientEnrolsAgainWithTheCurrentToken(t *testing.T) {
 	}
 }
 
-func TestAFailingTokenFunctionIsExplained(t *testing.T) {
+func TestAFailingPlatformTokenFunctionGivesAnErrorThatNamesTheCause(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		released := make(chan struct{})
 		defer close(released)

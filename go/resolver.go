@@ -106,7 +106,8 @@ func (r *hostResolver) latest(name string) []netip.Addr {
 	return nil
 }
 
-// isUnresolved reports whether a name has been asked for, and has no address yet.
+// isUnresolved reports whether a lookup of the name was started, and no lookup has found an address
+// yet.
 func (r *hostResolver) isUnresolved(name string) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -14,7 +14,8 @@ import (
 // unexpired token.
 const renewalTimeout = time.Second
 
-// maxSubjects is how many subject tokens a source keeps exchanged tokens for.
+// maxSubjects limits a TokenSource's cache of exchanged tokens, which has one entry for each
+// subject token.
 const maxSubjects = 1024
 
 // Token is a minted token. Printing or logging it shows only its ID.
@@ -89,12 +90,14 @@ func (s *TokenSource) forSubject(subject string) *TokenSource {
 	return s.bySubject[key]
 }
 
-// Token returns a token with more than half of its lifetime left, so that a new stream is not cut
-// short. After 35 to 45% of the lifetime, a call starts a renewal in the background. If a renewal
-// fails or takes over a second, the old token is returned until it expires.
+// Token returns a cached or new token. It normally has more than half of its lifetime left, so that
+// a stream opened with it does not soon end because the token expires.
 //
-// After a failed mint, the source backs off for up to 15 seconds, and returns the same error if it
-// has no token.
+// Once 35 to 45% of the lifetime has passed, the next call starts a renewal in the background. If a
+// renewal fails or takes over a second, the old token is returned until it expires.
+//
+// After a failed mint, the source waits up to 15 seconds before it mints again. Meanwhile, calls
+// return that mint's error if there is no cached token.
 func (s *TokenSource) Token(ctx context.Context) (*Token, error) {
 	if s.subjectOf != nil {
 		if subject := s.subjectOf(ctx); subject != "" {

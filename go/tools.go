@@ -16,8 +16,9 @@ import (
 
 const toolCallNotAllowed = "TOOL_CALL_NOT_ALLOWED"
 
-// WithToolLimits makes the verifier accept tokens that have tool limits. Every handler must then
-// call [Claims.CheckTool], or it would serve calls that the limits forbid.
+// WithToolLimits makes the verifier accept tokens that have tool limits, which restrict the tools
+// and arguments that a caller may use. The verifier does not enforce those limits, so every handler
+// must call [Claims.CheckTool].
 func WithToolLimits() VerifierOption { return func(v *Verifier) { v.checksTools = true } }
 
 // ToolCall is a call that a service is about to make for its caller.

@@ -111,9 +111,9 @@ func (v *validator) checkRecipient(c *Claims, proved possession) string {
 	return valid
 }
 
-// checkState checks the token against the view: steps 4 and 6 to 13 in
-// docs/guides/check-revocations.md. It also refuses tokens with tool limits, unless handlers check
-// them.
+// checkState checks the token against the verifier's view: steps 4 and 6 to 13 in
+// docs/guides/check-revocations.md. It also refuses tokens with tool limits, unless the verifier
+// was created with WithToolLimits.
 func (v *validator) checkState(c *Claims) string {
 	key, outcome := v.view.findKey(c)
 	if outcome != valid {

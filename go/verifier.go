@@ -22,11 +22,13 @@ const (
 )
 
 // Verifier checks the tokens for one audience against its view, a local copy of the cluster's
-// signing keys and revocations. It accepts no token that was revoked by a command that has been
-// enforced at verifiers, and no token at all while it cannot prove that its view is fresh.
+// signing keys and revocations. Once the cluster reports a revocation as enforced at verifiers, the
+// Verifier refuses the revoked tokens. It refuses all tokens while it cannot prove that its view is
+// fresh.
 //
-// It refuses tokens with restrictions that nothing enforces: request-bound and single-use tokens,
-// and those with tool limits unless you pass [WithToolLimits]. It is safe for concurrent use.
+// It does not enforce the restrictions of request-bound and single-use tokens, so it refuses those
+// tokens. It also refuses tokens with tool limits, unless you pass [WithToolLimits]. It is safe for
+// concurrent use.
 type Verifier struct {
 	validator
 	client *Client

@@ -1,8 +1,10 @@
 #!/bin/sh
-# python/check.sh DIR [TEST | --lint | --install | --bench-direct]: runs the tests of the Python package, or one file of them
-# with both major versions of the MCP SDK. --lint runs the linter and the type checker instead. The tools are
-# installed into DIR, once; --install does only that. The tests start a node: CHANCERY_BIN names the binary,
-# by default that of `make binary`.
+# Runs the tests of the Python package: python/check.sh DIR [TEST | --lint | --install | --bench-direct]
+#
+# TEST selects one test file, which runs with both major versions of the MCP SDK. --lint runs the
+# linter and the type checker instead. The tools are installed into DIR once, and --install only
+# installs them. The tests start a node from CHANCERY_BIN, by default the binary that `make binary`
+# builds.
 set -eu
 tools=${1:?usage: python/check.sh DIRECTORY-FOR-TOOLS}
 mkdir -p "$tools"

@@ -1,4 +1,5 @@
-//! Keycloak on this machine: a comparison for OAuth tokens and introspection.
+//! Runs a local Keycloak server, as a baseline for the benchmarks of OAuth token requests and
+//! introspection.
 
 use std::{env, fs, process::Command, time::Duration};
 

@@ -1,16 +1,19 @@
-//! The shared parts of the benchmarks: one signing key, one view that knows it, and claims of the
-//! size that a mint writes. For `make bench`:
+//! Code that the benchmarks share. This file provides a signing key, a revocation view that trusts
+//! the key, and claims as large as those of a real token.
 //!
-//! - the controls: `raw` (the cost of signatures), `memory_miss`, `nginx`;
+//! For `make bench`:
+//!
+//! - the baselines: `raw` (the cost of signatures), `memory_miss`, `nginx`;
 //! - the measurements: `load` (nodes under the load generator), `crowded` (a node with many
 //!   agents), `followed` (the SDK's verifier), `revoked` (validation among many revocations),
 //!   `routed` (single-use tokens), `over_https` (tokens for OAuth clients);
-//! - `ratio`: a measurement divided by its control; `plot`.
+//! - the results: `ratio` (a measurement divided by its baseline), `plot`.
 //!
-//! For `make bench NAME=peers`: the servers `minimal`, `etcd`, `keycloak`, `redis`, `spire` and `openbao`,
-//! their connections (`foreign`), their load (`closed_loop`), and its results (`sample`).
+//! For `make bench NAME=peers`: the servers `minimal`, `etcd`, `keycloak`, `redis`, `spire` and
+//! `openbao`, connections to them (`foreign`), the load generator (`closed_loop`), and its results
+//! (`sample`).
 //!
-//! For `make bench NAME=scale` and overload: `cpu_group` and `open_loop`.
+//! For `make bench NAME=scale` and the overload benchmark: `cpu_group` and `open_loop`.
 //!
 //! For `make bench NAME=layers` and `make bench NAME=guard`: `counting`.
 

@@ -46,7 +46,8 @@ impl<C: Fn(usize) -> F, F: Future<Output = bool> + Send + 'static> OpenLoop<C> {
         }
     }
 
-    /// Begins `rate` calls a second for `span`.
+    /// Starts `rate` calls per second for the duration `span`. Returns the rates at which calls
+    /// were started and succeeded.
     pub async fn offer(&self, rate: f64, span: Duration) -> Rates {
         let (began, before) = (Instant::now(), self.served.load(Ordering::Relaxed));
         let begin = |_| {
@@ -72,8 +73,9 @@ impl<C: Fn(usize) -> F, F: Future<Output = bool> + Send + 'static> OpenLoop<C> {
         }
     }
 
-    /// Raises the load step by step, and returns the highest rate that the server served. A server
-    /// can get faster as its queues fill, so the load rises until it is twice that rate.
+    /// Finds the server's capacity: raises the load step by step, and returns the highest rate of
+    /// successful calls. A server can get faster as its queues fill, so the search ends only when
+    /// the load exceeds twice the best rate so far.
     pub async fn capacity(&self) -> f64 {
         let (mut rate, mut highest) = (FIRST_RATE, 0.0_f64);
         loop {

@@ -1,10 +1,11 @@
 #!/bin/sh
-# `make drill NAME=expiry`: steps the wall clock of three nodes, a gateway and their clients to day 400. The only
-# maintenance is the commands of chancery-renew.service. Then it lets the issuing CAs expire.
+# `make drill NAME=expiry`: tests that a cluster still works after 400 days, by moving the wall clock of three
+# nodes, a gateway and their clients forward. The only maintenance is the certificate renewal that
+# chancery-renew.service does. Finally, the drill lets the issuing CAs expire.
 #
 #   deploy/check/expiry.sh CHANCERY
 #
-# Monotonic clocks are not stepped, so signing keys and idle instances do not age.
+# Monotonic clocks are not moved, so signing keys and idle instances do not age.
 set -eu
 # shellcheck source=deploy/check/hosts.sh
 . "$(dirname "$0")/hosts.sh"

@@ -5,9 +5,9 @@
 #
 #   deploy/check/overload.sh CHANCERY
 #
-# The pass thresholds below assume 128 callers for every 4,000 mints a second. The script first measures the
-# nodes, and then gives them the share of a CPU that yields that rate, from 15 to 70 %. If 70 % is too little
-# for this machine and build, it uses proportionally fewer callers.
+# The pass thresholds assume a normal load of 128 callers on nodes that can mint 4,000 tokens a second. So the
+# script measures the nodes, and sets their CPU limit (15 to 70 % of one CPU) to give that rate. If they are
+# still too slow at 70 %, it uses proportionally fewer callers.
 set -eu
 # shellcheck source=deploy/check/hosts.sh
 . "$(dirname "$0")/hosts.sh"

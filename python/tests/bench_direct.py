@@ -1,7 +1,8 @@
-"""Measures a FastAPI service's CPU time for each request, with each way to check its token.
+"""Compares a FastAPI service's CPU time per request across the ways to check a token.
 
-`python/check.sh DIR --bench-direct [ROUNDS]` starts a node and one service for each way, and calls
-them in alternating rounds. It counts a workload agent's CPU time too, but not the node's.
+`python/check.sh DIR --bench-direct [ROUNDS]` starts a node, and one service for each way of
+checking. It calls the services in alternating rounds. The result includes the workload agent's CPU
+time, but not the node's.
 """
 
 from __future__ import annotations

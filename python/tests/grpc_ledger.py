@@ -1,4 +1,4 @@
-"""A gRPC service whose messages are bytes, with each way to write a handler."""
+"""A gRPC test service with one handler of each style. Its messages are raw bytes."""
 
 from __future__ import annotations
 

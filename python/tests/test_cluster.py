@@ -248,7 +248,7 @@ def test_errors_say_when_the_cluster_is_too_old(
     ],
     ids=lambda it: it if isinstance(it, str) else "",
 )
-def test_bad_settings_are_explained(
+def test_invalid_environment_variables_give_an_error_that_names_the_problem(
     env: dict[str, str], message: str, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.chdir(tmp_path)

@@ -211,7 +211,9 @@ def test_a_stream_ends_when_the_workload_agent_is_lost(
 
 
 @pytest.mark.parametrize("service", ["threads", "asyncio"], indirect=True)
-def test_a_failed_or_dropped_stream_releases_its_handler(service: Service) -> None:
+def test_a_handler_is_closed_when_its_stream_fails_and_a_dropped_stream_is_cancelled(
+    service: Service,
+) -> None:
     watch = service.channel().unary_stream("/bank.Ledger/Watch")
     code, details = outcome(lambda: list(watch(b"fail")))
     assert (code, "a bug in the handler" in details) == (Code.UNKNOWN, True)

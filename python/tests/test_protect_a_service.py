@@ -18,12 +18,14 @@ def block(page: str, language: str) -> str:
     return (ROOT / page).read_text().split(f"```{language}\n")[1].split("```")[0]
 
 
-def test_the_guides_agent_calls_the_service_until_it_is_stopped(tmp_path: Path) -> None:
+def test_the_agent_in_the_python_guide_calls_the_service_until_it_is_suspended(
+    tmp_path: Path,
+) -> None:
     transcript = block("docs/python.md", "console")
     type_into_shell(tmp_path, "examples/quickstart", transcript, "kill %1 %2 %4")
 
 
-def test_the_readmes_agent_calls_the_service_until_it_is_stopped(tmp_path: Path) -> None:
+def test_the_agent_in_the_readme_calls_the_service_until_it_is_suspended(tmp_path: Path) -> None:
     cluster = (
         '$ export PATH="$PWD/target/debug:$PATH" CHANCERY_PROFILE=./cluster/profile\n'
         "$ chancery dev ./cluster &\n"

@@ -93,7 +93,7 @@ def test_outer_middleware_sees_the_route_and_a_handler_sees_the_callers_owners(
 
 
 @pytest.mark.parametrize("is_late", [False, True])
-def test_work_with_a_hold_outlives_its_request_until_a_suspension(
+def test_background_work_that_calls_hold_continues_until_the_agent_is_suspended(
     service: Service, is_late: bool
 ) -> None:
     held = service.finished(f"/answer/202?hold={not is_late}")
@@ -122,7 +122,9 @@ def test_check_raises_stopped_in_background_work_after_its_request_has_failed(
         service.finished("/answer/504").check()
 
 
-def test_only_held_work_continues_after_its_token_expires(service: Service) -> None:
+def test_background_work_continues_past_token_expiry_only_until_it_releases_its_hold(
+    service: Service,
+) -> None:
     held = service.finished("/answer/202?hold=true")
     wait_for(lambda: time.time() > held.claims["exp"], "the expiry")
     held.check()

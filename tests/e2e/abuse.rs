@@ -147,8 +147,8 @@ async fn a_node_with_a_low_open_file_limit_serves_registered_clients_in_a_connec
     cluster.start(0).await;
 
     let idle = connect_idle(&cluster, IDLE).await;
-    // These connections ignore the node's request to close, so evicting each takes the maximum
-    // time.
+    // Flood the node with connections that ignore its request to close. This is the worst case for
+    // eviction, because each connection stays open until the node drops it by force.
     let unknown = connect_unknown(&cluster, FILES, "h2").await;
     for number in 0..20 {
         mint(&agent.at(&cluster, &[0])).await.unwrap();

@@ -175,7 +175,8 @@ async fn an_idle_token_source_replaces_a_token_with_less_than_half_of_its_life_l
         ttl_seconds: 6,
         ..mint_request()
     };
-    // Callers wait only one second for the new token. A busy machine may take longer, so retry.
+    // `token()` waits only one second for a replacement, and then returns the old token. Minting
+    // can take longer on a busy machine, so retry.
     until("a caller got the next token", || async {
         let source = TokenSource::new(client.clone(), request.clone(), TokenPolicy::default());
         let old = source.token().await.unwrap();

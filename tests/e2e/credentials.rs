@@ -135,9 +135,9 @@ async fn a_new_signing_key_delays_readiness_only_while_peers_have_older_keys() {
     }
     settled(&cluster, &[0, 1, 2]).await;
     cluster.nodes[0].kill();
-    // Give the node a sealing key, so that it stores the shared key on disk. Otherwise, after the
-    // power failure below, the surviving nodes would wait 30 seconds for the missing node, which
-    // might have the key.
+    // Give node 0 a sealing key, so that it keeps the shared signing key on disk through the power
+    // failure below. Otherwise nodes 0 and 1 would wait 30 seconds to get that key from node 2,
+    // which never restarts.
     let secret = cluster.path().join("sealing-key");
     write_private(&secret, &"s".repeat(32));
     set_sealing_key(&cluster.nodes[0], &secret);

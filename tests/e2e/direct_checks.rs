@@ -43,8 +43,9 @@ impl Scene {
         json!({ "resource": AUDIENCE, "token": token, "certificate_sha256": claims["cnf"]["x5t#S256"] })
     }
 
-    /// Posts `question` to a node as the service. Returns the body of the node's 200 response,
-    /// which wraps the status and body that a workload agent would have returned.
+    /// Posts `question` to a node as the service, and asserts that the HTTP status is 200. Returns
+    /// the JSON response. Its `status` and `body` fields hold the actual result, in the form that a
+    /// workload agent would return.
     async fn ask(&self, path: &str, question: &Value) -> Value {
         let (service, question) = (self.service.identity(), question.to_string());
         let answer = ask(&self.cluster, 0, Some(&service), path, &question).await;
@@ -54,7 +55,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_suspension_refuses_the_token_ends_its_work_and_tells_the_client_to_stop() {
+async fn a_suspension_fails_verification_is_reported_to_pollers_and_blocks_new_tokens() {
     let scene = Scene::new().await;
     let question = scene.question("").await;
     let verdict = scene.ask("/v1/verify", &question).await;
@@ -128,7 +129,7 @@ async fn tool_parameters_in_a_token_request_limit_the_tools_and_arguments_that_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_verify_request_with_an_unsupported_requirement_is_refused() {
+async fn a_verify_request_with_an_unsupported_field_or_query_parameter_is_refused() {
     let scene = Scene::new().await;
     let question = scene.question("").await;
     let in_query = scene.ask("/v1/verify?scope=ledger:write", &question).await;

@@ -231,7 +231,7 @@ async fn restore(cluster: &mut Cluster, backup: &str) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restore_exports_a_gap_for_lost_nodes_but_not_for_a_cleanly_removed_node() {
+async fn after_a_restore_the_export_reports_a_gap_for_lost_nodes_but_not_cleanly_removed_ones() {
     let mut cluster = Cluster::of(1).await;
     cluster.join().await;
     succeed(&cluster, "node remove 2 --profile profile");

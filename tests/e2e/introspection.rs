@@ -118,9 +118,9 @@ async fn recorded(cluster: &Cluster) -> (BTreeMap<(String, String), u32>, Vec<St
     )
 }
 
-/// Converts the `not_covered` list in a command's output to a map from kind of verifier to
-/// audiences. The list names the audiences whose verifiers may not apply the command's change or
-/// report calls.
+/// Returns the `not_covered` list in a command's output as a map from verifier kind to audiences.
+/// The list warns about audiences whose verifiers may miss a suspension or throttle, or may not
+/// report their calls.
 fn not_covered(answer: &Value) -> Value {
     let all = answer["not_covered"].as_array().unwrap().iter();
     all.map(|it| (it["kind"].as_str().unwrap(), it["audiences"].clone()))
@@ -137,8 +137,9 @@ async fn a_services_introspections_are_recorded_once_and_survive_a_shutdown() {
     let [token, ..] = three_tokens(&cluster, &agent).await;
     let foreign = oauth_token(&cluster, &agent, &TOKEN_FORM.replace(AUDIENCE, OTHER)).await;
 
-    // The node must not add these checks to the call log: introspection by a service that reports
-    // its own calls, by the agent or by an operator, and a `VerifyRequest`.
+    // None of these four checks may appear in the call log. The first comes from a service that
+    // reports its calls itself, and the next two from the agent and an operator. The last is a
+    // `VerifyRequest`, not an introspection.
     assert!(is_active(&cluster, 0, &own, &token).await);
     assert!(is_active(&cluster, 0, &agent.identity(), &token).await);
     assert!(is_active(&cluster, 0, &cluster.operator_identity(), &token).await);
@@ -179,7 +180,7 @@ async fn a_services_introspections_are_recorded_once_and_survive_a_shutdown() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn only_a_node_that_is_killed_after_an_introspection_leaves_a_gap() {
+async fn the_call_log_has_a_gap_only_if_a_node_is_killed_after_serving_an_introspection() {
     let mut cluster = Cluster::of(1).await;
     let token = oauth_token(&cluster, &caller(&cluster).await, TOKEN_FORM).await;
     let service = Service::register(&cluster, "ledger").await.identity();
@@ -205,7 +206,7 @@ async fn only_a_node_that_is_killed_after_an_introspection_leaves_a_gap() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_bound_or_tool_limited_token_is_inactive_if_the_service_says_it_skips_that_check() {
+async fn a_token_is_inactive_if_the_service_does_not_check_its_key_binding_or_tool_limits() {
     let cluster = Cluster::of(1).await;
     let tokens = three_tokens(&cluster, &caller(&cluster).await).await;
     let service = Service::register(&cluster, "ledger").await.identity();
@@ -235,7 +236,7 @@ async fn a_bound_or_tool_limited_token_is_inactive_if_the_service_says_it_skips_
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn throttles_apply_to_services_that_opt_in_and_the_output_lists_uncovered_verifiers() {
+async fn introspection_applies_throttles_only_on_opt_in_and_the_cli_lists_exempt_audiences() {
     let cluster = Cluster::of(2).await;
     let agent = caller(&cluster).await;
     let service = Service::register(&cluster, "ledger").await.identity();
@@ -473,7 +474,7 @@ mod upgrades {
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
     #[ignore = "needs a released binary"]
-    async fn settings_need_an_upgraded_cluster_and_survive_edits_by_the_previous_release() {
+    async fn introspection_settings_need_a_cluster_upgrade_and_survive_edits_by_the_old_cli() {
         let Some(released) = Release::LATEST.build() else {
             return;
         };

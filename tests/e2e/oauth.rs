@@ -296,7 +296,7 @@ async fn a_request_without_a_scope_gets_the_usable_scopes_or_invalid_scope() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_restarted_node_refuses_used_assertions_and_accepts_unused_older_ones() {
+async fn a_restarted_node_refuses_replayed_assertions_but_accepts_unused_pre_restart_ones() {
     let mut cluster = Cluster::of(1).await;
     let agent = Agent::register(&cluster, "billing").await;
     let identity = agent.identity();

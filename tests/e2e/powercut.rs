@@ -1,4 +1,5 @@
-//! Two rounds of `make drill NAME=powercut` in every run of the tests.
+//! Runs two rounds of the power failure drill (`make drill NAME=powercut`) as part of
+//! `make test-load`.
 
 use std::path::PathBuf;
 

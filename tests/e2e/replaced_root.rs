@@ -137,7 +137,7 @@ async fn clients_of_the_previous_root_ca_work_until_it_is_retired() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_commands_of_release_0_11_0_still_replace_the_root() {
+async fn the_command_sequence_from_release_0_11_0_still_replaces_the_root_ca() {
     let cluster = Cluster::of(2).await;
     let (home, renew) = (cluster.path(), "node renew --all");
     let old = home.join("old.pem");

@@ -127,9 +127,9 @@ async fn a_runaway_agent_is_throttled_during_failover_without_affecting_others()
         mint(neighbour).await.unwrap();
     }
 
-    // Disable automatic throttling, which leaves the current throttle in place. Otherwise, on a
-    // slow machine, the agent could be throttled again after the test closes the finding below,
-    // because a closed finding is raised again once its count has doubled.
+    // Disable automatic throttling, so that the agent is not throttled again after the test closes
+    // the finding below. That could happen on a slow machine, because a closed finding is raised
+    // again once its count has doubled. The current throttle stays in place.
     let node = ["--profile", "profile", "--endpoint", &endpoint];
     succeed(
         &cluster.path(),

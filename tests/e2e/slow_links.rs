@@ -86,9 +86,9 @@ async fn catch_up(small_changes: usize, prepare: impl FnMut(&mut Node)) -> Optio
     let is_fresh = async || cluster.status(behind).await.is_ok_and(|it| it.fresh);
     while !is_fresh().await {
         let before = received().await;
-        // Limit the megabytes received, to detect data that is sent twice. Allow three times the
-        // size of the registered grants, because a snapshot also contains the audit log, which
-        // repeats them.
+        // Fail if the voter receives so much data that some must have been sent twice. The limit is
+        // about three times the size of the grants, because a snapshot holds them in both the
+        // registry and the audit log.
         let most = f64::from(megabytes) * 3.0 + 3.0;
         assert!(before < most, "data is sent again");
         until("the voter received another 500 kB", || async {

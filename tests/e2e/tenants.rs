@@ -14,8 +14,8 @@ use chancery_tests::{
 use futures::StreamExt as _;
 use serde_json::{Value, json};
 
-/// The test registry. The agent `orchestrator` calls the audience `research`, whose agent may call
-/// `ledger` on the orchestrator's behalf.
+/// The test registry. The agent `orchestrator` calls the service `research`, which runs as the
+/// agent `researcher`. That agent may then call `ledger` on the orchestrator's behalf.
 const REGISTRY: &str = r#"
 [owner.platform]
 [owner.acme]
@@ -339,7 +339,8 @@ async fn many_refusals_for_a_suspended_tenant_do_not_block_an_agents_other_tenan
         ..Default::default()
     };
     let acme = agent.for_tenant("acme");
-    // Cause far more refusals than the 200 per second that a node normally allows one caller.
+    // A node normally limits each caller to 200 refused requests per second. Cause far more
+    // refusals than that, to check that the agent can still mint for another tenant.
     let refusals = (0..1_000).map(|_| async {
         [
             acme.mint(request()).await,

@@ -40,9 +40,9 @@ async fn until_doctor_says(cluster: &Cluster, text: &str) {
     .await;
 }
 
-/// Adds `rule` to the leader's firewall, and waits until the other voters have enforced a
-/// suspension and minted. Returns the Raft term before and after, or `None` if network namespaces
-/// are unavailable.
+/// Checks that the other voters still enforce a suspension and mint after `rule` is added to the
+/// leader's firewall. Returns the Raft terms from before and after the rule was added, or `None` if
+/// network namespaces are unavailable.
 async fn serve_despite(rule: &str) -> Option<(u64, u64)> {
     let cluster = Cluster::on_three_hosts(|_| ()).await;
     let (steady, wild) = (

@@ -395,8 +395,8 @@ def read(cluster: Cluster, readings: str) -> None:
         answer = cluster.run(*words, "--output", "json")
         if answer.strip() in ("", "[]"):
             print(f"missing: `chancery {reading}` shows nothing")
-        # Remove the field that depends on the time left until expiry, because it differs between runs. That
-        # field is `expires` for a held call, and `ends_in` otherwise.
+        # Remove the field that shows the time left until expiry, because it differs between runs. That field
+        # is `expires` for a held call, and `ends_in` otherwise.
         remaining = "expires" if words[0] == "held" else "ends_in"
         answer = re.sub(rf'\n *"{remaining}": "[^"]*",', "", answer)
         (expected / f"{reading}.json").write_text(answer)

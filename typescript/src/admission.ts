@@ -94,8 +94,8 @@ export class Admission {
     const missing = scopes.split(" ").find((scope) => scope && !caller.scopes.has(scope));
     if (caller.stopReason) {
       report.refuses(caller.stopReason);
-      // The request has already passed an earlier `protect` middleware, so other middleware may have begun
-      // its work. Answer `stopped` (403), which clients do not retry.
+      // Respond with `stopped` (403), which clients do not retry. A retry could repeat work, because an
+      // earlier `protect` middleware admitted this request and other middleware may have acted on it since.
       throw stopped(NOT_ACCEPTED);
     }
     if (missing) {

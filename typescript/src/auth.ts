@@ -99,8 +99,8 @@ export class Auth {
   };
 
   /**
-   * Returns a bearer token for use with any HTTP client. Passing a string is short for `{ refused }`: a token
-   * that the service refused, and that must be replaced.
+   * Returns a bearer token for use with any HTTP client. If the service refused a token, pass that token to
+   * get a replacement: `token(old)` is short for `token({ refused: old })`.
    */
   async token(refusedOrOptions?: string | TokenRequest): Promise<string> {
     const given = typeof refusedOrOptions === "string" ? { refused: refusedOrOptions } : refusedOrOptions;

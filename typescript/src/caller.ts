@@ -30,8 +30,8 @@ const stopReasons = new WeakMap<AbortController, string>();
 /** The agent or person whose token came with a request. */
 export class Caller {
   /**
-   * The claims that the verifier returned, which may be only some of the token's. `claim(name)` reads any
-   * claim.
+   * The claims that the verifier returned, which may be a subset of the token's claims. Use `claim(name)` to
+   * read the others.
    */
   readonly claims: Readonly<Record<string, unknown>>;
   /** The token's subject: an agent, or the person on whose behalf an agent acts. */

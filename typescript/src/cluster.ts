@@ -18,8 +18,8 @@ export interface ClusterOptions {
 }
 
 /**
- * A client for the cluster's nodes, with which `Auth` and `protect` need no workload agent. It caches tokens,
- * so create it once. The constructor does no network I/O.
+ * A client that talks directly to the cluster's nodes. Pass it to `Auth` or `protect` to use them without a
+ * workload agent. It caches tokens, so create it once. The constructor does no network I/O.
  */
 export class Cluster {
   /** @internal */

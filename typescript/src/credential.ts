@@ -77,9 +77,10 @@ export function platformCredential(source: Source, isFile: boolean): Credential 
 }
 
 /**
- * Caches the identity provider token that `source` returns, because the cluster makes a write for each new
- * one. Concurrent requests poll for the token instead of sharing a promise, because workerd (the Cloudflare
- * Workers runtime) cancels a promise when the request that created it ends.
+ * Caches the identity provider token that `source` returns, because each new token costs the cluster a write.
+ *
+ * Concurrent requests poll for the token instead of sharing a promise. That is because workerd (the
+ * Cloudflare Workers runtime) cancels a promise when the request that created it ends.
  */
 function reusing(source: Source): (attempt: Attempt) => Promise<string> {
   let latest = { began: 0, keepUntil: 0, token: "", failure: "" };

@@ -15,8 +15,8 @@ import { now, pause } from "./waiting.ts";
 const TOKEN_PATH = "/oauth/token";
 const MAX_CACHED = 1000;
 /**
- * The longest that an exchanged token is cached. Only a new exchange reveals that the subject token was
- * revoked.
+ * The longest that a token from a token exchange is cached. This is short because the client learns that the
+ * subject token was revoked only when it repeats the exchange.
  */
 const EXCHANGED_MS = 10_000;
 const RENEW_AGAIN_MS = 1000;
@@ -24,8 +24,8 @@ const RENEW_AGAIN_MS = 1000;
 interface Entry {
   token?: { answer: Answer; renewAt: number; expiresAt: number } | undefined;
   /**
-   * Until this time, another request is assumed to be minting. It is a deadline and not a flag, because a
-   * runtime can cancel that request without notice.
+   * Until this time, assume that another request is already minting this token. A boolean flag could stay set
+   * forever, because the runtime can cancel that request without notice.
    */
   busyUntil: number;
 }

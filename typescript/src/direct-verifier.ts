@@ -1,5 +1,6 @@
-// Verifies tokens and records calls directly at the nodes. A node responds with status 200, and a body that
-// wraps the status and body that a workload agent would have returned.
+// Verifies tokens and records calls directly at the nodes, without a workload agent. A node returns its
+// verdict with HTTP status 200. The JSON body contains the status and body that a workload agent would have
+// returned.
 
 import type { Cluster } from "./cluster.ts";
 import { tooOld } from "./direct-tokens.ts";
@@ -35,8 +36,8 @@ export class DirectVerifier implements Verifier {
 
   async verify(question: VerifyRequest, exchange: Exchange) {
     const { resource, token = "" } = question;
-    // For an MCP request, or a token with tool limits, the request's body decides the call's tools and
-    // outcome. So ask the node not to record the call yet, and report it after reading the body.
+    // For an MCP request, or a token with tool limits, the tools called and the outcome are known only after
+    // the body has been read. So ask the node not to record the call yet. This service reports it later.
     const isDeferred =
       mayBeMcp(exchange.request) || (!exchange.body.isAbsent && "authorization_details" in claimsOf(token));
     const headers = isDeferred ? { "chancery-report": "deferred" } : {};
@@ -67,9 +68,10 @@ export class DirectVerifier implements Verifier {
   }
 
   /**
-   * Posts `question` to a node, and returns the status and body that the node's response wraps. Throws if the
-   * node refuses this service's own credential. Passing that refusal on would make the service's caller think
-   * that its token was refused.
+   * Posts `question` to a node, and returns the status and body that are nested in the node's JSON response.
+   *
+   * Throws if the node refuses this service's own credential. If that refusal were returned instead, the
+   * service's caller would think that its own token was refused.
    */
   async #ask(
     path: string,
@@ -95,8 +97,8 @@ export class DirectVerifier implements Verifier {
     try {
       const answer = await this.#cluster.tokens.token({ ...CHECK_TOKEN, refused }, deadline);
       if (answer.status === 200) return String(answer.said.access_token);
-      // A 400 without a reason code comes from a node that is too old to issue check tokens, with which a
-      // service authenticates its verification requests.
+      // A 400 without a reason code means that the node is too old to issue a check token (the token with
+      // which a service authenticates its verification requests).
       if (answer.status === 400 && !answer.said.reason) throw tooOld("issue check tokens");
       throw failure(CHECK_TOKEN.resource, answer);
     } catch (error) {

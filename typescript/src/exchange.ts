@@ -31,7 +31,10 @@ export interface Body {
   /** Returns the first `length` bytes, or the whole body if it is shorter. */
   peek(length: number): Promise<Uint8Array>;
   whole(limit: number): Promise<Uint8Array>;
-  /** Decompresses gzip or deflate as the app would. Throws a `RangeError` beyond the limit. */
+  /**
+   * Decompresses gzip or deflate data as the app would. Throws a `RangeError` if the result exceeds `limit`
+   * bytes.
+   */
   unzip?(bytes: Uint8Array, limit: number): Promise<Uint8Array>;
 }
 

@@ -103,8 +103,8 @@ export class FetchResponse implements Outgoing {
   }
 
   /**
-   * Returns the handler's response, with the headers that `protect` adds. Streaming its body counts as
-   * ongoing work, so the stream fails when `signal` aborts.
+   * Returns the handler's response, with the headers that `protect` adds. If `signal` aborts while the body
+   * is still streaming, for example because the token was revoked, the stream fails.
    */
   forward(given: Response, signal: AbortSignal | undefined): Response {
     if (signal?.aborted && given.status < 400) {
@@ -145,8 +145,8 @@ export class FetchResponse implements Outgoing {
       this.close(true);
       controller.close();
     };
-    // Read ahead, so that a short body is read to its end, and token monitoring stops, even if nobody reads
-    // the response.
+    // The token is monitored for revocation until the body has been read to its end. Read ahead, so that
+    // monitoring stops for a short body even if nobody reads the response.
     return new ReadableStream({ start, pull, cancel }, { highWaterMark: 2 });
   }
 }

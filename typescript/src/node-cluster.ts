@@ -34,8 +34,8 @@ export interface ClusterOptions extends Omit<BaseOptions, "platformToken"> {
 }
 
 /**
- * A client for the cluster's nodes, with which `Auth` and `protect` need no workload agent. It caches tokens
- * and connections, so create it once.
+ * A client for the cluster's nodes. Pass it to `Auth` or `protect` to use them without a workload agent. It
+ * caches tokens and connections, so create it once.
  */
 export class Cluster extends BaseCluster {
   constructor(options: ClusterOptions) {
@@ -80,7 +80,7 @@ export class Cluster extends BaseCluster {
 
 /**
  * Reads a profile's client.toml or an access file. Returns the nodes' URLs, a function that reads the root
- * certificates, and as `path`, the file that the setting `name` refers to.
+ * certificates, and `path`: the file path in the setting that `name` selects.
  */
 function readSettings(file: string, name: "identity" | "token_file" | "root") {
   const text = read(file, file);

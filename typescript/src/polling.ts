@@ -9,8 +9,8 @@ import { now, pause } from "./waiting.ts";
 
 const INTERVAL_MS = 1000;
 /**
- * How long one poll may take, including retries. If no node answers, the request's work is therefore aborted
- * five seconds (this time plus `INTERVAL_MS`) after the last answer.
+ * How long one poll may take, including retries. If no node answers, the request's work is aborted
+ * `INTERVAL_MS + ANSWER_MS` (five seconds) after the last answer.
  */
 const ANSWER_MS = 4000;
 const RETRY_MS = 250;
@@ -56,8 +56,8 @@ export function pollingCaller(
   const { request, response, waitUntil } = exchange;
   const caller = new Caller(claims, new AbortController(), { confirm, ...(waitUntil && { waitUntil }) });
   const onClose = () => {
-    // Work may still be running if the client disconnected early, or if an MCP tool outlives its response.
-    // Abort such work, because its token will not be monitored.
+    // Polling ends here, once every `Caller.hold()` is released, so abort any work that may still be running.
+    // That is possible if the client disconnected early, or if an MCP tool outlives its response.
     const mayContinue = !response.writableFinished || mayBeMcp(request);
     caller.afterHolds(() => {
       close();

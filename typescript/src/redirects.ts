@@ -18,8 +18,8 @@ export async function fetchWithRedirects(
     const credentials = isTrusted ? await authorize(request.method, request.url) : {};
     for (const [name, value] of Object.entries(credentials)) headers.set(name, value);
     const redirect = first.redirect === "error" ? "error" : "manual";
-    // Pass `init.signal` explicitly: a `Request`'s own signal stops following it once Node.js has
-    // garbage-collected that `Request`.
+    // Pass `init.signal` to `fetch` directly. A `Request` also forwards aborts from that signal, but stops
+    // doing so once Node.js garbage-collects the `Request`.
     const response = await fetch(request, { headers, redirect, signal: init.signal });
     const { status } = response;
     const location = [301, 302, 303, 307, 308].includes(status) && response.headers.get("location");

@@ -21,8 +21,8 @@ export interface Call {
 export interface Recorder {
   add(call: Call): void;
   /**
-   * Whether `call` still counts as unsent. If so, a later refusal updates `call` instead of adding a second
-   * entry.
+   * Whether `call` is still waiting to be sent to the call log. If so, a later refusal updates `call` instead
+   * of adding a second entry. A recorder that sends nothing always returns true.
    */
   isQueued(call: Call): boolean;
   /**

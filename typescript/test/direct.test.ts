@@ -35,7 +35,7 @@ function client(origin: string, grant = "read") {
 for (const transport of ["cluster", "socket"]) {
   const guard = () => protect(AUDIENCE, "read", transport === "cluster" ? { cluster, log } : { socket, log });
 
-  test(`${transport}: a caller works until its last hold is released`, async () => {
+  test(`${transport}: a Caller is usable after the response until its last hold is released`, async () => {
     let seen: [Caller, ...ReturnType<Caller["hold"]>[]] | undefined;
     const origin = await service(
       guard().wrap((request, response) => {

@@ -42,7 +42,7 @@ test("a client fails over to another node after a 503, but not after a 429", asy
   assert.deepEqual(asked, ["a/oauth/token", "b/oauth/token", "b/oauth/token"]);
 });
 
-test("a cached token is renewed by wall clock, and survives an outage but not a suspension", async ({
+test("a cached token ages by wall clock, and is used in an outage but not once suspended", async ({
   mock,
 }) => {
   let failure: Answer | undefined;
@@ -115,7 +115,7 @@ test("a failing platformToken function causes an error that names the cause", as
   await assert.rejects(tokens.token({ resource: "a", scopes: "", dpop: false }, 0), /did not return in time/);
 });
 
-test("a caller exposes the token's claims that the verifier's answer omits", async () => {
+test("Caller reads claims from the token itself if the node's answer omits them", async () => {
   const { cluster } = nodes((url) => (url.endsWith("verify") ? wrapped({ sub: "a" }) : undefined));
   const claims = (it: Request) =>
     Response.json([caller(it).tenant, caller(it).claim("groups"), typeof caller(it).claim("toString")]);

@@ -20,7 +20,7 @@ const credentials = {
     Cluster.fromEnv(authority.keyVariables(authority.directAgent("https://other.example a").name)),
 };
 for (const [name, cluster] of Object.entries(credentials)) {
-  test(`a service with ${name} answers 500, and logs the cause`, async () => {
+  test(`on 0.11.0, a service with ${name} answers 500 and logs that the cluster is too old`, async () => {
     const logged: string[] = [];
     const guard = protect(URL_OF_SERVICE, "", { cluster: cluster(), log: (it) => logged.push(it) });
     const response = await fetch(await service(guard), { headers: { authorization: "Bearer a" } });

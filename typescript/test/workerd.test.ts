@@ -34,8 +34,8 @@ before(async () => {
   const env = authority.keyVariables(name);
   workerd = spawn(program, ["serve", ...options, join(examples, "config.capnp")], { env, stdio: "inherit" });
   origin = `http://${address}`;
-  // Wait for workerd to start by sending a CORS preflight, which contacts no node. The first test thus finds
-  // a worker that has not yet fetched its own token for verification requests.
+  // Wait for workerd to start. Probe it with a CORS preflight, because other requests would make the worker
+  // fetch its own token from a node, and the first test needs a worker that has no token yet.
   const preflight = { method: "OPTIONS", headers: { origin, "access-control-request-method": "GET" } };
   await until(() => fetch(origin, preflight).catch(() => false), "the start of workerd");
 });

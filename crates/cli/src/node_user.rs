@@ -1,7 +1,7 @@
 //! Temporarily switches a command that runs as root to the Unix user who owns the node's directory.
 //!
-//! Files that the command creates under `sudo` then belong to that user. The switch also stops that
-//! user from planting a symbolic link that makes root write to a place where the user may not.
+//! Files that the command creates under `sudo` then belong to that user. The switch also prevents a
+//! symlink attack, in which that user redirects root's writes to files that the user cannot write.
 
 use std::{
     fs,
@@ -26,8 +26,9 @@ use rustix::{
 /// The user that the Debian package creates for the node. Its home is the node's directory.
 const PACKAGE_USER: &str = "chancery";
 
-/// While this value exists, the current thread acts as another user. So do the threads that it
-/// starts, for as long as they run. It has no effect unless the process runs as root.
+/// A guard that makes the current thread act as another Unix user until it is dropped. Threads that
+/// are started in the meantime stay that user for their whole life. The guard has no effect unless
+/// the process runs as root.
 #[must_use = "the thread is root again when this is dropped"]
 pub struct ActingUser {
     /// The group and supplementary groups to restore when this value is dropped. `None` if the user
@@ -50,9 +51,11 @@ pub fn act_as_owner(directory: &Path) -> ActingUser {
     acting
 }
 
-/// Like [`act_as_owner`], for a command that may create the node. If `directory` is the home of the
-/// Debian package's `chancery` user, this first gives it to that user when it has no node yet and
-/// is missing or owned by root, as a new disk's mount point is.
+/// Like [`act_as_owner`], for a command that may create the node.
+///
+/// If `directory` is the home of the Debian package's `chancery` user and has no node yet, this
+/// first makes that user its owner. It does so only if the directory is missing or belongs to root,
+/// as a newly mounted disk does.
 pub fn act_as_new_owner(directory: &Path) -> Result<ActingUser, Failure> {
     let is_unclaimed =
         geteuid().is_root() && owner(directory).0 == 0 && !directory.join(PEER_KEY_FILE).exists();
@@ -127,9 +130,9 @@ impl Drop for ActingUser {
     }
 }
 
-/// The user and group IDs that own the node's key file, or else the directory or its nearest
-/// existing parent. The key file takes precedence, because a node may run as root in another user's
-/// directory.
+/// Returns the user and group IDs of the node's owner. They come from the node's key file if it
+/// exists, because a node may run as root in another user's directory. Otherwise they come from the
+/// directory, or from its nearest existing parent.
 fn owner(directory: &Path) -> (u32, u32) {
     let directory = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
     let key = directory.join(PEER_KEY_FILE).symlink_metadata().ok();
@@ -174,8 +177,9 @@ fn package_user(passwd: &str, directory: &Path) -> Option<(u32, u32)> {
     })
 }
 
-/// Returns a user's primary group and supplementary groups. The latter may give access to a PKCS
-/// #11 token. A user who is not in `passwd` gets only `file_gid`.
+/// Returns a user's primary group and supplementary groups. The user may need a supplementary group
+/// to access a PKCS #11 hardware token. A user who is not in `passwd` gets only the group
+/// `file_gid`.
 fn groups_of(passwd: &str, group: &str, uid: u32, file_gid: u32) -> (u32, Vec<u32>) {
     let listed = records(passwd).find_map(|fields| match fields[..] {
         [name, _, id, gid, ..] if id.parse() == Ok(uid) => Some((name, gid.parse().ok()?)),

@@ -308,8 +308,8 @@ mod tests {
         client.enrol(&drawn(), "a pod").await.unwrap();
         let tries = node.tries.lock();
         let ids: BTreeSet<_> = tries.iter().collect();
-        // There can be more than `LOST + 1` tries: on a slow machine, an attempt that the mock
-        // answers can time out too.
+        // The mock loses its first `LOST` responses, so at least one more try is needed. The exact
+        // count varies, because later tries can also time out on a slow machine.
         assert!(tries.len() > LOST);
         assert_eq!(ids.len(), 1);
     }

@@ -119,9 +119,11 @@ impl Profile {
 impl Client {
     /// Creates a client from a profile directory, which provides the endpoints, the root
     /// certificate and the key. If the profile has a cluster ID, the client is
-    /// [pinned](Self::pinned_to) to it. The client
-    /// [follows the membership](Self::following_membership), and saves it in the directory. It also
-    /// [follows the file of the root certificate](Self::following_root).
+    /// [pinned](Self::pinned_to) to it.
+    ///
+    /// The client [tracks the cluster's members](Self::following_membership), and saves their list
+    /// in the directory. It also [reloads the root certificate](Self::following_root) when that
+    /// file changes.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {

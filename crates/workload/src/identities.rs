@@ -40,7 +40,8 @@ struct State {
     unknown: AtomicUsize,
     /// Whether the verifier has reached a node.
     has_started: AtomicBool,
-    /// The nodes' latest refusal to say whether a profile belongs to an agent or a service.
+    /// The latest refusal that a node returned when asked whether a profile belongs to an agent or
+    /// a service.
     refusal: Mutex<Option<Refusal>>,
 }
 
@@ -87,8 +88,8 @@ impl VerifierSlot {
         let _ = self.0.verifier.set(verifier);
     }
 
-    /// Records why the nodes did not say whether a profile belongs to an agent or a service.
-    /// Programs that wait for a verifier get this reason through `refusal`.
+    /// Records the error from a failed attempt to ask a node whether a profile belongs to an agent
+    /// or a service. `refusal` uses it to explain why there is no verifier yet.
     pub fn record_error(&self, error: &Error) {
         *self.0.refusal.lock() = match error {
             Error::Unavailable { refusal, .. } => refusal.as_deref().cloned(),
@@ -96,9 +97,9 @@ impl VerifierSlot {
         };
     }
 
-    /// Explains why there is no verifier yet. Only a service's profile provides one, so the nodes are
-    /// asked whether each profile is a service's. Returns their latest refusal to answer, or `None`
-    /// if there was none or if no answer is awaited any more.
+    /// Returns the refusal that explains why there is no verifier yet. A verifier needs a service's
+    /// profile, and this is a node's latest refusal of the request that identifies a profile.
+    /// `None` if there was no refusal, or if no profile remains to be identified.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         self.0.refusal.lock().clone().filter(|_| self.is_awaited())
     }

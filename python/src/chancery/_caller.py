@@ -69,7 +69,10 @@ class Caller:
         return tenant
 
     def claim(self, name: str) -> Any:
-        """A claim as the verified token has it, or None. A custom claim is a string or a list."""
+        """Return a claim from the verified token, or None if it is absent.
+
+        A custom claim is a string or a list.
+        """
         return self._payload.get(name)
 
     @cached_property
@@ -83,8 +86,8 @@ class Caller:
         """Raise `Stopped` if the caller's token is no longer valid.
 
         Call this before each step that cannot be undone. It also works in threads, and in code that
-        blocks the event loop. After a successful response, it works until the token expires, or for
-        as long as there is a `hold`.
+        blocks the event loop. Background work can keep calling it after a successful response,
+        until the token expires. To continue beyond that, call `hold()`.
         """
         if self._must_stop():
             raise Stopped(f"{self.subject} may not continue: {self._why}", reason=self._reason)

@@ -56,8 +56,8 @@ class Direct:
             return Answer(401, {"www-authenticate": 'Bearer error="invalid_token"'}, body), None
         if answer.status in (429, 503):
             raise Unavailable(why)
-        # These answers mean that the node is too old. For example, release 0.11.0 refuses the
-        # service's token request with a 400 that has no reason code.
+        # A 404, or a 200 without the expected fields, means that the node is too old. So does a 400
+        # without a reason code, which is how release 0.11.0 refuses the service's token request.
         if answer.status in (200, 404) or (answer.status == 400 and "reason" not in said):
             raise Misconfigured(f"{self.path} cannot check tokens, because {TOO_OLD}")
         raise Misconfigured(f"the cluster refuses this service: {why}")

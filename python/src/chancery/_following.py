@@ -126,11 +126,13 @@ class Following:
         return ended
 
     def when_needed(self, watch: Callable[[], object]) -> Callable[[], object] | None:
-        """Call `watch` when the token stops being valid, or the shared connection closes.
+        """Register `watch` to be called when the token ends or its connection closes.
 
-        This lets the caller put off running `until_stopped` in a task until then. Returns a
-        function that unregisters `watch`. Returns None if the token was not verified on the shared
-        connection, in which case the caller must run `until_stopped` at once.
+        This saves a task per request: `until_stopped` need not run until `watch` is called. Returns
+        a function that unregisters `watch`.
+
+        Returns None if the token was not verified on the connection to the workload agent that
+        requests share. In that case, run `until_stopped` at once.
         """
         if not (verdict := self.verdict):
             return None

@@ -131,7 +131,10 @@ class Nodes:
                     idle[index].pop().close()
 
     def _connections(self) -> tuple[ssl.SSLContext, list[list[HTTPSConnection]]]:
-        """The TLS settings, and each URL's idle connections. A fork gets its own."""
+        """Return the TLS context, and the idle connections for each URL.
+
+        Both are created anew in a forked process, and when a TLS file changes.
+        """
         version: list[object] = [os.getpid()]
         with suppress(OSError):  # `_tls` explains it.
             version += [(it.st_ino, it.st_ctime_ns, it.st_size) for it in map(os.stat, self._files)]

@@ -17,7 +17,8 @@ RENEW_SECONDS = 60.0
 class PlatformToken:
     """Caches the identity provider's token that the program's function returns.
 
-    Each new token that a node sees enrols an instance, which costs a Raft log entry.
+    Reusing the token avoids Raft writes, because a node enrols a new instance for each token that
+    it has not seen before.
     """
 
     def __init__(self, function: Callable[[], str]) -> None:

@@ -39,8 +39,9 @@ class Polling(Following):
 
     def __init__(self, direct: Direct, question: dict[str, Any], tool: str | None) -> None:
         self._direct = direct
-        # Let the node record the call only if the tool is known and the token has no tool limits.
-        # With limits, the service may still refuse a call that the node has accepted.
+        # Decide whether the node logs the call as it verifies the token. That needs the tool's
+        # name. It also needs a token without tool limits, because the service checks those later
+        # and may refuse a call that the node logged as accepted.
         has_limits = "authorization_details" in claims_of(question.get("token", ""))
         self.is_recorded = tool is not None and not has_limits
         self._question = question | {"tool": tool} if tool and self.is_recorded else question

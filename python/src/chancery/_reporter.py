@@ -1,8 +1,10 @@
-"""Reports calls to `/calls` in batches, from a thread of its own.
+"""Reports calls to the call log (`/calls`) in batches, from a background thread.
 
-It needs only a call's token, and does not depend on how the token was verified. The thread runs
-only while calls are waiting. It is not a daemon, so the interpreter waits for it at exit, as do the
-workers of `multiprocessing`, which skip `atexit`.
+A report needs only the call's token, so it works however that token was verified.
+
+The thread runs only while calls are queued. It is not a daemon thread, so a process sends its
+queued calls before it exits. An `atexit` handler would not be enough, because `multiprocessing`
+workers skip those handlers.
 """
 
 from __future__ import annotations

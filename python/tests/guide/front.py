@@ -1,4 +1,4 @@
-"""A sub-agent, which calls the ledger of docs/python.md for its callers."""
+"""A service that calls the example ledger of docs/python.md on behalf of its own callers."""
 
 import os
 

@@ -30,7 +30,7 @@ def error(status: int, code: str, description: str = "") -> Reply:
 
 @dataclass
 class Login:
-    """One authorization, with its latest refresh token."""
+    """One sign-in at the provider, with its latest refresh token and its session ID."""
 
     token: str
     sid: str | None
@@ -232,8 +232,8 @@ class Dex(Mock):
     # Dex has no revocation endpoint, and a new login replaces the user's refresh token for the client
     # (github.com/dexidp/dex/tree/ab64ed77/server, tokens/refresh_store.go).
     has_revocation, keeps_one_login = False, True
-    # Dex answers a refresh for a deleted user with the same 500 as for a broken connector, so `disabled`
-    # equals `failure` (grants/refresh.go).
+    # `dead` is Dex's reply to an invalid refresh token. For a deleted user (`disabled`), Dex replies with the
+    # same 500 as during an outage (`failure`). See grants/refresh.go.
     dead = error(400, "invalid_request", "Refresh token is invalid or has already been claimed")
     disabled = failure = Reply(500, {"error": "invalid_request"})
 

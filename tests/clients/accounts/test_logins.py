@@ -134,9 +134,10 @@ class Run:
         self.expect("loses its access", lambda: time.monotonic() > self.last_call() + 3)
 
     def assert_continues(self, since: float) -> None:
-        """Asserts that no call has failed since `await_access`.
+        """Asserts that the run keeps its access, and that no call has failed since `await_access`.
 
-        Also waits until the run has outlived every ID token that was issued before `since`.
+        It first waits for a call more than one grace period after `since`. Such a call can succeed only with
+        an ID token that was issued after `since`.
         """
         self.expect("continues", lambda: self.last_call() > since + GRACE + 1)
         numbers = [number for number, _ in self.calls]
@@ -181,8 +182,8 @@ class Providers(Case):
         if issuer.keeps_one_login:
             with self.subTest("a login ends the other machine's run"):
                 first.assert_ends(replaced_at)
-        # Wait for more than three refreshes, because `chancery login` makes the first one and the run must
-        # make three.
+        # The run must refresh its ID token three times. `chancery login` has already refreshed once, so wait
+        # for a total of more than three.
         second.expect("outlives three ID tokens", lambda: desktop.logins[0].refreshes > 3)
 
         self.check_short_outage(issuer, runs)
@@ -197,8 +198,8 @@ class Providers(Case):
         run, disabled_at = runs[0], time.monotonic()
         issuer.disable(laptop.user)
         if isinstance(issuer, issuers.Dex):
-            # Dex answers a refresh for a deleted user as it does in an outage. So the run only loses access,
-            # and does not exit until an admin also revokes the refresh token.
+            # Dex gives the same error for a deleted user as for an outage, so the run loses access but keeps
+            # retrying. Revoke the refresh token too, as an admin would, to make the run exit.
             run.await_no_access()
             issuer.end_logins(laptop.user)
         with self.subTest("the run of a disabled person exits"):
@@ -251,29 +252,30 @@ class Providers(Case):
         run.assert_ends(since)
         other_run.assert_continues(since)
 
-    def test_runs_follow_logins_outages_and_disabled_accounts_at_keycloak(self) -> None:
+    def test_runs_survive_outages_and_exit_when_the_account_is_disabled_at_keycloak(self) -> None:
         need_keycloak()
         self.scenario("keycloak", issuers.Keycloak("https://sso.test/realms/acme"))
 
-    def test_runs_follow_logins_outages_and_disabled_accounts_at_dex(self) -> None:
+    def test_runs_survive_outages_and_exit_when_the_account_is_disabled_at_dex(self) -> None:
         self.scenario("dex", issuers.Dex("https://dex.example.com"))
 
-    def test_runs_follow_logins_outages_and_disabled_accounts_at_entra(self) -> None:
+    def test_runs_survive_outages_and_exit_when_the_account_is_disabled_at_entra(self) -> None:
         self.scenario("entra", issuers.Entra("https://login.microsoftonline.com/acme/v2.0"))
 
-    def test_runs_follow_logins_outages_and_disabled_accounts_at_okta(self) -> None:
+    def test_runs_survive_outages_and_exit_when_the_account_is_disabled_at_okta(self) -> None:
         self.scenario("okta", issuers.Okta("https://acme.okta.com"))
 
-    def test_runs_follow_logins_outages_and_disabled_accounts_at_auth0(self) -> None:
+    def test_runs_survive_outages_and_exit_when_the_account_is_disabled_at_auth0(self) -> None:
         self.scenario("auth0", issuers.Auth0("https://acme.us.auth0.com/"))
 
-    def test_runs_follow_logins_outages_and_disabled_accounts_at_google(self) -> None:
+    def test_runs_survive_outages_and_exit_when_the_account_is_disabled_at_google(self) -> None:
         self.scenario("google", issuers.Google("https://accounts.google.com"))
 
 
 class Habits(Case):
     def test_a_run_survives_a_second_login_in_the_same_keycloak_session(self) -> None:
-        # Log in without offline access, because only then does the browser's session outlast the login.
+        # Both logins must share one Keycloak browser session. Keycloak keeps that session after a login only
+        # if the login does not request offline access, so pass `ONLINE`.
         need_keycloak()
         laptop, run = self.begin("shared", issuers.Keycloak("https://web.test/realms/acme"), ONLINE)
         laptop.log_in(ONLINE)
@@ -283,7 +285,7 @@ class Habits(Case):
         assert laptop.issuer.is_valid(new)
         laptop.log_out()
 
-    def test_a_login_rescues_a_run_when_auth0_asks_for_a_second_factor(self) -> None:
+    def test_a_run_continues_after_a_new_login_when_auth0_demands_a_second_factor(self) -> None:
         issuer = issuers.Auth0("https://mfa.us.auth0.com/")
         laptop, run = self.begin("mfa", issuer)
         issuer.refusals[laptop.user] = issuer.needs_mfa
@@ -331,7 +333,7 @@ class ReportedElsewhere(Case):
         self.assert_continue(run, self.start(laptop, "-2"), self.start(laptop, "-3"))
         assert laptop.issuer.is_valid(laptop.logins[0])
 
-    def test_a_login_with_a_new_client_secret_rescues_a_run(self) -> None:
+    def test_a_run_continues_after_a_new_login_with_the_changed_client_secret(self) -> None:
         # A similar product's failure after a change of the client secret: argoproj/argo-cd#12815.
         issuer = Mock("https://id.example.com/secret")
         issuer.secret = "the-first-secret"

@@ -59,7 +59,7 @@ def pending() -> list[Json]:
 
 
 class Run:
-    """A command that starts a run, whose program answers each line of its input with one line."""
+    """Starts a run with `command`. The run's program prints one line for each line of input."""
 
     def __init__(self, command: str, directory: str = ".") -> None:
         pipe = subprocess.PIPE

@@ -1,6 +1,7 @@
-"""Real clients with their default retries: `programs.py CLIENT` makes one call for each line of its input.
+"""Makes API calls with real client libraries, which use their default retries.
 
-It prints `sent`, or the client's error. Each client imports its own libraries, because tracers patch modules.
+`programs.py CLIENT` makes one call for each line of input, and prints `sent` or the client's error. Imports
+are inside each client's function, so that one client's tracer does not patch the modules of another.
 """
 
 import asyncio

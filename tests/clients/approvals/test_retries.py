@@ -56,7 +56,10 @@ class Retries(unittest.TestCase):
         return client
 
     def hold(self, client: Run) -> tuple[int, str]:
-        """Makes a call that opens one request for approval. Returns its number, and the client's error."""
+        """Makes a call, and asserts that it opens exactly one request for approval.
+
+        Returns that request's number, and the error that the client received.
+        """
         before = {call["number"] for call in pending()}
         error = client.ask()
         opened = {call["number"] for call in pending()} - before
@@ -97,7 +100,7 @@ class Retries(unittest.TestCase):
         self.connect("sentry")
         self.assert_late_approval_works(self.start("sentry", f"{PYTHON} sentry"))
 
-    def test_an_unknown_varying_header_is_reported_and_a_route_file_can_declare_it(self) -> None:
+    def test_a_header_that_changes_on_retry_is_reported_and_a_route_file_can_exempt_it(self) -> None:
         self.connect("custom")
         client = self.start("custom", f"{PYTHON} unknown_header")
         first, error = self.hold(client)
@@ -106,8 +109,8 @@ class Retries(unittest.TestCase):
 
         second, error = self.hold(client)
         self.assertIn("x-attempt-id", error)
-        # The preview lists every header as `name: value`, so look for a mention of the name without its
-        # value.
+        # `held show` must point out the changed header. It also lists every header as `name: value`, so look
+        # for the name without its value.
         self.assertRegex(chancery(f"held show {second}"), r"x-attempt-id(?!: [0-9a-f-]{36})")
 
         Path("routes.toml").write_text('varying-headers = ["x-attempt-id"]\n')

@@ -77,7 +77,10 @@ def await_node(name: str) -> None:
 
 
 def start_release() -> None:
-    """Creates a cluster with `dev`, and then serves each of its nodes separately."""
+    """Starts a three-node cluster and a gateway with the old release.
+
+    `dev` only creates the cluster. Each node then runs as its own process.
+    """
     serve("cluster", f"{RELEASED} dev cluster --nodes 3 --no-gateway", "Ctrl-C")
     stop("cluster")
     os.environ["CHANCERY_PROFILE"] = str(Path("cluster/profile").resolve())
@@ -195,8 +198,9 @@ class People(unittest.TestCase):
         self.assertEqual(self.start(RELEASED, "dan").call(), OK)
 
     def test_a_suspended_person_stays_refused_after_a_rename_until_resumed(self) -> None:
-        # Try the new user name first. A login under the old name could let the upgraded cluster link the
-        # account to the suspension, and the test must show that the old release's data is enough.
+        # Try Bob's new user name first, to show that the data written by the old release is enough to refuse
+        # him. A login as `bob` could hide a bug, by letting the upgraded cluster link his account to the
+        # suspension.
         for user_name in "robert", "bob":
             self.rename("bob", user_name)
             for binary in RELEASED, NEW:

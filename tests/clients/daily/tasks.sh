@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 
-## Test `chancery run` with real coding agents, on the first and the second day: ARGS='test_days -k codex'
+## Test `chancery run` with real coding agents, on first use and after a restart: ARGS='test_days -k codex'
 suite-daily() {
     need binary setup-github setup-all-agents
     tests/harness/scripts/need.sh cc:gcc tmux:tmux
@@ -9,7 +9,7 @@ suite-daily() {
     in_namespaces daily "$@"
 }
 
-## Test the first and the second day with Claude Code only
+## Test `chancery run` with Claude Code only, on first use and after a restart
 suite-daily-quick() {
     need binary setup-github setup-agents
     in_namespaces daily test_days -k claude

@@ -157,7 +157,7 @@ class Refusals(unittest.TestCase):
         until("the call is sent", lambda: self.internet.has_received("Please merge"))
         self.assertFalse(self.user.terminal.shows("approval"), "the text is in the program's screen")
 
-    def test_a_flood_of_refusals_rarely_rings_the_bell_and_keeps_their_numbers_stable(self) -> None:
+    def test_a_flood_of_refusals_rings_at_most_three_bells_and_does_not_renumber_refusals(self) -> None:
         flood = "for it in $(seq 30); do getent hosts a$it.test; done"
         self.start_full_screen(f"curl -s https://{HOST}; head -c 1; {flood}; touch done", "TERM=xterm-kitty")
         self.wait_for_bytes(f"\x1b]99;;Chancery: blocked {HOST}. Run: chancery refusals\x1b\\\a")
@@ -183,7 +183,7 @@ class Refusals(unittest.TestCase):
         self.wait_for_bytes("\a")
         self.assertNotIn("\x1b]", self.user.terminal.received())
 
-    def test_a_host_refused_in_an_ended_run_is_allowed_only_with_save(self) -> None:
+    def test_allowing_a_refused_host_after_the_run_has_ended_requires_the_save_option(self) -> None:
         self.agent(f"curl -s https://{HOST}; true")
         self.assertIn("--allow NUMBER --save", self.user.shell("chancery refusals 2>&1"))
         self.assertIn("add --save", self.user.shell("! chancery refusals --allow 1 2>&1"))

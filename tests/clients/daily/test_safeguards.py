@@ -74,10 +74,10 @@ class Safeguards(unittest.TestCase):
         return is_created
 
     def check(self, *, named: str = "", allows_others: bool = True) -> None:
-        """Asserts that the safeguard blocks `touch`, both with and without `chancery run`.
+        """Asserts that the agent's hook or deny rule blocks `touch`, with and without `chancery run`.
 
-        If `named` is set, the safeguard cannot be shared with the run, and the plan must list that path as
-        left out instead.
+        Pass `named`, the path of a hook script, if that script cannot be shared with the sandbox. The method
+        then expects the plan to list the path under "Left out", and does not try `touch` in the sandbox.
         """
         self.assertFalse(self.succeeds(OUTSIDE, "touch"), f"it is allowed outside: {self.said}")
         plan = self.user.shell(f"chancery run --yes {self.program} --version 2>&1")
@@ -101,7 +101,7 @@ class Safeguards(unittest.TestCase):
         self.home("claude", files | below("code", PYTHON_GUARD), CLAUDE_CONFIG_DIR=".claude-work")
         self.check()
 
-    def test_claude_keeps_a_deny_rule_but_not_the_secrets_beside_it(self) -> None:
+    def test_claude_settings_are_copied_with_their_deny_rule_but_without_their_secrets(self) -> None:
         hook = {
             "type": "http",
             "url": "http://ada:hunter2hunter2@127.0.0.1:9/",

@@ -66,8 +66,9 @@ if [ "$(id -u)" = 0 ]; then
     mapping=
     # shellcheck disable=SC2086 # It is a list.
     in_namespaces "$@" $as_root
-    # Hide /root behind an empty tmpfs. Conda's Node.js reads a file in its original install location, and
-    # fails if that file is unreadable, but not if it is missing.
+    # Hide /root behind an empty tmpfs. Conda's Node.js reads a file in its original install location, which
+    # may be under /root. It tolerates a missing file, but fails if the unprivileged user may not read the
+    # file.
     in_namespaces sh -ec 'mount --no-mtab -t tmpfs none /root; exec "$@"' sh \
         setpriv --reuid="$uid" --regid="$gid" --clear-groups "$@"
 else

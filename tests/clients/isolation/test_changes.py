@@ -1,7 +1,7 @@
-"""Tests how `chancery run` handles changes to the user's settings files, hooks and keys.
+"""Tests how `chancery run` handles changes to the user's settings files, hooks and API keys.
 
-It compares them with the plan, which is the access that the user has confirmed. An agent can change neither
-those files nor the plan.
+At each start, it compares these with the plan that the user confirmed. An agent must not be able to change
+the user's files or the plan.
 """
 
 import json
@@ -66,7 +66,7 @@ class Changes(UserTest):
         self.user.write(".tool/skills/db/SKILL.md", f"{skill}hooks: ~/mentioned.sh".replace("\n", "\r\n"))
         self.assertEqual(self.readable("guard.sh mentioned.sh", "--yes"), ["guard.sh"])
 
-    def test_a_setting_that_names_a_directory_is_kept_if_one_of_its_files_is_left_out(self) -> None:
+    def test_a_directory_setting_is_kept_although_an_unconfirmed_file_in_it_is_not_shared(self) -> None:
         user = self.user
         for name in "prompts/a.md", "prompts/.gitkeep":
             user.write(name, "text")
@@ -183,7 +183,7 @@ class Changes(UserTest):
         self.assertRegex(plan, r"(?s)`in-project` in your recipe is obsolete.*`watch` in your")
         self.assertEqual(self.user.notes("chancery run tool true"), "")
 
-    def test_the_plan_lists_hidden_files_and_each_entry_that_hides_nothing(self) -> None:
+    def test_the_plan_lists_hidden_files_and_hide_patterns_that_match_no_file(self) -> None:
         user, defaults = self.user, ".config/chancery/defaults.toml"
         for name in "app/.env.local", "app/data/customers.sqlite":
             user.write(name, "A=1")
@@ -195,7 +195,7 @@ class Changes(UserTest):
         self.assertRegex(user.notes("chancery run tool true"), r"^.warning: `\*.db` matches no file.*\n$")
         self.assertEqual(user.notes("chancery run tool true"), "")
 
-    def test_the_plan_claims_that_keys_are_hidden_only_if_no_shared_file_or_variable_has_one(self) -> None:
+    def test_the_plan_says_api_keys_are_hidden_only_if_no_shared_file_or_variable_holds_one(self) -> None:
         user, start = self.user, "chancery run tool true"
         self.assertIn("never sees them", user.answer(start, "n"))
         for name, text in [
@@ -219,7 +219,7 @@ class Changes(UserTest):
         self.assertIn("were not searched for your keys", plan)
         self.assertNotIn("never sees", plan)
 
-    def test_a_key_is_found_deep_in_the_project_and_hidden_from_a_start_in_a_subdirectory(self) -> None:
+    def test_an_api_key_in_a_nested_file_is_reported_and_hiding_it_applies_in_subdirectories(self) -> None:
         user = self.user
         user.shell('mkdir -p a/b/c; (echo "$OPENAI_API_KEY"; seq 9000) >a/b/c/notes.ipynb')
         plan = " ".join(user.notes("chancery run --yes tool true").split())
@@ -269,7 +269,7 @@ class Changes(UserTest):
         self.assertIn("an agent could have added", user.answer("chancery run tool true", "y"))
         self.assertEqual(self.readable("private/deploy.sh"), [])
 
-    def test_yes_does_not_give_another_program_access_to_a_git_remote_that_an_agent_added(self) -> None:
+    def test_the_yes_option_does_not_grant_access_to_a_git_remote_that_an_agent_added(self) -> None:
         self.user.shell("chancery run --yes tool 'git remote add upstream https://github.com/acme/secret'")
         self.user.shell("chancery run --yes --model-api openai sh -c true")
         self.assertNotIn("secret", self.user.access())

@@ -74,7 +74,7 @@ class IdleCluster(UserTest):
             self.assert_stays()
         self.wait_for_exit()
 
-    def test_a_registered_service_or_an_agent_with_a_key_keeps_the_cluster_running(self) -> None:
+    def test_a_service_or_agent_registered_with_a_public_key_keeps_the_cluster_running(self) -> None:
         self.user.shell("chancery run --yes tool true")
         key = Path(self.user.enter_context(tempfile.TemporaryDirectory()))
         self.user.shell(f"cd {key}; openssl ecparam -name prime256v1 -genkey | openssl pkey -pubout >key.pub")

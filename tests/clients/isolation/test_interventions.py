@@ -185,7 +185,7 @@ class Interventions(MachineTest):
         self.assertEqual(found["command"], [])
         self.assertIn("In an isolated run", found["fix"])
 
-    def test_refusals_allow_adds_the_path_rule_that_a_refused_call_needs(self) -> None:
+    def test_allowing_a_refused_call_adds_the_path_rule_that_it_needs(self) -> None:
         server = Server(Answer, has_tls=False)
         self.addCleanup(server.server_close)
         self.addCleanup(server.shutdown)

@@ -108,8 +108,8 @@ class Outside(UserTest):
         user.shell("chancery run --yes tool 'test -s ~/.tool/NOTES.md'")
         for target in "$PWD/.env", "$PWD", "~/private":
             plant = f"for it in {files} skills/b; do ln -sfn {target} $it; done"
-            # Plant the symlinks with `agent run`, which does not save a plan as `chancery run` does. Later
-            # runs must still refuse to follow symlinks that this run could have created.
+            # Plant the symlinks with `agent run`, because it saves no plan. Even without a plan, later runs
+            # must know that an agent could write to this directory, and must not follow these symlinks.
             user.shell(
                 f"cd ~/dotfiles; chancery agent run tool-app --isolate --hide .env -- sh -ec '{plant}'"
             )

@@ -70,7 +70,7 @@ class PackagesTest(unittest.TestCase):
 
 
 class RealWork(PackagesTest):
-    """Each package manager adds a private package outside the sandbox, then inside, then outside again."""
+    """Each package manager installs private packages alternately outside and inside the sandbox."""
 
     def add_packages(self, add: str, origins: str) -> None:
         """Installs three private packages, and checks that each came from the private registry.
@@ -159,8 +159,8 @@ class RealWork(PackagesTest):
 class Differences(PackagesTest):
     """Tests package manager settings that are not copied into the sandbox.
 
-    Without them, a private package could be requested from the public registry, so Chancery blocks that
-    registry.
+    Without those settings, the package manager could request a private package from the public registry.
+    Chancery must therefore block the public registry.
     """
 
     def check_block(self, settings: str, registry: str, words: str, add: str) -> None:
@@ -234,7 +234,7 @@ class Differences(PackagesTest):
         self.assertNotRegex(self.notes("npm view one"), BLOCKED)
         self.assertRegex(self.notes("! npm view one", "--hide ~/.npmrc"), BLOCKED)
 
-    def test_a_0_11_plan_runs_without_a_prompt_but_blocks_the_public_registry_until_reviewed(self) -> None:
+    def test_a_plan_from_release_0_11_runs_but_blocks_the_public_registry_until_reviewed(self) -> None:
         user = self.user
         self.notes("true")
         (file,) = (user.home / ".config/chancery/projects").glob("*.json")
@@ -253,7 +253,7 @@ class Differences(PackagesTest):
 class WritableSettings(PackagesTest):
     """Chancery never runs a package manager to read a settings file that an agent can write."""
 
-    def test_a_projects_registry_is_reported_and_hiding_its_file_blocks_the_public_one(self) -> None:
+    def test_a_registry_in_a_project_npmrc_is_reported_and_hiding_the_file_blocks_public_npm(self) -> None:
         self.prepare(f"put .npmrc @acme:registry={NPM_URL}")
         add = "! npm install --fetch-retries 0 @acme/one"
         plan = self.notes(f"npm view one; {add}")
@@ -261,7 +261,7 @@ class WritableSettings(PackagesTest):
         self.assertIn("~/app/.npmrc is hidden", self.notes(add, "--hide .npmrc"))
         self.assertEqual([it for it in Registry.requests if "acme" in it[1]], [])
 
-    def test_a_projects_extra_index_blocks_pypi_until_its_host_is_allowed(self) -> None:
+    def test_a_projects_extra_index_blocks_pypi_until_the_index_host_is_allowed(self) -> None:
         self.prepare("python3 -m venv --without-pip .venv; touch requirements.txt")
         for file, text in (
             (".venv/pip.conf", f"[global]\nextra-index-url = {PYPI_URL}"),
@@ -344,10 +344,10 @@ class Confinement(PackagesTest):
             self.user.write(f"shims/{name}", f'#!/bin/sh\n{lines}\nexec ~/.local/bin/{name} "$@"')
         self.user.environment["PATH"] = f"{self.user.home}/shims:{self.user.environment['PATH']}"
 
-    def test_a_shim_sees_no_project_and_can_neither_write_nor_connect(self) -> None:
-        # Chancery runs this shim to query the package manager's settings. If the shim can reach an agent's
-        # script, write to the home directory or use the network, it exits without printing them. Chancery
-        # would then block the public registry, which fails the test.
+    def test_a_shim_run_to_query_settings_cannot_read_projects_write_files_or_connect(self) -> None:
+        # Chancery runs this shim to query the package manager's settings, and must sandbox it. The shim tries
+        # to run an agent's script, write to the home directory and use the network. If any attempt succeeds,
+        # it prints no settings, so Chancery blocks the public registry and the test fails.
         self.wrap("""
             for it in . ~/app ~/other ~/notes ~/.local/state/chancery/homes/*; do
                 [ ! -e "$it/.tool-script" ] || . "$it/.tool-script"

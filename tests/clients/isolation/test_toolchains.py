@@ -137,8 +137,8 @@ class PackageSettings(PlanTest):
             put ~/.gemrc 'new_kind_of_source: https://gems.acme.test/'
         """)
         self.user.environment["GOPROXY"] = f"https://ada:{CREDENTIAL}@go.acme.test,https://proxy.golang.org"
-        # The test's network namespace has only loopback, so every call fails. Chancery's messages tell the
-        # blocked hosts from the allowed ones.
+        # Every call fails, because the test has no network. To learn which hosts were blocked, read the
+        # messages that Chancery prints after the run.
         calls = "".join(f"curl -s https://{it} || true; " for it in hosts)
         done = self.user.call(inside(f"echo $GOPROXY; {calls} echo finished >&2"))
         self.assertEqual(done.stdout, "https://go.acme.test,https://proxy.golang.org\n", done)
@@ -192,7 +192,7 @@ class WithoutPlan(MachineTest):
         self.assertEqual(done.stdout, "registry=https://npm.acme.test/\nhttps://pypi.acme.test/simple\n")
         self.assertNotIn("do not apply", done.stderr)
 
-    def test_the_warning_mentions_registries_only_if_the_user_has_a_private_one(self) -> None:
+    def test_the_unshared_settings_warning_mentions_registries_only_if_one_is_private(self) -> None:
         self.machine.write(".npmrc", "ignore-scripts=true")
         self.assertIn("~/.npmrc do not apply inside. ", self.machine.attempt("true").stderr)
 

@@ -1,7 +1,7 @@
-"""Home directories with version managers and package settings, laid out as in public dotfiles.
+"""Test home directories with version managers and package settings, based on public dotfiles.
 
-mise, Conda, uv, npm and pip are the real programs. No package registry has asdf, nvm or SDKMAN, so
-short scripts read their files in the same places. The toolchains only print their versions.
+mise, Conda, uv, npm and pip are the real programs. asdf, nvm and SDKMAN are not in any package registry, so
+short scripts imitate them and read the same files. The toolchains are stubs that only print their versions.
 """
 
 from dataclasses import dataclass

@@ -67,8 +67,8 @@ def play(number: int, scenario: dict[str, Any], everybody: list[targets.Target])
         chancery(f"audience put {targets.ECHO}/s{number}/{directory} --agent echo --until nodes")
     remaining = trials
     for step in scenario["steps"]:
-        # Steps marked `always`, and `once` steps (a shell command that runs once for all targets), also run
-        # for targets that have failed, because they may undo an earlier step's change.
+        # A target that has failed skips the later steps, except for those that may undo an earlier change.
+        # These are steps marked `always`, and `once` steps (one shell command for all targets).
         errors = perform(step, trials if step.get("always") or "once" in step else remaining)
         failures += [
             f"{it.target.name}: {json.dumps(step)}: {error!r}"[:1500] for it, error in errors.items()

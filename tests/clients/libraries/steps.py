@@ -188,15 +188,15 @@ class Trial:
 
         is_example = self.target.path != file["request"]["target"]
         for vector in file["vectors"]:
-            # Skip vectors that need another audience, because each service under test has only one. A shipped
-            # example service has a fixed route and host, so for an example also skip vectors that change the
-            # URL.
+            # Skip vectors that need a second audience, because each service under test has only one. For the
+            # services from `examples/`, also skip vectors that change the URL, because their route and host
+            # are fixed.
             if "resource" in vector or (is_example and ("target" in vector or "htu" in str(vector))):
                 continue
             if self.target.rpc and ("method" in vector or "host" in vector):
                 continue
-            # A Fetch runtime normalizes the request target before any code sees it, so skip vectors with a
-            # relative target or `/../`.
+            # Runtimes with the Fetch API, such as workerd, normalize the URL before the service sees it. Skip
+            # the vectors that this would alter: those with a relative path or `/../`.
             if self.has("normalized-urls") and re.search(r"^[^/:]+$|/\.\./", vector.get("target", "/")):
                 continue
             text = local(json.dumps([{**file["request"], **vector}, file["proof"]]))
@@ -238,11 +238,13 @@ class Trial:
             )
             tokens[name] = [f"Authorization: Bearer {answer['access_token']}"]
         if not self.has("tools"):
-            # A shipped example service treats its route as one fixed tool. Only the tokens named `any` (every
-            # tool) and `none` (no limits) allow that tool, so all other tokens must be refused.
+            # This service does not check individual tool calls: at most, it treats its whole route as one
+            # tool. It must refuse every token that is limited to specific tools. That leaves out the tokens
+            # named `any` (allows every tool) and `none` (has no limits).
             limited = {name: it for name, it in tokens.items() if name not in ("none", "any")}
             answers = {name: self.send(it, self.target.tool_rpc) for name, it in limited.items()}
-            # JSON-RPC reports a refusal in the body.
+            # Return the tokens that were not refused. A JSON-RPC service reports a refusal in the body
+            # instead of the HTTP status.
             return [
                 f"{name}: {status} {body}"
                 for name, (status, body) in answers.items()

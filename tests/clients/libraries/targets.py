@@ -1,6 +1,7 @@
-"""Registers and starts the targets under test.
+"""Registers and starts the programs that the conformance suite tests, called targets.
 
-A target is a service, a client or both, combined with one transport for reaching the cluster.
+A target is a service, a client or both. Its transport is how it reaches the cluster, such as with a profile
+or through a workload agent's socket.
 """
 
 import json
@@ -14,7 +15,8 @@ from harness.cluster import chancery
 from harness.processes import serve, servers
 
 HERE = Path(__file__).parent
-# The service that clients call. Each path below it is an audience.
+# The URL of the echo service, which the clients under test call. Each directory in its URL paths is a
+# separate token audience.
 ECHO = "http://127.0.0.1:9000"
 _ports = count(9100, 2)
 _with_fixed_roots: dict[str, tuple[str, int]] = {}
@@ -25,7 +27,8 @@ class Target:
     name: str
     program: str
     transport: str
-    # The capabilities of the target's service and of its client. `None` if the target lacks that program.
+    # The optional features that the target's service and client support, such as `dpop`. `None` means that
+    # the target has no service, or no client.
     service: list[str] | None = None
     client: list[str] | None = None
     # Whether the runtime reads root certificates only at startup, and so needs a restart when they change.
@@ -75,9 +78,10 @@ class Target:
             _with_fixed_roots[name] = (command, port)
 
     def _credential(self, name: str, profile: Path) -> str:
-        """Returns the command prefix that gives the program its credentials for this target's transport.
+        """Returns the command prefix that gives the program its credentials.
 
-        With the transport `key`, the program reaches the cluster through the load balancer.
+        The prefix sets environment variables or starts a workload agent, depending on `self.transport`. With
+        the transport `key`, the program reaches the cluster through the load balancer.
         """
         if self.transport == "socket":
             return f"chancery workload {profile} --"

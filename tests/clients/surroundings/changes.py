@@ -69,7 +69,7 @@ class Changes(unittest.TestCase):
         self.began = time.monotonic()
 
     def check(self, step: str) -> None:
-        """Checks that every program still works, that no call has failed, and that revocations hold."""
+        """Checks that all programs still work, no call has failed, and revoked tokens are refused."""
         tokens = dict(zip(URLS.values(), ThreadPoolExecutor(4).map(mint, URLS.values()), strict=True))
         for url, token in tokens.items():
             assert (answer := response(url, token)).startswith("200"), f"{step}: {url}: {answer}"
@@ -92,7 +92,10 @@ class Changes(unittest.TestCase):
             self.check(step)
 
     def pause(self, language: str) -> None:
-        """A service that resumes from a freeze refuses a token revoked meanwhile, and accepts a new one."""
+        """Freezes a service, revokes a token, and checks that the resumed service refuses it.
+
+        The service must still accept a new token.
+        """
         url, service = URLS[language], f"{language}-service"
         old = mint(url)
         assert response(url, old).startswith("200")

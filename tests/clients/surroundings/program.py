@@ -13,7 +13,8 @@ if mode == "service":
     app = protect(Response(), url=url, scopes="read")
     uvicorn.run(app, port=httpx.URL(url).port or 80, lifespan="off", log_level="warning")
     sys.exit()
-# A caller of an outside API sends no token: the proxy of `agent run` adds it.
+# In `caller` mode, the program calls an outside API and sends no token. The local proxy of `agent run` adds
+# the token.
 client = httpx.Client(auth=Auth(url) if mode == "client" else None, timeout=60)
 while True:
     try:

@@ -21,8 +21,8 @@ from services import LEDGER, send
 
 AGENTS = ["orchestrator", "researcher", "analyst"]
 SERVICES = {"researcher", "analyst", "ledger"}
-# Name prefixes of two sets of agents: those shared by all tenants, and those of the tenant globex. PORTS has
-# the ports of each set's sub-agents.
+# There are two sets of agents, with different name prefixes. All tenants use the SHARED set, and the OWN set
+# belongs to the tenant globex. PORTS lists the ports of each set's sub-agents.
 SHARED, OWN = "", "globex/"
 PORTS = {SHARED: (8001, 8002), OWN: (8003, 8004)}
 threads = ThreadPoolExecutor()
@@ -77,8 +77,8 @@ def cluster_of(prefix: str) -> Cluster:
 def orchestrator(person: str, prefix: str = SHARED, scope: str = "organization") -> tuple[str, Auth]:
     """Returns what an orchestrator needs: the first sub-agent's URL, and an Auth that acts for the person."""
     url = f"http://localhost:{PORTS[prefix][0]}"
-    # For Bob, create a new Cluster, which has no cached token. Each of his calls then needs a token exchange
-    # at every hop.
+    # Give each of Bob's calls a new Cluster client, whose token cache is empty. This makes his calls exercise
+    # the token exchange at every hop.
     cluster = (cluster_of.__wrapped__ if person == "bob" else cluster_of)(prefix)
     return url, Auth(url, subject_token=id_token(person, scope), cluster=cluster)
 
@@ -130,7 +130,7 @@ def bob_calling(prefix: str) -> Iterator[Callable[[], None]]:
 
 
 class Chain(unittest.TestCase):
-    def test_the_ledger_sees_the_person_the_chain_and_the_tenant(self) -> None:
+    def test_the_ledger_sees_the_person_the_delegation_chain_and_the_tenant(self) -> None:
         assert ask("ann") == expected("ann", "acme")
         assert ask("bob") == expected("bob", "globex")
 

@@ -96,7 +96,10 @@ RUN = ["chancery", "agent", "run", "--platform", "cluster.toml", "--token-comman
 
 
 def run_job(token: str, command: str = "cat cloud.jwt") -> str:
-    """Returns the agent that the job ran as, or else the error. The job has no operator's profile."""
+    """Runs a job that authenticates only with the cloud token, and has no operator's profile.
+
+    Returns the name of the agent that the job ran as, or the error output if the job failed.
+    """
     Path("cloud.jwt").write_text(f"{token}\n")
     job = ["env", "-u", "CHANCERY_PROFILE", *RUN, command, "--", "sh", "-c", "cat $CHANCERY_TOKEN_FILE"]
     done = subprocess.run(job, capture_output=True, text=True, timeout=TIMEOUT, stdin=subprocess.DEVNULL)
@@ -108,7 +111,10 @@ def run_job(token: str, command: str = "cat cloud.jwt") -> str:
 
 
 def start_job(name: str, token: str, agent: str) -> str:
-    """Starts a job that keeps printing its agent's identity. Returns "instance N" for the job."""
+    """Starts a job that keeps printing its agent's identity.
+
+    Returns the job's instance as the text "instance N", where N is the instance number.
+    """
     Path(f"{name}.jwt").write_text(token)
     job = "while sleep 0.2; do curl -s --unix-socket $CHANCERY_SOCKET localhost/identity; done"
     command = (

@@ -140,7 +140,10 @@ def entry(kind: str, key: str, value: str) -> dict[str, object]:
 
 class CommandLine(unittest.TestCase):
     def check(self, show: Callable[[], dict[str, object]], settings: list[str], edits: list[str]) -> None:
-        """Runs each edit with the released CLI. It must change the object, but preserve `settings`."""
+        """Runs each command in `edits` with the CLI of release 0.11.0.
+
+        Each command must change the object that `show` returns, but preserve the fields named in `settings`.
+        """
         for edit in edits:
             before = show()
             released(edit)

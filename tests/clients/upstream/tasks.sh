@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 
-## List what the newest vendor SDKs and schemas have that our tables lack: ARGS='openai github'
+## List what the newest vendor SDKs and schemas define that Chancery does not know yet: ARGS='openai github'
 suite-upstream() {
     tests/clients/upstream/install.sh "$TARGET/upstream"
     export NODE_PATH=$TARGET/upstream/js/node_modules

@@ -154,8 +154,8 @@ change_under_load() {
 
 # Enables the pool and scales it. The test cluster has no metrics API, so the autoscaler only enforces its minimum.
 pool() {
-    # Set the maximum connection age at install time. Otherwise enabling the pool would add that setting,
-    # which restarts the nodes.
+    # Enabling the pool adds `connection_max_age_seconds` if it is missing, and that restarts the nodes. Set
+    # it at install time to avoid the restart.
     more_values='settings=connection_max_age_seconds = 10'
     install_the_chart
     more_values=

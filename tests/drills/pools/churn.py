@@ -25,8 +25,8 @@ from harness.cluster import chancery
 from harness.processes import TIMEOUT, eventually, run, serve, servers, until
 
 SETTINGS = "connection_max_age_seconds = 10"
-# Above this many replicas per CPU core, heartbeats and lease renewals would starve the voters, so the drill
-# uses SLOW_TIMERS. Their longer read lease makes a suspension slower.
+# With more than this many replicas per CPU core, their heartbeats and lease renewals would leave the voters
+# too little CPU time. The drill then uses SLOW_TIMERS, whose longer read lease makes suspensions take longer.
 NODES_PER_CORE = 4
 SLOW_TIMERS = "--freshness 4s --tick 300ms --heartbeat 250ms --election-min 750ms --election-max 1s"
 STARTS_AT_ONCE = 6
@@ -51,7 +51,7 @@ def exported(table: str) -> list[dict[str, Any]]:
 
 
 def covers(gap: dict[str, Any], issued: int) -> bool:
-    """Whether an exported log gap covers `issued`, the second in which a token was issued."""
+    """Whether a gap (a period of lost records in the issuance log) includes the time `issued`."""
     since, end = (datetime.fromisoformat(gap.get(field, "1970-01-01T00:00Z")) for field in ("since", "time"))
     return int(since.timestamp()) <= issued <= end.timestamp()
 
@@ -66,8 +66,9 @@ class Drill:
         self.failures: list[str] = []
         # When nodes were killed or frozen.
         self.crashes: list[float] = []
-        # Used to match tokens that are missing from the export to gaps in the issuance log. For each killed
-        # node, maps its tokens' `Token.minter` to the `origin` field (`node:N`) of its gaps.
+        # Maps a killed node's process ID (`Token.minter`) to its name in the exported logs (`node:N`). If a
+        # token is missing from the export, the final check uses this map to look for a gap that is reported
+        # for its node.
         self.origins: dict[str, str] = {}
         # Counts how nodes answered when asked to mint a token for the suspended agent.
         self.refusals: Counter[str] = Counter()
@@ -187,8 +188,8 @@ class Drill:
 
     def kill_the_leader(self) -> None:
         leader, number = next((node["name"], node["number"]) for node in read("node list") if node["leads"])
-        # Killing the leader leaves a gap in its issuance log, as killing a replica does. Add the leader to
-        # `origins`, so that the final check accepts that gap.
+        # The killed leader loses records, which the export reports as a gap in its issuance log. Add the
+        # leader to `origins`, so that the final check accepts its missing tokens.
         self.origins[self.mint_at(VOTERS[leader])] = f"node:{number}"
         self.crashes.append(time.monotonic())
         servers[leader].kill()
@@ -198,10 +199,10 @@ class Drill:
         self.say(f"killed the leader {leader}, and restarted it")
 
     def kill(self, replicas: list[Replica]) -> None:
-        """Kills the replicas, except that the first two are frozen with SIGSTOP instead.
+        """Simulates crashes: freezes the first two replicas with SIGSTOP, and kills the others.
 
-        An agent is then suspended. The first replica, which missed the suspension, is resumed with SIGCONT
-        and must refuse to mint for that agent. It is then killed.
+        Then checks that a replica that missed a suspension does not mint. To do so, it suspends an agent,
+        wakes the first replica and asks it for a token. Finally, it kills that replica.
         """
         # Mint at each replica just before it dies, so that it has a mint that is not exported yet.
         for replica in replicas:

@@ -175,9 +175,9 @@ class Load:
         self.repeat(call, 1 / CALLS_PER_SECOND)
 
     def _run_rust_sdk(self) -> None:
-        """Mints with the Rust SDK, over streams that outlive their connections' maximum age.
+        """Mints with the Rust SDK, on streams that stay open past the nodes' maximum connection age.
 
-        The benchmark reports only counts, so these tokens are not added to `tokens`.
+        `chancery bench` reports only counts, so these tokens are not added to `self.tokens`.
         """
         options = "--connections 2 --in-flight 100 --rate 10 --for 20s --warm-up 0s"
         result = read(f"bench mint --stream --endpoint {BALANCER}:7411 {options}")

@@ -1,6 +1,6 @@
 # shellcheck shell=bash
 
-## Grow a pool to 30 replicas and back three times behind HAProxy, and kill a third
+## Grow a pool to 30 replicas behind HAProxy and shrink it, three times, killing a third of the replicas each time
 drill-pools() {
     need binary
     with_binary tests/drills/pools/run.sh "$TARGET/pools" churn

@@ -33,12 +33,13 @@ fn new_profile(home: &Path, directory: &str, endpoint: &str, ca: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_with_two_person_approval_is_restored_from_a_backup_its_key_and_the_root_ca() {
+async fn a_cluster_with_two_person_approval_is_restored_with_only_the_backup_key_and_root_ca() {
     let mut cluster = Cluster::create(&[]).await;
     let home = cluster.path();
     let agent = Agent::register(&cluster, "billing").await;
-    // Ignore the exit code of `doctor`, which depends on the machine's disk. The lockout warning
-    // must go to standard error, and not appear among the findings on standard output.
+    // Returns whether `doctor` warns that losing the only admin's key would lock everyone out. The
+    // warning must go to standard error, not to standard output. The exit code is ignored, because
+    // it depends on the machine's disk.
     let warns_of_lockout = || {
         let output = run(&home, &words("doctor --profile profile"));
         assert!(!String::from_utf8_lossy(&output.stdout).contains("losing"));
@@ -111,7 +112,8 @@ async fn a_cluster_with_two_person_approval_is_restored_from_a_backup_its_key_an
     told(&home, 0, &format!("{resume} new-carol"));
     until("the agent got tokens", async || mint(&client).await.ok()).await;
 
-    // Two-person approval is still enabled, and the admins can complete it with their new keys.
+    // Two-person approval is still enabled after the restore, and the admins can approve a change
+    // with their new keys.
     let change = "settings set --hold-idle-days 90 --profile profile";
     assert!(told(&home, 3, change).contains("SECOND_PERSON_NEEDED"));
     let pending = json(&home, &words("approve --profile new-carol"));
@@ -137,8 +139,8 @@ async fn recover_replaces_an_admins_key_only_for_the_holder_of_the_root_ca() {
     let (mut cluster, other) = tokio::join!(Cluster::create(&[]), Cluster::create(&[]));
     let home = cluster.path();
     let agent = Agent::register(&cluster, "billing").await;
-    // Begin replacing the root CA, so that the node still uses the previous root when it is
-    // recovered.
+    // Start replacing the root CA, but do not finish. This tests recovering a node that still uses
+    // the previous root.
     told(&home, 0, "root replace --ca ca --profile profile");
     fs::copy(home.join("profile/root.pem"), home.join("root.pem")).unwrap();
     cluster.nodes[0].kill();

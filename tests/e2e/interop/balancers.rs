@@ -137,8 +137,9 @@ async fn behind_nginx_with_a_public_certificate_no_request_fails() {
     ] {
         assert_eq!(https::get(address, root, None, path).await.status, 200);
     }
-    // A request without credentials must not be authenticated as the proxy. A large tracing
-    // `baggage` header must still reach the node.
+    // The node must answer this request with "did not authenticate". That shows that a request
+    // without credentials does not get the proxy's identity, and that nginx forwards a large
+    // `baggage` (tracing) header.
     let baggage = format!("baggage: {}\r\n", "a".repeat(8 * 1024));
     let refused = https::post_with(address, root, None, (TOKEN, &baggage), TOKEN_FORM).await;
     assert!(

@@ -225,7 +225,8 @@ async fn grpcio_can_call_the_api_and_needs_a_client_certificate_for_protected_me
             assert!(refusal["answer"].is_object(), "{method}: {refusal}");
             continue;
         }
-        // `GetReplica` needs no certificate either, but it refuses an empty request.
+        // Like the two methods above, `GetReplica` needs no client certificate. It fails only
+        // because the test's request is empty.
         let code = match method.ends_with(".GetReplica") {
             true => "INVALID_ARGUMENT",
             false => "UNAUTHENTICATED",

@@ -116,7 +116,7 @@ async fn a_join_bundle_omits_revoked_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn replacing_a_removed_node_says_that_the_new_one_does_not_vote() {
+async fn replacing_a_removed_node_tells_the_operator_to_promote_the_new_node() {
     let mut cluster = Cluster::of(2).await;
     let remove = with_profile(&["node", "remove", "2"]);
     cluster.build.succeed(&cluster.path(), &remove);

@@ -201,7 +201,7 @@ async fn a_stopped_replica_hands_over_its_issuance_log_and_a_killed_one_leaves_a
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_replica_that_may_not_join_exits_with_the_cause() {
+async fn a_replica_that_is_refused_by_its_pool_exits_and_prints_the_reason() {
     let cluster = with_pool(1, "--max-size 1").await;
     let agent = Agent::register(&cluster, "billing").await;
     let refused =

@@ -62,8 +62,8 @@ async fn a_replica_reports_cluster_wide_activity_and_spending_without_aggregatin
     let merged = |position: usize| {
         (cluster.nodes[position].metrics()).sum("chancery_activity_rows_merged_total")
     };
-    // The replica's answer came from the leader. Other voters may receive the activity reports
-    // later, so wait for one.
+    // So far, only the leader is known to have merged the activity reports. Wait until another
+    // voter has merged some too, before checking that the replica has merged none.
     until("another voter merged activity", async || {
         (merged(1) > 0.0).then_some(())
     })

@@ -58,9 +58,9 @@ const INHERITED: [(&str, FirstRelease); 7] = [
     ("calls/inherited/#/#.index", Ignores),
 ];
 
-/// The file that lists revisions which services reported but the node's log had not reached. Such a
-/// report suggests that the node's disk was reverted, so nodes refuse to update those services.
-/// Every release ignores unknown files in `data`.
+/// The file in which a node remembers that a service had seen a later revision than the node's own
+/// log contained. That suggests that the node's disk was reverted, so the node refuses to send
+/// updates from that revision. Older releases ignore this file, like any unknown file in `data`.
 const SERVICES_AHEAD: (&str, FirstRelease) = ("data/SERVICES_AHEAD", Ignores);
 
 /// The files of recently used client assertions, which prevent replays after a restart.

@@ -112,7 +112,8 @@ fn words(line: &str) -> Vec<&str> {
     line.split(' ').collect()
 }
 
-/// Two tokens that `worker` got by exchange. The agent that delegated one of them is suspended.
+/// Two delegated tokens that `worker` got by token exchange. One is valid. The other is revoked,
+/// because the agent that delegated it is suspended.
 struct Delegations {
     worker: Agent,
     suspended: Agent,

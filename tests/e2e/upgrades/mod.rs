@@ -1,5 +1,5 @@
-//! Clusters of released builds are upgraded to this build under load,
-//! node by node. `make released` provides the released binaries.
+//! Tests rolling upgrades under load, from released builds to this build. `make released` provides
+//! the released binaries.
 
 mod advice;
 mod approvals;
@@ -330,7 +330,7 @@ async fn an_older_client_cannot_drop_grant_conditions_that_it_does_not_know() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs a released binary: make test-extended"]
-async fn older_nodes_can_renew_and_replace_the_root_but_the_server_name_setting_is_refused() {
+async fn a_0_10_1_cluster_can_renew_certificates_and_replace_its_root_but_not_set_server_name() {
     let Some(released) = Release::V0_10_1.build() else {
         return;
     };

@@ -78,9 +78,9 @@ async fn nodes_with_their_own_es256_keys_keep_minting_until_they_switch_to_a_sha
         seconds += 60 * minutes;
         offset.write_all_at(&seconds.to_ne_bytes(), 0).unwrap();
     };
-    // Restart the voters twice, the second time 31 minutes later, when their keys have been
-    // published long enough to sign. A restarted voter checks its key's age before it mints, so
-    // after the second round its peers also know that the key can sign.
+    // Restart the voters to upgrade them, and again 31 minutes later. A key normally signs only
+    // after it has been published for 30 minutes, and a restarted voter checks its key's age before
+    // it mints. The second restart thus ensures that every peer knows that the key may sign.
     for minutes in [0, 31] {
         pass(minutes);
         for voter in 0..3 {
@@ -90,8 +90,9 @@ async fn nodes_with_their_own_es256_keys_keep_minting_until_they_switch_to_a_sha
         }
     }
 
-    // A new node must wait for JWKS caches to learn its key. `/readyz` must report that wait before
-    // the node has refused any request.
+    // A new node may not sign until its key has been published for 30 minutes, so that cached
+    // copies of the JWKS contain the key. `/readyz` must report this wait even before the node has
+    // refused a request.
     cluster.start(replica).await;
     until("the new node reported its wait", async || {
         let (_, body) = http::get(&cluster.nodes[replica].admin(), "/readyz")?;
@@ -110,8 +111,8 @@ async fn nodes_with_their_own_es256_keys_keep_minting_until_they_switch_to_a_sha
     cluster.restart(replica).await;
     assert_eq!(key_id(&token_at(&cluster, &agent, replica).await), before);
 
-    // The voters lose their keys in a crash. The one replica cannot carry the load alone, so the
-    // voters must sign with new keys without waiting for JWKS caches.
+    // Crash the voters, so that they lose their signing keys. They must sign with their new keys
+    // without the usual 30-minute wait, because the only replica cannot carry the load alone.
     (0..3).for_each(|voter| cluster.nodes[voter].kill());
     (0..3).for_each(|voter| cluster.spawn(voter));
     for voter in 0..3 {

@@ -43,7 +43,7 @@ fn outcome(cluster: &Cluster, command: &[&str]) -> (Option<i32>, String) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_service_that_is_ahead_of_a_reverted_node_gets_no_updates_until_recovery() {
+async fn a_reverted_node_sends_no_updates_to_a_service_with_a_later_revision_until_recovery() {
     let mut cluster = Cluster::create(&["--jwks-max-age", "1s"]).await;
     let (home, node) = (cluster.path(), cluster.nodes[0].directory());
     let agent = Agent::register(&cluster, "billing").await;
@@ -97,8 +97,8 @@ async fn a_service_that_is_ahead_of_a_reverted_node_gets_no_updates_until_recove
     );
     cluster.start(0).await;
     for subject in [&["everything"][..], &["agent", &agent.id]] {
-        // Retry, because a node that has just started may timestamp the request too early. A
-        // request that seems to predate the suspension does not lift it, and must be sent again.
+        // Retry `resume`, because a node that has just started may give the request a timestamp
+        // from before the suspension. Such a request does not lift the suspension.
         let resume = [&["resume"], subject, &["--reason", "recovered"]].concat();
         until("the suspension ended", async || {
             (outcome(&cluster, &resume).0 == Some(0)).then_some(())
@@ -118,7 +118,7 @@ async fn a_service_that_is_ahead_of_a_reverted_node_gets_no_updates_until_recove
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_was_down_learns_from_peers_to_refuse_a_service_that_was_ahead_of_the_log() {
+async fn a_node_that_was_down_learns_from_its_peers_which_service_revisions_to_refuse() {
     let mut cluster = Cluster::of(3).await;
     let service = Service::register(&cluster, "ledger").await;
     let leader = cluster.leader(&[0, 1, 2]).await;
@@ -144,7 +144,7 @@ async fn a_node_that_was_down_learns_from_peers_to_refuse_a_service_that_was_ahe
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_lagging_node_raises_no_alarm_and_a_made_up_revision_does_not_stop_the_node() {
+async fn service_ahead_alarm_ignores_node_lag_and_fires_for_a_fake_revision_without_an_outage() {
     let mut cluster = Cluster::of(3).await;
     let agent = Agent::register(&cluster, "billing").await;
     let service = Service::register(&cluster, "ledger").await;

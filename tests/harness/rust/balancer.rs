@@ -13,8 +13,8 @@ use crate::{
 
 /// A running load balancer.
 pub struct Balancer {
-    /// The address on which the balancer listens. The certificate that clients see includes its IP
-    /// address.
+    /// The address on which the balancer listens. Its IP address is listed in the TLS certificate
+    /// that clients receive.
     pub address: String,
     /// The certificate that its clients must trust.
     pub root: String,
@@ -23,9 +23,9 @@ pub struct Balancer {
 }
 
 impl Balancer {
-    /// Starts HAProxy, which passes TLS through. It listens on the first node's IP address, which
-    /// the other nodes' certificates lack. With several nodes, clients must therefore verify the
-    /// issuer URL's host name instead.
+    /// Starts HAProxy, which passes TLS through to the nodes. It listens on the first node's IP
+    /// address, which only that node's certificate lists. With several nodes, clients must
+    /// therefore check certificates against the host name in the issuer URL.
     pub async fn haproxy(cluster: &Cluster) -> Self {
         let address = format!("{}:{}", cluster.nodes[0].address, free_port());
         let file = configure(

@@ -34,8 +34,9 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Creates a cluster of one node, and waits until it serves and has finished its startup
-    /// writes. `settings` are further flags of `init`.
+    /// Creates a cluster of one node, and waits until it serves and has finished its startup writes
+    /// (the commands that a node itself submits when it starts). `settings` are further flags of
+    /// `init`.
     pub async fn create(settings: &[&str]) -> Self {
         Self::create_on(Network::loopback(), settings, |_| {}).await
     }
@@ -62,7 +63,8 @@ impl Cluster {
         cluster
     }
 
-    /// Creates a cluster of one node, and waits until it serves, but not for its startup writes.
+    /// Creates a cluster of one node, and waits until it serves. Does not wait for the commands
+    /// that the node itself submits when it starts.
     async fn initialize(
         build: Build,
         mut network: Network,
@@ -132,8 +134,8 @@ impl Cluster {
         Self::of_voters(Build::this(), Network::partitionable(), 3, prepare).await
     }
 
-    /// Creates a cluster of `size` voters. Each new node needs a second to finish its startup
-    /// writes, so this waits for all of them together at the end.
+    /// Creates a cluster of `size` voters. The commands that a new node submits at startup take a
+    /// second to finish, so this waits for them once, after all nodes have started.
     async fn of_voters(
         build: Build,
         network: Network,
@@ -171,7 +173,8 @@ impl Cluster {
         position
     }
 
-    /// Starts a node, and waits until it has [settled](Self::settled).
+    /// Starts a node, and waits until it serves and its startup commands have been applied (see
+    /// [`Self::settled`]).
     pub async fn start(&mut self, position: usize) {
         self.spawn(position);
         self.settled(&[position]).await;
@@ -278,8 +281,9 @@ impl Cluster {
         .await;
     }
 
-    /// Waits until the nodes at `positions` serve and have finished their startup writes, and until
-    /// every other node that serves under the same leader has applied those writes.
+    /// Waits until the nodes at `positions` serve, and the commands that they submit at startup
+    /// have been applied. Also waits for every other serving node with the same leader to apply
+    /// those commands.
     pub async fn settled(&self, positions: &[usize]) {
         let mut latest = v1::StatusResponse::default();
         for &position in positions {
@@ -303,8 +307,8 @@ impl Cluster {
         }
     }
 
-    /// Waits for a node's last startup write, which submits the key of its issuing CA. Returns the
-    /// node's status after it.
+    /// Waits until a node has submitted the key of its issuing CA, which is the last command that
+    /// it submits at startup. Returns the node's status after that command.
     async fn offered_ca(&self, position: usize) -> v1::StatusResponse {
         let what = format!("{} had offered its CA", self.nodes[position].name);
         let operator = self.operator_at(position);

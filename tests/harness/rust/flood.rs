@@ -19,8 +19,8 @@ const FLEET: usize = 64;
 
 /// Registrations that continue until this is dropped.
 pub struct Flood {
-    /// A separate runtime for the writers, which are always busy. On the test's own runtime, they
-    /// would delay the test so much that its requests would time out before reaching a node.
+    /// A separate runtime for the tasks that register agents. They are always busy, so on the
+    /// test's own runtime they would make the test's requests time out before reaching a node.
     runtime: Option<Runtime>,
     /// The number of fleets (batches of agents) that the cluster has accepted.
     registered: Arc<AtomicUsize>,
@@ -47,10 +47,11 @@ impl Flood {
         }
     }
 
-    /// Waits until the cluster has accepted this many fleets, however slowly.
+    /// Waits until the cluster has registered `fleets` batches of agents. There is no overall
+    /// timeout.
     ///
     /// # Panics
-    /// When it accepts none for a minute.
+    /// When the cluster accepts no batch for a minute.
     pub async fn until_registered(&self, fleets: usize) {
         for count in 1..=fleets {
             until("the flood registered another fleet", || async {
@@ -64,8 +65,8 @@ impl Flood {
 async fn write(operator: Client, prefix: String, registered: Arc<AtomicUsize>) {
     let template = Agent::unregistered(&prefix, OWNER).spec();
     for fleet in 0.. {
-        // Generate only a key for each agent. Generating certificates too would make the writers
-        // slower than the cluster.
+        // Generate a key for each agent, but no certificate. Certificates take so long to generate
+        // that these tasks could not overload the cluster.
         let agent = |agent| v1::AgentSpec {
             id: format!("{}-{fleet}/{agent}", template.id),
             public_keys: vec![KeyPair::generate().unwrap().subject_public_key_info()],

@@ -4,8 +4,9 @@ use std::path::PathBuf;
 
 use chancery_testing::profile_directory;
 
-/// The path at which `make setup NAME=interop` installs `name`, whether or not it exists. The path is
-/// based on the test executable's target directory, because the tested binary may be anywhere.
+/// The path at which `make setup NAME=interop` installs `name`, whether or not it exists. The
+/// target directory is found from the test executable's path, because the `chancery` binary under
+/// test may be outside that directory.
 #[must_use]
 pub fn path(name: &str) -> PathBuf {
     let mut target = profile_directory();

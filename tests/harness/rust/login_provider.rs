@@ -193,7 +193,7 @@ impl LoginProvider {
         }
     }
 
-    /// An ID token that the user could hand to a service.
+    /// Returns an ID token for `user`, valid for five minutes.
     pub fn id_token(&self, user: &str) -> String {
         let claims = json!({ "iss": self.server.url, "aud": CLIENT_ID, "iat": now_s(), "exp": now_s() + 300 });
         self.accounts().id_token(user, claims, false, &self.key)

@@ -57,8 +57,8 @@ RULES = {
     "tests/repository/handbook/* tests/harness/python/*": "handbook",
     "tests/verification/simulation/* tests/verification/mutation/*": "check-simulator",
 }
-# Maps directories outside any crate to the crate that compiles or tests them. Dependencies on single files
-# are found by `readers` instead.
+# Maps directories that are outside any crate to the crate that compiles or tests them. Single files need no
+# entry, because the function `readers` finds the Rust code that reads them.
 OWNERS = {"proto/*": "wire", "fuzz/*": "fuzzing", "tests/releases/*": "compatibility"}
 # Files whose tests this script does not run, because `make test-all` or `make release-check` runs them.
 LATER = (
@@ -118,7 +118,7 @@ def changed_files(base: str) -> tuple[str, list[str]]:
 
 @cache
 def rust_literals() -> dict[str, list[str]]:
-    """Maps each file name found at the end of a Rust string literal to the source files with that literal."""
+    """Maps file names to the Rust files that mention them at the end of a string literal."""
     found: dict[str, list[str]] = {}
     for source in filter(None, output_of("git", "ls-files", "-z", "*.rs").split("\0")):
         text = Path(source).read_text(errors="replace") if Path(source).is_file() else ""
@@ -164,7 +164,10 @@ def crate_of(path: str, crates: dict[str, Crate]) -> str | None:
 
 
 def add_process_tests(plan: Plan, path: str, directory: str) -> None:
-    """Adds the tests of the file's module, or of the nearest enclosing module that has tests."""
+    """Adds to `plan` the tests in the Rust module at `path`.
+
+    If that module has no tests, adds those of the nearest enclosing module that has some.
+    """
     module = Path(path).with_suffix("")
     module = module.parent if module.name == "mod" else module
     while module != Path(directory):

@@ -24,7 +24,7 @@ class Result(NamedTuple):
     cpu: float
     passed: int
     failed: int
-    # Whether it ran further steps, which have their own results.
+    # Whether this step ran other steps, which have their own results.
     is_group: bool
 
 
@@ -48,7 +48,7 @@ class Journal:
     def environment(self, step: str) -> dict[str, str]:
         """Returns the environment variables to set for `step`.
 
-        With them, a nested run finds this journal, and the step reports skipped and flaky tests.
+        They let a nested run find this journal, and tell the step where to list skipped and flaky tests.
         """
         return {
             "CHANCERY_JOURNAL": str(self.directory),
@@ -73,7 +73,10 @@ class Journal:
         return [Result(*json.loads(line)) for line in self.lines("results")]
 
     def succeeded(self) -> list[str]:
-        """Returns the targets that succeeded in full, that is, without variables that select only a part."""
+        """Returns the make targets that succeeded in full.
+
+        Leaves out steps with variables, such as `test-unit CRATE=wire`, which run only part of a target.
+        """
         return [each.word for each in self.results() if each.verdict == "ok" and " " not in each.word]
 
     def has_failure(self) -> bool:

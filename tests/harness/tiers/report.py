@@ -37,7 +37,8 @@ def row(step: str, start: str, wall: str, cpu: str, budget: str, result: str) ->
 
 
 def table(journal: Journal, began: float, scale: float, is_interrupted: bool) -> list[str]:
-    # A group (a step that runs other steps) gets a row only if it failed although none of its steps did.
+    # Omit groups (steps that run other steps) from the table, unless a group failed while none of its steps
+    # did.
     results = sorted(
         (it for it in journal.results() if not it.is_group or it.failed), key=lambda it: it.began
     )

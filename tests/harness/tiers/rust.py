@@ -136,7 +136,8 @@ def is_repeatable(name: str) -> bool:
 def packages(group: str, crates: list[str]) -> list[str]:
     """Returns Cargo's options for selecting the packages.
 
-    A partial selection includes chancery-features, so that features resolve as for the whole workspace.
+    A list of crates always includes chancery-features. That crate makes Cargo enable the same features as in
+    a build of the whole workspace.
     """
     if not crates and group == "unit":
         return ["--workspace", *(f"--exclude=chancery-{name}" for name in PROCESS_CRATES)]
@@ -151,7 +152,8 @@ def skip(texts: list[str]) -> list[str]:
 
 def selection(group: str, texts: list[str]) -> list[str]:
     """Returns the arguments that make a test executable run only the tests of `group`."""
-    # Select doctests by the "(line" in their names, because --doc would also build the crates that have none.
+    # Every doctest's name contains "(line", so filter by that text. Cargo's --doc option would also build the
+    # crates that have no doctests.
     if group == "docs":
         return ["--format=pretty", "(line"]
     if group == "load":

@@ -73,7 +73,7 @@ def signal_all(processes: list[int], number: int) -> None:
 
 
 class Run:
-    """The steps of one call of this script."""
+    """Runs the steps that one invocation of this script was given, and tracks their state."""
 
     def __init__(self, journal: Journal, keeps_going: bool) -> None:
         self.journal = journal
@@ -183,8 +183,8 @@ class Run:
         wall = time.monotonic() - self.running.pop(name)
         self.has_failed |= verdict != "ok"
         tests = count("" if is_group else output)
-        # A step that fails without a failed test counts as one failure, unless it is a group whose own steps
-        # have already counted one.
+        # If a step failed but reported no failed test, count the step itself as one failure. Skip this for a
+        # group (a step that runs other steps) if a failure has already been counted.
         is_counted = tests.failed or (is_group and self.journal.has_failure())
         if verdict in ("FAILED", "TIMEOUT") and not is_counted:
             tests = tests._replace(failed=1)

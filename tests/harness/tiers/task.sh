@@ -16,7 +16,7 @@ OPTIMIZED=$TARGET/optimized/debug
 # The binary under test: CHANCERY_BIN, or else the one that `make binary` builds.
 TESTED=$(realpath -ms "${CHANCERY_BIN:-$OPTIMIZED/chancery}")
 
-# need TARGET…: makes these targets or tasks, except for those that have already succeeded in this run of a tier.
+# need TARGET…: makes these targets or tasks. Skips those that have already succeeded in the current test run.
 need() {
     local each options=()
     for each in ${CHANCERY_SUCCEEDED-}; do options+=("--old-file=$each"); done
@@ -34,7 +34,8 @@ with_binary() {
     CHANCERY_BIN=$TESTED "$@"
 }
 
-# in_namespaces SUITE ARGUMENT…: runs a suite of tests/clients in namespaces that have only loopback.
+# in_namespaces SUITE ARGUMENT…: runs a suite from tests/clients in Linux namespaces whose only network
+# interface is loopback.
 in_namespaces() {
     with_binary tests/harness/scripts/namespace.sh "$@"
 }
@@ -68,6 +69,6 @@ file=$(grep -lFx -- "$task() {" "${files[@]}") ||
     fail "There is no ${task%%-*} named '${task#*-}'. Set NAME to one of these:"$'\n'"$(list "${task%%-*}")"
 # shellcheck source=/dev/null
 . "$file"
-# ARGS may quote a word that contains spaces.
+# Split ARGS with `eval`, so that it can contain quoted arguments, as in ARGS="-k 'a or b'".
 eval "set -- ${ARGS-}"
 "$task" "$@"

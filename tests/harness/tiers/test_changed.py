@@ -29,7 +29,7 @@ class Selection(InDirectory):
         words, self.notes = changed.select(list(files), self.crates, ["docs/a.md,docs/b.md", "docs/c.md"])
         return {word.split()[0]: set(word.partition("=")[2].strip("'").split()) for word in words}
 
-    def test_a_library_selects_the_crates_that_depend_on_it(self) -> None:
+    def test_a_change_to_a_library_selects_the_crates_that_depend_on_it(self) -> None:
         crates = self.steps("crates/node/authority/src/lib.rs")["test-unit"]
         self.assertLessEqual({"authority", "consensus", "server-api", "cli"}, crates)
         self.assertNotIn("credential", crates)
@@ -39,7 +39,7 @@ class Selection(InDirectory):
         crates = self.steps("crates/node/authority/tests/it/main.rs")["test-unit"]
         self.assertEqual(crates, {"authority", "repository"})
 
-    def test_a_docs_page_selects_its_handbook_sequence_and_no_product_tests(self) -> None:
+    def test_a_changed_docs_page_selects_the_docs_checks_and_no_product_tests(self) -> None:
         expected = {"check-links": set(), "test-unit": {"repository"}, "handbook": {"docs/a.md,docs/b.md"}}
         self.assertEqual(self.steps("docs/b.md"), expected)
 
@@ -57,7 +57,7 @@ class Selection(InDirectory):
         self.assertNotIn("test-e2e", steps)
         self.assertEqual(self.steps("crates/workload/src/lib.rs")["test-crate"], {"workload"})
 
-    def test_a_file_selects_the_crates_whose_tests_read_it(self) -> None:
+    def test_a_changed_file_selects_the_crates_whose_tests_read_it(self) -> None:
         self.assertIn("cli", self.steps("docs/reference/cli.md")["test-unit"])
         self.assertIn("client", self.steps("tests/clients/vectors/dpop.json")["test-unit"])
 

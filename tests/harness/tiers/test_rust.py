@@ -15,7 +15,8 @@ import rust
 
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[2]
-# Each test appends its name to `runs`. It fails if FAIL names it and it has run no more than TIMES times.
+# The source of the sample tests. Each test appends its name to the file `runs`. A test that is named in the
+# environment variable FAIL fails on its first TIMES runs, and then passes.
 SOURCE = """
 macro_rules! test { ($(#[$mark:meta])? $name:ident) => { #[test] $(#[$mark])? fn $name() {
     use std::{env::var, fs, io::Write};
@@ -94,7 +95,7 @@ class WithNextest(unittest.TestCase):
         self.assertEqual((code, ran), (1, []))
         self.assertRegex(output, r"FAILED: src/lib.rs .*\ndocs: 0 passed, 1 failed")
 
-    def test_a_selection_of_no_test_fails(self) -> None:
+    def test_a_filter_that_matches_no_test_fails_the_run(self) -> None:
         code, output, _ = self.run_group("crate", "--test", "misspelt")
         self.assertEqual(code, 1)
         self.assertIn("no test was selected", output)
@@ -116,7 +117,7 @@ class WithoutNextest(WithNextest):
 
 
 class Repeating(unittest.TestCase):
-    def test_a_run_that_was_cut_short_is_not_repeated(self) -> None:
+    def test_failures_are_not_retried_if_the_runner_stopped_before_all_tests_ran(self) -> None:
         outcome = rust.Outcome(code=100)
         for line in [
             "    Starting 3 tests across 1 binary",
@@ -127,7 +128,7 @@ class Repeating(unittest.TestCase):
         self.assertEqual(outcome.failures, {("names::resolves", "e2e")})
         self.assertFalse(outcome.is_explained())
 
-    def test_every_repeatable_module_exists_and_tests_no_security_guarantee(self) -> None:
+    def test_every_module_that_allows_retries_exists_and_tests_no_security_guarantee(self) -> None:
         pages = ROOT / "docs/concepts"
         text = (pages / "laws.md").read_text().partition("## Tests of the laws")[2]
         sections = re.split(r"^## ", (pages / "guarantees.md").read_text(), flags=re.MULTILINE)

@@ -52,7 +52,7 @@ class Steps(unittest.TestCase):
         lines = process.communicate()[0].splitlines()
         return process.returncode, lines
 
-    def test_the_total_counts_all_tests_and_one_failure_for_a_step_that_fails_without_tests(self) -> None:
+    def test_the_total_sums_all_tests_and_counts_a_failed_step_without_tests_as_one_failure(self) -> None:
         code, lines = self.run_steps("keep-going beside:passes fails breaks")
         self.assertEqual((code, lines[-1]), (1, "7 passed, 3 failed"))
 
@@ -95,7 +95,7 @@ class Steps(unittest.TestCase):
 
 
 class Counts(unittest.TestCase):
-    def test_the_closing_line_of_each_runner_is_counted(self) -> None:
+    def test_test_counts_are_parsed_from_the_summary_line_of_each_test_runner(self) -> None:
         for output, expected in [
             ("test result: FAILED. 5 passed; 1 failed; 2 ignored; 0 measured; 0 filtered out", (5, 1)),
             ("\x1b[31m2 failed\x1b[0m, 7 passed, 1 warning, 1 error in 63.10s (0:01:03)", (7, 3)),

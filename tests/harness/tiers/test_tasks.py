@@ -68,11 +68,11 @@ class Runner(unittest.TestCase):
         (self.home / "tests/echo").mkdir(parents=True)
         (self.home / "tests/echo/tasks.sh").write_text(TASKS)
 
-    def test_a_task_gets_its_prerequisites_and_the_quoted_words_of_args(self) -> None:
+    def test_a_task_runs_its_prerequisites_and_receives_quoted_arguments_intact(self) -> None:
         done = run(self.home, HERE / "task.sh", "suite-echo", ARGS="-k 'a or b'")
         self.assertEqual(done.stdout, "shared\nfirst\nsecond\n[-k][a or b]")
 
-    def test_a_prerequisite_that_has_succeeded_in_the_tier_is_not_repeated(self) -> None:
+    def test_a_prerequisite_that_already_succeeded_in_this_run_is_not_repeated(self) -> None:
         done = run(self.home, HERE / "task.sh", "suite-echo", CHANCERY_SUCCEEDED="shared first")
         self.assertEqual(done.stdout, "second\n[]")
 
@@ -99,13 +99,14 @@ class Repository(unittest.TestCase):
     def test_every_step_of_make_ci_and_no_other_step_has_a_cpu_budget(self) -> None:
         self.assertEqual(steps("ci"), set(report.budgets()))
 
-    def test_the_table_in_the_readme_has_every_suite_and_drill_in_its_tier(self) -> None:
+    def test_the_readme_lists_every_suite_and_drill_under_the_make_target_that_runs_it(self) -> None:
         text = (ROOT / "tests/README.md").read_text()
         table = text.partition("## What runs where")[2].partition("\n## ")[0]
         rows = [line.split("|")[2:-1] for line in table.splitlines() if line.startswith("| `")]
         tiers = [steps("ci"), steps("test-all") - steps("ci"), steps("release-check")]
         names = {name for name in tasks() if name.startswith(("suite-", "drill-"))}
-        # The README's table has a column for each tier, and a last column for the tasks that no tier runs.
+        # The README's table has a column for each tier (`make ci`, `make test-all` and `make release-check`).
+        # Its last column lists the tasks that none of them runs.
         for column, tier in enumerate([*tiers, names.difference(*tiers)]):
             listed = {name for row in rows for name in re.findall(r"`([\w-]+)`", row[column])}
             self.assertEqual({name for name in listed if name in names}, tier & names)

@@ -171,7 +171,10 @@ def check_text() -> bool:
 
 
 def main() -> int:
-    """Checks the pages. When started again inside a sequence's namespaces, runs only that sequence."""
+    """Checks the pages that the command line names, and returns the exit code.
+
+    The script also runs itself in new Linux namespaces, once for each comma-separated list of pages.
+    """
     if sys.argv[1:] == ["--links"]:
         return 0 if check_text() else 1
     if len(sys.argv) < 3:

@@ -81,7 +81,7 @@ class Pages(unittest.TestCase):
         self.assertEqual(self.run_page(*refusal)[0], 0)
         self.assertEqual(self.run_page("$ export CODE=0", *refusal)[0], 1)
 
-    def test_every_sequence_is_counted_although_an_earlier_one_fails(self) -> None:
+    def test_later_page_sequences_still_run_and_are_counted_after_one_fails(self) -> None:
         for name in "true", "false":
             (self.page.parent / f"{name}.md").write_text(f"```console\n$ {name}\n```\n")
         sequences = ["true.md,false.md", "true.md", "true.md,true.md"]

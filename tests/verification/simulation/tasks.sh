@@ -27,7 +27,7 @@ simulate() {
     "$TARGET/simulation/chancery-simulation" "$@"
 }
 
-## Check that the simulator's deliberate bugs still apply to the sources
+## Check that the patch with the simulator's deliberate bugs still applies to the sources
 check-simulator-patch() {
     copy_sources
 }

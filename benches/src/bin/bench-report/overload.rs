@@ -76,8 +76,9 @@ fn quota_of(percent: u32) -> Option<CpuGroup> {
     CpuGroup::limited_to(percent)?.prioritized()
 }
 
-/// Offers a node twice its capacity. Returns goodput divided by capacity, and the duration of the
-/// slowest `chancery stop`.
+/// Uses `count` SDK clients to send a node twice as many mints as it can serve. Returns the rate of
+/// successful mints divided by the node's capacity, and the duration of the slowest `chancery stop`
+/// under that load.
 async fn by_sdk(quota: &CpuGroup, count: usize) -> (f64, Duration) {
     println!("  {count} SDK clients");
     let cluster = Cluster::of(1).await;
@@ -152,9 +153,10 @@ struct PooledClient {
     idle: Mutex<Vec<KeepAlive>>,
 }
 
-/// Returns the results of [`exceed`] at two and five times the capacity, and how often HAProxy took
-/// the node out of service. Each client has up to `pool` connections, and fails a request when all
-/// are busy.
+/// Overloads a node behind HAProxy at two and at five times its capacity. Returns the result of
+/// [`exceed`] for each load, and how often HAProxy took the node out of service.
+///
+/// Each client has up to `pool` connections, and fails a request when all are busy.
 async fn by_oauth(
     quota: &CpuGroup,
     shared_addresses: &str,
@@ -233,8 +235,9 @@ async fn by_oauth(
     (results, removals.len())
 }
 
-/// Offers `factor` times the capacity. Returns goodput divided by capacity, and the duration of the
-/// slowest `chancery stop` at `endpoint`.
+/// Sends `factor` times as many calls as the node can serve, and runs `chancery stop` at `endpoint`
+/// under that load. Returns the rate of successful calls divided by `capacity`, and the duration of
+/// the slowest `chancery stop`.
 async fn exceed<F: Future<Output = bool> + Send + 'static>(
     load: &OpenLoop<impl Fn(usize) -> F>,
     (factor, capacity): (u32, f64),
@@ -256,8 +259,8 @@ async fn exceed<F: Future<Output = bool> + Send + 'static>(
     (served / capacity, stop)
 }
 
-/// Registers the agents that `chancery stop` suspends while the load is `factor` times the
-/// capacity.
+/// Registers agents for the benchmark to suspend, so that it can time `chancery stop` under
+/// overload. Their names include the overload `factor`, so each load level has its own agents.
 async fn register_rogues(cluster: &Cluster, factor: u32) {
     for number in 0..STOPS {
         Agent::register(cluster, &format!("rogue{factor}-{number}")).await;

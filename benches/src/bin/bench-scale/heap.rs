@@ -19,12 +19,15 @@ use crate::{
 const SERVICES: usize = 8;
 const AGENTS_OF_A_SERVICE: usize = 4;
 const IN_FLIGHT: usize = 16;
-/// How many empty call reports to send first, so that each node's table of 100,000 report IDs is
-/// full and does not grow during the measurement. Each node stores two thirds of the reports.
+/// How many empty call reports to send before measuring. Each node remembers up to 100,000 report
+/// IDs, and filling that table first keeps its growth from looking like a leak. The number is over
+/// 100,000 because each node stores only two thirds of the reports.
 const FILLING_REPORTS: u64 = 165_000;
-/// Heap growth is measured by comparing the lowest heap size during the first and the last `WINDOW`
-/// million calls. The window is long enough for every node, even one that stores few of the calls,
-/// to close a log segment and free that segment's index.
+/// The length of a measurement window, in millions of calls. Heap growth compares the lowest heap
+/// size in the first window with that in the last.
+///
+/// A window must be long enough for every node to close a log segment, which frees the segment's
+/// index. That includes a node that stores few of the calls.
 const WINDOW: usize = 3;
 
 /// Replays `millions` million calls, and writes the report. Returns whether heap growth and log

@@ -36,7 +36,8 @@ pub const AGENT_RATE: f64 = 10_000.0 / 3_600.0;
 /// revocations within its 90 days of history. That is one of each for this many calls.
 pub const CALLS_PER_WRITE: u64 = 10_000 * 10_000 * 24 * 90 / 10_000_000;
 pub const AGENTS_PER_SERVICE: usize = 100;
-/// How many records fit in a report of 64 KiB: for ordinary calls here, and for model calls below.
+/// How many ordinary call records fit in a report of 64 KiB. `REPORT_MODEL_CALLS` is the same limit
+/// for records of model calls.
 const REPORT_RECORDS: usize = 400;
 const REPORT_MODEL_CALLS: usize = 250;
 /// Limits new clients to `NEW_CLIENT_RATE / nodes` per second. A new client probes several nodes

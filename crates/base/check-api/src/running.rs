@@ -20,9 +20,9 @@ pub struct EndedQuestion {
     pub revision: Option<u64>,
 }
 
-/// The body of a request to `/throttle`. A service sends it when it serves more calls with a token
-/// that it has already accepted, so that those calls count against the throttles of the token's
-/// agents.
+/// The body of a request to `/throttle`. A service may serve further calls with a token that it has
+/// already checked. It sends this request to count those calls against any throttle (rate limit) on
+/// the token's agents.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ThrottleQuestion {

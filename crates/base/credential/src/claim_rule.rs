@@ -10,8 +10,9 @@ const MAX_NAME_BYTES: usize = 128;
 /// The longest name of a tenant.
 const MAX_TENANT_BYTES: usize = 128;
 
-/// Names that a custom claim cannot have: the claims that Chancery writes into tokens or
-/// introspection responses, and those by which other software decides what a token is for.
+/// Names that a custom claim cannot have. Chancery writes some of these claims into tokens or
+/// introspection responses. Other software uses the rest, such as `nonce`, to tell what kind of
+/// token it has.
 const RESERVED: &str = "iss sub aud exp nbf iat jti client_id scope scp rev own set anc act may_act \
     depth cnf authorization_details request status tenant onward active token_type tool_calls azp \
     nonce at_hash c_hash events htm htu ath";
@@ -55,8 +56,9 @@ impl ClaimRule {
         self.name.len() + self.value.len() + tenants + r#","":[""]"#.len()
     }
 
-    /// Returns why this rule conflicts with `earlier`, which precedes it in a list, or `None` if it
-    /// does not. The text is a phrase that an error message puts between the two rules.
+    /// Checks this rule against `earlier`, a rule that precedes it in the same list. Returns `None`
+    /// if they do not conflict. Otherwise returns a description of the conflict, worded to stand
+    /// between the two rules in an error message.
     #[must_use]
     pub fn conflict_with(&self, earlier: &Self) -> Option<&'static str> {
         if !self.name.eq_ignore_ascii_case(&earlier.name) {

@@ -35,8 +35,8 @@ impl ExtraClaims {
         self.0.as_deref()
     }
 
-    /// Parses the claim `onward`, whose entries say what an exchange of this token may obtain at
-    /// other audiences. Omits any entry that this release cannot parse.
+    /// Parses the claim `onward`. Each entry names another audience for which this token can be
+    /// exchanged, and the access allowed there. Omits any entry that this release cannot parse.
     #[doc(hidden)]
     #[must_use]
     pub fn onward(&self) -> Vec<Onward> {
@@ -46,9 +46,9 @@ impl ExtraClaims {
             .collect()
     }
 
-    /// What an exchange of this token may obtain at `audience`: the first matching entry of the
-    /// claim `onward`, if any. The match ignores a trailing slash, because OAuth clients may add or
-    /// omit it.
+    /// Returns the access that this token can be exchanged for at `audience`: the first entry of
+    /// the claim `onward` for that audience, if any. A trailing slash in the audience is ignored,
+    /// because OAuth clients may add or omit it.
     #[doc(hidden)]
     #[must_use]
     pub fn onward_to(&self, audience: &Audience) -> Option<Onward> {

@@ -13,10 +13,11 @@ use crate::name::GrantSetName;
 use crate::scope::{Scope, Scopes};
 use crate::tool_call::ToolCalls;
 
-/// One entry of the claim `onward`: the access that an exchange of this token may obtain at another
-/// audience. It is the access that all members of the delegation chain (the token's subject and the
-/// agents that act for it) have there. The exchange checks these limits instead of the subject
-/// token's own.
+/// One entry of the claim `onward`. It lets a service exchange this token for a token for another
+/// audience. The exchange is limited by this entry, instead of by the original token's own limits.
+///
+/// The entry allows only the access that every member of the delegation chain has at that audience.
+/// The members are the token's subject and the agents that act for it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Onward {
     /// The other audience.
@@ -30,12 +31,13 @@ pub struct Onward {
     pub exp: u64,
     /// Whether the grants of all members of the chain allow bearer tokens.
     pub bearer: bool,
-    /// The grant sets that the members' grants come from.
+    /// The grant sets that give the delegation chain's members their access to `aud`.
     pub set: Vec<GrantSetName>,
     /// How many more times this access may be delegated. `None` if no grant in the delegation chain
     /// sets a limit.
     pub depth: Option<u8>,
-    /// The tool calls that the grants of all members allow. If empty, only the scopes apply.
+    /// The tool calls that every member of the delegation chain may make at `aud`. If empty, only
+    /// the scopes limit the access.
     pub tool_calls: Vec<ToolCalls>,
 }
 
@@ -83,9 +85,12 @@ impl Onward {
     }
 }
 
-/// A rule that lets the agent that serves an audience call another audience on behalf of its
-/// callers. Its text form is `CALLER_SCOPE AUDIENCE SCOPE...`, such as
-/// `orders:write https://bank.example pay`.
+/// A rule that lets a service, which runs as an audience's agent, call another service on behalf of
+/// its callers.
+///
+/// Its text form is `CALLER_SCOPE AUDIENCE SCOPE...`. For example, with
+/// `orders:write https://bank.example pay`, a caller's token that has `orders:write` can be
+/// exchanged for a token for the bank with the scope `pay`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OnwardRule {
     /// The scope that the caller's token must have.

@@ -87,9 +87,9 @@ impl<'a> UnverifiedToken<'a> {
         &self.extra
     }
 
-    /// The scopes to request by default when exchanging this token for a token for `audience`. For
-    /// another audience that the claim `onward` lists, they come from that claim. Otherwise they
-    /// are the token's own scopes.
+    /// The default scopes to request when exchanging this token for one for `audience`. If that is
+    /// a different audience and the claim `onward` lists it, returns the scopes listed there.
+    /// Otherwise returns this token's own scopes.
     #[doc(hidden)]
     #[must_use]
     pub fn scopes_at(&self, audience: &Audience) -> Scopes {

@@ -1,9 +1,10 @@
 //! Opens every connection to a node or a gateway (decision 0085).
 //!
-//! - A lookup continues after its caller has given up, and its result is kept for the whole process.
-//!   A slow name server therefore delays only the first connection to a host.
-//! - The addresses of a name are tried through the caller's handshake, with staggered starts. An
-//!   address that accepts TCP and then freezes delays a connection only briefly.
+//! - A DNS lookup continues after its caller has given up, and its result is cached for the whole
+//!   process. A slow name server therefore delays only the first connection to a host.
+//! - A host's IP addresses are tried in parallel, with staggered starts. An attempt succeeds only
+//!   once the caller's handshake completes, so an address that accepts TCP and then hangs delays the
+//!   connection only briefly.
 //!
 //! An `address` is `host:port`, with brackets around an IPv6 address.
 
@@ -37,8 +38,8 @@ pub async fn dial<T, F: Future<Output = io::Result<T>>>(
     connect_to_any(resolve(address, lookup).await?, attempt, &handshake).await
 }
 
-/// Connects for a caller that does not retry. Unlike [`dial`], it waits for a slow lookup if the
-/// known addresses fail, because the host may have moved.
+/// Like [`dial`], but for a caller that does not retry. If every cached IP address fails, this
+/// waits for a new DNS lookup and tries any new addresses, because the host may have moved.
 ///
 /// # Errors
 /// As [`dial`].

@@ -12,7 +12,8 @@ const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// attempt times out after `limit`.
 ///
 /// # Errors
-/// Every attempt failed. A TLS error is preferred, because it comes from an address that answers.
+/// Every attempt failed. If any failed with a TLS error, that error is returned, because it comes
+/// from an address that was reachable.
 pub async fn race<A, T, F: Future<Output = io::Result<T>>>(
     addresses: Vec<A>,
     limit: Duration,

@@ -33,8 +33,8 @@ pub async fn resolve(address: &str, wait: Duration) -> io::Result<Vec<SocketAddr
     SYSTEM.resolve(address, wait).await
 }
 
-/// Looks up the current addresses of a name without caching them. The cache does not grow, so an
-/// untrusted caller may choose the name.
+/// Looks up the current addresses of a name without caching them. This is safe for names from
+/// untrusted callers, because they cannot fill the cache.
 ///
 /// # Errors
 /// The lookup fails, or takes longer than [`LOOKUP_TIMEOUT`].
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn address_families_alternate_and_the_first_stays_first() {
+    fn ipv4_and_ipv6_addresses_alternate_starting_with_the_first_address() {
         let list = |text: &str| Vec::from_iter(text.split(' ').map(|it| it.parse().unwrap()));
         assert_eq!(
             interleave_families(list("[::1]:1 [::1]:2 [::1]:3 127.0.0.1:4")),

@@ -22,7 +22,7 @@ const CALLS_FIELD: u32 = 2;
 /// The calls that fit into one report.
 #[derive(Debug, Default)]
 pub struct Batch {
-    /// An encoded `RecordCallsRequest` that has only `tokens`.
+    /// An encoded `RecordCallsRequest` in which only the field `tokens` is set.
     pub encoded: Vec<u8>,
     /// The number of calls.
     pub calls: u64,

@@ -37,8 +37,8 @@ pub struct Presented<'a> {
     pub certificate: Option<CertificateThumbprint>,
     /// The proof from the request's `DPoP` header.
     pub key_proof: Option<KeyProof<'a>>,
-    /// The request itself. Set it to accept transaction tokens, which are valid for only this
-    /// request. Only `Verifier::admit` accepts single-use tokens.
+    /// The HTTP request's method, URL and body. Set this to accept transaction tokens, which are
+    /// bound to one request. If such a token is also single-use, only `Verifier::admit` accepts it.
     pub transaction: Option<&'a Transaction>,
 }
 
@@ -75,9 +75,10 @@ impl<'a> Presented<'a> {
         self
     }
 
-    /// Verifies the `DPoP` proof, if there is one. Returns what a token's binding is checked
-    /// against: the client's certificate, its `DPoP` key and the request. Also returns the verified
-    /// proof, which the caller must still check for replay.
+    /// Verifies the request's `DPoP` proof, if there is one, and returns two values. The
+    /// `Possession` holds what a token can be bound to: the client's certificate, its `DPoP` key
+    /// and the request. The `DpopProof` is the verified proof, which the caller must still check
+    /// for replay.
     #[doc(hidden)]
     pub fn possession(
         &self,
@@ -139,8 +140,8 @@ pub enum RecordCall {
     /// The call is recorded immediately.
     #[default]
     Now,
-    /// Only if the call is refused. You record other calls with `Verifier::record` or
-    /// `Verifier::record_calls`, once you know their tool and outcome.
+    /// The call is recorded only if it is refused. Record accepted calls yourself with
+    /// `Verifier::record` or `Verifier::record_calls`, once you know their tool and outcome.
     IfRefused,
     /// The call is neither recorded nor throttled. Use this to recheck a call that was admitted
     /// earlier.
@@ -148,11 +149,12 @@ pub enum RecordCall {
 }
 
 impl IncomingCall<'_> {
-    /// Checks that an already verified token is of the required kind, and is within its agents'
-    /// throttles and its tool limits.
+    /// Checks that an already verified token may be used for this call. The token must be
+    /// request-bound or single-use if `require` says so, no throttle may be exceeded, and the
+    /// token's tool limits must allow the call.
     ///
-    /// Returns whether the token is single-use. If so, the caller must redeem it after all other
-    /// checks, so that a refused call does not consume it.
+    /// Returns whether the token is single-use. If so, the caller must mark it as used only after
+    /// all other checks, so that a refused call does not consume it.
     #[doc(hidden)]
     pub fn check(
         &self,

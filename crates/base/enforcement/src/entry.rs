@@ -1,4 +1,4 @@
-//! What is recorded about a call, apart from its token.
+//! The fields of a call log entry, other than the call's token.
 
 use chancery_wire::{
     api::{CallDetails, CallOutcome},
@@ -25,7 +25,7 @@ pub struct Entry<'a> {
     pub outcome: CallOutcome,
     /// The reason code of a refusal. Empty if the calls were accepted.
     pub reason: &'a str,
-    /// What a gateway knows about a single call.
+    /// Further details that a gateway records, if the entry describes a single call.
     pub details: Option<&'a CallDetails>,
 }
 

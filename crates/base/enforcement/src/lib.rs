@@ -1,6 +1,8 @@
-//! What every enforcement point does besides verifying tokens: it checks a call's proofs and tool
-//! limits, throttles agents, and buffers the records of their calls. The SDK's verifiers and the nodes
-//! both use it. Only the items that the SDK exports are part of its stable API.
+//! The logic that all enforcement points share, apart from token verification. It checks a call's
+//! proof of possession and tool limits, throttles agents, and buffers records for the call log.
+//!
+//! The SDK's verifiers and the nodes both use this crate. Only the items that the SDK exports are
+//! part of its stable API.
 
 #![forbid(unsafe_code)]
 

@@ -11,9 +11,9 @@ use std::{
 /// counting needs no atomic read-modify-write instruction.
 #[repr(align(128))]
 struct Shard {
-    /// Identifies the thread that owns the shard, by the address of its thread-local [`COUNTER`]. 0
-    /// if the shard is free. No two running threads have the same address. A thread that gets the
-    /// address of an exited thread takes over its shard.
+    /// The address of the owning thread's thread-local [`COUNTER`], which serves as a thread ID, or
+    /// 0 if the shard is free. The address is unique among running threads. If a new thread reuses
+    /// an exited thread's address, it also takes over that thread's shard.
     owner: AtomicUsize,
     /// Bytes allocated minus bytes freed by the owning thread. Negative if it frees what other
     /// threads have allocated.

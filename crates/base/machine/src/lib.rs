@@ -1,10 +1,10 @@
-//! What a server uses of its machine: the clocks, the free space on a disk, the CPU time and memory
-//! of its process, TCP ports, and standard error.
+//! Access to the machine's resources: the clocks, free disk space, the process's CPU time and
+//! memory, TCP ports, and standard error.
 //!
 //! Read leases and all other durations that safety depends on are measured with CLOCK_BOOTTIME,
-//! which is never set and counts while the machine sleeps. The wall clock is for `iat`, `exp` and
-//! the stamps of commands; when it is stepped, [`SteadyClock`] ignores the step until it is
-//! confirmed.
+//! which cannot be set and keeps counting while the machine sleeps. The wall clock is used for
+//! `iat`, `exp` and the timestamps of commands. If the wall clock jumps, [`SteadyClock`] ignores
+//! the jump until it is confirmed.
 
 // Only `heap` allows unsafe code, to wrap an allocator.
 #![deny(unsafe_code)]

@@ -1,4 +1,5 @@
-//! Opens TCP listeners. On any machine, `[::]` listens on all IPv4 and IPv6 addresses that it has.
+//! Opens TCP listeners. The address `[::]` always means all of the machine's IPv4 and IPv6
+//! addresses, however its IPv6 support is configured.
 
 use std::{
     io,

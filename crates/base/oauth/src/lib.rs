@@ -1,6 +1,8 @@
-//! The OAuth client code that connections' accounts, gateways, and the logins of people and
-//! operators share. It builds token requests, parses their responses, and describes how well-known
-//! providers deviate from the standards. The caller sends the requests.
+//! Shared OAuth client code. It builds token requests, parses their responses, and describes how
+//! well-known providers deviate from the standards. The caller sends the requests.
+//!
+//! It is used to sign connections in to OAuth accounts, by gateways, and for the logins of people
+//! and operators.
 
 #![forbid(unsafe_code)]
 

@@ -1,7 +1,9 @@
-//! Describes how OAuth providers deviate from the standards. The descriptions come from a built-in
-//! table or a user's file. When a connection signs in to an account, its provider's description is
-//! copied into the connection's settings, so gateways and later sign-ins need neither the table nor
-//! the file.
+//! Describes how OAuth providers deviate from the standards. Each description comes from a built-in
+//! table or from a user's file.
+//!
+//! When a connection to an outside API signs in with OAuth, its provider's description is copied
+//! into the connection's settings. Gateways and later sign-ins read that copy, so they need neither
+//! the table nor the file.
 
 use std::{collections::BTreeMap, sync::LazyLock};
 
@@ -18,7 +20,8 @@ pub struct Provider {
     #[serde(skip)]
     pub name: String,
     pub issuers: Vec<String>,
-    /// Further issuers, which are recognized only for the logins of people and operators.
+    /// Additional issuer URLs that identify this provider when a person or an operator logs in.
+    /// Unlike `issuers`, they are not used for connections to outside APIs.
     pub login_issuers: Vec<String>,
     /// How many seconds the provider backdates the issue time of its ID tokens.
     pub backdates_s: u64,
@@ -101,8 +104,8 @@ impl Provider {
         Ok(found.unwrap_or_default())
     }
 
-    /// The built-in provider whose issuer for the logins of people and operators is `issuer`. For
-    /// an unknown issuer, returns the default, which follows the standards.
+    /// Finds the built-in provider for a person's or an operator's login at `issuer`. For an
+    /// unknown issuer, returns a default provider that follows the standards.
     pub fn for_login(issuer: &str) -> Result<Self, toml::de::Error> {
         let found = built_in()?.into_iter().find(|it| it.logs_in_at(issuer));
         Ok(found.unwrap_or_default())

@@ -21,8 +21,8 @@ use rustls::{
 
 /// How long a root that was removed may still be trusted.
 const MAX_AGE: Duration = Duration::from_secs(60);
-/// The minimum time between reloads of the roots. An untrusted server certificate causes a reload,
-/// which takes milliseconds.
+/// The minimum time between reloads of the roots. Without this limit, every untrusted server
+/// certificate would cause a reload, which takes milliseconds.
 const MIN_AGE: Duration = Duration::from_secs(1);
 
 /// Reloads the system's roots. Returns them, and whether all of their files could be read. Returns
@@ -57,9 +57,10 @@ impl CurrentRoots {
             drop(system);
             let loaded = (self.reload)();
             system = lock();
-            // A CA bundle that is being rewritten can be incomplete, so accept a smaller set of
-            // roots only if it is not empty and every file was read. Accept a set of the same size
-            // or larger despite read errors, because some files may never be readable.
+            // The CA bundle may have been read while it was being rewritten. So if the number of
+            // roots shrank, accept the new set only if it is not empty and every file was read. If
+            // the number did not shrink, ignore read errors, because some files may never be
+            // readable.
             if let Some((roots, is_whole)) = loaded
                 && (roots.len() >= system.0.len() || is_whole && !roots.is_empty())
             {

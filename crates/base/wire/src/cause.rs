@@ -20,7 +20,8 @@ pub fn of(message: &str) -> Option<&str> {
     Some(summary.strip_suffix(')')?.rsplit_once('(')?.1)
 }
 
-/// The detail of a message, or all of it if it has no summary. It is only for display.
+/// Returns the part after the colon in a message of the form `summary (CAUSE): detail`, or the
+/// whole message if it has no such prefix. Use the result only for display.
 #[must_use]
 pub fn detail(message: &str) -> &str {
     message.split_once(": ").map_or(message, |it| it.1)

@@ -50,8 +50,8 @@ pub fn class_of(reason: &str) -> Option<Class> {
     CLASSES.iter().find(|it| it.0 == reason).map(|it| it.1)
 }
 
-/// Whether a refusal says that the agent, or something that it acts for, was suspended, removed or
-/// revoked.
+/// Whether a refusal was caused by a suspension, removal or revocation, either of the agent or of a
+/// party that the agent acts for.
 #[must_use]
 pub fn is_stop(reason: &str, message: &str) -> bool {
     match (reason, cause::of(message)) {

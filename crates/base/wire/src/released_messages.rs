@@ -49,12 +49,12 @@ pub fn finding_with_credentials(what: &str) -> String {
     what.replace(" token", " credential")
 }
 
-/// Rewords a budget finding for display. The stored text says "reached 80 %" even if the budget is
-/// exhausted. Nodes cannot change that text without a new cluster version, because it is replicated
-/// state.
+/// Corrects the text of a budget finding for display: the stored text says "reached 80 %" even if
+/// the budget is exhausted. The stored text is replicated state, so changing it would need a new
+/// cluster version.
 ///
-/// `amounts` takes a budget's spent amount, limit and unit. It returns their text, and whether the
-/// budget is exhausted.
+/// The callback `amounts` receives a budget's spent amount, limit and unit. It returns the
+/// formatted amounts, and whether the budget is exhausted.
 pub fn budget_finding(
     what: &str,
     amounts: impl Fn(&str, &str, &str) -> Option<(String, bool)>,
@@ -80,9 +80,9 @@ pub fn budget_finding(
     format!("{head}: {}", parts.join("; "))
 }
 
-/// The suffix of an OAuth account's stored `detail` when its next refresh is postponed until the
-/// access token stops working. Gateways of different releases write and read this text, so it must
-/// not change.
+/// Ends an OAuth account's stored status text (`detail`) to say that no token refresh will be tried
+/// until the access token stops working. Gateways of different releases write and read this suffix,
+/// so it must not change.
 pub const REFRESH_POSTPONED: &str = "; the next attempt waits while the access token works";
 
 /// Whether an account's stored `detail` says that the provider has rejected its refresh token.

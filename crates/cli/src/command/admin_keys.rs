@@ -11,13 +11,14 @@ use clap::Args;
 /// Options that say which operators control the restored or recovered cluster.
 #[derive(Debug, Clone, Args)]
 pub struct OperatorArgs {
-    /// An operator's profile. Only that operator can resume the new cluster. If none of the
-    /// profile's nodes is reachable, the profile is updated to point to the new cluster
+    /// An operator's profile. The new cluster starts suspended, and only that operator can resume
+    /// it. If none of the profile's nodes is reachable, the profile is updated to point to the new
+    /// cluster
     #[arg(long, env = "CHANCERY_PROFILE", value_name = "DIR")]
     pub profile: Option<PathBuf>,
-    /// Replace all keys of the admin NAME with the public key in FILE, and make that admin a
-    /// responder. Create the key with `chancery operator key`. Repeat for several admins. Without
-    /// --profile, only the first can resume the new cluster
+    /// Replace all keys of the admin NAME with the public key in FILE, and also give that admin the
+    /// responder role. Create the key with `chancery operator key`. Repeat for several admins.
+    /// Without --profile, only the first of these admins can resume the new cluster
     #[arg(long = "replace-admin-key", value_name = "NAME=FILE", value_parser = name_and_file)]
     replacements: Vec<(PrincipalName, PathBuf)>,
 }

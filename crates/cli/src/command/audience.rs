@@ -35,9 +35,10 @@ pub enum AudienceCommand {
     /// code. Tokens that refer to a status list are signed with ES256 unless you choose another
     /// algorithm.
     ///
-    /// A service without a key or a certificate can run as an agent. Name it with `--agent`. It then
-    /// requests a check token, whose audience is `urn:chancery:checks`, and introspects with that as its
-    /// bearer token. `--checks` and `--calls` apply to that agent, and `--checks` defaults to `none`.
+    /// A service that has no key or certificate can introspect tokens by running as an agent. Name
+    /// that agent with `--agent`. The agent requests a token for the audience `urn:chancery:checks`
+    /// (a check token), and sends it as the bearer token of its introspection requests. `--checks`
+    /// and `--calls` apply to that agent, and `--checks` defaults to `none`.
     #[command(visible_aliases = ["add", "update"])]
     Put(PutArgs),
     /// List the audiences that have non-default settings
@@ -61,7 +62,8 @@ pub struct PutArgs {
     /// Stop including a status list reference in the audience's tokens
     #[arg(long, group = "said", conflicts_with = "status_list")]
     no_status_list: bool,
-    /// Agent that may introspect the audience's tokens, until it is removed
+    /// Agent that may introspect the audience's tokens. The permission ends when the agent is
+    /// removed
     #[arg(long, value_name = "AGENT", group = "said")]
     agent: Option<String>,
     /// Let no agent introspect the audience's tokens
@@ -77,12 +79,12 @@ pub struct PutArgs {
     /// Remove all custom claims
     #[arg(long, group = "said", conflicts_with = "claims")]
     no_claims: bool,
-    /// Service that the audience's agent may call for its callers: `SCOPE AUDIENCE SCOPE...`; repeat
-    /// for more. Replaces all current onward rules
+    /// Let the audience's agent call another service for its callers: `SCOPE AUDIENCE SCOPE...`;
+    /// repeat for more. Replaces all current onward rules
     ///
-    /// If a caller's token has the first scope, the agent may exchange it for a token with the next
-    /// audience and its scopes. The agent, its caller and every earlier member of the chain need a grant
-    /// for that audience.
+    /// If a caller's token has the first SCOPE, the agent may exchange it for a token for AUDIENCE
+    /// with the remaining scopes. The agent, its caller and everyone earlier in the delegation
+    /// chain need a grant for AUDIENCE.
     #[arg(long, value_name = "RULE", group = "said")]
     onward: Vec<String>,
     /// Remove all onward rules

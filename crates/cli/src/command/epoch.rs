@@ -214,9 +214,9 @@ const JWKS_CACHE_WARNING: &str = "Verifiers that cache the JWKS beyond its max-a
                       longer: Istio for up to 20 minutes, API gateways for up to 2 hours. Make \
                       them reload the JWKS.";
 
-/// Tells the operator what clients and services must do after a shared ES256 signing key was
-/// revoked. `is_affected` selects signing keys by number. Prints nothing unless a selected key is a
-/// revoked shared key that was in use.
+/// After a revocation, checks whether it included an ES256 signing key that all nodes were using.
+/// If so, tells the operator what clients and services must do. `is_affected` says whether the
+/// revocation covered the key with a given number.
 pub(super) async fn note_revoked_shared_key(
     client: &chancery_client::Client,
     output: Output,
@@ -227,7 +227,9 @@ pub(super) async fn note_revoked_shared_key(
         .filter(|key| key.node == 0 && key.state() == State::Revoked && is_affected(key.number));
     let (standbys, released): (Vec<&api::Issuer>, Vec<_>) = revoked.partition(|key| key.standby);
     let new_tokens = match standbys.is_empty() {
-        // The list may already lack a revoked standby, so this does not prove that none was revoked.
+        // A revoked standby key may already have been dropped from the key list. An empty
+        // `standbys` is therefore inconclusive, so the message lists the cases in which new tokens
+        // are rejected.
         true => {
             "They also reject new tokens if a voter was quarantined, or if the standby key is \
                  under two hours old."

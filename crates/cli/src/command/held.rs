@@ -206,8 +206,8 @@ async fn prepare_approval(
     output: Output,
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    // Skip the warning if the call cannot be fetched or approved. The approval itself then fails
-    // with the reason.
+    // Skip the warning if the call cannot be fetched or cannot be approved. The approval request
+    // that follows will fail and report the reason.
     let found = held_call::get(&client, args.number).await.ok();
     let found = found.filter(|(call, _)| is_pending(call) && call.cannot_approve.is_empty());
     if let Some(gap) = found.and_then(|(_, preview)| preview.gap()) {

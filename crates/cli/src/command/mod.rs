@@ -87,11 +87,12 @@ pub enum Command {
     /// There are recipes for claude, codex, gemini, opencode and aider. Another program needs
     /// --model-api, or your own recipe in `~/.config/chancery/recipes/PROGRAM.toml`.
     Run(run::RunArgs),
-    /// List what a run was refused, and allow it in one step
+    /// List what was blocked during a run, and choose what to allow
     ///
-    /// The list has blocked hosts, exhausted budgets, held calls, refused calls and changes that
-    /// the sandbox undid, each with the narrowest fix. On a terminal, the command asks which fixes
-    /// to apply. Within one run, a number always stands for the same fix.
+    /// The list shows blocked hosts, exhausted budgets, held calls, refused calls and changes that
+    /// the sandbox undid. Each comes with the narrowest fix. On a terminal, the command asks which
+    /// fixes to apply. The fixes are numbered, and keep their numbers when you list the same run
+    /// again.
     ///
     /// The agent chose these hosts and calls, so allow only those that you expect.
     Refusals(refusals::RefusalsArgs),

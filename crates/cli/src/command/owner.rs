@@ -29,9 +29,10 @@ pub enum OwnerCommand {
     List(ListArgs),
     /// Transfer all of an owner's agents to another owner
     ///
-    /// The existing tokens of up to 1,024 transferred agents stay valid, and suspending the new
-    /// owner revokes them. Beyond that limit, or if the new owner is suspended, throttled or has a
-    /// budget, the transfer revokes the agents' tokens.
+    /// The agents' existing tokens normally stay valid, and a later suspension of the new owner
+    /// revokes them. This applies to at most 1,024 transferred agents. The transfer revokes the
+    /// tokens of agents beyond that limit. It revokes the tokens of all transferred agents if the
+    /// new owner is suspended, is throttled or has a budget.
     ///
     /// If the command is interrupted, run it again to transfer the remaining agents. The previous
     /// owner stays registered, with no agents.
@@ -52,8 +53,8 @@ pub struct AddArgs {
         hide_default_value = true
     )]
     description: String,
-    /// Make the owner a tenant, such as a customer, which its tokens name in the claim `tenant`. This
-    /// cannot be changed later
+    /// Make the owner a tenant, such as a customer. Tokens for a tenant have its name in the claim
+    /// `tenant`. This cannot be changed later
     #[arg(long)]
     tenant: bool,
     #[command(flatten)]
@@ -136,9 +137,11 @@ pub async fn check_is_known(client: &Client, name: &str) -> Result<(), Failure> 
         .next("check the name with `chancery owner list`"))
 }
 
-/// Fails if `name` is not a tenant. This catches a misspelt name, and the name of an ordinary
-/// owner, whose agents may serve every tenant. If the owners cannot be listed, the check passes, so
-/// that a failed read cannot block a suspension.
+/// Fails if `name` is not a tenant. This keeps a command such as `suspend tenant NAME` from acting
+/// on a misspelt name, or on an ordinary owner whose agents may serve every tenant.
+///
+/// If the owners cannot be listed, the check passes, so that a failed read cannot block a
+/// suspension.
 pub async fn check_is_tenant(client: &Client, name: &str) -> Result<(), Failure> {
     let owners = owners(client, String::new()).await;
     if owners.is_ok_and(|all| !all.iter().any(|it| it.name == name && it.tenant())) {

@@ -109,8 +109,9 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
         endpoint: admission.api_address.clone(),
         previous: others.filter(|it| *it != admission.api_address).collect(),
     };
-    // Take the previous cluster ID from the join bundle. After an interrupted recovery, the data
-    // directory has a newer ID, which no profile knows.
+    // Read the previous cluster ID from the join bundle, because it is compared with the ID in the
+    // operator's profile. The data directory is not reliable for this: an interrupted recovery
+    // leaves a newer ID there.
     let previous_id = ClusterId(admission.lineage);
     let (restored, former) = recover(survivor, &data, lineage, &reason, &operators)?;
     let admission = admission.adopt_cluster_id(&args.dir, lineage)?;
@@ -132,8 +133,9 @@ pub async fn run(args: &RecoverArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Checks that the node's newest root certificate is among those in `held_pem`, which come from the
-/// CA directory. During a root replacement, `held_pem` has two certificates, and either may match.
+/// Checks that the CA directory `ca` holds this node's root CA. `held_pem` has the directory's root
+/// certificates: one, or two during a root replacement. One of them must be the newest root that
+/// the node trusts.
 fn check_is_root_of(admission: &Admission, held_pem: &str, ca: &Path) -> Result<(), Failure> {
     let held = certificates(held_pem).map_err(Failure::local)?;
     let trusted = certificates(&admission.root_certificate).map_err(Failure::local)?;

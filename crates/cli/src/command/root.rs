@@ -22,8 +22,9 @@ pub enum RootCommand {
     Replace(ReplaceArgs),
     /// Give the nodes certificates from the new root CA, after `root replace`
     ///
-    /// Go programs need the new `root.pem` first. Other clients accept the nodes through a
-    /// cross-certificate until `root retire`.
+    /// Give Go programs the new `root.pem` before you run this. Other clients can keep the previous
+    /// root until `root retire`, because they accept a cross-certificate (the new root, signed by
+    /// the previous root).
     Switch(StepArgs),
     /// Stop using the previous root CA, after `root switch`
     ///
@@ -130,9 +131,9 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     let trusted = args.cluster.root_file()?;
     let root = load_root(&args.ca)?;
     let members = members::ask_all(&args.cluster, output.notes()).await?;
-    // Fail if no root replacement is in progress. The CA directory alone does not show that:
-    // release 0.11.0 deleted the previous root while nodes still had certificates from it. So check
-    // the nodes' certificates too.
+    // Fail if no root replacement is in progress. Check the nodes' certificates as well as the CA
+    // directory, because release 0.11.0 deleted the previous root from that directory while nodes
+    // still had certificates from it.
     if earliest_stage(&root, &members)? == ChainStage::Current && !root.has_previous() {
         return Err(not_replaced(args));
     }
@@ -160,9 +161,9 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns how far the slowest node has progressed in replacing the root CA. Fails unless every
-/// node has answered, because a node that missed the replacement would become unreachable, even for
-/// renewing its certificate.
+/// Returns the stage of the root CA replacement at the node that is furthest behind. Fails unless
+/// every node has answered. A node that missed the replacement would become unreachable, so its
+/// certificate could not even be renewed.
 fn earliest_stage(root: &Root, members: &Members) -> Result<ChainStage, Failure> {
     let mut earliest = ChainStage::Current;
     for (endpoint, member) in members {

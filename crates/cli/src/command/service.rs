@@ -30,8 +30,9 @@ pub enum ServiceCommand {
     /// created by `chancery service key`: `curl --cacert root.pem --cert identity.pem --key
     /// identity.key https://HOST:PORT/v1/revocations`.
     ///
-    /// If the service introspects tokens, say with `--checks` what it checks itself. Without that, bound
-    /// and tool-limited tokens are active for it.
+    /// If the service introspects tokens, use `--checks` to declare which token restrictions it
+    /// enforces itself. Without `--checks`, introspection reports bound and tool-limited tokens as
+    /// active, even if the service ignores those restrictions.
     Add(AddArgs),
     /// Change a service's audiences, keys or introspection settings
     ///

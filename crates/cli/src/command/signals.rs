@@ -7,13 +7,13 @@ use rustix::process::{Signal, set_parent_process_death_signal};
 use tokio::signal::unix::{SignalKind, signal};
 use tracing::info;
 
-/// Returns a future that resolves when this process must shut down gracefully: on SIGTERM or
-/// SIGINT, or on SIGHUP if the process was started from a terminal, where that signal means that
-/// the terminal was closed.
+/// Returns a future that resolves when this process must shut down gracefully, on SIGTERM or
+/// SIGINT. If the process was started from a terminal, SIGHUP also stops it, because the terminal
+/// was closed.
 ///
-/// Without a terminal, SIGHUP conventionally asks a daemon to reload its files. A node reloads its
-/// certificates automatically, so it ignores the signal. It also ignores SIGUSR1 and SIGUSR2, which
-/// log rotation tools send to other daemons.
+/// Otherwise SIGHUP is ignored: it conventionally asks a daemon to reload its files, but a node
+/// reloads its certificates automatically. SIGUSR1 and SIGUSR2 are ignored too, because log
+/// rotation tools send them to daemons.
 ///
 /// # Errors
 /// The system refuses to install a handler.

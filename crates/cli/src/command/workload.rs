@@ -52,7 +52,8 @@ pub struct WorkloadArgs {
         conflicts_with = "secret"
     )]
     platform: Option<PathBuf>,
-    /// Shell command that prints the identity provider's token, instead of the access file's token file
+    /// Shell command that prints the identity provider's token. Replaces the token file that the
+    /// access file names
     #[arg(
         long,
         value_name = "COMMAND",

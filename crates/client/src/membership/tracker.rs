@@ -199,8 +199,8 @@ impl Tracker {
             while let Some((address, reply)) = probes.next().await {
                 self.record(endpoints, &address, reply);
             }
-            // Next, probe the members that have entered the shortlist in place of distant or
-            // unreachable ones.
+            // Members that turned out to be distant or unreachable are replaced by others on the
+            // shortlist. Probe those new candidates in the next round.
             let is_new = |it: &&String| !self.contacts.contains_key(*it) && !probed.contains(it);
             due = self
                 .shortlist()
@@ -211,13 +211,13 @@ impl Tracker {
         }
     }
 
-    /// The cluster members whose round-trip times to probe. The list is short, so that a client's
-    /// number of TLS handshakes does not grow with the cluster.
+    /// Chooses the cluster members whose round-trip times to probe. The list is short, so that a
+    /// client's number of TLS handshakes does not grow with the cluster.
     ///
-    /// Takes members in this client's hash order (`rank`) until three of them can mint and are
-    /// either not probed yet, or ready and nearby. Nearby means a round-trip time of at most
-    /// `LATENCY_WINDOW`, regardless of other members' times. While no nearby member is known, each
-    /// distant, unready or unreachable member raises the target of three by one.
+    /// Members are added in this client's hash order (`rank`) until the list has three candidates.
+    /// A candidate can mint, and is either not probed yet, or ready and nearby (within
+    /// `LATENCY_WINDOW`). Until a nearby member is found, each distant, unready or unreachable
+    /// member widens the search by one more candidate.
     fn shortlist(&self) -> Vec<&String> {
         let mut members = Vec::from_iter(self.members());
         members.sort_by_cached_key(|member| self.rank.hash_one(&member.address));

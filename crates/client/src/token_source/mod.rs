@@ -117,10 +117,12 @@ impl TokenSource {
         }
     }
 
-    /// Returns an unexpired token, usually from the cache without waiting. By default it has more
-    /// than half of its lifetime left, unless the renewal fails or takes over a second. After a token was
-    /// [refused](Self::refused), this waits for a random delay before minting the next one.
-    /// [`TokenPolicy`] limits the delay.
+    /// Returns an unexpired token, usually from the cache without waiting. With the default policy,
+    /// the token has more than half of its lifetime left, unless its renewal fails or takes over a
+    /// second.
+    ///
+    /// If you reported the previous token as [refused](Self::refused), this waits for a random
+    /// delay before minting the next one. [`TokenPolicy`] limits the delay.
     ///
     /// # Errors
     /// As [`Client::mint`]. While the agent is suspended, the last refusal is returned immediately.

@@ -9,9 +9,11 @@ use std::time::Duration;
 pub struct TokenPolicy {
     /// The earliest time to renew a token, in percent of its lifetime.
     pub refresh_from: u8,
-    /// The latest time to renew a token, in percent of its lifetime. At most 100; no less than
-    /// `refresh_from`. Once a token is past this and past half of its lifetime, callers wait up to
-    /// a second for its renewal.
+    /// The latest time to renew a token, in percent of its lifetime. It must be between
+    /// `refresh_from` and 100.
+    ///
+    /// If a token is older than this, callers wait up to a second for its renewal instead of using
+    /// it at once. They do not wait during the first half of its lifetime.
     pub refresh_to: u8,
     /// The initial backoff after a refusal that may affect many agents. The next mint happens at a
     /// random time within the backoff, which doubles with each further refusal.

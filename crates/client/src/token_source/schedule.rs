@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn a_persons_suspension_discards_the_token_and_minting_resumes_after_longest_refusal() {
+    fn a_suspended_persons_token_is_discarded_and_minting_is_retried_after_a_delay() {
         let mut schedule = Schedule::new(TokenPolicy::default());
         schedule.longest_refusal = seconds(1);
         schedule.minted(token("a"), seconds(0), 0);

@@ -216,11 +216,13 @@ impl Verifier {
         }))
     }
 
-    /// Verifies a token, given the client's proof of possession. This returns immediately unless
-    /// the token may be newer than the view. In that case it waits for a node to confirm the
-    /// current state, and concurrent calls share that wait. After the process was frozen, it waits
-    /// up to three seconds for a fresh view. It neither throttles nor records the call;
-    /// [`admit`](Self::admit) does both.
+    /// Verifies a token, given the client's proof of possession. It neither throttles nor records
+    /// the call; [`admit`](Self::admit) does both.
+    ///
+    /// This usually returns immediately. If the token may be newer than the verifier's view of the
+    /// revocations, it waits for a node to confirm the current state, and concurrent calls share
+    /// that wait. If this process was just resumed after a freeze, it waits up to three seconds for
+    /// a fresh view.
     ///
     /// # Errors
     /// [`Rejected`]: do not serve the request.
@@ -274,8 +276,8 @@ impl Verifier {
             _ => Err(NotReady {
                 within,
                 last: match (self.0.shared.last_error.lock().clone(), self.refusal()) {
-                    // Report the refusal too, so that a later error from an unreachable node does
-                    // not hide it.
+                    // If a node refused this verifier earlier, report that refusal as well as the
+                    // last error. Otherwise an error from an unreachable node would hide it.
                     (last, Some(refusal)) if !last.contains(&refusal.reason) => {
                         format!("{last}; before that: {refusal}")
                     }

@@ -14,8 +14,9 @@ use super::{Inner, following::SharedClock};
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The shortest gap between two signs of life from the process that counts as a pause.
 const MIN_PAUSE: Duration = Duration::from_millis(750);
-/// How long after a pause requests wait for a fresh view. This allows for one unanswered ping,
-/// because the connection may have been dropped without notice.
+/// For how long after a pause of the process requests wait for a fresh view of the revocations. It
+/// is long enough for one ping to time out, because the connection to the node may have been
+/// dropped silently during the pause.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
@@ -52,9 +53,12 @@ impl Pauses {
         state.until.since(now).unwrap_or_default()
     }
 
-    /// Records that a revocation stream from a node has failed. After this process was frozen,
-    /// requests wait for a fresh view. They stop waiting once more than `nodes` streams have failed,
-    /// which indicates an outage. The extra failure is the stream that was open before the freeze.
+    /// Counts a failed revocation stream, to tell a cluster outage from a pause of this process.
+    /// Once more than `nodes` streams have failed since the pause, it is an outage, so requests
+    /// stop waiting for a fresh view.
+    ///
+    /// That threshold allows for one failure per node, plus the stream that was open before the
+    /// pause.
     pub(super) fn record_failure(&self, nodes: usize) {
         let mut state = self.0.lock();
         state.failures = state.failures.saturating_add(1);

@@ -1,6 +1,6 @@
-//! The tokens of an OAuth account, which are stored encrypted in numbered generations. The CLI
-//! encrypts generation 0 after a sign-in, and gateways encrypt each later generation after a
-//! refresh.
+//! The stored, encrypted tokens of a connection's OAuth account. Each version of the tokens has a
+//! generation number. The CLI writes generation 0 at sign-in, and a gateway writes the next
+//! generation whenever it refreshes the tokens.
 
 use std::{fmt, time::SystemTime};
 

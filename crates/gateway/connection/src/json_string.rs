@@ -1,4 +1,5 @@
-//! Finds the end of a JSON string without decoding it. Prompts consist mostly of long strings.
+//! Finds the end of a JSON string without decoding it. This must be fast, because requests to model
+//! APIs consist mostly of long strings.
 
 /// The number of bytes that are tested for a closing quote at once.
 const BLOCK: usize = 64;
@@ -27,9 +28,11 @@ pub fn string_length(text: &[u8]) -> Option<usize> {
     }
 }
 
-/// Returns true if the block cannot contain the string's closing quote, because each quote in it
-/// follows exactly one backslash. The first two bytes precede the block, and are only context. The
-/// loop has no branch, so that the compiler vectorizes it.
+/// Returns true if the block cannot contain the string's closing quote, because each quote in it is
+/// escaped by exactly one backslash. `bytes` is the block plus the two bytes before it, which are
+/// needed to check the block's first quotes.
+///
+/// The loop has no branch, so that the compiler vectorizes it.
 fn has_no_end(bytes: &[u8; BLOCK + 2]) -> bool {
     let mut may_end = 0;
     for at in 0..BLOCK {

@@ -12,8 +12,8 @@ use crate::{ApiKind, api_kind};
 /// The header with the reason code of a refusal. A response from an upstream server never has it.
 pub const REASON_HEADER: HeaderName = HeaderName::from_static("chancery-reason");
 
-/// The prefix of a refusal's message in every API's error format. It must not change, because local
-/// proxies, including released ones, search for it to find the message.
+/// The prefix of a gateway's refusal message, whichever API's error format wraps it. It must not
+/// change, because already released local proxies search error responses for it.
 pub const MESSAGE_PREFIX: &str = "Chancery: ";
 
 /// A JSON-RPC error code from the range that implementations define.

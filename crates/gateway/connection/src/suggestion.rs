@@ -66,8 +66,8 @@ pub fn advice_for_person(
     )
 }
 
-/// The grant that [`advice`] suggests. `None` if there is none, or if it has a placeholder that an
-/// operator must fill in.
+/// Returns the grant that would allow the refused `call`, as [`advice`] suggests it. `None` if no
+/// grant can be suggested, or if the grant has a placeholder that an operator must fill in.
 #[must_use]
 pub fn exact_grant(connection: &str, rules: &[ToolCalls], call: &Call<'_>) -> Option<String> {
     grant(connection, rules, call).filter(|it| !has_placeholder(it))

@@ -67,7 +67,8 @@ pub fn client(thumbprints: &[String], identity: Option<&Identity>) -> Result<Cli
 /// Connects to a gateway at `host:port`, with a configuration from [`client`].
 ///
 /// # Errors
-/// The gateway is unreachable, takes over two seconds at each address, or has another key.
+/// The gateway is unreachable, connecting takes over two seconds at each of its IP addresses, or the
+/// gateway's key is not one that `config` trusts.
 pub async fn connect(address: &str, config: Arc<ClientConfig>) -> io::Result<TlsStream<TcpStream>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let name = ServerName::try_from(host.trim_matches(['[', ']']).to_owned());

@@ -1,6 +1,6 @@
 //! The control socket of the personal cluster, the local background cluster that `chancery run`
-//! starts. CLI commands use it to read the cluster's clock, and to give its gateway new network
-//! settings.
+//! starts. CLI commands use it to read the cluster's clock, and to pass new HTTP proxy and CA
+//! certificate settings to the cluster's gateway.
 
 use std::{
     fs::{self, File},
@@ -37,7 +37,8 @@ pub(crate) struct Answer {
     pub(crate) variables: Vec<String>,
 }
 
-/// Answers one command at a time, until the process exits.
+/// Starts a background task that answers requests on the control socket, one at a time, until the
+/// process exits.
 pub(crate) fn serve(directory: &Path, gateway: DevGateway, startup: Startup) -> io::Result<()> {
     let (_directory, path) = socket_path(directory)?;
     let _ = fs::remove_file(&path);

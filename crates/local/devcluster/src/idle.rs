@@ -51,8 +51,9 @@ pub(crate) fn prevent(directory: &Path) {
     });
 }
 
-/// Takes the exclusive lock, and returns the locked file. Returns `None` if a command holds the
-/// shared lock, or has taken it since the previous call.
+/// Takes the exclusive lock that lets the cluster exit, and returns the locked file. Returns `None`
+/// if the cluster is in use: a CLI command holds the shared lock, or has held it since the previous
+/// call.
 fn lock_if_unused(directory: &Path, last_use: &mut Option<SystemTime>) -> Option<File> {
     let file = open(directory)?;
     file.try_lock().ok()?;
@@ -60,9 +61,10 @@ fn lock_if_unused(directory: &Path, last_use: &mut Option<SystemTime>) -> Option
     (mem::replace(last_use, modified) == modified).then_some(file)
 }
 
-/// Resolves once the cluster has been idle for `timeout`, or its directory is deleted. In the idle
-/// case, this process keeps an exclusive lock on the file that CLI commands lock, so new commands
-/// wait until the cluster has exited.
+/// Resolves once the cluster has been idle for `timeout`, or its directory is deleted.
+///
+/// If the cluster was idle, this process keeps the lock file exclusively locked until it exits. New
+/// CLI commands therefore wait, instead of using a cluster that is shutting down.
 pub(crate) async fn until_idle(directory: &Path, port: u16, timeout: Duration) {
     let (mut since, mut last_use) = (Instant::now(), None);
     // Also exit if the directory is deleted, because `chancery dev --stop` could then not stop the
@@ -83,8 +85,9 @@ pub(crate) async fn until_idle(directory: &Path, port: u16, timeout: Duration) {
     }
 }
 
-/// Whether the cluster has a service, or an agent with its own key. If so, it must keep running,
-/// because such programs use an SDK, which cannot start the cluster.
+/// Whether the cluster has a registered service, or an agent with its own key. If so, the cluster
+/// must not exit when idle. Such programs connect through an SDK, which unlike the CLI cannot start
+/// the cluster again.
 async fn has_workloads(directory: &Path) -> Result<bool, Failure> {
     let client = ClusterAccess::for_profile(&directory.join("profile"), CALL_TIMEOUT).client()?;
     let principals = pages::all(&client, api::ListPrincipalsRequest::default()).await?;

@@ -33,8 +33,8 @@ const STARTING_TIME: Duration = Duration::from_secs(1);
 const CLOCK_TIMEOUT: Duration = Duration::from_secs(2);
 const MAX_CLOCK_DIFFERENCE_MS: u64 = 5_000;
 const RESTART_TIMEOUT: Duration = Duration::from_secs(90);
-/// The file that lists which environment variables for HTTP proxies and CA certificates the last
-/// run had. It omits their values, which may be secret.
+/// The file that names the HTTP proxy and CA certificate environment variables that were set in the
+/// last `chancery run`. It omits their values, which may be secret.
 const NETWORK_FILE: &str = "dev-network";
 
 pub fn directory() -> Result<PathBuf, Failure> {
@@ -110,10 +110,11 @@ async fn start_unless_usable(is_usable: impl FnOnce(&Remembered) -> bool) -> Res
         .unwrap_or_else(|| Failure::local(format_args!("{}: {last}", done.status))))
 }
 
-/// Whether the running node's clock matches the system clock, and its certificate is valid. If not,
-/// the caller restarts the cluster, which fixes both at once. Either can go wrong when the machine
-/// sleeps: a running node accepts a clock jump only after a minute, and its certificate may have
-/// expired.
+/// Returns true if the running node's clock matches the system clock and its certificate is valid.
+/// Otherwise the caller restarts the cluster, which fixes both problems.
+///
+/// Both can occur after the machine has slept. The node takes a minute to accept the jump in time,
+/// and its certificate may have expired.
 async fn agrees_with_clock(directory: &Path) -> Result<bool, Failure> {
     let earliest = now_ms().saturating_sub(MAX_CLOCK_DIFFERENCE_MS);
     let answer = ask(directory, None, CLOCK_TIMEOUT).await.ok();

@@ -34,19 +34,21 @@ pub(crate) struct SetUp {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Shown {
-    /// The format version: 0 if release 0.11.0 created the plan, otherwise 1. With version 0, the
-    /// sandbox gets only the files that it got in that release, until the user runs
-    /// `chancery run --review`.
+    /// The format version: 0 if release 0.11.0 created the plan, otherwise 1. That release shared
+    /// fewer of pnpm's files with the sandbox. A version 0 plan does not share the additional files
+    /// until the user runs `chancery run --review`.
     version: u32,
     reads: BTreeSet<String>,
-    /// The real paths of the scripts and prompts that the user's settings name.
+    /// The scripts and prompt files that the user's settings refer to, such as hook scripts.
+    /// Symbolic links in these paths are resolved.
     followed: BTreeSet<PathBuf>,
     pub(crate) registry_hosts: BTreeSet<String>,
     /// Descriptions of what is left out of the sandbox, and of how the user's tools behave
     /// differently inside it.
     differences: BTreeSet<String>,
-    /// The default `hide` patterns and obsolete recipe keys that were already checked for having no
-    /// effect. They are remembered so that the user is warned about each at most once.
+    /// The `hide` patterns from the user's defaults, and the obsolete recipe keys, that an earlier
+    /// run has checked. Later runs skip them, so that the user is warned only once about an entry
+    /// that has no effect.
     pub(crate) checked: BTreeSet<String>,
 }
 
@@ -123,8 +125,8 @@ impl Request<'_> {
             .hosts
             .iter()
             .filter(|_| !plan.choices.has_no_registries);
-        // A plan from an earlier release does not record which files and tool limitations the user
-        // has seen, so do not report those as changes. Runs with such a plan warn about the tool
+        // An older release's plan has no `shown` list, so every readable file and tool limitation
+        // would look new. Do not report them as changes for such a plan. Its runs warn about tool
         // limitations separately.
         let is_listed = plan.shown.is_some();
         for (what, names) in [
@@ -175,8 +177,10 @@ impl Request<'_> {
     }
 
     /// Warns about each change to the user's keys, settings files or tools since they confirmed the
-    /// plan. With `--yes`, warnings about what does not work in the sandbox are saved as seen and
-    /// not repeated, because they grant no access.
+    /// plan.
+    ///
+    /// With `--yes`, each new sandbox limitation is reported only once, and then saved in the plan.
+    /// A limitation grants no access, so it needs no confirmation.
     pub(crate) fn report_changes(&self, plan: &mut Plan, notes: Notes) -> Result<(), Failure> {
         let changes = self.changes(plan);
         for change in &changes {

@@ -198,9 +198,9 @@ pub(crate) async fn retire(
     Ok(true)
 }
 
-/// Copies `plan`'s record of the API key in the connection `name` to the other plans that use that
-/// connection. The record shows that the key came from the user, so those plans can replace it when
-/// the user's key changes.
+/// Lets the other plans that use the connection `name` manage its API key, by copying `plan`'s
+/// record of that key to them. Without the record, they would not know that the key came from the
+/// user, and could not replace it when the user's key changes.
 fn hand_over(plan: &Plan, name: &str) -> Result<(), Failure> {
     for mut other in Plan::load_all()? {
         if let Some(key) = plan.keys.get(name)

@@ -56,8 +56,9 @@ pub(crate) fn confirm(
     proposal: &Proposal,
     notes: Notes,
 ) -> Result<(), Failure> {
-    // If the user's keys, settings files or tools have changed, do not also list the access that
-    // the new plan adds. The list of changes explains better why the user is asked again.
+    // `widening` describes the access that the new plan adds. Omit that description if the user's
+    // keys, settings files or tools have changed. Those changes are listed below, and better
+    // explain why the user must confirm again.
     let widening = || widening(request, proposal).filter(|_| !request.has_changes);
     let doubt = suspicion(request, &proposal.plan).or_else(widening);
     if doubt.is_none() && !request.is_renewed() && !request.is_joining() {
@@ -142,9 +143,9 @@ fn suspicion(request: &Request<'_>, plan: &Plan) -> Option<String> {
     let changed = own
         .unwrap_or_else(|| related(request, plan))
         .into_iter()
-        // Ignore an earlier plan that has the same `origin` URL but no `remote`. Its `remote` is
-        // unset only because Chancery had no connection for that git server at the time, so the
-        // remote has not changed.
+        // Skip an earlier plan whose `remote` is unset but whose `origin` URL is the same. The git
+        // remote has not changed: Chancery just had no connection for that git server when the
+        // earlier plan was made.
         .filter(|it| it.remote.is_some() || it.origin_digest != plan.origin_digest)
         .find(|it| it.remote.as_ref() != Some(remote))?;
     Some(format!(

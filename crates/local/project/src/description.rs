@@ -247,9 +247,9 @@ fn add_set_up(rows: &mut Rows, request: &Request<'_>, proposal: &Proposal, regis
     rows.list("Variables", BTreeSet::from_iter(variables));
 }
 
-/// Adds rows for the hidden files, and for the secrets that the program can read. Returns the
-/// phrase that tells the user how their API keys are protected, such as "never sees them". Returns
-/// `None` if the program can read a stored API key.
+/// Adds rows that list the hidden files, and the secrets that the program can read. Returns a
+/// phrase for the plan's text that says how the user's API keys are protected from the program,
+/// such as "never sees them". Returns `None` if the program can read a stored API key.
 fn add_secrets(
     rows: &mut Rows,
     request: &Request<'_>,

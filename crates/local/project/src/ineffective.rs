@@ -23,8 +23,8 @@ impl Request<'_> {
         let isolation = &self.set_up.isolation;
         let here = std::env::current_dir().unwrap_or_default();
         let patterns = (isolation.hidden_patterns.iter()).chain(&isolation.optional_patterns);
-        // A default pattern is applied both in the current directory and at the project's root. A
-        // match in either counts.
+        // A `hide` pattern from the user's defaults appears in `patterns` for both the current
+        // directory and the project's root. Do not warn if it matches a file in either.
         let has_match = |text: &String| {
             (patterns.clone()).any(|it| it.0 == *text && !matches(&here.join(&it.1)).is_empty())
         };

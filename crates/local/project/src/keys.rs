@@ -131,8 +131,9 @@ impl Request<'_> {
             .or_else(|| (may_ask_gh && hosts.iter().any(|it| it == GITHUB)).then(of_gh)?)
     }
 
-    /// Whether to fall back to `gh auth token` for this connection. False if its key came from an
-    /// environment variable, so that unsetting the variable keeps the stored key.
+    /// Whether to get the user's key from `gh auth token` when no environment variable has one.
+    /// False if the connection's stored key came from a variable. Otherwise, unsetting that
+    /// variable would replace the stored key with the token from `gh`.
     fn may_ask_gh(&self, connection: &str) -> bool {
         self.previous()
             .is_none_or(|it| !it.keys_from_variables.contains(connection))
@@ -142,9 +143,9 @@ impl Request<'_> {
     /// connection.
     fn other_key(&self, spec: &api::ConnectionSpec) -> Option<Key> {
         let name = spec.name.as_str();
-        // If the key was replaced with `chancery connection rotate`, no plan has the digest of the
-        // stored key. Fall back to the digest of the key that a plan stored earlier, but only if
-        // the user can be asked which key to use.
+        // The comparison needs the digest of the stored key, but no plan has that digest after
+        // `chancery connection rotate`. In that case, compare with the last key that a plan stored.
+        // Do so only if the user can be asked which key to use.
         let earlier = || {
             self.importers(name)
                 .next()
@@ -179,9 +180,9 @@ impl Request<'_> {
         keys.map(sentence).collect()
     }
 
-    /// Finds the connection to use for `name`, a connection or a preset, or proposes adding one.
-    /// With `follows_key`, the project switches to the user's current key if that differs from the
-    /// stored one. The error tells the user what to do.
+    /// Finds the connection to use for `name`, or proposes a new one. `name` is the name of a
+    /// connection or of a preset. If `follows_key` is true and the user's API key has changed, the
+    /// project switches to the new key. The error tells the user what to do.
     pub(crate) async fn payer(&self, name: &str, follows_key: bool) -> Result<Payer, String> {
         let registry = &self.cluster.registry;
         let named = self.cluster.connection(name);

@@ -88,7 +88,8 @@ pub struct PlanOptions {
 /// What is needed to start the program.
 pub struct Prepared {
     pub plan: Plan,
-    /// The run's isolation options, including the recipe.
+    /// The run's isolation options, including the program's recipe, which lists the settings and
+    /// files that the program needs.
     pub isolation: IsolationOptions,
     pub cluster: ClusterAccess,
 }
@@ -115,9 +116,11 @@ struct Request<'a> {
     has_changes: bool,
 }
 
-/// Returns the confirmed plan for the working directory. If a new plan is needed, first proposes
-/// it, has the user confirm it, and applies it. Then calls `isolation` with the agent's name to get
-/// its isolation options, which that function may also save.
+/// Returns the confirmed plan for the working directory. If a new plan is needed, proposes one,
+/// asks the user to confirm it, and applies it.
+///
+/// The `isolation` callback is called last, with the agent's name. It returns the agent's isolation
+/// options, and may also save them.
 pub async fn prepare(
     options: &PlanOptions,
     isolation: impl FnOnce(&str) -> Result<IsolationOptions, Failure>,
@@ -179,8 +182,9 @@ pub fn writable() -> Result<Writable, Failure> {
     writable_for(&Plan::load_all()?)
 }
 
-/// Returns the saved list of directories that agents can or could write to, plus the directories of
-/// `plans`. The saved list lacks those of a plan that only release 0.11.0 or earlier has run.
+/// Returns the directories that agents can write to, or could in the past: the saved list, plus the
+/// directories of `plans`. Those are added because release 0.11.0 and earlier did not put a plan's
+/// directories in the saved list.
 fn writable_for(plans: &[Plan]) -> Result<Writable, Failure> {
     let mut writable = recorded()?;
     writable.add(plans.iter().flat_map(Plan::directories));
@@ -322,8 +326,9 @@ impl<'a> Request<'a> {
             && !self.options.own_agent
     }
 
-    /// If this worktree has no plan, selects the plan of another worktree of the same repository,
-    /// unless the options require a different plan.
+    /// If this git worktree has no plan, looks for one to share from another worktree of the same
+    /// repository, and sets `repository_plan`. A plan is not shared if this run's options would
+    /// change it.
     async fn find_repository_plan(&mut self) -> Result<(), Failure> {
         if self.previous().is_none() && self.cluster.person.is_none() {
             let plans = self
@@ -348,8 +353,9 @@ impl<'a> Request<'a> {
         self.repository_plan.is_some()
     }
 
-    /// Whether to rebuild the plan from the user's current keys, files and git remotes, and show
-    /// all of it for confirmation. If false, the plan keeps those that the user confirmed earlier.
+    /// Whether to rebuild the plan from the user's current keys, files and git remotes, and ask the
+    /// user to confirm the whole plan. If false, the plan keeps the keys, files and remotes that
+    /// the user confirmed earlier.
     fn is_renewed(&self) -> bool {
         self.confirmed().is_none() || self.options.review || self.has_changes
     }
@@ -425,8 +431,8 @@ async fn own_plan(request: &mut Request<'_>, notes: Notes) -> Result<Plan, Failu
     }
     let proposal = Proposal::make(request).await?;
     consent::confirm(request, &proposal, notes)?;
-    // Convert `NeedsAttention` to `Local`, because scripts expect the exit code of a local failure
-    // when applying the plan fails in this way.
+    // Scripts expect exit code 1 (`Local`), not 6 (`NeedsAttention`), if applying the plan runs
+    // into a problem in the cluster. So convert the kind of failure.
     (setup::apply(request, proposal, notes).await).map_err(|failure| match failure.kind {
         Kind::NeedsAttention => Failure {
             kind: Kind::Local,

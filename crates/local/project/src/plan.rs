@@ -57,7 +57,8 @@ pub struct Plan {
     /// `gh auth token`.
     pub(crate) keys_from_variables: BTreeSet<String>,
     pub(crate) has_fallback_price: bool,
-    /// The user's total budget when this plan last applied it, in nanodollars.
+    /// The daily budget for all of the user's agents together, in nanodollars, as a run of this
+    /// plan last set it in the cluster.
     pub(crate) total_budget: Option<u64>,
     /// The files, registry hosts and sandbox limitations that the user saw when confirming this
     /// plan. `None` in a plan from a release that did not record them.

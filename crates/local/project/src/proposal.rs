@@ -27,7 +27,7 @@ const ANY_MODEL: &str = "tool=@models(model~*)";
 
 pub(crate) struct Proposal {
     pub(crate) plan: Plan,
-    /// The connection of each grant.
+    /// The connection that each of the plan's grants uses, and where its API key comes from.
     pub(crate) payers: Vec<Payer>,
     /// Whether the cluster already has the agent.
     pub(crate) is_registered: bool,

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use crate::{Request, plan::Plan};
 
 impl Request<'_> {
-    /// The package registries that `plan` currently allows: the user's own registries, and the
-    /// public registries that those do not replace.
+    /// The hosts of the package registries that `plan` allows. These are the custom registries from
+    /// the user's package manager settings, and the public registries. A public registry is left
+    /// out if the user's settings replace it with a custom one.
     pub(crate) fn registries<'a>(&'a self, plan: &'a Plan) -> impl Iterator<Item = &'a str> {
         let (tools, shown) = (&self.set_up.tools, plan.shown.as_ref());
         let public = plan
@@ -19,10 +20,12 @@ impl Request<'_> {
         public.chain(own.map(String::as_str))
     }
 
-    /// Reads the user's package manager configuration by running those tools. Returns the registry
-    /// hosts that the run may still reach, and descriptions of how the tools behave differently in
-    /// the sandbox. This is slow, so a run calls it at startup only if it shows the plan, and
-    /// otherwise later.
+    /// Runs the user's package managers to check their registry settings. A public registry is
+    /// blocked if a private package could be requested from it. Returns the registry hosts that
+    /// remain allowed, and descriptions of how the tools behave differently in the sandbox.
+    ///
+    /// This is slow, so it is called at startup only when the plan is shown to the user. Other runs
+    /// do the check after startup.
     pub(crate) fn ask_tools<'a>(&'a self, plan: &'a Plan) -> (Vec<&'a str>, BTreeSet<String>) {
         let tools = &self.set_up.tools;
         let public = Vec::from_iter(plan.registries().filter(|_| plan.shown.is_some()));

@@ -21,8 +21,8 @@ use crate::{connections::retire, consent::ask, plan::Plan, setup::REASON, state:
 /// seconds, and then gives its program another ten seconds to exit.
 const RUN_ENDS_WITHIN_S: u32 = 30;
 
-/// Call this after removing the agent `id`. Also removes its plan, budget, stored keys and home
-/// directory, if `is_decided` or if the user agrees when asked.
+/// Removes the plan, budget, stored keys and home directory of the agent `id`. Call this after
+/// removing the agent itself. Asks the user first, unless `is_decided` (`--purge`) is true.
 pub async fn offer_removal(
     cluster: &ClusterAccess,
     id: &str,

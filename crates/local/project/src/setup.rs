@@ -46,9 +46,9 @@ impl Reporter for Warnings {
     }
 }
 
-/// Write options that wait for a change to be committed, but not for it to be enforced. Waiting for
-/// enforcement would take five seconds on a node that has just started, because it does not know
-/// its gateways yet. The callers still wait separately for the gateways that respond.
+/// Returns options that make a write wait until it is committed, but not until it is enforced. A
+/// node that has just started does not know its gateways yet, so it would take five seconds to
+/// report enforcement. Callers instead wait for the reachable gateways to receive the change.
 pub(crate) fn until_committed() -> WriteOptions {
     let mut write = WriteOptions::step(REASON);
     write.waits.until = Some(Stage::Committed);
@@ -160,8 +160,9 @@ pub(crate) async fn apply(
     Ok(plan)
 }
 
-/// Sets or removes the budget for all of the user's agents when `total-budget` in their defaults
-/// has changed. While it is unchanged, a limit that the user has raised by hand is kept.
+/// Sets or removes the combined budget of the user's agents, to match `total-budget` in their
+/// defaults. The limit is updated only when that setting changes, so that a run does not undo a
+/// limit that the user has raised by hand.
 pub(crate) async fn follow_total_budget(
     request: &Request<'_>,
     plan: &mut Plan,
@@ -178,9 +179,9 @@ pub(crate) async fn follow_total_budget(
     let last = plan
         .total_budget
         .or_else(|| others.iter().find_map(|it| it.total_budget));
-    // Skip the update if the configured budget has not changed. If there is a budget, also require
-    // that the cluster exists and that this plan has applied it, because the cluster may have been
-    // deleted while the plan remained.
+    // Skip the update if `total-budget` has not changed. But do not skip it if a budget is
+    // configured and the cluster may lack it, for example because the cluster was deleted. That is
+    // possible if there is no cluster yet, or if this plan has never applied the budget.
     if last == limit
         && (limit.is_none() || request.cluster.client.is_some() && plan.total_budget.is_some())
     {

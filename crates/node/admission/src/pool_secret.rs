@@ -26,7 +26,8 @@ pub struct PoolSecretFile {
     pub endpoints: Vec<String>,
     /// The root certificates with which a new replica verifies `endpoints`, in PEM, newest first.
     pub root_certificate: String,
-    /// The key that authenticates joins, and that replicas serve clients with, in PEM.
+    /// The pool's private key, in PEM. A replica uses it to authenticate its join request, and as
+    /// its TLS server key.
     private_key: String,
 }
 
@@ -156,9 +157,9 @@ impl fmt::Debug for PoolSecretFile {
     }
 }
 
-/// A stand-in `host:port` address for signing and verifying a pool's server certificate. Its host
-/// is the first of `names`. Clients reach replicas through a load balancer, so the certificate does
-/// not name any individual replica.
+/// Returns a stand-in `host:port` address for a pool, because signing or verifying a server
+/// certificate requires a node's address. A pool has no such address: clients reach its replicas
+/// through a load balancer. The host is the first of `names`.
 ///
 /// # Errors
 /// `names` is empty.

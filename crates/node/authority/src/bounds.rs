@@ -30,7 +30,7 @@ pub const MAX_FIRST_OPERATORS: usize = 16;
 /// Maximum number of operators. It bounds the scan that checks that an admin remains.
 pub const MAX_OPERATORS: usize = 4_096;
 /// Maximum number of records of permanent nodes, including removed nodes. At this limit, the record
-/// of the node that was removed first is evicted.
+/// of the node that was removed longest ago is dropped to make room.
 pub const MAX_NODES: usize = 256;
 /// Maximum number of unexpired signing keys per node.
 pub const MAX_NODE_ISSUERS: usize = 32;
@@ -43,7 +43,8 @@ pub const MAX_SCHEDULED_EPOCHS: usize = MAX_LIVE_EPOCHS - 2;
 /// Maximum number of revoked token ids per signing key, which take about 100 MB. Three nodes can
 /// then have more than ten million.
 pub const MAX_REVOKED_TOKENS: usize = 1 << 22;
-/// Maximum number of revoked token ids of a shared signing key, which signs for all nodes.
+/// Maximum number of revoked token IDs for one shared signing key. The limit is higher than for a
+/// node's own key, because all nodes sign with a shared key.
 pub const MAX_SHARED_KEY_REVOKED_TOKENS: usize = 1 << 24;
 /// The part of [`MAX_REVOKED_TOKENS`] that is reserved for operators, so that agents revoking their
 /// own tokens cannot block a responder.

@@ -71,7 +71,10 @@ impl Introspection {
     }
 
     /// Returns the name and new value of each setting that this update makes less strict than in
-    /// `former`. If `former.checks` is `None`, `assumed` is used in its place.
+    /// `former`. Declaring an additional check counts as less strict, because nodes then report
+    /// more tokens as active and leave that check to the service.
+    ///
+    /// If `former.checks` is `None`, `assumed` is used in its place.
     pub(crate) fn loosened(self, former: Self, assumed: Checks) -> Vec<(&'static str, String)> {
         let Self { checks, calls } = self;
         let before = former.checks.unwrap_or(assumed);

@@ -195,8 +195,9 @@ pub fn complete_recovery(data: &Path) -> Result<(), BackupError> {
     }
 }
 
-/// The directory that holds the node's data before [`complete_recovery`] runs. This is `data`, or
-/// the staging directory next to it if a recovery was interrupted.
+/// Returns the directory that holds the node's data, without moving it. Normally that is `data`.
+/// After an interrupted recovery it is the staging directory next to `data`, until
+/// [`complete_recovery`] renames it.
 ///
 /// # Errors
 /// An I/O error.

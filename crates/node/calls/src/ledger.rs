@@ -207,10 +207,11 @@ impl Ledger {
         Ok(())
     }
 
-    /// Given another node's state file, `state`, returns the days whose files must be fetched to
-    /// copy that node's spending ledger. Set `is_copy` if this ledger is an earlier copy of that
-    /// ledger. Days that this ledger already has are then omitted, unless that node has since
-    /// replaced its ledger.
+    /// Returns the days whose files this node must fetch to copy a peer's spending ledger. `state`
+    /// is the peer's state file.
+    ///
+    /// Set `is_copy` if this ledger was copied from the same peer before. The days that were
+    /// already copied are then skipped, unless the peer has replaced its ledger since.
     ///
     /// # Errors
     /// The file is damaged.

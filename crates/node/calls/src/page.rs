@@ -121,9 +121,9 @@ pub fn merge(query: &Query, pages: Vec<api::SearchCallsResponse>) -> api::Search
     }
 }
 
-/// Returns the key for deduplicating the call log gaps that different nodes report. If a reporter
-/// stopped sending, each node ends the gap's ID with the time at which it noticed. That time
-/// differs between nodes, so the key omits it.
+/// Returns a key that is the same for all nodes' reports of one gap in the call log, so that the
+/// gap is listed once. The ID of a gap for a silent reporter ends in a timestamp that differs
+/// between nodes, so the key omits that timestamp.
 fn event_of(gap: &api::CallGap) -> &str {
     match gap.id.rsplit_once('-') {
         Some((process, _)) if process.starts_with(SILENT_PREFIX) => process,

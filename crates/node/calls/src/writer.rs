@@ -32,8 +32,9 @@ const SEGMENT_BYTES: u64 = 16 << 20;
 const SEGMENT_AGE: Duration = Duration::from_secs(3_600);
 /// The free space that the call log leaves: twice the level at which a node warns about its disk.
 const SPARE_BYTES: u64 = 1 << 30;
-/// The write rate is measured over this period, to estimate how long calls are retained.
-/// `MIN_RATE_WINDOW_MS` is the shortest period over which a burst is averaged.
+/// The period over which the write rate is measured, to estimate how long calls stay in the log
+/// before its size limit is reached. A short burst of writes is averaged over at least
+/// `MIN_RATE_WINDOW_MS`.
 const RATE_WINDOW_MS: u64 = 600_000;
 const MIN_RATE_WINDOW_MS: u64 = 60_000;
 /// How long the writer refuses batches after an I/O error.

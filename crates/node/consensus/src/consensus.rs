@@ -195,8 +195,8 @@ impl Consensus {
             .await
     }
 
-    /// Runs `read` on the state store. The number of concurrent audit log reads is limited, so this
-    /// may wait for another read to finish.
+    /// Runs `read` on the state store, which holds the audit log. Only a limited number of these
+    /// reads run at once, so this may wait for another one to finish.
     async fn read_store<T: Send + 'static>(
         &self,
         read: impl FnOnce(StateStore, &dyn Fn() -> bool) -> io::Result<T> + Send + 'static,
@@ -239,8 +239,8 @@ impl Consensus {
     /// The cluster version that the cluster can be upgraded to now. `None` unless this node leads
     /// and every member has reported that it supports a newer version.
     ///
-    /// The result never exceeds the version supported by the replica that joined a pool most
-    /// recently. Otherwise, new replicas from the same machine image could not join.
+    /// Each replica pool also limits the result, to the version that its newest replica supports.
+    /// Otherwise, further replicas from the same machine image could not join.
     pub fn next_version(&self) -> Option<u32> {
         let present = self.read_state(State::version);
         let next = self.inner.proposer.common_version(present + 1).ok()?;
@@ -297,10 +297,10 @@ impl Consensus {
         })
     }
 
-    /// Proposes a command once, with this node as its actor.
+    /// Proposes a command on this node's own behalf, without retrying.
     ///
-    /// # Errors
-    /// Why the command was rejected or has no known outcome, for the node's log.
+    /// # Errors A message to log, which says why the command was rejected or why its outcome is
+    /// unknown.
     pub async fn propose_own(
         &self,
         command: Command,

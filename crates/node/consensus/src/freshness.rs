@@ -116,8 +116,9 @@ pub(crate) struct ReadLeases {
     /// The greatest read index that a leader has answered: the log has at least that many
     /// entries.
     pub(crate) greatest_read_index: AtomicU64,
-    /// The digest of the leader's list of revocation feed positions from which services may not
-    /// resume, as the leader last reported it.
+    /// The digest of the leader's list of revisions from which services may not resume the
+    /// revocation feed. While this node's list has the same digest, its lease requests omit the
+    /// list.
     pub(crate) leaders_refused: AtomicU64,
     /// Whether this node has stopped requesting leases permanently.
     pub(crate) withdrawn: AtomicBool,

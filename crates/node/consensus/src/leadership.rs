@@ -1,16 +1,17 @@
-//! Read indices, each with the confirmation by a quorum that this node still led when the index
-//! was taken (Raft §6.4).
+//! Gets read indices, and confirms with a quorum that this node was still the leader when each
+//! index was taken (Raft §6.4).
 //!
 //! ```text
 //!  request ──► vote, read index, membership ──► each voter accepts an empty append of that vote
 //!  (earlier requests share the round)           a quorum did, and the membership is the same
 //! ```
 //!
-//! A non-urgent request waits for the next heartbeats instead, which are such appends, too.
+//! Heartbeats are empty appends too, so a non-urgent request waits for the next heartbeats instead
+//! of sending its own appends.
 //!
-//! A voter that accepts the append has not promised its vote to a later leader before. So no
-//! later leader existed when the read index was taken, and everything that was committed by then
-//! is at or below it.
+//! A voter accepts the append only if it has not voted for a later leader. If a quorum accepts it,
+//! no later leader existed when the read index was taken. The index therefore covers every entry
+//! that was committed by then.
 //!
 //! docs/decisions/0025 explains why openraft's own confirmation of read indices is not used.
 

@@ -91,7 +91,8 @@ impl Consensus {
     }
 }
 
-/// What the components around Raft share.
+/// The values that the node's consensus components share, collected while they are built at
+/// startup.
 struct Assembly {
     options: Options,
     opened: Opened,

@@ -28,8 +28,8 @@ pub(super) struct SegmentFile {
 }
 
 impl SegmentFile {
-    /// A buffered reader for the first `length` bytes of the file. The limit prevents wasted
-    /// read-ahead: the bytes beyond it would be read again by the next reader.
+    /// A buffered reader for the first `length` bytes of the file. The limit keeps the buffer from
+    /// reading ahead into bytes that the caller does not need.
     fn buffered(file: File, length: u64) -> BufReader<Self> {
         let unread = 0..length;
         BufReader::with_capacity(BUFFER, Self { file, unread })

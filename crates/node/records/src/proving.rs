@@ -19,9 +19,12 @@ use super::{
     walk::segments,
 };
 
-/// Where [`next_head`] stopped reading the issuance log, so that the next call hashes only newer
-/// records. A head is a checkpoint of that log, with a Merkle root, that is committed to the Raft
-/// log. Older records need not be read again, because their committed heads reveal any tampering.
+/// Where [`next_head`] stopped reading the issuance log, so that its next call hashes only newer
+/// records.
+///
+/// A head is a checkpoint of the issuance log that contains a Merkle root and is committed to the
+/// Raft log. Skipping the older records is safe, because their committed heads reveal any later
+/// tampering.
 #[derive(Default)]
 pub struct HeadPosition {
     reader: Option<SegmentReader>,
@@ -29,8 +32,9 @@ pub struct HeadPosition {
     /// position of `reader`.
     tree: TreeBuilder,
     noted: Option<(u64, u64)>,
-    /// The first segment that `next_head` examines. It is advanced past closed segments that have
-    /// no new records. They never get a checkpoint, and examining one again would discard `reader`.
+    /// The segment at which `next_head` starts its search. This skips closed segments that have no
+    /// records left to checkpoint. Otherwise every call would reopen them, and lose the position of
+    /// `reader`.
     first_segment: u64,
 }
 
@@ -55,16 +59,15 @@ impl HeadPosition {
     }
 }
 
-/// Computes the issuance log's next checkpoint (head) to commit. `noted` is the segment and record
-/// count of the last committed head, and `present` is the end of the synced records. The new head
-/// covers the first segment that has records after `noted`. Returns `None` if everything up to
-/// `present` is committed. If the caller does not commit the result, the next call with the same
-/// `position` extends it.
+/// Computes the issuance log's next checkpoint (head) to commit, or returns `None` if all records
+/// are already covered. A head covers the new records of one segment, the oldest that has any.
+///
+/// `noted` is the segment and record count of the last committed head. `present` is the end of the
+/// synced records. Pass the same `position` on each call, so that records are not hashed twice.
 ///
 /// `is_wanted` is polled periodically. Once it returns false, the read is cancelled with an error.
 ///
-/// # Errors
-/// An I/O error. Damaged records are not an error: their head has no Merkle root.
+/// # Errors An I/O error. Damaged records are not an error: their head has no Merkle root.
 pub fn next_head(
     directory: &Path,
     noted: Option<(u64, u64)>,
@@ -211,8 +214,8 @@ fn read(
     read_from(&mut None, directory, end, is_wanted, each)
 }
 
-/// Like [`read`], but continues with the reader in `position`, if there is one. If the segment
-/// matches `end`, the reader is stored in `position` for the next call.
+/// Like [`read`], but continues with the reader in `position`, if there is one. If the segment is
+/// read up to `end` and is intact, the reader is stored in `position` for the next call.
 fn read_from(
     position: &mut Option<SegmentReader>,
     directory: &Path,

@@ -145,9 +145,10 @@ impl AgentsActivity {
         SystemClock::boot().since(heard.get(&node)?.at)
     }
 
-    /// Merges the queued activity reports from other nodes into the table. The reports also list
-    /// unregistered keys that callers used. Only the leader checks whether an agent once had those
-    /// keys, so that each use is counted once.
+    /// Merges the queued activity reports from other nodes into the table.
+    ///
+    /// A report also lists the unregistered keys that callers presented, which may be an agent's
+    /// old keys. Only the leader looks those keys up, so that each use is counted once.
     fn take_waiting(&self, is_leader: bool) {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         for (from, report) in waiting {

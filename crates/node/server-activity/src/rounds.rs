@@ -44,7 +44,7 @@ struct CoreWork {
     idle: IdleAgents,
     saved: Option<BootTime>,
     asked: BTreeMap<NodeNumber, BootTime>,
-    /// Whether a peer's table has been fetched.
+    /// Whether this node has fetched another core node's activity table.
     is_whole: bool,
 }
 
@@ -52,7 +52,8 @@ struct CoreWork {
 enum Role {
     Starting,
     Core(CoreWork),
-    /// The node was a core node until this time, and still holds its table as of that time.
+    /// The node stopped being a core node at this time. It still holds its activity table, so that
+    /// new core nodes can fetch it.
     FormerCore(BootTime),
     Reporter,
 }
@@ -93,10 +94,11 @@ impl AgentsActivity {
         }
     }
 
-    /// Returns the node's role for this round of exchanging activity. Fetches the activity table
-    /// when the node becomes a core node. Discards the table some time after the node stops being
-    /// one, because an outdated table would make active agents look idle if the node became a core
-    /// node again.
+    /// Returns the node's role for this round of exchanging activity, and handles a change of role.
+    ///
+    /// A new core node fetches the activity table. A former core node discards its table after
+    /// `HANDOVER`. If it became a core node again, the outdated table would make active agents look
+    /// idle.
     async fn change_role(
         &self,
         role: Role,
@@ -139,8 +141,9 @@ impl AgentsActivity {
         }
     }
 
-    /// Preserves the activity since the last round at shutdown. A core node saves it to disk, and
-    /// its peers fetch it after the restart. Any other node sends it to the core nodes.
+    /// Call this at shutdown, so that the activity since the last periodic report is not lost. A
+    /// core node saves that activity to disk, and its peers fetch it after the restart. Any other
+    /// node sends it to the core nodes.
     pub async fn close(
         self: &Arc<Self>,
         consensus: &Consensus,
@@ -308,9 +311,9 @@ impl AgentsActivity {
                 known.number = report.number;
             }
         }
-        // Clear the missed-report flag (`lacks`) of the peer, because its table includes all of its
-        // own reports. Also clear the flags of non-core nodes, which keep no table: a core node's
-        // table is the only source for their missed reports.
+        // The fetched table makes up for reports that this node missed, so clear the `lacks` flags.
+        // Do so for the peer, whose table includes all of its own reports. Also do so for non-core
+        // nodes, because they have no table of their own to fetch.
         let completed = heard.iter_mut();
         for (_, known) in completed.filter(|(node, _)| **node == peer || !core.contains(node)) {
             known.lacks = false;

@@ -32,16 +32,18 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How many new replicas receive the log or a snapshot at a time, so that a burst of joins does not
 /// overload the leader.
 const CATCHING_UP_AT_ONCE: usize = 4;
-/// A new replica frees its catch-up slot once it lags by at most `CAUGHT_UP_LAG` entries, has been
-/// silent for `TURN_SILENCE`, or has held the slot for `LONGEST_TURN`.
+/// These three limits decide when a new replica stops counting towards `CATCHING_UP_AT_ONCE`. It
+/// stops once it lags by at most `CAUGHT_UP_LAG` entries, has been silent for `TURN_SILENCE`, or
+/// has been catching up for `LONGEST_TURN`.
 const CAUGHT_UP_LAG: u64 = 256;
 const TURN_SILENCE: Duration = Duration::from_secs(3);
 const LONGEST_TURN: Duration = Duration::from_secs(30);
 
 /// The copying of a departing node's logs to the voters.
 pub trait Handovers: Send + Sync {
-    /// Whether the node may leave: enough voters have copied its logs, or they cannot be copied.
-    /// The error says why too few voters can store a copy.
+    /// Returns true if the node's removal need not wait for its logs: either enough voters have
+    /// copied them, or copying is impossible. Returns false while the removal must wait. Fails with
+    /// the reason if too few voters can store a copy.
     fn may_leave<'a>(&'a self, record: &'a NodeRecord) -> BoxFuture<'a, Result<bool, String>>;
 
     /// Call this after a node has left the Raft membership. If the voters did not copy the node's
@@ -115,9 +117,9 @@ enum Task {
 #[derive(Clone, Copy, Default)]
 struct Silence {
     lasted: Duration,
-    /// The highest byte count that any attempt to send this member a snapshot has reached. Only a
-    /// new maximum counts as a sign of life, because every attempt reads some bytes of the snapshot
-    /// before it connects, even if the member is down.
+    /// The most bytes that any attempt to send this member a snapshot has transferred. The member
+    /// counts as responsive only when this maximum grows. A count above zero is not enough, because
+    /// each attempt reads some of the snapshot before it connects, even if the member is down.
     snapshot_bytes: u64,
 }
 
@@ -191,8 +193,9 @@ impl Term<'_> {
         self.silences.lock().get(&node).map(|it| it.lasted)
     }
 
-    /// Whether a pool replica has been silent for too long, or is retiring and a newer node has its
-    /// peer address. Always false for a permanent node.
+    /// Whether a pool replica is presumed dead. That is the case if it has been silent for too
+    /// long, or if it is being removed and a newer node has taken its peer address. Always false
+    /// for a permanent node.
     fn is_dead(&self, state: &State, record: &NodeRecord) -> bool {
         let Some(pooled) = &record.pool else {
             return false;
@@ -255,8 +258,9 @@ impl Term<'_> {
         }
     }
 
-    /// Takes the next step of a node's removal, and commits the removal once all steps are done. A
-    /// silent permanent node is never treated as lost here, because only an admin may decide that.
+    /// Takes the next step of a node's removal, and commits the removal once all steps are done.
+    /// This never uses `Departure::Lost`, even for an unresponsive permanent node, because only an
+    /// admin may declare a node permanently down.
     async fn remove(&self, record: &NodeRecord) -> Result<(), String> {
         let (node, key) = (record.number, record.peer_key.thumbprint());
         let how = match record.barred {

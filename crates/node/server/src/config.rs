@@ -75,7 +75,7 @@ pub enum ConfigError {
     Parse {
         /// The path of the configuration file.
         path: PathBuf,
-        /// The error and the line that has it.
+        /// The error message, with the line number if it is known.
         why: String,
     },
     /// A value is out of its bounds.
@@ -168,8 +168,8 @@ pub struct Config {
     /// How long a stopping node lets calls in progress finish, in seconds, up to 300.
     #[serde(default = "default_drain_seconds")]
     pub drain_seconds: u64,
-    /// After about this many seconds, a client is asked to open a new connection, so that a load
-    /// balancer can use new nodes: 10 to 86,400, or 0 for never.
+    /// After about this many seconds, a client is asked to reconnect, so that a load balancer can
+    /// move it to a newly added node. Must be 10 to 86,400, or 0 for never.
     #[serde(default)]
     pub connection_max_age_seconds: u64,
     /// Whether the node is a pool replica, which leaves the cluster when it stops.
@@ -295,8 +295,9 @@ impl Config {
         Ok(config)
     }
 
-    /// The configuration of a pool replica: the optional `file`, and the defaults for replicas. Its
-    /// `data_dir`, `sealing_key` and `bundle_listen` are ignored, so a permanent node's file works.
+    /// Loads a pool replica's configuration from the optional `file`, with replica defaults for
+    /// missing keys. The file's `data_dir`, `sealing_key` and `bundle_listen` are ignored, so that
+    /// a permanent node's file can be reused.
     ///
     /// # Errors
     /// Every [`ConfigError`] but [`ConfigError::Moved`].
@@ -393,8 +394,8 @@ impl Config {
                 "10 to 86400, or 0",
             )?;
         }
-        // Each node tracks at most 16,384 connected verifiers per principal. Limiting a service to
-        // 80 % of the node's connections keeps it below that number.
+        // Allow at most 80 %, so that one service's connections stay below 16,384. That is the most
+        // connected verifiers that a node tracks per principal.
         within(
             "service_share_percent",
             self.service_share_percent.into(),

@@ -1,5 +1,5 @@
-//! Finds the audiences and verifiers that a revocation, a throttle or the call log does not fully
-//! cover, so that a command can warn about them.
+//! Finds verifiers that may accept a revoked token, ignore a throttle, or leave calls out of the
+//! call log. Commands use this to warn about those verifiers and their audiences.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -16,7 +16,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum number of audiences or services that one message lists by name.
 const MAX_NAMED: usize = 5;
 
-/// The guarantee that a command's output implies, and that some verifiers may not meet.
+/// What a command's output leads the user to expect. For example, revoking a token implies that no
+/// verifier accepts it. Some verifiers may not meet this guarantee.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Promise {
     /// The call log has every call.
@@ -31,7 +32,7 @@ pub enum Promise {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
-    /// The audience has no service, so its tokens can be verified only with the JWKS.
+    /// No service is registered for the audience, so its tokens can be verified only with the JWKS.
     JwksOnly,
     /// Like `JwksOnly`, but the audience's tokens also have a status list.
     StatusList,
@@ -43,14 +44,15 @@ pub enum Kind {
     IntrospectionWithoutThrottles,
     /// The service introspects, and may cache the answers.
     IntrospectionCache,
-    /// The service asks a node about each new call, but stops work in progress only at its next
-    /// poll for revocations.
+    /// The service asks a node about each new call, so it refuses a revoked token at once. But
+    /// calls that are already running continue until it next polls for revocations.
     RunningWork,
     /// The cluster did not say how some tokens are verified.
     Unknown,
 }
 
-/// The audiences and verifiers that are not covered for the same reason.
+/// A group of audiences and verifiers that may not meet a `Promise`, all for the same reason
+/// (`kind`).
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub struct NotCovered {
     pub kind: Kind,
@@ -61,9 +63,11 @@ pub struct NotCovered {
     pub effect: String,
 }
 
-/// Returns the verifiers for which `promise` may not hold, among all of the subject's audiences or
-/// only at `audience`. Errors are reported as `Kind::Unknown` instead of failing, because the
-/// command has already done its work.
+/// Returns the verifiers of `subject`'s tokens that may not meet `promise`. If `audience` is given,
+/// only that audience is checked.
+///
+/// This never fails, because the calling command has already done its work. An error is returned as
+/// an entry of `Kind::Unknown`.
 pub async fn not_covered(
     client: &Client,
     subject: Subject,

@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_person_is_told_to_ask_an_operator_even_if_the_node_is_an_older_release() {
+    fn a_permission_error_tells_a_person_to_ask_an_operator_even_if_the_node_is_older() {
         for (caller, is_person) in [("person:ann", true), ("agent:person", false)] {
             let failure = refused(chancery_client::Refusal {
                 code: Code::PermissionDenied,

@@ -5,8 +5,8 @@ use serde::Serialize;
 
 use crate::Failure;
 
-/// The first cluster version that supports introspection settings, and naming an agent for an
-/// audience.
+/// The first cluster version that supports introspection settings, and setting the agent that
+/// serves an audience.
 const SINCE: u32 = 24;
 
 const CALLS: [(&str, api::IntrospectedCalls); 3] = [
@@ -15,8 +15,9 @@ const CALLS: [(&str, api::IntrospectedCalls); 3] = [
     ("self-reported", api::IntrospectedCalls::SelfReported),
 ];
 
-/// Parses a service's introspection settings: the token restrictions that it `checks` itself, and
-/// how nodes treat its `calls`. Returns `None` if neither is given.
+/// Parses a service's introspection settings. `checks` lists the token restrictions that the
+/// service enforces itself. `calls` says whether nodes record or throttle the calls that it
+/// introspects. Returns `None` if neither is given.
 pub fn parse(
     checks: Option<&[String]>,
     calls: Option<&str>,

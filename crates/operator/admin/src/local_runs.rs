@@ -42,7 +42,8 @@ pub struct LocalRun {
     pub outcome: String,
     /// Each blocked host, and the option that allows it.
     pub blocked: BTreeMap<String, String>,
-    /// Why each host was blocked. Lists only the hosts that the user would expect to be allowed.
+    /// Explanations by host, for those blocked hosts that the user would expect to be allowed.
+    /// Other blocked hosts have no entry.
     pub block_reasons: BTreeMap<String, String>,
     pub interventions: Vec<Intervention>,
     /// When the last intervention was added, in milliseconds since the Unix epoch.

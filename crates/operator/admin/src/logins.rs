@@ -1,5 +1,6 @@
-//! Keeps a list of the profiles in which this user has logged in as a person. The list is needed
-//! because a program without isolation can read the keys in all of them, wherever they are stored.
+//! Keeps a list of the profiles in which this user has logged in as a person. A program that runs
+//! without isolation can read the keys in all of these profiles. The list lets a run find those
+//! keys, and report them to the cluster as exposed.
 
 use std::{
     ffi::OsStr,

@@ -13,7 +13,8 @@ pub enum Warning {
     /// One grant requires approval for some calls, but another grant allows them without approval.
     /// Also used if the search for such grants could not be completed.
     BypassedApproval,
-    /// Other grants or grant sets remain after a removal.
+    /// Some of an agent's access was removed, but the agent still has grants for the same audience,
+    /// or has grant sets.
     RemainingAccess,
     /// An owner was created for a name that may be misspelt.
     NewOwner,
@@ -40,14 +41,16 @@ pub trait Reporter: Sync {
     fn note(&self, text: &str);
     /// Reports a warning, which must be shown in every output format.
     fn note_always(&self, text: &str);
-    /// Reports a warning of an [action](crate::actions). Callers select warnings by `cause`, never by `text`.
+    /// Reports a warning from an [action](crate::actions). Code that filters warnings must match on
+    /// `cause`, never on `text`.
     fn warn(&self, cause: Warning, text: &str) {
         match cause {
             Warning::CommaInScope | Warning::AudienceIsNoUrl => self.note(text),
             _ => self.note_always(text),
         }
     }
-    /// Gives an instruction or a reason for waiting, which must be shown in every output format.
+    /// Shows a message that must appear in every output format, such as an instruction for the user
+    /// or the reason why the command is waiting.
     fn tell(&self, text: &str) {
         self.note_always(text);
     }

@@ -23,8 +23,8 @@ pub async fn require_support(client: &Client, what: &str) -> Result<(), Failure>
 
 /// The first cluster version with runs for people.
 const RUNS_FOR_PEOPLE_SINCE: u32 = 20;
-/// From this cluster version on, a person who has a run without isolation cannot approve held calls
-/// from any of their logins.
+/// The first cluster version in which a person cannot approve held calls, from any login, while
+/// they have a run without isolation. The program in such a run could read their login keys.
 const EXPOSED_LOGINS_SINCE: u32 = 22;
 
 /// Returns a warning that says who gains or loses a right when the cluster version is raised from

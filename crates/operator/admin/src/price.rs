@@ -42,9 +42,9 @@ impl Source {
         })
     }
 
-    /// Loads prices from a file in the genai-prices format. Their date is the file's latest
-    /// `prices_checked`, capped at its modification time. The modification time alone is
-    /// unreliable, because a copy or a checkout resets it.
+    /// Loads prices from a file in the genai-prices format. The prices are dated by the latest
+    /// `prices_checked` field in the file, or by the file's modification time if that is earlier.
+    /// The modification time alone is unreliable, because a copy or a checkout resets it.
     pub fn file(path: &Path) -> Result<Self, Failure> {
         let text = chancery_files::read(path, MAX_FILE_BYTES).map_err(Failure::local)?;
         let catalog = Catalog::parse(&text).map_err(|why| {

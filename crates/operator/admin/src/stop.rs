@@ -74,7 +74,8 @@ impl Stop {
         self.retry(self.write.attach(command)).await
     }
 
-    /// Like [`Self::send`], for any call, such as a read that the command depends on.
+    /// Sends `call` with the same retries as [`Self::send`]. The call need not be a command: it can
+    /// be a read that the command depends on.
     pub async fn retry<T: Default + Send + 'static>(&self, call: Call<T>) -> Result<T, Failure> {
         let call = self.write.prepare(call);
         if !self.until_done {
@@ -99,8 +100,8 @@ impl Stop {
                 .tell("the reason is too long, so the audit log keeps only its beginning");
         }
         let view = CommittedView::of(committed)?;
-        // Include the nodes in `waiting_for`: the response can arrive before an unresponsive node's
-        // read lease has expired.
+        // Name both kinds of slow node: those whose read lease expired before they confirmed the
+        // change (`waited_out`), and those whose lease has not expired yet (`waiting_for`).
         for node in view.waited_out.iter().chain(&view.waiting_for) {
             self.notes.note(&format!(
                 "node {node} is slow to confirm the change, which delays its enforcement: `chancery \
@@ -298,8 +299,8 @@ removals!(
 );
 
 /// Sends the removal `request`, and retries it until it is applied (see `retry_removal`). Returns
-/// the commit and the response. The response is `None` if it was lost, but `is_gone` confirmed that
-/// the object was removed.
+/// the commit and the response. If the response was lost and `is_gone` confirms the removal,
+/// returns `None` in place of the response.
 pub async fn remove<T: Removal>(
     client: &Client,
     begin: impl Fn() -> Result<Stop, Failure>,

@@ -265,9 +265,9 @@ impl WriteRequest {
     /// the cluster has lost, as after a revert to a snapshot.
     async fn check_no_service_is_ahead(&self, committed: &api::Committed) -> Result<(), Failure> {
         let mut reported = committed.enforcement.clone().unwrap_or_default();
-        // If verifiers have not confirmed the change, ask the node which services have seen lost
-        // revisions. `committed` may not name them, because it passed through the SDK's stable
-        // response type, which has no `services_ahead` field.
+        // If verifiers have not confirmed the change, ask the node for `services_ahead`: the
+        // services that have seen revisions that the cluster has lost. That list can be missing
+        // from `committed`, because the SDK's stable response type drops the field.
         if !reported.verifiers
             && reported.services_ahead.is_empty()
             && let Some(client) = self.client.get()

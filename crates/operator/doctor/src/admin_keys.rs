@@ -1,4 +1,4 @@
-//! Says when the loss of one key would lock the operators out.
+//! Checks whether losing one admin's key would lock the operators out of the cluster.
 
 use chancery_admin::pages;
 use chancery_client::{

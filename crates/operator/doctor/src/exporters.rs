@@ -95,9 +95,9 @@ fn finding(report: &api::ExporterStatus, shortest: Option<(u64, &str)>) -> Optio
         "{what}, and {node} deletes calls after {}",
         duration(seconds)
     );
-    // Report a fault only if the exporter has stopped. A running exporter gets a warning, because
-    // its delay is the maximum over all logs. That delay may come from a stopped node's unreadable
-    // issuance log, and not from the call log.
+    // The exporter may lose calls to the retention limit. Report that as a fault only if the
+    // exporter has stopped. A running exporter may be up to date with the call log, because its
+    // reported delay is that of its slowest log, such as a stopped node's unreadable issuance log.
     Some(match report.age_ms > SILENT_MS {
         true => Finding::fault(None, what, next),
         false => Finding::warning(None, what, next),

@@ -1,6 +1,6 @@
-//! Finds services that may ignore a token's restrictions. These services have introspected tokens
-//! that are bound to a key or certificate, or limited to certain tools, but have not declared
-//! whether they enforce that.
+//! Finds services that may ignore a token's restrictions. A token can be bound to a key or
+//! certificate, or limited to certain tools. A service is reported if it has introspected such a
+//! token without declaring whether it enforces those restrictions.
 
 use std::collections::BTreeSet;
 

@@ -61,8 +61,8 @@ pub struct Diagnosis {
     pub lockout: Option<String>,
 }
 
-/// Checks every node, gateway and exporter. The discovery documents are read from `published`, or else
-/// from the issuer URL.
+/// Checks every node, gateway and exporter. `published` is where the OIDC discovery document and
+/// the JWKS are published. If it is `None`, they are read from the issuer URL.
 pub async fn diagnose(
     access: &ClusterAccess,
     published: Option<&Destination>,

@@ -88,8 +88,9 @@ impl<'a> Cluster<'a> {
         Some(Finding::warning(None, what, next))
     }
 
-    /// Returns advice if the number of voters is even and greater than two. This is a note instead
-    /// of a finding, because nothing is at risk.
+    /// Returns advice if the number of voters is even and greater than two, because one voter fewer
+    /// would tolerate as many failures. This is a note instead of a finding, because nothing is at
+    /// risk.
     pub fn spare_voter_note(&self) -> Option<String> {
         let voters = self.with_role(Standing::Voter).count();
         (voters > 2 && voters.is_multiple_of(2)).then(|| {

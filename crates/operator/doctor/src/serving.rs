@@ -1,5 +1,5 @@
-//! Finds what keeps a running node from serving all callers: names that its certificate lacks, a
-//! disk without inodes, and the reasons why it is not ready.
+//! Finds why a running node cannot serve all callers: its certificate lacks a host name, its disk
+//! is running out of inodes, or it reports that it is not ready.
 
 use chancery_client::api::StatusResponse;
 
@@ -105,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unready_node_gets_a_note_if_waiting_helps_and_a_finding_otherwise() {
+    fn an_unready_node_gets_a_note_if_it_has_a_signing_key_and_a_finding_if_it_has_none() {
         for (metrics, issuer, expected) in [
             ("chancery_ready 1", Some(1), (false, 0)),
             ("chancery_ready 0", Some(1), (true, 0)),
@@ -118,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_service_quota_suggests_raising_the_open_file_limit_first_if_it_is_low() {
+    fn a_full_service_quota_suggests_raising_the_open_file_limit_if_that_limit_is_low() {
         for (limit, remedy) in [(1_024, "LimitNOFILE"), (65_536, "service_share_percent")] {
             let metrics = format!(
                 "chancery_open_files_limit {limit}\n\

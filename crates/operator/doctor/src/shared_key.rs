@@ -9,8 +9,8 @@ use crate::examination::NodeReport;
 pub(crate) const SEALED: &str = "chancery_shared_keys_sealed";
 
 /// Returns a note that restarting all nodes can lose the shared ES256 key. `None` if the cluster
-/// has no ES256 clients, or if most voters have the key on disk, because every quorum then includes
-/// a voter that has it.
+/// has no ES256 clients. Also `None` if most voters have the key on disk, because any quorum after
+/// a restart then includes one of them.
 pub(crate) fn restart_note(nodes: &[NodeReport]) -> Option<String> {
     let is_voter = |node: &&NodeReport| {
         let status = node.status.as_ref();

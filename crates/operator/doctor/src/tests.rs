@@ -184,7 +184,7 @@ fn each_node_problem_yields_one_finding_with_a_severity_and_a_remedy() {
 }
 
 #[test]
-fn a_full_restart_note_appears_if_es256_is_used_and_most_voters_lack_a_sealing_key() {
+fn doctor_notes_the_restart_risk_if_es256_is_used_and_most_voters_lack_a_sealing_key() {
     let note = |in_use: u8, sealed: [u8; 3]| {
         let mut nodes = cluster();
         for (node, sealed) in nodes.iter_mut().zip(sealed) {
@@ -226,7 +226,7 @@ fn leadership_transfer_is_advised_only_if_the_leaders_disk_is_slow_and_most_are_
 }
 
 #[test]
-fn slow_dns_and_nearly_full_quotas_are_named() {
+fn slow_dns_and_nearly_full_quotas_are_reported_with_a_remedy() {
     let used = |share| format!("chancery_quota_used_ratio{{caller=\"service:ledger\"}} {share}");
     for (line, severity, what, next) in [
         (

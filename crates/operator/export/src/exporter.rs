@@ -320,8 +320,8 @@ impl<'a> Exporter<'a> {
                 let position = id.node.and_then(|node| self.checkpoint.mints.get(&node));
                 let is_removed = position.is_some_and(|it| it.is_finished);
                 let finished = self.checkpoint.mints.values().filter(|it| it.is_finished);
-                // Poll removed nodes' logs less often the more of them there are, so that together
-                // they cost at most one request a second.
+                // Lengthen the polling interval with the number of removed nodes, so that all their
+                // logs together cost at most one request a second.
                 let rarely = || REFRESH.max(POLL * finished.count().try_into().unwrap_or(u32::MAX));
                 (failure, if is_removed { rarely() } else { POLL })
             }

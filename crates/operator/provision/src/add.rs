@@ -11,7 +11,8 @@ use chancery_client::{Client, api};
 
 use crate::bundle::Draft;
 
-/// Adds a learner, writes its join bundle, and lists it in the profile. Returns its number.
+/// Adds a node as a learner, writes its join bundle, and adds its address to the profile's
+/// endpoints. Returns the node's number and the commit.
 pub async fn add_node(
     cluster: &ClusterAccess,
     draft: &Draft,

@@ -18,15 +18,15 @@ use crate::names;
 /// How long one node may take to answer.
 const TIMEOUT: DurationArg = DurationArg(Duration::from_secs(10));
 
-/// A holder of a server certificate, with its current chain. It is either a permanent node or one
-/// of a replica pool's secrets, which each have a certificate.
+/// A permanent node or a replica pool's secret, with its current server certificate chain. A pool
+/// has one certificate per secret, which all replicas that joined with that secret share.
 pub struct Member {
     pub name: PrincipalName,
     api_address: String,
     pub chain: String,
     client: Client,
-    /// The node number to address requests to, so that whichever node `client` reaches forwards
-    /// them to this member. `None` if no forwarding is needed.
+    /// Set if this member is reached through another node. It is the member's node number, which
+    /// tells that node where to forward requests.
     forwarded: Option<u64>,
     /// Whether the certificate was read from the member directly, instead of through another node.
     is_direct: bool,
@@ -154,9 +154,9 @@ pub fn answered(members: &Members) -> impl Iterator<Item = &Member> {
         .filter_map(|(_, member)| member.as_ref().ok())
 }
 
-/// Returns the server names that every responding node reports as required. Taking the intersection
-/// keeps one compromised node from getting a name of its choice certified. `None` if no node
-/// responds.
+/// Returns the host names that server certificates must contain. A name is included only if every
+/// responding node reports it, so that one compromised node cannot get a name of its choice into a
+/// certificate. `None` if no node responds.
 pub async fn agreed_names(members: &Members) -> Option<Vec<String>> {
     let direct = answered(members).filter(|it| it.is_direct);
     let clients = Vec::from_iter(direct.map(|it| forwarder(&it.client)));

@@ -47,8 +47,8 @@ pub struct Template {
 }
 
 impl Template {
-    /// Reads the cluster's server names and a member's certificate chain. Fails if `root` cannot
-    /// issue a chain like that one.
+    /// Reads the cluster's server names and a member's certificate chain. Fails if that member's
+    /// certificate was signed by neither `root` nor the root CA that it replaces.
     pub async fn ask(
         client: &Client,
         root: &Root,

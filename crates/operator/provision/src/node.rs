@@ -147,7 +147,7 @@ pub fn install(
     install_bundle(dir, Admission::read(bundle)?, now)
 }
 
-/// As [`install`], for a join bundle that has been read.
+/// Like [`install`], but takes a join bundle that has already been read from its file.
 pub fn install_bundle(
     dir: &Path,
     admission: Admission,

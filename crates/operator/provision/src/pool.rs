@@ -49,9 +49,9 @@ pub fn has_secret(pool: &api::Pool, secret: &PoolSecretFile) -> Result<bool, Fai
     Ok(pool.secrets.iter().any(|it| it.key_thumbprint == key))
 }
 
-/// Sends `request` with `secret` as the pool's newest secret. The secret's certificate gets the
-/// `given` names, the cluster's required names, and the names in the `current` pool's newest
-/// certificate.
+/// Adds `secret` to a pool as its newest secret, by filling in and sending `request`. Also signs
+/// the secret's server certificate. That certificate covers the `given` host names, those that the
+/// cluster requires, and those in the newest certificate of the existing pool (`current`).
 pub async fn add_secret(
     client: &Client,
     (root, secret): (&Root, &PoolSecretFile),

@@ -100,8 +100,9 @@ pub async fn serve(
             }
         }
     };
-    // A quarantined replica fails its handover at once, and would otherwise restart in a tight loop
-    // until its removal is complete.
+    // Pause before a restart, to avoid a tight loop. A quarantined replica cannot send its logs to
+    // the voters (`NotHandedOver`), so it fails immediately each time until the cluster has removed
+    // it.
     let is_restarting = matches!(served, Some(Err(ServeError::NotHandedOver(_))));
     if is_restarting && !is_stopped.load(Ordering::Relaxed) {
         sleep(RETRY_PAUSE).await;
@@ -144,8 +145,8 @@ fn client_of(secret: &PoolSecretFile) -> Result<Client, Failure> {
         endpoints: secret.endpoints.clone(),
         root: secret.root_certificate.clone(),
         identity: Some(Identity::from_pem(secret.private_key(), None).map_err(Failure::local)?),
-        // During a join, a node connects back to this replica, and takes up to four seconds to find
-        // that it cannot. Each attempt must outlast that.
+        // During a join, a node tests this replica's address by connecting to it. That test can
+        // take four seconds to fail, so `try_timeout` must be longer.
         retry: RetryPolicy {
             try_timeout: Duration::from_secs(6),
             deadline: Duration::from_secs(20),

@@ -1,4 +1,4 @@
-//! Runs a node in this process, and explains why it did not start.
+//! Runs a node in this process. If the node fails to start, the error explains why.
 
 use std::{io::ErrorKind, path::Path};
 

@@ -205,7 +205,7 @@ struct Agent {
     description: String,
 }
 
-/// A string, or a TOML timestamp without quotation marks.
+/// Deserializes either a string or an unquoted TOML timestamp, and returns it as a string.
 fn text_or_timestamp<'de, D: Deserializer<'de>>(source: D) -> Result<Option<String>, D::Error> {
     match toml::Value::deserialize(source)? {
         toml::Value::String(text) => Ok(Some(text)),

@@ -51,7 +51,7 @@ pub struct RefusedCall {
     pub grant: Option<String>,
 }
 
-/// Receives each refusal, however often it is repeated.
+/// A callback that is called for every refusal, including repeats of the same refusal.
 pub type OnRefusal = Box<dyn Fn(Alert, RefusedCall) + Send + Sync>;
 
 /// Returns the remedy for status 401 from a connection's API, or `None` if the connection has no
@@ -285,7 +285,8 @@ impl Refusals {
         self.report(&refusal.reason, &refusal.message);
     }
 
-    /// Reports a refusal that does not pass through [`Self::deliver`].
+    /// Reports a refusal to the user, given its reason code and message. Use this only if the
+    /// response does not go through [`Self::deliver`], which does its own reporting.
     pub(crate) fn report(&self, reason: &str, message: &str) {
         self.report_call(RefusedCall {
             reason: reason.to_owned(),

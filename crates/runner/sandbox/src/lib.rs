@@ -64,8 +64,8 @@ pub struct SandboxSpec {
     /// Toolchain files and directories to share that cannot be found through `PATH`. They are
     /// shared read-only, and need not exist.
     pub toolchains: Vec<PathBuf>,
-    /// Read-only files to create in the sandbox. Maps each path inside to the original file's path
-    /// and the copy's content.
+    /// Read-only copies of files to create in the sandbox. Each key is a path in the sandbox. Its
+    /// value holds the original file's path on the host, and the content of the copy.
     pub copies: BTreeMap<PathBuf, (PathBuf, String)>,
     /// The paths that any agent can write to, now or in an earlier run. A symbolic link that an
     /// agent could have made there is not followed when paths are shared.
@@ -76,9 +76,9 @@ pub struct SandboxSpec {
     pub temporary: Vec<PathBuf>,
     /// Paths that are hidden even inside a shared directory.
     pub hidden: Vec<PathBuf>,
-    /// More paths to hide, which may be glob patterns. Each is paired with the text that the user
-    /// wrote. A leading `!` in that text makes the pattern an exception. If the text is empty, the
-    /// pattern need not match anything.
+    /// More paths to hide, as (text that the user wrote, path or glob pattern) pairs. If the text
+    /// starts with `!`, matching paths are exempt from the other patterns. A pattern to hide that
+    /// matches nothing causes a warning, unless its text is empty.
     pub hidden_patterns: Vec<(String, PathBuf)>,
     /// A directory that has all the entries of one of these lists is hidden.
     pub secret_directories: Vec<Vec<String>>,
@@ -102,8 +102,8 @@ pub struct SandboxSpec {
     pub ports: Vec<u16>,
     /// Further addresses of the loopback interface.
     pub addresses: Vec<IpAddr>,
-    /// Set if the sandbox only runs a tool, such as a package manager, to query its settings. The
-    /// value selects whether the tool sees the user's files or a run's. The working directory is
-    /// empty in both cases.
+    /// Set if the sandbox is only for querying the settings of a tool, such as a package manager.
+    /// The value says which files the tool sees: all of the user's, or only those that a run would
+    /// get. Either way, the tool's working directory is empty.
     pub view: Option<View>,
 }

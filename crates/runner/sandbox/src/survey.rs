@@ -90,8 +90,9 @@ pub struct Secrets {
     pub possible: Vec<PathBuf>,
 }
 
-/// Finds the secrets in the shared directories as a sandbox would. It also searches for API keys in
-/// more files than a sandbox does, up to a size limit.
+/// Reports which secrets in the shared directories a sandbox would hide, and which would stay
+/// readable. Unlike a real sandbox, it searches all the visible files that it finds for stored API
+/// keys, up to a size limit.
 #[must_use]
 pub fn visible_secrets(plan: &SandboxSpec) -> Secrets {
     let ((mut layout, named), mut found) = (given(plan), Found::default());

@@ -33,8 +33,9 @@ const PREFIX_PARTS: &[&str] = &[
     "version",
     "versions",
 ];
-/// An installation prefix that contains one of these paths is shared in full. They identify
-/// Homebrew, Conda, a JDK, Go and Maven.
+/// Marker paths that identify an installation of Homebrew, Conda, a JDK, Go or Maven. If a
+/// toolchain's installation directory contains one of them, that whole directory is shared with the
+/// sandbox.
 const INSTALLATIONS: [&str; 5] = ["Cellar", CONDA, "lib/jvm.cfg", "pkg/tool", "bin/m2.conf"];
 const CONDA: &str = "conda-meta";
 /// The paths to hide inside a shared Conda installation. They hold other environments, channel URLs

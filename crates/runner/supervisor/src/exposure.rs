@@ -22,18 +22,18 @@ const NO_APPROVER: [&str; 3] = ["METHOD_NOT_PERMITTED", "REGISTRATION_EXPIRED", 
 
 /// The profiles that a run's program can read.
 pub(crate) struct ReadableKeys {
-    /// The profile that the user selected for this run. `None` if no program is started, or if
-    /// the run is isolated. A run that saves its instance never counts as isolated, because a later
-    /// run could use that instance without isolation.
+    /// The profile that the user selected for this run. `None` if there are no keys to report,
+    /// because the run starts no program or is isolated. A run that saves its instance is treated
+    /// as not isolated, because a later run could reuse the instance without isolation.
     selected: Option<ClusterAccess>,
     /// The (instance number, key) pairs that need not be reported again.
     reported: BTreeSet<(u64, KeyThumbprint)>,
 }
 
 impl ReadableKeys {
-    /// Creates the tracker for a run. `started` is the instance's number if the selected profile
-    /// has just created that instance. The cluster then already knows that profile's key, so the
-    /// key is marked as reported.
+    /// Creates the tracker for a run. If the user's selected profile has just created the run's
+    /// instance, pass the instance's number as `started`. That profile's key then needs no report,
+    /// because the cluster knows which key created the instance.
     pub(crate) fn of(options: &EnrolmentOptions, started: Option<u64>) -> Self {
         let is_exposed = options.has_program && (!options.is_isolated || options.is_saved);
         let own = |number| Some((number, identity_of(&options.cluster)?.key_thumbprint()));
@@ -80,8 +80,9 @@ impl ReadableKeys {
                 match cluster.client_as(identity, 0)?.send(request).await {
                     Ok(_) => {}
                     Err(error) if error.reason().is_some_and(|it| NO_APPROVER.contains(&it)) => {}
-                    // Leave the key unreported, so that the next poll retries: the cluster may be
-                    // upgraded, or the person resumed, while the program runs.
+                    // The cluster is too old for this request, or the key's person or tenant is
+                    // suspended. Either can change during the run, so leave the key out of
+                    // `reported`, and the next poll tries again.
                     Err(error)
                         if error.is_unknown_method()
                             || matches!(

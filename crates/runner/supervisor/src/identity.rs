@@ -73,12 +73,12 @@ impl EnrolmentOptions {
         self.agent.as_deref().unwrap_or("the agent")
     }
 
-    /// Returns true if enrolment should not be retried after `failure`, typically because it needs
-    /// a new enrolment secret.
+    /// Returns true if retrying the enrolment cannot fix `failure`, typically because the enrolment
+    /// secret is no longer valid.
     ///
-    /// A retry can usually succeed with an identity provider, which issues new tokens, or with a
-    /// registrar's profile, which creates new secrets. It is pointless if the token command prints
-    /// another agent's token.
+    /// A retry can usually succeed if it gets a new credential: a token from an identity provider,
+    /// or a secret created with a registrar's profile. One exception is a token command that prints
+    /// a token for the wrong agent.
     pub(crate) fn needs_new_secret(&self, failure: &Failure) -> bool {
         match (&self.platform, &self.secret) {
             (Some(_), _) => self.token_command.is_some() && failure.kind == Kind::Usage,
@@ -88,9 +88,10 @@ impl EnrolmentOptions {
         }
     }
 
-    /// Returns the options for enrolling again after `principal` has enrolled. With a token
-    /// command, they require the same agent. The command's output depends on the user's cloud
-    /// settings, and a change to those must not turn a running program into another agent.
+    /// Returns the options to use when the run enrols again. If the run uses a token command, the
+    /// options accept only `principal`, the agent that enrolled first. Otherwise a change to the
+    /// user's cloud settings could alter the command's token, and switch a running program to
+    /// another agent.
     pub(crate) fn pinned_to(&self, principal: &str) -> Self {
         let first = principal
             .strip_prefix("agent:")

@@ -90,11 +90,13 @@ pub struct IsolationOptions {
     /// the plan that `chancery run` asked them to confirm. If false, the run prints those
     /// differences as warnings.
     pub is_planned: bool,
-    /// Whether the user confirmed this project's sandbox settings under release 0.11.0. That
-    /// release shared fewer of pnpm's files, so the run does not share the additional ones.
+    /// Whether the user confirmed this project's plan with release 0.11.0. If so, the run does not
+    /// share the pnpm files that only later releases share, because the user has not agreed to
+    /// them.
     pub has_earlier_plan: bool,
-    /// Queries the user's package managers for their registry settings. A public package registry
-    /// in `hosts` is blocked if a private package could be requested from it.
+    /// Runs the user's package managers to find out which registries they use. A public registry in
+    /// `hosts` is then blocked if a package manager might ask it for one of the user's private
+    /// packages.
     pub questions: Option<Arc<Questions>>,
     /// The project directories for which the user has confirmed a `chancery run` plan. Agents can
     /// write to them.

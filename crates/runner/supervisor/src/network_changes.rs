@@ -151,8 +151,9 @@ impl Ports {
                 .listen(listener, tasks)
                 .map_err(|error| error.to_string())?;
         }
-        // Compute the allowed hosts again. While the ports were being opened, a background check of
-        // the package managers' settings may have blocked a public package registry.
+        // Recompute the allowed hosts instead of reusing the earlier result. While the ports were
+        // being opened, a background check may have removed a public package registry from the
+        // allowed hosts.
         self.network.set_hosts(self.hosts_after(&change)?);
         for port in &change.unpublish {
             if let Some((_, mut tasks)) = self.published.remove(port) {

@@ -209,8 +209,8 @@ impl Confirmations {
             if has_news && !is_unmatched && news.grace() != self.access.grace() {
                 self.access = news;
             }
-            // Base the refresh interval on how long the token really gives access. For a backdated
-            // token, that is less than the grace period.
+            // Base the refresh interval on how long the ID token gives access. That is less than
+            // the grace period if the identity provider backdates the token's issue time.
             let lasts = self.access.deadline.duration_since(self.obtained_at);
             let interval = lasts.unwrap_or_default().min(self.access.grace()) / TOKENS_PER_GRACE;
             let interval = interval.max(MIN_INTERVAL);

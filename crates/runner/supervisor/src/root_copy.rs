@@ -75,8 +75,9 @@ impl RootCopy {
             previous_file,
         };
         let roots = root.read_source()?;
-        // Update the copy only if the source has changed since it was last recorded. A copy that
-        // merely differs may have been updated by hand, and be newer.
+        // Compare the source with its saved previous content, and not with the copy. The user may
+        // have updated the copy by hand, so a copy that differs from the source may be the newer
+        // one.
         match saved {
             Some(_) => root.update(),
             None => root.remember(roots),
@@ -113,16 +114,17 @@ impl RootCopy {
     }
 
     fn read_source(&self) -> Option<String> {
-        // Read only a regular file. A pipe can be read only once, and enrolment needs its content.
+        // Skip the source if it is not a regular file. If it is a pipe, reading it here would
+        // consume the data that enrolment needs.
         let text = self.source.is_file().then(|| managed::read(&self.source))?;
         (self.extract)(text.ok()?).filter(|roots| certificates(roots).is_ok())
     }
 
     /// Writes `roots` to the copy. Returns true if the copy contains `roots` afterwards.
     ///
-    /// Writes nothing if the copy has no certificate in common with the source's previous content.
-    /// That means that the source belongs to another cluster, which can happen if it is the default
-    /// profile.
+    /// Writes nothing if the source belongs to another cluster than the instance, as can happen
+    /// with the default profile. This is assumed if the copy shares no certificate with the
+    /// source's previous content.
     fn replace_copy(&self, roots: &str) -> bool {
         let copy = managed::read(&self.copy).unwrap_or_default();
         let [copied, previous] =
@@ -133,8 +135,8 @@ impl RootCopy {
     }
 }
 
-/// Makes `path` absolute, relative to `directory`. Each leading `..` is resolved by removing a
-/// component from `directory`, so that the result does not appear to pass through it.
+/// Joins `path` to `directory` to make it absolute. Leading `..` components are resolved, so `/a/b`
+/// and `../c` give `/a/c`. The plain join `/a/b/../c` would wrongly appear to be inside `/a/b`.
 fn absolute(mut directory: PathBuf, mut path: &Path) -> PathBuf {
     while let Ok(rest) = path.strip_prefix("..") {
         directory.pop();

@@ -198,8 +198,9 @@ async fn run_in(
     if options.terminate_on_suspension {
         Program::adopt_orphans()?;
     }
-    // `writable` holds the paths from which notification programs must not be run. It is empty
-    // without isolation, because the agent's program can then run any command itself.
+    // Collect the paths that agents can write to, so that no notification program is run from them.
+    // Without isolation, there is no need for this and the list is empty, because the agent can
+    // already run any command.
     let spec = options.isolation.as_ref().map(IsolationOptions::spec);
     let writable = spec.transpose()?.unwrap_or_default().projects;
     let summary = options.summary.then(|| Summary::begin(options, &prepared));

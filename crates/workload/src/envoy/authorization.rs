@@ -157,8 +157,8 @@ impl Authorizer {
     }
 }
 
-/// Validates the request's token with [`Protect`], whose rejection becomes the response to the
-/// client. Tool limits are checked as for a call to `tool` without arguments.
+/// Validates the request's token with [`Protect`], and returns any rejection as the response to the
+/// client. If `tool` is set, the token must also allow a call to that tool with no arguments.
 async fn validate_token(
     protect: Protect,
     request: http::Request<()>,

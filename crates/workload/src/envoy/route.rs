@@ -21,8 +21,8 @@ pub(super) enum Requirement {
         scopes: Scopes,
         /// Scheme and host by which clients call the service, if they are not those of the audience.
         origin: Option<String>,
-        /// The tool name against which a token's tool limits are checked on this route. If it is
-        /// `None`, the service must check tool limits itself.
+        /// If set, each request on this route is treated as a call to this tool, which the token
+        /// must allow. If `None`, the service itself must check which tool calls the token allows.
         tool: Option<String>,
     },
     /// The client's certificate, which has to be that of an agent.

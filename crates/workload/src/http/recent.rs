@@ -1,9 +1,9 @@
 //! Caches the cluster's answer to one token request for a few seconds.
 //!
-//! The time is short because the workload agent is not told when a tenant, a person or an earlier
-//! agent in a delegation chain is suspended or revoked. It finds out only by repeating the request.
-//! A token that is passed to another agent must also be recent, because all tokens derived from it
-//! expire with it.
+//! The time is short for two reasons. First, repeating the request is the workload agent's only way
+//! to learn that a tenant, a person or a delegating agent was suspended or revoked. Second, a token
+//! that is passed to another agent needs most of its lifetime left, because all tokens derived from
+//! it expire with it.
 
 use std::{sync::Arc, time::Duration};
 

@@ -68,8 +68,8 @@ mod tests {
             (denied, "OWNER_SUSPENDED", "", 403, true),
             (denied, "GRANT_SET_SUSPENDED", "", 400, true),
             (Code::Unauthenticated, "UNKNOWN_KEY", "", 403, true),
-            // If the message has a cause code in parentheses, that code decides `stopped`, and the
-            // other text is ignored.
+            // A message may name its cause in parentheses, as in `(AGENT_REVOKED)`. If so, that
+            // cause alone determines the expected `stopped` flag (the last column).
             (denied, subject, "no (AGENT_REVOKED): gone", 403, true),
             (denied, subject, "no (EXPIRED): was revoked", 403, false),
             (denied, person, "no (GRANT_SET_SUSPENDED): off", 403, true),

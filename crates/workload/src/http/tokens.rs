@@ -28,9 +28,9 @@ const LONGEST_WAIT: Duration = Duration::from_secs(15);
 /// Grants that were read within this time are not read again.
 const GRANTS_TTL: Duration = Duration::from_secs(1);
 
-/// Tokens are renewed before half of their lifetime, because any request may use its token for a
-/// long-lived stream. The backoff after a refused mint is short, because local programs are waiting
-/// for the token.
+/// Renews each token before half of its lifetime has passed, so that a program always gets a token
+/// with enough time left for a long-lived stream. The backoff after a refused mint is short,
+/// because local programs are waiting for the token.
 const POLICY: TokenPolicy = TokenPolicy {
     refresh_from: 35,
     refresh_to: 45,

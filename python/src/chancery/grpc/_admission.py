@@ -1,4 +1,4 @@
-"""Admits the calls of a gRPC server, and notices when their tokens expire or are revoked."""
+"""Verifies a gRPC server's calls, and notices when their tokens expire or are revoked."""
 
 from __future__ import annotations
 

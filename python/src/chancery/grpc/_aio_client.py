@@ -40,7 +40,10 @@ def aio_channel(
 
 
 def aio_client_interceptors(auth: TokenSource) -> list[grpc.aio.ClientInterceptor]:
-    """The interceptors of `aio_channel`. They cannot check that your channel is encrypted."""
+    """Return the interceptors that `aio_channel` uses, for a channel that you open yourself.
+
+    They cannot check that the channel is encrypted, so make sure that it is.
+    """
     # Create one interceptor for each kind of call, because an asyncio channel uses each interceptor
     # for only one kind.
     kinds = (_UnaryUnary, _UnaryStream, _StreamUnary, _StreamStream)

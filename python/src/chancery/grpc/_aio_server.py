@@ -72,7 +72,7 @@ def _protect(method: Method, behavior: Behavior) -> Behavior:
 async def _admitted(
     method: Method, request: Any, context: Any
 ) -> AsyncIterator[tuple[AdmittedCall, tuple[Any, Any]]]:
-    """Admit a call, and yield it with the arguments of its handler."""
+    """Verify a call's token, and yield the `AdmittedCall` and the arguments for its handler."""
     task = asyncio.current_task()
     assert task is not None
     has_ended = False

@@ -38,7 +38,10 @@ def channel(
 
 
 def client_interceptor(auth: TokenSource) -> _Interceptor:
-    """The interceptor of `channel`. It cannot check that your channel is encrypted."""
+    """Return the interceptor that `channel` uses, for a channel that you open yourself.
+
+    It cannot check that the channel is encrypted, so make sure that it is.
+    """
     return _Interceptor(reusable(auth))
 
 
@@ -131,10 +134,10 @@ class _Interceptor(
     def _send(
         self, proceed: Any, details: Any, request: Any, began: float
     ) -> tuple[Any, Callable[[Any], None]]:
-        """Start a call with a token.
+        """Start a call with a token, and return the call and a callback.
 
-        Returns the call, and a callback for its end that marks the token for replacement if it was
-        refused.
+        Run the callback when the call ends. If the server refused the token, the callback makes the
+        next call get a new one.
         """
         auth, left = self._auth, time_left(details, began)
         try:

@@ -1,4 +1,4 @@
-"""Protects the handlers that run in threads."""
+"""Checks tokens for synchronous gRPC handlers, which run in threads."""
 
 from __future__ import annotations
 
@@ -93,9 +93,9 @@ def _admitted(
     loop = background_loop()
     admitting = method.guard.admit(method, method.guard.question(context), on_end)
     call = asyncio.run_coroutine_threadsafe(admitting, loop).result()
-    # Set the `current` context variable here only for unary calls. A streaming call sets it in its
-    # handler's thread instead. gRPC may close a stream's generator in another context, where
-    # `current.reset()` would fail.
+    # Set the `current` context variable here only for unary calls. For a stream, gRPC may close
+    # this generator in another context, where `current.reset()` would fail. Streams therefore set
+    # the variable in their handler's thread.
     previous = None if method.is_stream else current.set(call.caller)
     try:
         yield call
@@ -114,8 +114,8 @@ def _relay(
 ) -> Generator[Any, None, None]:
     """Run a stream's handler in a thread of its own, and yield its responses.
 
-    This keeps gRPC's thread free to end the call with a status, which only that thread can do. A
-    blocked handler cannot be interrupted.
+    Only gRPC's thread can end the call with a status, for example when the token is revoked. The
+    handler must not run on that thread, because it may block and cannot be interrupted.
     """
     events: SimpleQueue[tuple[Any] | BaseException | None] = SimpleQueue()
     wants_more: SimpleQueue[bool] = SimpleQueue()

@@ -21,7 +21,10 @@ def spawn(work: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
 
 
 def background_loop() -> asyncio.AbstractEventLoop:
-    """This process's event loop in a daemon thread. A fork gets one of its own."""
+    """Return this process's background event loop, which runs in a daemon thread.
+
+    A forked process starts its own loop.
+    """
     pid = os.getpid()
     if pid not in _loops:
         loop = asyncio.new_event_loop()

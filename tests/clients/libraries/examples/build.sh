@@ -1,7 +1,9 @@
 #!/bin/sh
-# Wraps the shipped example services as programs of the suite: build.sh ROOT INTO
+# Usage: build.sh ROOT INTO
 #
-# It runs after the languages' scripts, and uses what they built. Only the examples' ports are changed.
+# Writes a script to INTO for each example service in ROOT/examples, so that the conformance suite can start
+# it. The examples run unchanged, except for their ports. Run each language's build.sh first, because these
+# scripts use its output.
 # shellcheck disable=SC2016 # The programs expand the variables.
 set -eu
 examples=$1/examples into=$2

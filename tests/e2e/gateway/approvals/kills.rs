@@ -1,6 +1,8 @@
-//! Gateways and leaders are killed while clients race to use approvals, and the API refuses some calls
-//! and drops others. `make drill NAME=approvals` runs this
-//! with 1,000 approved calls.
+//! Tests that an approved call is never executed twice, even while gateways and leaders are killed.
+//! Clients race to use each approval, and the mock API refuses some calls and drops the connection
+//! on others.
+//!
+//! `make drill NAME=approvals` runs this test with 1,000 approved calls.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -128,8 +128,9 @@ async fn simultaneous_calls_with_different_idempotency_keys_need_an_approval_eac
     for call in held {
         approver.approve(call.number).await;
     }
-    // Retry both calls. The gateway may not have noticed that the first attempts were abandoned, so
-    // it forwards either those attempts or these retries.
+    // Retry both calls. The gateway may still be holding the abandoned first attempts, and may
+    // forward those instead. The test therefore ignores the responses, and counts the calls that
+    // reach the API.
     for key in ["a", "b"] {
         send(key).await;
     }
@@ -141,7 +142,7 @@ async fn simultaneous_calls_with_different_idempotency_keys_need_an_approval_eac
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retry_with_the_same_idempotency_key_does_not_use_another_calls_approval() {
+async fn repeating_a_sent_call_does_not_use_the_approval_for_another_idempotency_key() {
     let d = Deployment::start(LONG_WAIT).await;
     let (clerk, approver) = (d.agent("clerk", &[REFUNDS]).await, Approver::of(&d));
     let caller = d.caller(0, &clerk, "api").await;

@@ -1,13 +1,16 @@
 //! Tests that a person is identified by their account at the identity provider, even if their user
-//! name changes. Also tests that a call cannot be approved with a login whose key an agent's run
-//! could have read.
+//! name changes.
+//!
+//! Also tests that an agent cannot approve its own calls with a stolen key. If a run could have
+//! read an approver's private key, approvals made with that key are refused.
 
 use chancery_tests::{cluster::Cluster, gateway::text_body};
 
 use super::*;
 
 impl Company {
-    /// People are named by their user names, and a `DELETE` needs approval.
+    /// Sets up a company that names each person by their user name at the identity provider. The
+    /// agent `coder` may send `DELETE` requests, but only with approval.
     async fn with_user_names(d: Deployment) -> Self {
         let c = Self::on(d, 600).await;
         c.set_pattern("{preferred_username}", "agent=coder");
@@ -85,8 +88,8 @@ async fn token_exchange_identifies_a_person_by_account_as_login_does() {
         Some(token.claims().sub.to_string())
     };
     let first = subject(exchange("ann")).unwrap();
-    // The node binds the name to the account in the background. `platform rebind` succeeds only for
-    // a bound name, so retry it to wait for the binding.
+    // The node links the user name to Ann's account in the background. `platform rebind` fails
+    // until that link exists, so retry the command as a way to wait.
     let rebind = || {
         c.command("profile", "platform rebind company --person ann")
             .output()
@@ -112,7 +115,8 @@ async fn an_enrolled_runs_call_cannot_be_approved_with_an_operator_key_that_the_
     c.admin("operator add anna --role responder --public-key anna/identity.pub");
     c.admin("agent secret coder --out secret");
     drop(c.run_with("profile", "--secret secret --dir saved"));
-    // Restart the saved instance without the enrolment secret, and with the approver's profile.
+    // Restart the saved instance with Anna's profile in place of the enrolment secret. The run is
+    // not isolated, so it can read the key with which Anna approves calls.
     let run = c.run_with("anna", "--dir saved");
     let number = c.held_call(&run, "/a").await;
     c.assert_fails(
@@ -163,7 +167,7 @@ async fn a_disabled_person_approves_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn login_fails_if_refreshed_id_tokens_are_too_old_or_do_not_match_the_same_rule() {
+async fn login_fails_if_a_refreshed_id_token_is_too_old_or_matches_another_rule_or_none() {
     let c = Company::with_grace(300).await;
     c.provider.accounts().omits_groups = true;
     let (succeeded, printed) = c.try_login("ann", "");
@@ -203,7 +207,7 @@ async fn a_new_login_revokes_the_old_refresh_token_unless_that_would_end_the_new
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_run_needs_a_new_login_after_person_login_s_although_its_id_tokens_are_renewed() {
+async fn a_run_ends_when_its_login_reaches_the_maximum_age_even_with_fresh_id_tokens() {
     let c = Company::with_grace(15).await;
     let mut run = c.log_in_and_run("ann");
     c.admin("settings set --person-login-s 10");

@@ -88,9 +88,9 @@ pub(super) async fn run(scene: &Fixture, report: &mut Report) {
         .list_keys(v1::ListKeysRequest::default())
         .await
         .unwrap();
-    // The attacks below need the ID of a real key that signed neither token. Use the EdDSA key in
-    // the shared ES256 key's `Issuer` entry. Only that entry has keys for both algorithms; a node's
-    // own entry has only an EdDSA key.
+    // The attacks below need the ID of a real key that signed neither token. The `Issuer` entry of
+    // the shared ES256 key also has an EdDSA key, so use that one. A node's own entry has no second
+    // key.
     let es256_kid = kid(&es256).unwrap();
     let shared = keys.issuers.iter().find(|it| it.p256_key_id == es256_kid);
     let other_kid = &shared.unwrap().key_id;

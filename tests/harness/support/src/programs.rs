@@ -23,8 +23,8 @@ pub fn chancery_binary() -> PathBuf {
             return directory.join("chancery");
         };
         if !directory.ends_with("debug") {
-            // Build only this package, so that a benchmark's binary does not get the features that
-            // tests enable.
+            // This is a benchmark or another non-debug build. Build only `chancery-cli`, because a
+            // build of the whole workspace would enable test-only Cargo features in the binary.
             build(cargo.args(["--package", "chancery-cli"]));
             return directory.join("chancery");
         }

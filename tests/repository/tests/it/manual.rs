@@ -9,8 +9,8 @@ use crate::tree::{files, root};
 const MAX_PAGES: usize = 82;
 const MAX_WORDS: usize = 95_000;
 
-/// The pages that released messages, alerts and packages link to. They must not be moved or
-/// deleted.
+/// The pages that are linked from messages, alerts and packages in published releases. They must
+/// not be moved or deleted.
 const RELEASED_PAGES: &[&str] = &[
     "getting-started/install.md",
     "go.md",
@@ -52,7 +52,7 @@ fn pages() -> BTreeMap<String, String> {
 }
 
 #[test]
-fn the_hand_written_pages_stay_within_their_caps() {
+fn the_hand_written_pages_stay_within_the_page_and_word_limits() {
     let mut pages = pages();
     pages.retain(|_, text| !text.lines().any(|it| it.starts_with("<!-- Generated")));
     let count = pages.len();
@@ -73,7 +73,7 @@ fn the_index_links_every_page() {
 }
 
 #[test]
-fn the_pages_that_released_messages_name_still_exist() {
+fn the_pages_that_published_releases_link_to_still_exist() {
     let pages = pages();
     for path in RELEASED_PAGES {
         assert!(pages.contains_key(*path), "a release refers to docs/{path}");

@@ -1,6 +1,6 @@
-//! Checks that the code that runs agents starts the user's installed programs only through
-//! `Writable::command`. That function ensures that neither the program's path nor its environment
-//! leads to files that an agent can write.
+//! Checks that the code for running agents uses `Writable::command` whenever it starts a program
+//! that the user has installed. That function ensures that neither the program's path nor its
+//! environment points to files that an agent can write.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! The settings of the development profile for the workspace's crates.
+//! Checks which of the workspace's crates Cargo's `dev` profile optimizes.
 
 use std::fs;
 

@@ -16,7 +16,8 @@ const FIXTURES: [&str; 4] = [
     "chancery-server-replica/test-support",
 ];
 
-/// The crates of a build, and each of their features as `crate/feature`.
+/// Returns the crates that Cargo builds for `selection`, such as `--workspace`, and their enabled
+/// features in the form `crate/feature`.
 fn features(selection: &str) -> BTreeSet<String> {
     let tree = Command::new(env!("CARGO"))
         .args(["tree", selection, "--edges=normal", "--prefix=none"])
@@ -64,7 +65,7 @@ fn benchmarks_run_on_a_tokio_without_paused_time() {
 }
 
 #[test]
-fn every_release_build_selects_either_the_binary_or_the_benchmarks() {
+fn every_release_build_selects_only_chancery_cli_or_only_chancery_benches() {
     for file in ["benches/tasks.sh", "deploy/package/binary.sh"] {
         let text = fs::read_to_string(root().join(file)).unwrap();
         let text = text.replace("\\\n", " ");

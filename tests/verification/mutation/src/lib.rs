@@ -131,11 +131,11 @@ mutations! {
     ClocksMustAgree = "clocks-must-agree",
     /// a learner is refused read leases
     LearnerRefused = "learner-refused",
-    /// a caller that requests a new read lease is given an earlier one
+    /// a caller that waits for a new read lease is given one that predates its request
     LeaseReused = "lease-reused",
     /// a changed lease renewal interval takes effect only after the previous interval has elapsed
     TickKept = "tick-kept",
-    /// a leader that is unreachable, quarantined or leaving does not hand over
+    /// a leader that is unreachable, quarantined or leaving does not transfer its leadership
     UnfitLeads = "unfit-leads",
     /// a leader that should step down transfers leadership without checking that its successor can
     /// reach a majority

@@ -38,7 +38,7 @@ const RETURNING_US: u64 = 800_000;
 /// The timeout of one attempt.
 const ATTEMPT: Duration = Duration::from_secs(3);
 
-/// Whether a command was rejected only because it entered through a quarantined node.
+/// Whether a command was rejected only because the node that it was sent to is quarantined.
 pub fn needs_another_node(outcome: &Outcome) -> bool {
     let rejection = outcome.verdict.as_ref().err();
     rejection.is_some_and(|it| it.reason() == Reason::ViaBarred)

@@ -214,9 +214,8 @@ impl Fault {
         }
     }
 
-    /// Chooses a random firewall rule for the node `one`. The rule often lasts longer than the time
-    /// that the cluster is allowed for recovery, so a majority must serve again while the rule
-    /// still applies.
+    /// Chooses a random firewall rule for the node `one`. The rule often outlasts the time limit
+    /// for recovery, so the cluster cannot pass by waiting for the rule to expire.
     fn firewall(random: &mut fastrand::Rng, one: u64) -> Self {
         let blocked = [Blocked::Incoming, Blocked::Outgoing, Blocked::Both][random.usize(0..3)];
         let open = [

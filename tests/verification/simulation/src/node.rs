@@ -236,7 +236,8 @@ fn begin_service(
     tokio::spawn(service.run());
 }
 
-/// Simulated nodes have no issuance or call logs to hand over.
+/// Lets any node leave at once. A real node's issuance and call logs are first copied to the
+/// voters, but simulated nodes have no such logs.
 struct NoLogs;
 
 impl Handovers for NoLogs {

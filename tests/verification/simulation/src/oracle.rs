@@ -139,7 +139,8 @@ pub struct Oracle {
     former_led_us: u64,
     /// When any node's process last started, in microseconds of true time.
     pub returned_us: u64,
-    /// When each node began its latest successful mint, in microseconds of true time.
+    /// When each node began its latest successful mint, in microseconds on the simulator's own
+    /// clock.
     pub minted_us: BTreeMap<u64, u64>,
     pub violations: Vec<String>,
     pub counts: Counts,

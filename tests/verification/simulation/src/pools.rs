@@ -7,8 +7,8 @@ use chancery_credential::{KeyThumbprint, NodeNumber, Revision};
 
 use crate::{client::Client, cluster::peer_signer, network::replica_address};
 
-/// The maximum number of replicas once the pool has reached its peak size (`Churn::nodes`). It is
-/// small because simulating many nodes is slow.
+/// After the cluster has reached its peak size (`Churn::nodes`) once, the pool has at most this
+/// many replicas. The limit is small because simulating many nodes is slow.
 const USUAL_SIZE: usize = 16;
 const ATTEMPT: Duration = Duration::from_secs(2);
 
@@ -46,7 +46,8 @@ pub async fn create(client: &mut Client) {
     (client.retry_until_applied(Command::PutPool(Box::new(change)))).await;
 }
 
-/// Grows the pool to its peak, and then grows and shrinks it until all replicas have joined and left.
+/// Grows the pool until the cluster has `churn.nodes` members. Then resizes the pool at random,
+/// until `churn.joins` replicas have joined and left.
 pub async fn scale(client: &mut Client, churn: Churn, voters: usize) {
     let counts = |client: &Client| client.oracle.lock().counts;
     let mut running = Vec::new();
@@ -57,8 +58,8 @@ pub async fn scale(client: &mut Client, churn: Churn, voters: usize) {
             true => client.random.usize(1..=peak.min(USUAL_SIZE)),
             false => peak,
         };
-        // The leader removes a replica that a fault has kept unreachable for too long. Delete the
-        // machines of those replicas.
+        // Delete the machines of replicas that the leader has removed. The leader removes a replica
+        // when a fault keeps it unreachable for too long.
         for removed in running.extract_if(.., |it| is_leaving(client, *it)) {
             client.board.scrap(removed);
         }

@@ -92,7 +92,8 @@ impl ProcessPool {
         self.spawn(seed, &arguments, mutation);
     }
 
-    /// Starts this program with `arguments`. [`Self::end_one`] returns `key` with the result.
+    /// Starts another process of the simulator with `arguments`. `key` identifies the process:
+    /// [`Self::end_one`] returns it with the process's result.
     pub fn spawn(&mut self, key: u64, arguments: &[&str], mutation: Option<Mutation>) {
         let this = std::env::current_exe().expect("this program");
         let mut command = Command::new(this);

@@ -9,12 +9,12 @@ use chancery_server_minting::signing_keys::PersistentIssuer;
 
 use crate::service::Service;
 
-/// The longest that a node may serve without the shared key, in microseconds. Voters wait 30 seconds
-/// for unreachable nodes before they replace a lost key.
+/// The longest that a node may serve without the shared key, in microseconds. It allows for the 30
+/// seconds that voters wait for unreachable nodes before they replace a lost key.
 const LIMIT_US: u64 = 50_000_000;
 
-/// Maps each pair of a node and a shared key that it has held to the node's revision when it was
-/// last seen holding that key.
+/// Records which nodes have held which shared keys. Maps `(node, key)` to the node's revision when
+/// it was last seen holding that key.
 #[derive(Default)]
 pub struct HeldKeys(BTreeMap<(u64, IssuerNumber), u64>);
 
@@ -45,8 +45,8 @@ impl Service {
         (self.signer.shared()).filter(|key| key.is_open_in(self.consensus.view()))
     }
 
-    /// Records which keys this node holds, and reports a violation if it has served for too long
-    /// without one that signs.
+    /// Records which shared keys this node holds. Reports a violation if the node has served for
+    /// too long without a shared key that it can sign with.
     pub fn observe_shared_keys(&mut self) {
         let view = self.consensus.view();
         let serves = view.begin().finish(&*self.clock).is_ok() && self.signer.active().is_some();

@@ -27,8 +27,8 @@ const PARAGRAPH: &str = "The build fails because the settings are read before th
     fn load(directory: &Path) -> Result<Settings> {\n    let text = fs::read_to_string(directory.join(\"settings.toml\"))?;\n    \
     Ok(toml::from_str(&text)?)\n}\n";
 
-/// A line of source code for prompts. Encoded in a JSON string, it has 47 bytes and three escape
-/// sequences.
+/// A line of source code that is repeated to fill a prompt. Inside a JSON string, the line takes 47
+/// bytes and has three escape sequences.
 const SOURCE_LINE: &str = "    let total = counts.get(\"items\").copy();\n";
 
 /// Builds a streaming request with [`PROMPT_BYTES`] of source code, split into `messages` messages.
@@ -74,7 +74,9 @@ pub fn server() -> Upstream {
     let whole = completion("chat.completion", json!([choice]), &usage);
     let respond = move |request: Bytes| async move {
         let headers = [("content-type", "text/event-stream")];
-        // Recognize the kind of request by its size and its first bytes, without parsing it.
+        // Choose the response from the request's size and first bytes, without parsing the JSON. A
+        // large request that contains `SOURCE_LINE` gets only the end of the stream. Any other
+        // large request gets a non-streamed response.
         if request.len() > PROMPT_BYTES / 2 {
             return match request[..100].windows(9).any(|it| it == b"let total") {
                 true => (headers, events[EVENTS - 1..].concat()).into_response(),

@@ -280,7 +280,7 @@ fn an_unknown_rate_is_never_free_and_marks_the_call() {
 }
 
 #[test]
-fn a_call_at_the_wildcard_price_is_partly_priced_only_if_other_prices_were_imported() {
+fn the_wildcard_price_marks_a_cost_as_inexact_only_if_other_prices_were_imported() {
     for (mut models, is_marked) in [(imported(), true), (Vec::new(), false)] {
         set(
             &mut models,

@@ -58,8 +58,8 @@ struct CanView {
     grant_set: Option<String>,
     #[serde(flatten)]
     extra: ExtraClaimsView,
-    /// The scopes that the audience's onward delegation rules offer at other audiences, but that an
-    /// exchange of this token could not obtain. Each comes with the reason.
+    /// The scopes that the audience's onward rules list, but that this token could not be exchanged
+    /// for. Each comes with the reason.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     onward_omitted: Vec<String>,
     reason: Option<String>,

@@ -81,8 +81,8 @@ impl IsolationArgs {
         self.read(agent, self.save_isolation, notes)
     }
 
-    /// Returns the given and the saved isolation options of `agent`. Unlike `options`, it never
-    /// saves them and prints no notes.
+    /// Returns the isolation options from the command line, combined with those saved for `agent`.
+    /// Unlike `options`, this never saves them and prints no notes.
     pub fn preview(&self, agent: &str) -> Result<IsolationOptions, Failure> {
         self.read(Some(agent), None, &Silent)
     }

@@ -151,8 +151,8 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
         .await?;
     notes.totals = totals;
     // Warn about verifiers whose calls may be missing from the call log. Skip the warning if the
-    // search filters by details that only gateways record, because other verifiers' calls could not
-    // match anyway.
+    // search filters on a field that only gateways record, because the missing calls could not have
+    // matched.
     if let Some(client) = client.as_ref().filter(|_| !is_by_details) {
         notes.not_covered = args.not_covered(client, &request).await;
     }

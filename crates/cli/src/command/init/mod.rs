@@ -27,8 +27,8 @@ pub struct InitArgs {
     #[arg(long, value_name = "FILE", required_unless_present = "name", conflicts_with_all = ["name", "host", "api", "peer", "valid_for"], requires = "names")]
     pub request: Option<PathBuf>,
     /// DNS name or IP address to include in the node's server certificate. Repeat for several
-    /// names. The issuer URL's host is always included. With a join token, so is the node's own
-    /// host
+    /// names. The issuer URL's host is always included. The node's own host is also included if you
+    /// use a join token
     #[arg(long = "san", value_name = "NAME")]
     pub names: Vec<SubjectName>,
     /// Trust domain in every agent's SPIFFE ID, such as example.org. It cannot be changed later

@@ -29,10 +29,11 @@ pub enum KubernetesCommand {
     /// removes the nodes above the number of replicas. It also renews the nodes' certificates. It
     /// requires the root CA's private key, and the admin and auditor roles.
     Admit(admit::AdmitArgs),
-    /// Create or update the replica pool of the chart's Deployment
+    /// Create or update the replica pool for the Helm chart's Deployment
     ///
-    /// The pool is named `kubernetes`, and its secret file is in the Secret `chancery-pool`. If that
-    /// Secret is missing, the pool gets a new secret. The command waits until the cluster answers.
+    /// The pool is named `kubernetes`, and its secret file is stored in the Kubernetes Secret
+    /// `chancery-pool`. If that Secret is missing, a new pool secret is generated. The command
+    /// waits until the Chancery cluster answers.
     Pool(pool::PoolArgs),
     /// Copy Secrets, such as the operator's profile, to new directories
     Fetch(secrets::FetchArgs),

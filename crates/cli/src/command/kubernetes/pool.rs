@@ -45,9 +45,9 @@ pub async fn run(args: &PoolArgs, output: Output) -> Result<(), Failure> {
     }
 }
 
-/// Creates or updates the replica pool. Stores the pool's secret in a Kubernetes Secret before
-/// registering it with the Chancery cluster, so that an interruption cannot leave a registered
-/// secret that is stored nowhere.
+/// Creates or updates the replica pool. The pool's join secret is saved in Kubernetes first, and
+/// only then registered with the Chancery cluster. In the opposite order, an interruption could
+/// lose a secret that is already registered.
 async fn ensure(args: &PoolArgs, api: &Api, output: Output) -> Result<(), Failure> {
     let cluster = ClusterAccess::for_profile(&args.operator.profile, CALL_TIMEOUT);
     let (root, client) = (load_root(&args.operator.ca)?, cluster.client()?);

@@ -1,4 +1,4 @@
-//! The options from which a node's join bundle is created.
+//! The command-line options for creating a node's join bundle.
 
 use std::path::PathBuf;
 

@@ -185,8 +185,9 @@ pub struct PeopleArgs {
     /// named in the `may_act` claim of the person's token.
     #[arg(long = "people", value_name = "RULE", required = true)]
     pub(super) people: Vec<PeopleRule>,
-    /// Tenant of these people: a tenant's name, or a claim that names it, as in `{org}`. An empty value
-    /// means none [default: the provider's current setting]
+    /// Tenant that these people belong to: either a tenant's name, or a token claim that holds the
+    /// name, such as `{org}`. An empty value means no tenant [default: the provider's current
+    /// setting]
     #[arg(long, value_name = "NAME")]
     pub(super) tenant: Option<String>,
     /// Claim that identifies an account permanently, such as `oid` at Entra ID. An empty value means
@@ -261,7 +262,8 @@ pub struct RebindArgs {
         required_unless_present = "everyone"
     )]
     pub(super) people: Vec<String>,
-    /// Release the names of all people who are not suspended, as after a change of provider
+    /// Let new accounts take over the names of all people who are not suspended, for example after
+    /// you change identity providers
     #[arg(long, conflicts_with = "people")]
     pub(super) everyone: bool,
     #[command(flatten)]

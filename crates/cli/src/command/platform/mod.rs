@@ -111,15 +111,15 @@ pub enum PlatformCommand {
     Access(AccessArgs),
     /// List identity providers, and show whether the responding node has their public keys
     List(ListArgs),
-    /// Let other accounts take over people's names
+    /// Let a different account take over a person's name
     ///
-    /// An account keeps the first name that a rule gave it, and no other account gets that name. After
-    /// this command, the next account to log in with the name gets it, with its budgets and its call
-    /// records, and ends the previous account's runs. Use it when a person has a new account, or after
-    /// you have changed the provider's issuer or audience.
+    /// Each person's name belongs to the first account at the identity provider that logged in with
+    /// it. This command frees the name. The next account to log in with that name gets its budgets
+    /// and call records, and the previous account's runs end. Use this when a person has a new
+    /// account, or after you have changed the provider's issuer or audience.
     ///
-    /// A person whom the provider has renamed gets their new name, without the budgets and records of
-    /// the old one. This command requires the admin role.
+    /// If the provider has renamed the person, they get their new name, without the budgets and
+    /// records of the old name. This command requires the admin role.
     Rebind(RebindArgs),
     /// Remove an identity provider
     ///

@@ -76,9 +76,9 @@ pub async fn run(args: &ServeArgs) -> Result<(), Failure> {
     }
 }
 
-/// Re-executes this program after the cluster has removed the replica, so that it joins its pool
-/// again. Re-executing clears the removed replica's state, such as its signing key, from memory.
-/// Returns only if `exec` fails.
+/// Restarts this program with `exec` after the cluster has removed the replica, so that it joins
+/// its pool again. The restart clears the removed replica's state, such as its signing key, from
+/// memory. Returns only if `exec` fails.
 fn start_again() -> Failure {
     tracing::warn!("the cluster has removed this replica, so it joins again");
     chancery_machine::stderr::flush();

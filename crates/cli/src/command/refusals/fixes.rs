@@ -42,7 +42,7 @@ pub(super) struct Refusal {
     #[serde(flatten)]
     pub(super) cause: Cause,
     pub(super) what: String,
-    /// The command as a user would type it, or advice.
+    /// The fix to show to the user: a command line, or advice if there is no command to apply.
     pub(super) fix: String,
     /// The arguments of the `chancery` command that applies the fix when the user selects it with
     /// `--allow`. Empty if the fix is only advice.
@@ -244,8 +244,8 @@ fn is_alike(local: &Intervention, record: &api::DetailedRecord) -> bool {
         && local.operation.as_ref().is_none_or(|it| it == logged)
 }
 
-/// Whether one of the grants in `held` allows everything that `grant` does. Rules that require an
-/// approval count as allowing.
+/// Whether one of the agent's grants (`held`) already allows everything that `grant` would. A rule
+/// that requires approval counts as allowing its calls.
 fn covers(held: &[api::Grant], grant: &str) -> bool {
     let rules = |grant: &api::Grant| {
         let rules = grant.tool_calls.iter().filter_map(rule_from_message);
@@ -350,7 +350,8 @@ async fn calls(
 
 fn unpriced(connection: &str, record: &api::DetailedRecord) -> Refusal {
     let operations = record.details.iter().flat_map(|it| &it.operations);
-    // Suggest only a plain model name. A name with `*` would set the price of other models too.
+    // Put the model's name in the suggested `price set` command only if it has no special
+    // characters. A name with `*` would set the price of other models too.
     let is_plain = |it: char| it.is_ascii_alphanumeric() || "-_./:@".contains(it);
     let model = (operations.flat_map(|it| &it.resources))
         .find(|it| it.name == "model" && !it.is_inexact)
@@ -378,9 +379,9 @@ fn raise(status: &api::BudgetStatus, agent: &str, connections: &[&str]) -> Optio
         Unit::Nanodollars => (DOLLAR, 5 * DOLLAR),
         _ => (1, 100_000),
     };
-    // Raise the limit by enough for the refused call (`status.refused`), but cap that amount. The
-    // agent controls how much budget its call requests, and could otherwise inflate the suggested
-    // limit.
+    // The suggested limit should leave room for the refused call, which needed `status.refused`.
+    // Cap that amount, because the agent could otherwise inflate the suggestion by making one very
+    // large request.
     let needed = status.refused.min(budget.limit.max(large_call));
     let step = needed.max(budget.limit / 2).max(1);
     let limit = budget.limit.max(usage.spent).saturating_add(step);

@@ -1,6 +1,6 @@
-//! Keeps an access review from removing grants that are used only through onward delegation. The
-//! agent mints no token under such a grant, but the services that it calls need the grant to call
-//! other services on its behalf.
+//! Keeps an access review from removing grants that look unused, but are needed for onward
+//! delegation. For example, an agent calls service A, which calls service B on the agent's behalf.
+//! The agent needs a grant for B, although it never mints a token for B itself.
 
 use std::collections::BTreeSet;
 
@@ -8,8 +8,8 @@ use chancery_admin::{Failure, evidence::covers, grant::audience, version::TENANT
 use chancery_client::{Client, api};
 use chancery_credential::OnwardRule;
 
-/// The cluster's onward rules, each as the audience that has the rule and the audience that it may
-/// call.
+/// The cluster's onward rules, as pairs of audiences. The service of the first audience may call
+/// the second on behalf of its callers.
 #[derive(Default)]
 pub struct OnwardRules(Vec<(String, String)>);
 
@@ -39,10 +39,9 @@ impl OnwardRules {
         Ok(all)
     }
 
-    /// Marks grants that are needed for onward delegation as used, so that the access review keeps
-    /// them. Starts from the grants used since `since`, and follows the onward rules from audience
-    /// to audience. Each grant for an audience that this reaches gets an entry in `uses`, dated
-    /// `now`.
+    /// Marks the grants that onward delegation needs as used, so that the access review keeps them.
+    /// A grant is needed if a chain of onward rules leads to its audience from a grant that was
+    /// used since `since`. Each such grant gets an entry in `uses`, dated `now`.
     pub fn add_uses(
         &self,
         grants: &[api::Grant],

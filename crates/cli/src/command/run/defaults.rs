@@ -69,8 +69,9 @@ impl Defaults {
         &self,
         mut options: IsolationOptions,
     ) -> Result<IsolationOptions, Failure> {
-        // Add the default `hide` patterns as optional patterns, because they need not match a file
-        // in every project.
+        // Put the `hide` patterns from the user's defaults in `optional_patterns`, which are
+        // allowed to match no file. The defaults apply to every project, and not every project has
+        // those files.
         let own = mem::take(&mut options.hidden_patterns);
         self.access.add_to(&mut options)?;
         options.optional_patterns = mem::replace(&mut options.hidden_patterns, own);

@@ -26,9 +26,10 @@ const GRACE_PERIOD: Duration = Duration::from_secs(10);
 pub struct RunArgs {
     /// Accept a project's first plan without asking
     ///
-    /// This never adds a key, a grant, a script or a host to a plan that you have confirmed: if
-    /// your set-up has changed, the run only warns. It also refuses a changed git remote, and a new
-    /// repository inside a project that an agent has worked in.
+    /// This option never extends a plan that you have already confirmed. If the run would need
+    /// another key, grant, script or host, it warns and keeps the confirmed plan. The run refuses
+    /// to start if a git remote has changed, or in a new repository inside a project that an agent
+    /// has worked in.
     #[arg(long, short)]
     yes: bool,
     /// Make a new plan, without the options of the previous one
@@ -111,8 +112,9 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
     chancery_devcluster::personal::follow_network(&cluster, output.notes()).await?;
     let recipe = isolation.recipe.as_ref();
     let command = recipe.map_or_else(|| args.command.clone(), |it| it.complete(&args.command));
-    // Tell the user how to resume the session. The command that the program itself suggests would
-    // look for the session in the user's home directory, and not in the agent's.
+    // Tell the user to resume the session through `chancery run`. The program may print its own
+    // resume command, but that would not find the session, which is stored in the agent's home
+    // directory instead of the user's.
     let resume = recipe.filter(|it| {
         !it.resume.is_empty() && io::stdin().is_terminal() && io::stdout().is_terminal()
     });

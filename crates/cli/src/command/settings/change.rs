@@ -14,9 +14,10 @@ pub(super) struct ChangeArgs {
     /// or trailing slash. After a change, tokens with the previous `iss` are rejected
     #[arg(long, value_name = "URL")]
     issuer_url: Option<String>,
-    /// A DNS name or IP address that every node's server certificate needs besides the issuer URL's
-    /// host, such as a load balancer's. Repeat for up to 32 names. The new list replaces the previous
-    /// list, and `none` clears it. `chancery node renew --all` adds the names. Initially empty
+    /// DNS name or IP address that every node's server certificate must include, such as a load
+    /// balancer's. The issuer URL's host is always included. Repeat for up to 32 names. The list
+    /// replaces the previous one, and `none` clears it. Run `chancery node renew --all` to add the
+    /// names to the certificates. Initially empty
     #[arg(long = "server-name", value_name = "NAME")]
     server_names: Vec<String>,
     /// Lifetime of a token when the request specifies none, in whole seconds from 1s up to

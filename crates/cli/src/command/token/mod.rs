@@ -25,14 +25,15 @@ pub enum TokenCommand {
     /// Exchange a token for a new token that lets you act on its subject's behalf
     ///
     /// The token that you pass is the subject token. It can come from another agent that named you
-    /// in --may-act, or from a person who signed in at a trusted identity provider (`chancery
-    /// platform people`). You can also exchange your own token for a narrower token.
+    /// in --may-act, or from a person who signed in at a trusted identity provider
+    /// (`chancery platform people`). You can also exchange your own token for a narrower token.
     ///
     /// The new token never allows more than the subject token or your own grants. It never outlives
     /// the subject token.
     ///
-    /// Under an onward rule (`chancery audience put --onward`), an audience's agent can exchange its
-    /// caller's token for one to the next service, within the grants of every member of the chain.
+    /// With an onward rule (`chancery audience put --onward`), a service that runs as an agent can
+    /// exchange its caller's token for a token for another service. Everyone in the delegation
+    /// chain needs a grant for that other service.
     Exchange(exchange::ExchangeArgs),
     /// Create the `DPoP` header for one HTTP request that uses a key-bound token
     Proof(proof::ProofArgs),

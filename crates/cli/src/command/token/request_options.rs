@@ -111,8 +111,8 @@ fn hash_file(file: &Path, hash: &mut Sha256) -> io::Result<()> {
 }
 
 impl TokenRequestArgs {
-    /// Returns `client`, set to mint for `--tenant` if that was given. The tenant is set on the
-    /// client because the SDK's requests have no field for it.
+    /// Returns a client that mints tokens for the `--tenant`, or `client` unchanged if that option
+    /// is absent. The tenant is set on the client because the SDK's requests have no field for it.
     pub fn minting(&self, client: Client) -> Client {
         self.tenant
             .as_ref()

@@ -360,8 +360,8 @@ async fn a_verifier_that_lacks_a_policy_does_not_acknowledge_it_and_goes_stale()
     until("it acknowledged the change", || reported() == 25).await;
 }
 
-/// A test clock that can simulate a frozen process. It holds its start in Tokio's paused time, and
-/// the seconds for which the process was frozen.
+/// A test clock that can simulate a frozen process. The first field is the clock's start time on
+/// Tokio's paused clock. The second is the number of seconds to add for simulated freezes.
 struct PausingClock(tokio::time::Instant, AtomicU64);
 
 impl Clock for PausingClock {

@@ -90,9 +90,12 @@ impl HeldCalls {
         Ok(self.client.send(poll).await?.calls.pop())
     }
 
-    /// Prevents an approved call from running twice. The call was already sent under the approval
-    /// of held call `number`, so this fails unless the API definitely refused it, or the cluster no
-    /// longer has a record of that held call.
+    /// Checks whether a call that was already sent, with the approval of held call `number`, may be
+    /// sent again. Fails if the first attempt may have taken effect, so that the call does not run
+    /// twice.
+    ///
+    /// Succeeds if the API definitely refused the first attempt, or if the cluster has no record of
+    /// the held call any more.
     pub(crate) async fn check_repeatable(&self, number: u64) -> Result<(), Refusal> {
         let found = self.find(number).await.map_err(|it| unavailable(&it))?;
         let may_have_run = |it: &api::HeldCall| {
@@ -121,8 +124,9 @@ impl HeldCalls {
 }
 
 impl Claim {
-    /// Stores the status of the API's response in the cluster, in a background task whose handle is
-    /// returned. If the API definitely refused the call, it can then be approved again.
+    /// Starts a background task that stores the API's response status with the held call in the
+    /// cluster, and returns the task's handle. If the status shows that the API refused the call,
+    /// the call can be approved again.
     pub(crate) fn report(&self, status: StatusCode) -> Option<JoinHandle<()>> {
         let request = api::ClaimHeldCallRequest {
             api_status: Some(status.as_u16().into()),

@@ -44,9 +44,9 @@ pub(crate) struct Description<'a> {
     pub(crate) summary: String,
     /// Whether the request has no operation. Its resources may then be in its query.
     pub(crate) is_unclassified: bool,
-    /// Whether the value of one of the call's resources could not be read, and so is missing from
-    /// `summary`. A time-limited approval normally covers all calls with the same summary, but then
-    /// covers only this call.
+    /// Whether `summary` lacks a resource of the call, such as a repository, because its value
+    /// could not be read from the request. If so, a time-limited approval covers only this call,
+    /// instead of all calls with the same summary.
     pub(crate) has_unknown_resource: bool,
     /// The commits that the call is bound to, or empty.
     pub(crate) effect: String,
@@ -149,9 +149,9 @@ impl Description<'_> {
                 .take(MAX_HEADER_HASHES)
                 .filter_map(|same| {
                     let values = same.iter().map(|it| it.1.as_bytes());
-                    // Salt the hash, so that a short header value cannot be guessed from it. The
-                    // salt is the content hash `content`, which cannot be read from the cluster
-                    // because only its first eight bytes are stored.
+                    // Salt the hash with `content`, the hash of the request's content, so that a
+                    // short header value cannot be found by brute force. The cluster stores only
+                    // the first eight bytes of `content`, so its data does not reveal the salt.
                     let short = *hash(values.chain([&*content])).first_chunk()?;
                     Some((same.first()?.0.to_string(), u32::from_be_bytes(short)))
                 })
@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn two_attempts_differ_only_in_the_hash_of_the_header_that_changed() {
+    fn a_retry_with_a_changed_header_differs_only_in_that_headers_hash() {
         let [first, second] = ["a: 1\nb: 2", "a: 1\nb: 3\ntraceparent: 4"]
             .map(|it| message("/a", Content::Http(&headers(it), b"5")));
         assert_eq!(first.content_hash, second.content_hash);

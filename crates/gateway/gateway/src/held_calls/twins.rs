@@ -1,12 +1,15 @@
 //! Distinguishes identical calls that wait for approval at the same time.
 //!
-//! An approval is not bound to an idempotency key, because a late retry has a new key. But if two
-//! calls with different keys wait at once, they are separate calls, and each needs its own
-//! approval.
+//! An approval normally ignores the call's idempotency key, because a client that retries later
+//! sends a new key. But two identical calls that wait at the same time with different keys are
+//! separate calls, and each needs its own approval.
 //!
-//! Each waiting call therefore takes a numbered slot, whose number is part of the call's digest. A
-//! retry may use the approval of any slot in which no call waits. The gateway remembers the keys
-//! that it has sent, so that a retry with the same key does not use the other call's approval.
+//! Each waiting call therefore takes a numbered slot. The number is mixed into the digest by which
+//! the call is matched with its approval. A later retry may use the approval of any slot that is
+//! free.
+//!
+//! The gateway also remembers the idempotency keys of the calls that it has sent. This keeps a
+//! retry of a sent call from using the approval of the other, identical call.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -24,8 +27,8 @@ const MAX_ATTEMPTS: usize = 4_096;
 
 #[derive(Default)]
 pub(crate) struct Twins {
-    /// For each occupied slot, its idempotency key and the number of attempts with that key that
-    /// wait for approval.
+    /// Maps each occupied slot to the idempotency key of the call in it, and to the number of that
+    /// call's attempts that are waiting for approval.
     slots: Mutex<HashMap<SlotId, (Vec<u8>, usize)>>,
     /// The most recent approved attempts, newest first.
     attempts: Mutex<VecDeque<Attempt>>,
@@ -38,8 +41,8 @@ struct Attempt {
     dispatched: Dispatched,
 }
 
-/// Identifies a slot among identical calls that wait for approval: the hash of the call and its
-/// caller, and the slot's number.
+/// Identifies a slot. The first part is the hash of the call and its caller, which identical calls
+/// share. The second is the slot's number, which tells those calls apart.
 type SlotId = (Vec<u8>, u8);
 
 /// A guard that occupies a numbered slot while one attempt of a call waits for approval. Attempts
@@ -105,9 +108,11 @@ impl Slot<'_> {
         attempts.iter().find(is_own).map(|it| it.request)
     }
 
-    /// Mixes this slot's number into `request.digest`, so that identical calls in different slots
-    /// need separate approvals. Also sets `request.twin_digests` to the digests of the free slots,
-    /// because a retry may use an approval that was given for one of those.
+    /// Gives the call a digest that is specific to its slot, so that identical calls in different
+    /// slots need separate approvals.
+    ///
+    /// Also lists the digests of the free slots in `request.twin_digests`. This call may be a retry
+    /// of one that waited in such a slot, so it may use that slot's approval.
     pub(crate) fn apply(&self, request: &mut api::HoldCallRequest) {
         let digest = |number| match number {
             0 => request.digest.clone(),

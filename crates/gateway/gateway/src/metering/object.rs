@@ -1,7 +1,8 @@
 //! Splits a request's JSON object into its members, without copying or decoding their values.
 //!
-//! A prompt is mostly long strings, which this skips quickly. Nested values are checked only
-//! for what could make a lenient server split the object differently, such as comments.
+//! For speed, the parser skips over strings, which make up most of a prompt, and does not fully
+//! validate nested values. It checks them only for syntax, such as comments, that could make a
+//! lenient server see different members than the gateway does.
 
 use std::{borrow::Cow, cell::OnceCell, ops::Range};
 

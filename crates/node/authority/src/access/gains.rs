@@ -65,8 +65,8 @@ pub enum Grantee {
         /// The service's audiences after the command.
         audiences: Vec<Audience>,
     },
-    /// An audience. New access in its settings benefits the holders of its tokens, and the agent
-    /// that is configured to introspect those tokens.
+    /// An audience. A change to its settings can give more access to the holders of its tokens, or
+    /// to the agent that may introspect those tokens.
     Audience(Audience),
     /// An operator.
     Operator(PrincipalName),
@@ -84,7 +84,8 @@ pub enum Grantee {
     Prices(ConnectionName),
     /// A node, by its name or number. A node is trusted to say who called it.
     Node(String),
-    /// A replica pool. Whoever has its secret and an address in its networks can run a node.
+    /// A replica pool. Anyone who has the pool's secret, and a machine in one of the pool's allowed
+    /// networks, can run a node.
     Pool(PrincipalName),
     /// The cluster's settings or its workload root.
     Cluster,
@@ -206,8 +207,9 @@ impl State {
             Command::AddOperator(spec) => Some(of_new_operator(spec)),
             Command::UpdateOperator(change) => self.of_operator_change(change),
             Command::PutPlatform(spec) => Some(self.of_platform(spec)),
-            // Releasing a person's name lets another account take that name, along with the
-            // person's budgets and log records. So it counts as a gain of access.
+            // After a person's name is released, another identity provider account can take the
+            // name, and with it the person's budgets and log records. So a release counts as a gain
+            // of access.
             Command::ReleaseNames { platform, people } => {
                 let names = people.iter().map(|id| setting("released-name", id));
                 let all = people.is_empty().then(|| setting("released-names", "all"));
@@ -420,9 +422,9 @@ Command::CertifyIssuingCas(certification) => {
             ttl_s,
         } = rules;
         gains.extend(rules.new_claims(&current).map(|it| setting("claim", it)));
-        // An onward rule lets the audience's agent call another audience for its callers. A new
-        // agent gains that access from the existing rules too, so treat all rules as new in that
-        // case.
+        // An onward rule lets the audience's agent call another audience for its callers. If this
+        // command assigns a different agent to the audience, that agent gains access through the
+        // existing rules too. So count every rule as new in that case.
         let known = if agent.is_some() {
             &[]
         } else {
@@ -686,8 +688,9 @@ fn of_trust_domain(spec: &TrustDomainSpec) -> Effect {
     Effect { grantee, gains }
 }
 
-/// Lists, as gains, the identity provider's settings that decide whether its tokens are trusted,
-/// and which tenant and account they map to.
+/// Lists the settings that decide whether an identity provider's tokens are trusted, and which
+/// tenant and account they map to. Each is returned as a `Gain`, because changing it can widen
+/// access.
 fn trust_in(spec: &PlatformSpec) -> Vec<Gain> {
     let PlatformSpec {
         issuer,
@@ -713,8 +716,9 @@ fn trust_in(spec: &PlatformSpec) -> Vec<Gain> {
     trusted
 }
 
-/// Lists the provider's `tenant` and `account-claim` settings as gains. An empty value is listed
-/// too, because clearing either setting changes which tenant or account a person maps to.
+/// Returns the provider's `tenant` and `account-claim` settings as gains of access. An empty value
+/// is included, because clearing either setting also changes which tenant or account a person maps
+/// to.
 fn people_settings(tenant: &str, account_claim: &str) -> Vec<Gain> {
     let shown = |(name, value): (_, &str)| {
         setting(name, if value.is_empty() { "(not set)" } else { value })
@@ -750,8 +754,8 @@ fn new_keys(change: &KeyChange) -> impl Iterator<Item = Gain> {
     added.iter().copied().map(Gain::Key)
 }
 
-/// Lists, as gains, the changes to introspection settings that let a service accept more tokens or
-/// calls, or that keep its calls out of the call log.
+/// Returns a `Gain` for each change that makes the introspection settings less strict. Such a
+/// change lets a service accept more tokens or calls, or keeps its calls out of the call log.
 fn loosened(
     change: Introspection,
     former: Introspection,

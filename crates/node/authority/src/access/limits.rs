@@ -147,9 +147,12 @@ impl State {
         unlocks.then(|| "its throttle".to_owned())
     }
 
-    /// Rejects a team's change that raises an agent's rate or extends its expiry, if the agent has
-    /// access that the team could not grant: direct grants, every tenant, or a grant set not shared
-    /// with its owners.
+    /// Stops a team (operators limited to certain owners) from extending access that it could not
+    /// have granted. That access is a direct grant, access to every tenant, or a grant set that is
+    /// not shared with the agent's owners.
+    ///
+    /// If the agent has such access, rejects a higher rate, a later expiry, or a change that lets
+    /// the agent act without a person.
     fn check_unshared_access(&self, spec: &AgentSpec) -> Result<(), Rejection> {
         let terms = &spec.terms;
         if terms.grants.is_empty()

@@ -293,9 +293,9 @@ impl Team<'_> {
         // Existing grants were given for the current owners. If the owners change, all grants are
         // checked as new.
         let kept = former.filter(|former| former.terms.owners == sorted(&spec.terms.owners));
-        // An audience can name an agent that may introspect its tokens. The agent was given that
-        // access under its current owners, as it was its grants, so refuse a team's change to those
-        // owners.
+        // If an audience lets this agent introspect its tokens, do not let a team change the
+        // agent's owners. That permission was given for the current owners, and must not pass to
+        // new ones.
         if kept.is_none()
             && former.is_some()
             && let Some(audience) = self.state.audiences_naming(&spec.id).next()

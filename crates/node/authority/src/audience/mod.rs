@@ -47,8 +47,8 @@ pub struct AudienceRecord {
 pub struct AudienceAgent {
     /// The agent's SPIFFE ID.
     pub id: SpiffeId,
-    /// The revision at which the audience named the agent. An agent that is registered later under
-    /// the same ID does not inherit the role.
+    /// The revision at which the agent was assigned to the audience. An agent that is registered
+    /// after this revision under the same ID may not introspect the audience's tokens.
     pub named_at: Revision,
 }
 

@@ -97,9 +97,11 @@ impl TokenRules {
         }
     }
 
-    /// Returns the custom claim rules in this update that can put a value in a token that the
-    /// `current` rules could not. An earlier rule for a claim takes precedence over later ones. So
-    /// an unchanged rule is also returned if the rules before it for the same claim have changed.
+    /// Returns the custom claim rules in this update that could put new values in tokens, compared
+    /// with `current`.
+    ///
+    /// That includes an unchanged rule if an earlier rule for the same claim has changed. Earlier
+    /// rules take precedence, so the unchanged rule may apply to more tokens.
     pub(crate) fn new_claims<'a>(
         &'a self,
         current: &'a Self,

@@ -68,10 +68,12 @@ impl State {
         ledger
     }
 
-    /// Call this when the budget `own`, which overrides the default budget for one person, is
-    /// removed. Returns the person's record under the default budget, with the usage of `own`
-    /// carried over, or `None` if no default applies. Gateways stop reporting usage of `own`, so
-    /// the amount that is set aside for them counts as spent.
+    /// Moves a person's usage back to the default per-person budget when their individual budget
+    /// `own` is removed. Returns the person's updated record under the default budget, or `None` if
+    /// no default applies.
+    ///
+    /// The amount that gateways have leased from `own` counts as spent, because they stop reporting
+    /// how much of it they use.
     pub(super) fn after_own_budget(&self, own: &BudgetRecord, now_ms: u64) -> Option<BudgetRecord> {
         let BudgetSubject::Agent(person) = &own.key.subject else {
             return None;
@@ -89,8 +91,8 @@ impl State {
             ledger.slices.clear();
             (record.warned, record.refused) = (false, None);
         }
-        // When `own` was created, it took over the person's usage under the default budget. Add
-        // only the difference, so that this usage is not counted twice.
+        // The usage of `own` already includes what the person spent under the default budget before
+        // `own` was created. Add only the difference, so that nothing is counted twice.
         let charged = usage.spent.saturating_add(usage.leased);
         let missing = charged.saturating_sub(ledger.usage(now_ms).spent);
         ledger.settled = ledger.settled.saturating_add(missing);

@@ -70,9 +70,9 @@ impl Transition<'_> {
                 refused: None,
                 ledger: BudgetLedger {
                     reservation: match self.state.default_for(key) {
-                        // A budget for one person overrides only the limit of the default
-                        // per-person budget. So copy the default's rule for how much of the budget
-                        // to reserve.
+                        // This budget overrides the default per-person budget for one person. It
+                        // changes only the limit, so keep the default's rule for how much each call
+                        // reserves.
                         Some(default) if self.state.has_person_accounts() => {
                             default.ledger.reservation
                         }

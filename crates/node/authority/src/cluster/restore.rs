@@ -64,8 +64,8 @@ pub const fn first_node_after(next_node: u64) -> NodeNumber {
     NodeNumber(next_node.saturating_add(NODES))
 }
 
-/// The number of log entries after revision `from`, through `to`. The revisions that restores have
-/// skipped do not count.
+/// The number of log entries after revision `from`, up to and including `to`. A restore makes the
+/// revision jump ahead without writing entries, so those jumps are not counted.
 #[must_use]
 pub const fn entries_between(from: u64, to: u64) -> u64 {
     to.saturating_sub(from) % REVISIONS
@@ -78,9 +78,9 @@ impl State {
         self.tables.meta.map_or(1, |meta| meta.next_node)
     }
 
-    /// Whether the node had already been removed before the latest restore, as opposed to being
-    /// removed by that restore. Only a restore advances the revision by as much as `REVISIONS`, so
-    /// a gap of that size identifies such a node.
+    /// Whether the node had already been removed before the latest restore, rather than by that
+    /// restore. A restore makes the revision jump ahead by at least `REVISIONS`, and nothing else
+    /// does. So a removal that is at least `REVISIONS` old happened before the restore.
     #[must_use]
     pub fn was_removed_before_restore(&self, node: &NodeRecord) -> bool {
         (node.removed_at).is_some_and(|at| self.revision().0.saturating_sub(at.0) >= REVISIONS)
@@ -109,9 +109,10 @@ impl State {
         }
         let is_foreign = |row: &Row| match row {
             Row::Node(node) => node.is_pooled(),
-            // A pending change cannot be approved once the node that received it (`via`) is
-            // removed, and a restore removes every node except the survivor. That check is skipped
-            // if `via` is `NO_NODE` (a departed pool replica), so erase those changes.
+            // Erase the pending changes that came through a pool replica that has left (`via` is
+            // `NO_NODE`), or they could still be approved after the restore. Other pending changes
+            // need no erasing: approval fails if the node that received the change is removed, and
+            // a restore removes every node except the survivor.
             Row::Pending(pending) => pending.meta.via == crate::NO_NODE,
             _ => !row.key().table().is_inherited(),
         };

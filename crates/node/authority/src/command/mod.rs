@@ -138,7 +138,8 @@ pub enum Command {
     },
     /// Registers a signing key for a process of a node.
     OpenIssuer(OpenIssuer),
-    /// Releases a shared standby key, so that all minting nodes fetch it and sign with it.
+    /// Puts a standby key into use as the cluster's shared signing key. All minting nodes then
+    /// fetch it and sign with it.
     ReleaseIssuer(IssuerNumber),
     /// Retires a signing key: it signs no more, and the tokens that it signed until now stay valid.
     RetireIssuer(IssuerNumber),
@@ -252,8 +253,8 @@ pub enum Command {
         /// Whether the audience's tokens name a status list, from cluster version 8 on. `None`
         /// keeps the current setting.
         status_list: Option<bool>,
-        /// The agent that may introspect the audience's tokens, or nobody, from cluster version 24
-        /// on. `None` keeps the current one.
+        /// Sets the agent that may introspect the audience's tokens. `Some(None)` clears the
+        /// setting, and `None` keeps the current agent. From cluster version 24 on.
         agent: Option<Option<SpiffeId>>,
         /// Changes to what nodes enforce when the audience's agent introspects a token. From
         /// cluster version 24 on.
@@ -419,13 +420,13 @@ pub enum Command {
         /// The response's HTTP status.
         status: u16,
     },
-    /// Stores the names that identity providers' tokens give to people's accounts, for up to 256
-    /// accounts.
+    /// Records which name belongs to which identity provider account, as seen in people's tokens.
+    /// One command covers up to 256 accounts.
     NotePeople(Vec<Naming>),
     /// Unbinds people's names from their identity provider accounts, so that other accounts can
     /// take those names.
     ReleaseNames {
-        /// The identity provider whose rules give the names.
+        /// The identity provider whose rules produced these names.
         platform: PrincipalName,
         /// The names to release. An empty list releases all of the provider's names that are not
         /// suspended.
@@ -493,7 +494,8 @@ impl Command {
         }
     }
 
-    /// Whether the command needs cluster version 25.
+    /// Whether the command uses a feature of cluster version 25: tenants, an audience's token
+    /// rules, or a provider's account claim.
     pub(crate) fn needs_tenants(&self) -> bool {
         match self {
             Self::AddOwner { is_tenant, .. } => *is_tenant,
@@ -520,7 +522,8 @@ impl Command {
         }
     }
 
-    /// Whether the command needs cluster version 20, and no later one.
+    /// Whether the oldest cluster version that supports the command is 20, which added people's
+    /// runs and held calls.
     pub(crate) fn is_about_people(&self) -> bool {
         let of_grants = |grants: &[Grant]| grants.iter().any(Grant::needs_approval);
         let of_agent = |it: &AgentSpec| it.terms.limits.people_only || of_grants(&it.terms.grants);

@@ -31,9 +31,10 @@ impl Transition<'_> {
         routes: &str,
     ) -> Result<Answer, Rejection> {
         let record = self.known_connection(name)?;
-        // Routes describe HTTP APIs, so refuse a route file for an MCP server. From cluster version
-        // 22 on (`has_person_accounts`), accept the file, because it can also declare
-        // `varying-headers`.
+        // Before cluster version 22 (`has_person_accounts`), refuse a route file for an MCP server,
+        // because routes describe only HTTP APIs. Later versions accept the file for its
+        // `varying-headers` key, which lists the headers that may change when an approved call is
+        // retried.
         if record.rule_kind() != RuleKind::Http && !self.state.has_person_accounts() {
             return refuse(
                 Reason::RoutesInvalid,

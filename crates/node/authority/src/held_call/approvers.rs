@@ -49,13 +49,14 @@ impl State {
         }
     }
 
-    /// Whether the person who logged in with `key` may still approve calls. Their account must have
-    /// presented an ID token within the grace period, and must not be suspended. The name under
-    /// which they logged in must still be bound to that account. A login outlasts the grace period,
-    /// so without this check a person whom the identity provider has disabled could still approve
-    /// calls.
+    /// Whether the person who logged in with `key` may still approve calls. A login lasts longer
+    /// than the grace period, so this check is what stops a person whom the identity provider has
+    /// disabled.
     ///
-    /// Returns true if `key` is not a login key, and before cluster version 22.
+    /// The person's account must have presented an ID token within the grace period, and must not
+    /// be suspended. The login's name must not have been released from that account.
+    ///
+    /// Always true if `key` is not a login key, or before cluster version 22.
     pub(super) fn is_confirmed(&self, key: Option<&KeyThumbprint>, now: Now) -> bool {
         let login = key.and_then(|key| self.login(key));
         let grace_s = self.settings().map_or(0, |it| it.person_grace_s);

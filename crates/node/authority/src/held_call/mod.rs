@@ -52,8 +52,8 @@ pub const MAX_CALL_HEADERS: usize = 32;
 pub struct CallHeaders {
     /// The hash of the call without its headers.
     pub rest: u64,
-    /// The name of each header that an approval is bound to, with a short hash of the header's
-    /// value.
+    /// Maps the name of each header that must match the approved call to a short hash of the
+    /// header's value.
     pub hashes: BTreeMap<String, u32>,
 }
 

@@ -188,8 +188,9 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Stores the HTTP status of the API's response to a claimed call. The gateway can then no
-    /// longer release its claim, so the approval cannot be used again.
+    /// Stores the HTTP status of the API's response to a held call. The gateway that sent the call
+    /// can then no longer give back its right to send it (its claim), so the approval cannot be
+    /// used again.
     pub(crate) fn report_call(
         &mut self,
         number: Revision,
@@ -205,7 +206,8 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Drops the unused approvals of an operator who has been removed or restricted.
+    /// Cancels the operator's unused approvals of held calls. Call this when the operator is
+    /// removed or loses access.
     pub(crate) fn void_approvals_by(&mut self, operator: &PrincipalName) {
         self.void_approvals(|_, name| name == operator);
     }

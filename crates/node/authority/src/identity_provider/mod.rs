@@ -169,8 +169,9 @@ impl PlatformSpec {
         Some(SecretHash::of_secret(&format!("{} {claim}", self.issuer)))
     }
 
-    /// Whether this configuration keeps the issuer and tenant of `before` and only appends rules, so that
-    /// tokens which matched before keep their name, template, grant set and tenant.
+    /// Whether this configuration only appends rules to `before`, and keeps its issuer and tenant.
+    /// If so, every token that matched a rule in `before` still gets the same name, template, grant
+    /// set and tenant.
     pub(crate) fn extends(&self, before: &Self) -> bool {
         let set = |rule: &PlatformRule| rule.people.as_ref().map(|it| it.grant_set.clone());
         let is_same = |(new, old): (&PlatformRule, &PlatformRule)| {

@@ -88,9 +88,9 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// If a provider change may give people another name or tenant, revokes all tokens of the affected
-    /// rules' grant sets. Otherwise, a later suspension of the new name or tenant would miss the tokens
-    /// that carry the old one.
+    /// Revokes people's tokens if a change to their identity provider may give them another name or
+    /// tenant. Otherwise, suspending the new name or tenant would miss the tokens that carry the
+    /// old one. All tokens of the affected rules' grant sets are revoked.
     fn revoke_renamed_people(&mut self, before: &PlatformSpec, next: Option<&PlatformSpec>) {
         fn of_people(spec: &PlatformSpec) -> Vec<(&[PlatformClaim], &str)> {
             let rules = spec.rules.iter().filter(|rule| rule.people.is_some());

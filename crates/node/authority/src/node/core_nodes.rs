@@ -1,5 +1,6 @@
-//! The core nodes, which do the work that grows with the whole cluster: they keep the activity table
-//! and the spending totals, and hold the other nodes' sealing keys (decision 0086).
+//! Selects the core nodes. Only they do the work that grows with the size of the cluster: they keep
+//! agents' activity statistics and spending totals, and store the other nodes' key-encryption keys
+//! (decision 0086).
 
 use chancery_credential::NodeNumber;
 

@@ -130,8 +130,8 @@ impl Transition<'_> {
 
     pub(crate) fn retire_node(&mut self, number: NodeNumber) -> Result<Answer, Rejection> {
         let node = self.current_node(number)?;
-        // A node may begin the removal of a pool replica only. Removing a permanent node takes an
-        // admin.
+        // Only an admin may remove a permanent node. If the sender is a node, it may remove only a
+        // pool replica.
         if matches!(self.actor, Actor::Node(_)) && !node.is_pooled() {
             return Err(Rejection::new(Reason::RoleMissing, self.actor));
         }

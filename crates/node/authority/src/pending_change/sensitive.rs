@@ -71,8 +71,9 @@ impl<'a> Sensitivity<'a> {
             (_, Gain::Audience(audience)) | (Grantee::Audience(audience), _) => {
                 overlaps(&audience.clone().into())
             }
-            // An audience can name an agent that may introspect its tokens. If that audience is
-            // sensitive, then so is any change that widens who can act as the agent, or how.
+            // An agent that may introspect a sensitive audience's tokens is itself sensitive. So
+            // require approval for changes that give it more access or let others act as it, such
+            // as a higher rate or a new key.
             (
                 Grantee::Agent { id, .. },
                 Gain::Registration
@@ -138,9 +139,9 @@ impl<'a> Sensitivity<'a> {
                 Grantee::GrantSet(name) => self.grants_of_set(name),
                 _ => Vec::new(),
             },
-            // When an agent loses an owner, that owner's budgets stop limiting it, so return its
-            // grants for the connections with such a budget. If the owner is a tenant, return all
-            // grants, because the agent's tokens get different claims.
+            // Losing an owner frees the agent from that owner's budgets, so the affected grants are
+            // those for connections where the owner has a budget. If the owner is a tenant, all
+            // grants are affected, because the agent's tokens get different claims.
             Gain::LeavesOwner(owner) => {
                 let Grantee::Agent { after, .. } = grantee else {
                     return Vec::new();

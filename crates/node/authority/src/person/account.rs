@@ -35,8 +35,9 @@ impl State {
         claims.find(|it| !it.is_empty() && *it != ACCOUNT)
     }
 
-    /// Refuses a provider that would change how its issuer's accounts are identified. The accounts that
-    /// were stored under the current claim, and their suspensions, would no longer be found.
+    /// Refuses a provider configuration that would change which claim identifies accounts at its
+    /// issuer. After such a change, the existing accounts and their suspensions would no longer be
+    /// found.
     pub(crate) fn check_same_account_claim(&self, spec: &PlatformSpec) -> Result<(), Rejection> {
         let Some(current) = self
             .account_claim(&spec.issuer)

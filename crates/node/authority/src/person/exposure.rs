@@ -1,10 +1,12 @@
-//! Tracks which keys the program of a run without isolation can read. The program could use those
-//! keys to approve its own calls.
+//! Tracks which people's and operators' private keys a program can read because it runs without
+//! isolation. The program could use those keys to approve its own calls.
 //!
-//! A login that exists at any time during such a run is permanently marked as exposed, because the
-//! run's instance is erased when the run ends. An operator's key is permanent, so its exposure is
-//! recorded only in the instance. Before cluster version 22, only the login that starts the run is
-//! marked.
+//! If a person's login exists at any time during such a run, the login is marked as exposed. The
+//! mark is stored on the login, so that it remains after the run's instance is erased. An operator
+//! keeps their key long-term, so its exposure is stored only on the instance, and ends with the
+//! run.
+//!
+//! Before cluster version 22, only the login that starts the run is marked.
 
 use std::sync::Arc;
 

@@ -60,7 +60,8 @@ pub struct Person {
     pub grant_set: GrantSetName,
     /// The person's tenant. From cluster version 25 on.
     pub tenant: Option<OwnerName>,
-    /// When the token was issued, corrected for a provider that backdates it, in seconds since the Unix epoch.
+    /// When the person's ID token was issued, in seconds since the Unix epoch. If the identity
+    /// provider is known to backdate `iat`, that offset is added back.
     pub confirmed_at: u64,
 }
 

@@ -32,19 +32,20 @@ const MAX_RELEASED_AT_ONCE: usize = 64;
 pub struct PersonRecord {
     /// The primary key: the hash of the issuer and of the claim that identifies the account.
     pub account: SecretHash,
-    /// The hash of a claim that is more stable than `sub`. It is set only if the primary key was
-    /// derived from `sub`, and finds the account after `sub` has changed. From cluster version 25
-    /// on.
+    /// A second lookup key for the account: the hash of a claim that is more stable than `sub`. It
+    /// finds the account even after `sub` has changed. Set only if the primary key was derived from
+    /// `sub`. From cluster version 25 on.
     pub alias: Option<SecretHash>,
-    /// The account's names. If one identity provider rule's name pattern has produced several, the
-    /// account acts under the first of them.
+    /// The account's names. Each identity provider rule builds a name from a pattern. If several
+    /// names here come from the same pattern, the account uses the first.
     pub names: Vec<PersonName>,
     /// When the person last logged in, in seconds since the Unix epoch.
     pub logged_in_at: u64,
     /// When the account's newest ID token was issued. See [`Person::confirmed_at`].
     pub confirmed_at: u64,
-    /// The public keys of the account's most recent logins, which may not be registered again. An
-    /// ID token's nonce names the key to register, and a refreshed ID token may repeat that nonce.
+    /// The public keys of the account's most recent logins, kept so that they cannot be used to log
+    /// in again. A login requires an ID token whose nonce names the key. That alone does not
+    /// prevent reuse, because a refreshed ID token may repeat the nonce.
     pub keys: Vec<KeyThumbprint>,
 }
 
@@ -81,7 +82,8 @@ impl PersonRecord {
         name.map(|it| &it.id)
     }
 
-    /// The account's names for which the provider has since given the person a different name.
+    /// The entries of `names` for which the identity provider has renamed the person, so that
+    /// `latest` differs from `id`.
     pub(crate) fn renames(&self) -> impl Iterator<Item = &PersonName> {
         self.names.iter().filter(|it| it.latest != it.id)
     }
@@ -172,8 +174,9 @@ impl State {
         (self.tables.name_accounts.get(name)).is_some_and(|holder| holder != account)
     }
 
-    /// The names that are bound to an account, plus the new names that its provider has given it.
-    /// Omits new names that are bound to another account, and names of registered agents.
+    /// All names by which an account can be suspended: the names bound to it, and its new names if
+    /// the identity provider has renamed the person. Omits a new name that is bound to another
+    /// account, and any name that a registered agent has.
     fn names_of(&self, account: &SecretHash) -> impl Iterator<Item = &SpiffeId> + use<'_> {
         let record = self.person_record(account);
         record.into_iter().flat_map(|record| {
@@ -250,10 +253,11 @@ impl State {
         }
     }
 
-    /// Returns the account's record, updated from `naming`. Each of the identity provider's rules
-    /// builds names from a pattern, and an account keeps its first name for each pattern. Returns
-    /// `None` if the name belongs to another account, or if the account is new and `limit` accounts
-    /// already exist.
+    /// Returns the account's record with the name, alias and time from `naming` applied. The name
+    /// is added only if the account has no name from the same rule pattern yet.
+    ///
+    /// Returns `None` if the name to add belongs to another account, or if the account is new and
+    /// `limit` accounts already exist.
     fn with_name(&self, naming: &Naming, limit: usize) -> Option<PersonRecord> {
         let mut record = match self.person_record(&naming.account) {
             Some(known) => PersonRecord::clone(known),
@@ -281,9 +285,9 @@ impl State {
     /// account, or `None` if the command would change nothing.
     #[must_use]
     pub fn noted(&self, naming: &Naming) -> Option<PersonRecord> {
-        // If the provider has renamed another account to this name, suspending the name also blocks
-        // that account. Binding the name to this account would unblock the other account, so store
-        // nothing while the name is suspended.
+        // Do not bind a suspended name to this account if it is also another account's new name at
+        // the provider. The suspension blocks that other account only while the name is unbound, so
+        // binding the name would unblock it.
         let mut renamed = self
             .tables
             .renamed_accounts
@@ -296,10 +300,11 @@ impl State {
         }
         let mut record = self.with_name(naming, MAX_ACCOUNTS / 2)?;
         let name = (record.names.iter_mut()).find(|it| it.pattern == naming.pattern)?;
-        // An account's bound name (`id`) and its newest name at the provider (`latest`) are
-        // suspended and resumed together. So do not change `latest` while the account is suspended.
-        // The exception is when `latest` was suspended before `id`, because that suspension may be
-        // aimed at someone else.
+        // `id` is the account's name in Chancery, and `latest` is its newest name at the provider.
+        // Both are suspended and resumed together, so do not change `latest` during a suspension.
+        //
+        // Allow the change if `latest` was suspended before `id`. That suspension may be meant for
+        // someone else, so resuming this account must not lift it.
         let since = |id: &SpiffeId| self.suspended_since(&Subject::Agent(id.clone()));
         let is_older = since(&name.latest).is_some_and(|it| Some(it) < since(&name.id));
         if is_older || self.suspension_of(&naming.account, &name.id).is_none() {
@@ -341,8 +346,9 @@ impl Transition<'_> {
             if let Some(record) = self.state.noted(naming) {
                 let names = record.names.clone();
                 self.put_person(record);
-                // A responder may have suspended the person's new name before any token linked that
-                // name to this account. Extend such a suspension to the account's bound names.
+                // If the provider has renamed the person, a responder may have suspended the new
+                // name before Chancery knew that it belongs to this account. In that case, suspend
+                // the account's existing names too.
                 for PersonName { id, .. } in names {
                     if let Some(suspended) = self.state.suspension_of(&naming.account, &id)
                         && self.state.agent(&id).is_none()
@@ -405,8 +411,8 @@ impl Transition<'_> {
             };
             let mut record = PersonRecord::clone(record);
             record.names.retain(|it| it.id != id);
-            // Erase a record that has no names left, unless the account still has logins. The
-            // record is what prevents their login keys from being registered again.
+            // Erase the record if it has no names left. Keep it while the account still has logins,
+            // because it lists their keys and so prevents those keys from being registered again.
             match record.names.is_empty() && self.state.logins_of(&account).next().is_none() {
                 true => self.erase(RowKey::Person(account)),
                 false => self.put(Row::Person(Arc::new(record))),

@@ -50,8 +50,9 @@ pub struct PoolRecord {
     pub networks: Vec<IpNet>,
     /// How long a replica may be silent before the leader removes it, in seconds.
     pub remove_after_s: u32,
-    /// The pool's join secrets, oldest first: one, or two during a rotation. A removed pool has
-    /// none. Its record is kept only so that its `retired_keys` cannot be registered again.
+    /// The pool's join secrets, oldest first: one, or two during a rotation. Empty for a removed
+    /// pool, whose record is kept only so that the keys in `retired_keys` cannot be registered
+    /// again.
     pub secrets: Vec<PoolSecret>,
     /// The keys of the most recently retired secrets, which cannot be registered again.
     pub retired_keys: Vec<KeyThumbprint>,
@@ -63,7 +64,8 @@ pub struct PoolRecord {
 /// The public parts of a pool's secret file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolSecret {
-    /// The key that authenticates joins, and that the replicas serve clients with.
+    /// The thumbprint of the pool's key. A replica uses that key to authenticate its join request,
+    /// and as its TLS server key.
     pub key: KeyThumbprint,
     /// The key's current server certificate and its chain, in PEM.
     pub chain: String,
@@ -117,8 +119,9 @@ pub enum SecretChange {
     RetirePrevious,
 }
 
-/// A replica's request to join a pool. The node that proposes the join has verified that the
-/// replica holds the pool secret's key, and that it answers with `peer_key` at `peer_address`.
+/// A replica's request to join a pool. The node that proposes this command has verified that the
+/// replica holds the pool's private key. It has also connected to `peer_address`, where the replica
+/// authenticated with `peer_key`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolJoin {
     /// The pool to join, and the key of the secret that the replica presented.

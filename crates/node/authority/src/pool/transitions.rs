@@ -109,8 +109,8 @@ impl Transition<'_> {
         Ok(())
     }
 
-    /// Removes a pool, and begins the removal of its replicas. A pool that was already removed can
-    /// still be declared compromised, while its replicas are on record.
+    /// Removes a pool, and begins the removal of its replicas. With `compromised`, this also works
+    /// on a pool that was already removed, as long as records of its replicas remain.
     pub(crate) fn remove_pool(
         &mut self,
         name: &PrincipalName,
@@ -187,9 +187,12 @@ impl Transition<'_> {
         self.drop_changes_of_departed_replicas();
     }
 
-    /// Keeps the pending changes that were sent through a departed replica approvable. Approval
-    /// normally fails once the node that received a change (`via`) is removed, so this sets `via`
-    /// to `NO_NODE`. Senders behind a load balancer cannot choose which node receives their change.
+    /// Lets pending changes still be approved after the replica that received them has left.
+    /// Approval normally fails if the receiving node (`via`) was removed, so this sets `via` to
+    /// `NO_NODE` to skip that check.
+    ///
+    /// Replicas get this exception because an operator behind a load balancer cannot choose which
+    /// node receives a change.
     pub(crate) fn detach_changes_from(&mut self, replica: NodeNumber) {
         let sent = self.state.all_pending().filter(|it| it.meta.via == replica);
         for mut pending in Vec::from_iter(sent.map(|it| PendingRecord::clone(it))) {

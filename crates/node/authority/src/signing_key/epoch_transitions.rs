@@ -68,9 +68,9 @@ impl Transition<'_> {
         Ok(answer)
     }
 
-    /// Retires all persistent and shared signing keys for an emergency rotation, because any of
-    /// them may have been stolen. A new epoch does not replace these keys by itself, and the nodes
-    /// that hold them may be down.
+    /// Retires all persistent and shared signing keys in an emergency rotation, because any of them
+    /// may have been stolen. Starting a new epoch does not retire these keys. Retiring them cannot
+    /// be left to the nodes that hold them, because those nodes may be down.
     fn retire_persistent_keys(&mut self) {
         let issuers = self.state.issuers().filter(|issuer| issuer.is_lasting());
         let issuers: Vec<_> = issuers.cloned().collect();

@@ -12,9 +12,9 @@ use crate::state::State;
 /// The maximum number of ES256 keys that AWS accepts in a JWKS. Microsoft Entra has the same limit,
 /// but counts keys of all types.
 pub const MAX_ES256_KEYS: usize = 100;
-/// The maximum number of minting nodes while each node has its own persistent ES256 keys. A node
-/// needs up to three JWKS entries: two keys, and a third after an emergency rotation has retired
-/// both.
+/// The maximum number of minting nodes if each node has its own persistent ES256 keys. Each node
+/// needs up to three JWKS entries: its current key, its next key, and their replacement after an
+/// emergency rotation.
 pub const MAX_MINTING_NODES: usize = MAX_ES256_KEYS / 3;
 /// The maximum number of minting nodes that may register in-memory ES256 keys. With more nodes,
 /// those keys could exceed [`MAX_ES256_KEYS`] after a few restarts.

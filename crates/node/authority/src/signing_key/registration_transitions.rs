@@ -15,11 +15,14 @@ use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::row::Row;
 use crate::transition::Transition;
 
-/// The message that must be signed to register a signing key, both by the node's peer key and by
-/// each new key. Fields are big-endian, and fixed-width or length-prefixed. The optional P-256 key
-/// and the kind of key come last. The message includes the cluster ID, to prevent replay in a
-/// restored cluster, and the number of the node's previous key, to prevent replay in the same
-/// cluster.
+/// Builds the message that authorizes the registration of a signing key. The node's peer key and
+/// each new key must sign it.
+///
+/// The cluster ID in the message prevents replay in a restored cluster. The number of the node's
+/// previous signing key prevents replay in the same cluster.
+///
+/// Fields are big-endian, and fixed-width or length-prefixed. The optional P-256 key and the kind
+/// of key come last.
 #[must_use]
 pub fn open_issuer_message(lineage: Lineage, request: &OpenIssuer) -> Vec<u8> {
     let mut message = b"chancery open-issuer v1\0".to_vec();

@@ -67,13 +67,14 @@ impl IssuerRecord {
         self.shared.is_some() && self.release().is_none()
     }
 
-    /// Whether this is a shared key that `node` could have obtained since it was last quarantined.
+    /// Whether `node` could have obtained this shared key, so that quarantining the node must
+    /// revoke it. False if the key is not shared.
     pub(crate) fn was_available_to(&self, node: &NodeRecord) -> bool {
         let Some(shared) = &self.shared else {
             return false;
         };
-        // A node must sign its request for a shared key with one of its own signing keys. So a node
-        // that is quarantined, or never had a signing key, cannot have requested one.
+        // A node signs its request for a shared key with one of its own signing keys. So it cannot
+        // make that request while it is quarantined, or if it has never had a signing key.
         let could_ask = !node.barred && node.newest_issuer.is_some();
         let was_member = |release: KeyRelease| node.removed_at.is_none_or(|at| release.at <= at);
         shared.standby_holders.contains(&node.number)
@@ -190,8 +191,9 @@ impl Transition<'_> {
         }
     }
 
-    /// Adds the current standby holders to each standby's record. Call it after any change to a
-    /// node's role, so that a later quarantine revokes every key that the node could have held.
+    /// Records, in each standby key, the nodes that may currently hold it. Call this after any
+    /// node's role changes, so that quarantining a node later revokes every key that it could have
+    /// held.
     pub(crate) fn record_standby_holders(&mut self) {
         let standbys = self.state.shared_keys().filter(|key| key.is_standby());
         for key in Vec::from_iter(standbys.cloned()) {

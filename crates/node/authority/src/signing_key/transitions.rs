@@ -13,10 +13,13 @@ use crate::state::row::{Row, RowKey};
 use crate::transition::Transition;
 
 impl Transition<'_> {
-    /// Retires a signing key if it is active. A node may retire its own keys at any time. The
-    /// leader may retire another node's key once its epoch is superseded or, for a persistent key,
-    /// once its lifetime is over. Voters may retire shared keys, and the persistent keys that those
-    /// have replaced.
+    /// Retires a signing key if it is active.
+    ///
+    /// A node may retire its own keys at any time. The leader may retire another node's key once a
+    /// newer epoch has started or, for a persistent key, once its lifetime is over.
+    ///
+    /// The nodes that hold standby keys (normally the voters) may retire shared keys. They may also
+    /// retire persistent keys once the cluster signs with a shared key.
     pub(crate) fn retire_issuer(&mut self, number: IssuerNumber) -> Result<Answer, Rejection> {
         let issuer = self.known_issuer(number)?;
         let own = *self.actor == Actor::Node(issuer.node);

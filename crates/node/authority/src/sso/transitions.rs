@@ -121,9 +121,9 @@ impl Transition<'_> {
         for operator in over.into_iter().cloned().collect::<Vec<_>>() {
             self.drop_operator(&operator);
         }
-        // The provider's rules have changed, so cancel the unused approvals of held calls by all
-        // operators who are not signed in. This includes those who signed out earlier, because
-        // their claims are unknown and cannot be checked against the new rules.
+        // Under the provider's new rules, an operator may have lost the right to approve held
+        // calls. That cannot be checked for an operator who is signed out, because their claims are
+        // unknown. So cancel the unused approvals of all signed-out operators.
         if former.has_operators() && rules != Some(former) {
             self.void_approvals_of_absent_operators();
         }

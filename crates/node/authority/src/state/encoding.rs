@@ -52,7 +52,8 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
             out.text(owner.name.as_str());
             out.text(&owner.description);
             out.u64(owner.added_at.0);
-            // Omitted when unset, so that the digest matches older builds.
+            // Write nothing for an owner that is not a tenant, so that the state's digest matches
+            // that of older builds.
             if owner.is_tenant {
                 out.text("tenant");
             }

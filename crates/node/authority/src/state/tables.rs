@@ -87,7 +87,8 @@ pub(crate) struct Tables {
     pub(crate) name_accounts: BTreeMap<SpiffeId, SecretHash>,
     /// Index: maps the hash of an account's stable claim, such as `oid`, to the key of its record.
     pub(crate) alias_accounts: BTreeMap<SecretHash, SecretHash>,
-    /// Index: the accounts that their provider has renamed, by the new name. Never an empty set.
+    /// Index: maps a new name that an identity provider has given a person to the accounts that
+    /// were renamed to it. No set is empty.
     pub(crate) renamed_accounts: BTreeMap<SpiffeId, BTreeSet<SecretHash>>,
     /// Index: for each person or operator (see `State::key_owner`), their logins and the instances
     /// that can read their keys. Never an empty set.

@@ -75,7 +75,7 @@ fn introspection_settings_and_audience_agents_are_refused_at_an_older_cluster_ve
 }
 
 #[test]
-fn setting_an_audiences_agent_sets_no_algorithm_and_lasts_until_the_agent_is_removed() {
+fn an_audience_keeps_its_agent_until_that_agent_is_removed_and_gets_no_default_algorithm() {
     let mut world = world();
     assert_eq!(
         world.refused("rita", name("files", Some("b"))),
@@ -122,9 +122,9 @@ fn setting_a_sensitive_audiences_agent_or_changing_that_agents_key_needs_approva
     world.require_approval("files");
     assert!(!waits(&mut world, name("mail", Some("a"))));
     assert!(waits(&mut world, name("files", Some("a"))));
-    // The change that makes `a` the agent of `files` is still pending. A change of the key of `a`
-    // must need approval already. Otherwise, approving the first change would give access to a key
-    // that the approver has not seen.
+    // The change that assigns agent `a` to the audience `files` is still pending, but replacing
+    // that agent's key must already need approval. Otherwise, approving the assignment would give
+    // access to a key that the approver has not seen.
     let other_key = AgentSpec::new(agent_id("a"), owner("alice"), key("other"));
     assert!(waits(&mut world, update(other_key)));
     assert!(!is_named(&world));
@@ -163,7 +163,7 @@ fn only_loosening_a_sensitive_services_settings_needs_approval() {
 }
 
 #[test]
-fn adding_an_audience_to_a_service_tells_the_approver_that_its_calls_are_not_recorded() {
+fn the_approver_of_a_services_new_audience_is_told_if_nodes_do_not_record_its_calls() {
     let mut world = world();
     world.must("rita", Command::AddService(service_spec("s")));
     let self_reported = Introspection {

@@ -94,7 +94,7 @@ fn another_account_cannot_lift_a_suspension_by_taking_the_suspended_persons_new_
 }
 
 #[test]
-fn suspending_a_new_name_revokes_the_accounts_access_once_a_token_shows_that_name() {
+fn suspending_a_persons_new_name_revokes_their_access_once_the_rename_is_detected() {
     let mut world = World::with_people();
     let run = world.run("person:ann", "run", true);
     let number = hold(&mut world, run, 1);
@@ -110,7 +110,7 @@ fn suspending_a_new_name_revokes_the_accounts_access_once_a_token_shows_that_nam
 }
 
 #[test]
-fn resuming_a_person_who_gave_up_a_suspended_name_leaves_that_name_suspended() {
+fn resuming_a_person_does_not_lift_an_earlier_suspension_of_a_name_they_no_longer_use() {
     let mut world = World::with_people();
     world.must("rob", Command::Suspend(person("smith")));
     note(&mut world, "smith", "ann");
@@ -170,8 +170,9 @@ fn a_login_key_is_marked_exposed_if_it_existed_during_a_run_without_isolation() 
         ["ann", "during", "after", "bea"].map(is_exposed),
         [true, true, false, false]
     );
-    // The exposed key must not be able to log in again after a sign-out. The run's program has that
-    // key, and a refresh token that may yield ID tokens with the key as their nonce.
+    // After a sign-out, logging in again with the exposed key must fail. The run's program could
+    // try that: it has the key, and a refresh token with which it may get new ID tokens that are
+    // bound to the key.
     world.must("person:ann", Command::SignOut);
     let again = world.log_in(world.person("ann"), "ann").unwrap_err();
     assert_eq!(again.reason(), Reason::SignInTokenUsed);
@@ -320,7 +321,7 @@ fn a_shared_services_limit_on_held_calls_applies_to_each_person_separately() {
 }
 
 #[test]
-fn a_persons_budget_inherits_the_default_reservation_and_removing_it_keeps_its_spending() {
+fn a_persons_own_budget_inherits_the_reservation_rule_and_its_spending_survives_removal() {
     let mut world = World::with_people();
     let [default, own] = ["each person", "users/ann"].map(|it| chancery_authority::BudgetKey {
         unit: chancery_authority::BudgetUnit::Tokens,

@@ -69,8 +69,8 @@ pub fn removal(compromised: bool) -> Command {
     Command::RemovePool { name, compromised }
 }
 
-/// Returns a cluster that has the pool `web`, and the numbers of its released and standby shared
-/// keys.
+/// Returns a cluster that has the pool `web`, the number of the shared key that nodes sign with,
+/// and the number of the standby key.
 fn with_pool() -> (World, u32, u32) {
     let (mut world, signing, standby) = with_keys();
     world.must("root", Command::RaiseVersion(POOLS_SINCE));
@@ -189,7 +189,7 @@ fn a_node_cannot_begin_the_removal_of_a_permanent_node() {
 }
 
 #[test]
-fn only_a_retired_secret_or_a_narrower_network_makes_replicas_leave() {
+fn replicas_leave_when_their_secret_or_network_is_dropped_but_not_when_max_size_shrinks() {
     let (mut world, ..) = with_pool();
     let (old, _) = join(&mut world, "first", "10.0.0.1");
     world.must("root", change(|it| it.secret = secret("second")));

@@ -99,7 +99,7 @@ fn a_new_cluster_signs_with_its_first_shared_key_at_once_and_only_voters_get_the
 }
 
 #[test]
-fn quarantining_a_replica_revokes_current_and_retired_shared_keys_and_activates_standby() {
+fn quarantining_a_replica_revokes_the_shared_keys_it_held_and_puts_the_standby_into_use() {
     let (mut world, previous, signing) = with_keys();
     let standby = register(&mut world, 1, true);
     world.must("node:2", Command::ReleaseIssuer(IssuerNumber(signing)));

@@ -102,9 +102,9 @@ pub(crate) fn vote_request(from: u64, request: &VoteRequest<Types>) -> pb::VoteR
 
 /// Decodes a vote request. `own` is the receiver's current vote.
 ///
-/// The message says whether it is part of a leadership transfer, but not which leader started the
-/// transfer. The leader in `own` is assumed to have started it. This is safe, because nothing
-/// relies on Raft's leader lease (decision 0025).
+/// For a request that is part of a leadership transfer, openraft needs to know which leader started
+/// the transfer. The message does not say, so assume the leader in `own`. A wrong guess is
+/// harmless, because Chancery does not rely on Raft's leader lease (decision 0025).
 pub(crate) fn read_vote_request(
     request: pb::VoteRequest,
     own: Vote,

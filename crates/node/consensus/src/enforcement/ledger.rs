@@ -120,9 +120,9 @@ struct NewestProcess {
     leases: Leases,
 }
 
-/// How long a node may take to report that it has applied a revision. This exceeds the timeout of a
-/// lease request, because a node that applies the revision within that timeout can still use its
-/// lease.
+/// How long a node may take to report that it has applied a revision, before the leader denies it
+/// read leases. This is longer than the timeout of a lease request, because a node that catches up
+/// within that timeout can still use the lease.
 const MAX_LAG: Duration =
     crate::renewal_pause::LEASE_TIMEOUT.saturating_add(Duration::from_millis(500));
 /// Earlier than any lease.
@@ -152,9 +152,9 @@ impl LeaseRow {
         if lacks(due) {
             self.is_behind |= is_overdue;
         } else {
-            // The node has applied the revision in `due`, so set the next deadline. If this report
-            // is late, that revision may be long outdated. A node that was behind then stays
-            // behind, unless it also has the leader's current revision.
+            // The node has applied the revision in `due`, so set the next deadline. Clear
+            // `is_behind` only if the node met the deadline or has also applied the leader's
+            // current revision. A late report alone does not show that the node has caught up.
             self.is_behind &= is_overdue && lacks(lease.applied);
             self.due = (lease.applied, lease.now.plus(MAX_LAG));
         }
@@ -219,8 +219,9 @@ impl LeaseLedger {
         }
     }
 
-    /// Forgets the nodes for which `is_on_record` is false. Verifiers may rely on a node's last
-    /// answer for `verifiers_outlive`, so the node's row is kept until that time has passed.
+    /// Drops the lease data of nodes whose records were erased (`is_on_record` returns false).
+    /// Verifiers may rely on such a node's last answer for the duration `verifiers_outlive`, so its
+    /// data is kept until then.
     pub(crate) fn retain(
         &mut self,
         is_on_record: impl Fn(&NodeNumber) -> bool,

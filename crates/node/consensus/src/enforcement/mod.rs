@@ -312,10 +312,10 @@ impl Enforcer {
             ledger.set_key(node.number, node.peer_key.thumbprint());
             serving.push((node.number, node.removed_at.is_none()));
         }
-        // Verifiers may still rely on answers from a node whose record was erased, so enforcement
-        // must wait for them. `forgotten` adds a placeholder for such nodes only if the node table
-        // is full. Pool replicas' records are erased even when it is not full, so pass `MAX_NODES`
-        // to force the placeholder.
+        // Verifiers may still rely on answers from a node whose record was erased. Add a
+        // placeholder node, so that changes do not count as enforced until those answers expire.
+        // `forgotten` returns the placeholder only for a full node table, so pass `MAX_NODES` if
+        // any record was erased.
         let forgotten = forgotten(if state.has_forgotten_nodes() {
             MAX_NODES
         } else {

@@ -49,9 +49,12 @@ pub trait Verifiers: Send + Sync + 'static {
         Vec::new()
     }
 
-    /// The positions in the revocation feed from which services may not resume, because the cluster
-    /// was reverted to an earlier state. The result is sent to a peer. If the peer's digest `known`
-    /// shows that it already has the positions, the result contains only the digest.
+    /// Returns, for sending to a peer, the revisions from which services may not resume the
+    /// revocation feed. A service saw those revisions before the cluster was reverted to an earlier
+    /// state.
+    ///
+    /// `known` is the digest of the peer's list. If it matches this node's list, the result
+    /// contains only the digest.
     fn refused_positions(&self, _known: u64) -> Option<RefusedPositions> {
         None
     }

@@ -1,8 +1,11 @@
-//! Schedules read lease renewals. A node renews one tick after its last request if a caller is
-//! waiting, if that request failed, or if the leader has changed. Otherwise it waits for a
-//! [`renewal_pause`], the longest pause that the lease duration allows. That renewal is timed to
-//! arrive shortly before a heartbeat, so that the leader can use the heartbeat to confirm that it
-//! still leads.
+//! Schedules read lease renewals.
+//!
+//! Normally a node waits as long as the lease duration allows ([`renewal_pause`]). It times the
+//! request to reach the leader shortly before a heartbeat, which the leader then uses to confirm
+//! that it still leads.
+//!
+//! A node renews after just one tick if a caller is waiting, the last request failed, or the leader
+//! has changed.
 
 use std::{
     future::Future,
@@ -52,11 +55,11 @@ impl ReadLeases {
         }
     }
 
-    /// Waits for the lease request `asked`, and returns whether it succeeded. Returns false early
-    /// if the leader changes or the next regular request is due.
+    /// Waits for the lease request `asked`, and returns whether it succeeded. Gives up and returns
+    /// false if the leader changes or the next scheduled renewal is due.
     ///
-    /// A slow request is not retried sooner than that. A leader that answers late is overloaded or
-    /// distant, and more requests would only add to its load.
+    /// There is deliberately no shorter timeout. A leader that answers late is overloaded or
+    /// distant, and early retries would only add to its load.
     async fn is_granted(
         &self,
         asked: Option<JoinHandle<bool>>,

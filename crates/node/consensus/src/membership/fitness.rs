@@ -28,11 +28,12 @@ const CONNECTED_WITHIN: Duration = Duration::from_secs(2);
 pub(super) enum Unfit {
     /// It fails to apply its log entries, so nothing can be revoked.
     Stalled,
-    /// Its maintenance commands are rejected, so no signing key rotates.
+    /// The commands that it proposes to maintain the cluster are rejected, so signing keys are not
+    /// rotated.
     Quarantined,
     /// It is being removed or demoted.
     Leaving,
-    /// It would stamp commands with the wrong time, and serves nothing.
+    /// Its clock is wrong, so it would give commands wrong timestamps. It also serves no requests.
     WrongClock,
     /// Most voters cannot connect to it to get read leases. They still receive its heartbeats, so
     /// they elect no other leader.
@@ -106,9 +107,9 @@ impl Members {
         }
     }
 
-    /// Whether a quorum accepts this leader's heartbeats, but fewer than a majority of the voters
-    /// also reach it to request read leases. Returns false if no quorum accepts the heartbeats,
-    /// because Raft then elects another leader by itself.
+    /// Whether this leader suffers from a one-way network failure: a quorum accepts its heartbeats,
+    /// but too few voters can reach it to request read leases. Returns false if the heartbeats fail
+    /// too, because Raft then elects another leader by itself.
     fn is_unreachable(&self, metrics: &Metrics) -> bool {
         let settings = self.published.directory.settings();
         let tick = Duration::from_millis(settings.map_or(0, |settings| settings.tick_ms));
@@ -138,9 +139,9 @@ impl Members {
         candidates
     }
 
-    /// Picks the first candidate that has working connections to and from a majority of the voters.
-    /// Each candidate is asked to test this itself, because its majority may include voters that
-    /// this node cannot reach.
+    /// Picks the next leader: the first candidate that has working connections to and from a
+    /// majority of the voters. Each candidate tests its own connections, because it may reach
+    /// voters that this node cannot.
     pub(super) async fn successor(&self, cause: Unfit, metrics: &Metrics) -> Option<NodeNumber> {
         let ask = async |node| {
             let answer = self.connections.ask_if_reaches_majority(node).await;

@@ -1,7 +1,8 @@
-//! A change of several voters takes two entries, as does every change by a leader of 0.10.1 or earlier:
-//! first the old and the new set of voters decide together (joint consensus), then the new set alone.
-//! If the leader is lost in between, each decision needs a majority of both sets, until the next
-//! leader completes the change.
+//! Completes a change of voters that a previous leader left half done.
+//!
+//! A change of several voters takes two log entries. After the first, each decision needs a
+//! majority of both the old and the new voters (joint consensus). The second leaves only the new
+//! voters. Leaders that run 0.10.1 or earlier use two entries even for a single voter.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

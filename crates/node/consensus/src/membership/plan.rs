@@ -64,9 +64,9 @@ pub(crate) struct MembershipState {
     pub(crate) renewed: BTreeSet<NodeNumber>,
     /// Voters whose wall clocks are skewed. As leaders they would serve nothing and step down.
     pub(crate) off: BTreeSet<NodeNumber>,
-    /// The members that are pool replicas. A replica can be removed while another node's removal is
-    /// in progress, and does not block other removals. It can be removed even if it does not
-    /// respond.
+    /// The members that are pool replicas. Unlike other nodes, a replica can be removed while it is
+    /// unresponsive or while another removal is in progress. Its removal does not block other
+    /// removals.
     pub(crate) pooled: BTreeSet<NodeNumber>,
 }
 

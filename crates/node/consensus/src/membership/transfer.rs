@@ -84,14 +84,13 @@ impl Members {
     }
 }
 
-/// Makes this node a follower if a leadership transfer has not started an election in time. The
-/// node can then be re-elected, which matters if no other voter can win. openraft's own election
-/// after a transfer is not enough: it needs a majority of pre-votes, which voters with slow disks
-/// withhold.
+/// Makes this node a follower if its leadership transfer has not started an election in time. It
+/// can then be re-elected, which matters if no other voter can win. openraft's own fallback
+/// election may never start, because voters with slow disks withhold the pre-votes that it needs.
 ///
-/// The node resigns by sending itself a vote request on behalf of the successor, for the next term.
-/// That is safe, because the response is discarded: a real request from the successor is checked
-/// like any other.
+/// To resign, the node sends itself a vote request for the next term in the successor's name. This
+/// cannot give the successor an undeserved vote: the response is discarded, and the successor's
+/// real request is checked as usual.
 async fn resign_if_stuck(raft: Raft, vote: Vote, successor: NodeNumber) {
     let wait = raft.wait(Some(VOTE_LIMIT));
     let ended = wait.metrics(|metrics| metrics.vote != vote, "the end of the term");

@@ -1,4 +1,4 @@
-//! Logs nodes that do not answer the leader, and jumps of this machine's clock.
+//! Logs a warning when a node stops answering the leader, or when this machine's clock jumps.
 
 use std::{collections::BTreeSet, time::Duration};
 

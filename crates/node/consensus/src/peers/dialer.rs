@@ -67,10 +67,12 @@ impl Lane {
         }
     }
 
-    /// Whether this kind of traffic uses the control connection while its own connection cannot be
-    /// opened. A firewall may block new connections but keep the open ones. The leader then still
-    /// grants read leases over the control connection, so it must also be able to accept commands
-    /// and report their enforcement.
+    /// Whether this kind of traffic falls back to the control connection while its own connection
+    /// cannot be opened.
+    ///
+    /// This matters when a firewall blocks new connections but keeps open ones. Nodes then keep
+    /// serving, because they still get read leases over the control connection. So commands, and
+    /// the waits for their enforcement, must reach the leader too.
     const fn falls_back(self) -> bool {
         matches!(self, Self::Changes | Self::Enforcer)
     }

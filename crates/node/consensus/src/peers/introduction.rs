@@ -45,9 +45,11 @@ impl Introduction {
         }
     }
 
-    /// Asks all known peers for the membership, concurrently. Members are asked first, so that
-    /// made-up peers that another node has reported cannot delay them. Pool replicas are not asked,
-    /// because every replica would otherwise connect to every other replica during an election.
+    /// Asks the known peers for the membership, concurrently.
+    ///
+    /// Members go first, because the other peers are known only from another node's report, and may
+    /// be fake entries that would delay the requests. Pool replicas are skipped, because every
+    /// replica would otherwise connect to every other replica during an election.
     async fn ask_all(&self) {
         let others = self.book.all().into_iter();
         let others =

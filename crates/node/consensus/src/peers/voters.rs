@@ -25,8 +25,9 @@ use crate::{
 /// voters that have restarted.
 const EVERY: Duration = Duration::from_secs(10);
 const CALL_LIMIT: Duration = Duration::from_secs(5);
-/// How long a voter may take to call this node back. Voters that can form a majority are at most a
-/// few hundred milliseconds apart.
+/// The timeout for the two-way connection test, in which this node calls a voter and the voter
+/// calls back. It assumes that the voters needed for a majority are at most a few hundred
+/// milliseconds apart.
 const CALL_BACK_LIMIT: Duration = Duration::from_millis(1_500);
 /// How long a voter may take to probe the other voters.
 const PROBE_LIMIT: Duration = Duration::from_secs(2);

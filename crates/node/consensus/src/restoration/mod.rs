@@ -56,9 +56,10 @@ pub enum FirstNode {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Operators {
     /// The key of the operator who restores the cluster. A restored cluster starts suspended, and
-    /// only this operator may resume it ([`State::reserve_resumption`]). If this is `None` or not
-    /// an eligible operator's key, that right goes to the first eligible admin in `admin_keys`, if
-    /// any.
+    /// only this operator may resume it ([`State::reserve_resumption`]).
+    ///
+    /// The operator must have permission to resume the cluster, and no expiry date. Otherwise, or
+    /// if this is `None`, the first admin in `admin_keys` who qualifies gets that right.
     pub restorer: Option<KeyThumbprint>,
     /// The admins whose keys the restore replaces, each with their new and only key.
     pub admin_keys: Vec<(PrincipalName, KeyThumbprint)>,
@@ -81,7 +82,7 @@ pub struct Restored {
     pub replaced_admins: Vec<PrincipalName>,
     /// Whether two-person approval is on.
     pub needs_approval: bool,
-    /// The names that every node's server certificate needs.
+    /// The host names that every node's TLS server certificate must cover.
     pub required_names: Vec<String>,
 }
 
@@ -111,12 +112,11 @@ impl Restoration {
         Ok(self.staged.push(history)?)
     }
 
-    /// Creates the restored cluster from the added rows, and syncs it to disk. `reason` records
-    /// their origin in the audit log.
+    /// Creates the restored cluster from the state rows that were added, and syncs it to disk.
+    /// `reason` is written to the audit log, and says where the rows came from.
     ///
-    /// # Errors
-    /// A disk I/O error; `InvalidData` if the rows do not form a valid state; `InvalidInput` if an
-    /// admin's key cannot be replaced.
+    /// # Errors A disk I/O error; `InvalidData` if the rows do not form a valid state;
+    /// `InvalidInput` if an admin's key cannot be replaced.
     pub fn finish(
         mut self,
         first: &FirstNode,
@@ -215,9 +215,9 @@ fn replace_admin_key(
         Command::UpdateOperator(change),
         reason,
     );
-    // Put the new cluster's ID into this audit log entry, so that it differs between two restores
-    // of the same backup. To tell such restores apart, audit log exporters compare the entry that
-    // follows the restore's suspension of the cluster, which may be this one.
+    // Audit log exporters tell two restores of the same backup apart by comparing the first entry
+    // after the restore's own suspension entry. This entry may be that one, so include the new
+    // cluster ID to make it unique.
     entry.meta.request.random = identity.marker().cluster;
     Ok(entry)
 }

@@ -103,10 +103,10 @@ impl RollupWriter {
         })
     }
 
-    /// Like [`add`](Self::add), for a segment of `length` bytes that is being read anyway.
+    /// Like [`add`](Self::add), but reads the segment's `length` bytes from `input` instead of
+    /// opening its file. A caller that is already reading the segment thus avoids a second read.
     ///
-    /// # Errors
-    /// As [`add`](Self::add).
+    /// # Errors As [`add`](Self::add).
     pub(crate) fn add_from(
         &mut self,
         segment: u64,

@@ -77,7 +77,8 @@ impl Activities {
         }
     }
 
-    /// Answers from this node's table. A forwarded request has no `caller`.
+    /// Lists agents' activity from this node's own table. `caller` is `None` if another node
+    /// forwarded the request.
     pub(crate) async fn list_local(
         &self,
         caller: Option<QuotaKey>,

@@ -22,8 +22,8 @@ use crate::registry::introspection_messages;
 
 /// The timeout for a peer's answer. It is short, because `chancery stop` waits for this query.
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
-/// The maximum number of agents whose grants are read. If there are more agents, the wildcard
-/// audience `*` stands in for their grants.
+/// The maximum number of agents whose grants one query reads. If there are more agents, the query
+/// assumes that the rest can get tokens for any audience (`*`).
 const MAX_AGENTS: usize = 10_000;
 const MAX_BYTES: usize = 2 << 20;
 

@@ -1,9 +1,9 @@
-//! The node as an enforcement point: it throttles and records the calls whose tokens services ask
-//! it to check.
+//! Throttles and records calls to services that ask this node to check their tokens. For those
+//! calls, the node is the enforcement point.
 //!
-//! Records are queued, and stored about once a second. While calls arrive, each batch is marked as
-//! open, which promises that another batch will follow. If this process is killed, the promised
-//! batch is missing and the call log shows a gap.
+//! Records are queued, and stored in a batch about once a second. While calls keep arriving, each
+//! batch is marked as open, which means that another batch will follow. If this process is killed,
+//! that batch never arrives, and the call log shows a gap.
 
 use std::{
     collections::BTreeSet,
@@ -30,8 +30,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 /// How often queued call records are stored while the node is being removed. The interval is short,
 /// because no peer accepts the node's records after the removal.
 const INTERVAL_WHILE_LEAVING: Duration = Duration::from_millis(100);
-/// If the last batch in the call log announced another but no calls have arrived, an empty batch is
-/// stored after this time. Readers of the call log expect the announced batch within five seconds.
+/// How often an empty batch is stored while no calls arrive and the last batch is marked as open
+/// (another will follow). Readers of the call log expect the next batch within five seconds.
 const HEARTBEAT: Duration = Duration::from_secs(4);
 /// After this long without calls, the node stores a batch that is marked as final, so that readers
 /// of the call log expect no more.
@@ -43,12 +43,15 @@ const PROMISE_TIMEOUT: Duration = Duration::from_millis(250);
 #[derive(Default)]
 pub(super) struct EnforcementPoint {
     throttles: Throttles,
-    /// The replicated throttles from which `throttles` was built.
+    /// The throttle settings in the cluster's state from which `throttles` was last built. They are
+    /// kept to detect a change.
     source: Mutex<Arc<policy::Throttles>>,
     queue: Mutex<Queue>,
     /// Wakes the background task, so that it writes the queued records to the call log at once.
     wake: Notify,
-    /// Wakes the calls that wait for the call log to record that another batch will follow.
+    /// Notified once the call log has the marker that more batches will follow. The first calls
+    /// after an idle period wait for that marker, so that a crash cannot lose their records
+    /// unnoticed.
     promised: watch::Sender<()>,
     /// Held while batches are stored, which keeps them in order.
     reporter: tokio::sync::Mutex<Reporter>,
@@ -153,10 +156,10 @@ impl Calls {
             if is_empty {
                 return;
             }
-            // Write an empty batch that is marked as open, so that a crash before the next batch
-            // shows as a gap in the call log. Calls are waiting for this write, so make it only to
-            // the local log. No peer needs a copy, because a search already reports when a node is
-            // down.
+            // Write an empty batch that is marked as open (another will follow), so that a crash
+            // before the next batch shows as a gap in the call log. Write it only locally, because
+            // calls are waiting for it. If this node goes down, a search of the call log reports
+            // that anyway.
             let (_, promise) =
                 self.next_batch(&mut reporter, api::RecordCallsRequest::default(), true);
             let _ = timeout(PROMISE_TIMEOUT, self.local.append(promise)).await;
@@ -211,9 +214,9 @@ impl Calls {
     ) -> (api::RecordCallsRequest, axum::body::Bytes) {
         reporter.sequence += 1;
         reporter.last_batch = Some(SystemClock::boot());
-        // Sequence numbers are per process ID, and this node writes three independent sequences.
-        // These batches use `process ^ 1` as their ID. Gap records use `process`, and records of
-        // suspended agents' attempts use `!process`.
+        // Each process ID has its own sequence numbers, and this node needs three independent
+        // sequences. So it derives three IDs: `process ^ 1` for these batches, `process` for gap
+        // records, and `!process` for suspended agents' attempts.
         (report.process, report.sequence) = (self.local.process ^ 1, reporter.sequence);
         report.time_ms = SystemClock::wall_ms();
         report.is_open = is_open && self.has_details();

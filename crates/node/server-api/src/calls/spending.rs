@@ -36,9 +36,9 @@ const CHUNK_BYTES: u64 = 1 << 20;
 const MAX_FILE_BYTES: usize = 64 << 20;
 const GROUPS: [&str; 6] = ["day", "owner", "agent", "person", "connection", "model"];
 
-/// The pause between two passes over all members' call logs. Each pass sends one request to every
-/// member, so the pause grows with the cluster. With up to 15 members, a core node sends at most
-/// three requests a second.
+/// The pause between two passes in which a core node reads new spending from every member's call
+/// log. The pause grows with the cluster, because each pass sends one request per member. With up
+/// to 15 members, that is at most three requests a second.
 fn read_interval(members: usize) -> Duration {
     MAINTAIN_EVERY * members.div_ceil(3).clamp(1, 5) as u32
 }
@@ -100,9 +100,9 @@ impl Calls {
         }
     }
 
-    /// Replaces this read replica's ledger with a copy from a core node whose totals go back at
-    /// least as far. `source` is the node that was copied last: it is tried first, and is updated
-    /// on success.
+    /// Replaces this read replica's spending ledger with a copy of a core node's. Skips core nodes
+    /// whose totals start later than this replica's. `source` is the node that supplied the
+    /// previous copy: it is tried first, and is updated on success.
     async fn mirror_ledger(&self, source: &mut Option<NodeNumber>) -> io::Result<Arc<Ledger>> {
         let ledger = self.open_ledger().await?;
         let rank = (ledger.rank().0, u64::MAX);
@@ -110,8 +110,9 @@ impl Calls {
         let mut peers = self.replica.consensus.other_core_nodes();
         peers.sort_by_key(|peer| Some(*peer) != *source);
         for peer in peers {
-            // Reuse earlier daily files only if they came from this peer. Two ledgers can assign a
-            // late call to different days, so their files must not be mixed.
+            // Keep the daily files from the previous copy only if that copy came from this peer.
+            // Two nodes can assign a call that was reported late to different days, so their files
+            // must not be mixed.
             let is_same = source.take() == Some(peer);
             match self.copy_days(&ledger, peer, rank, is_same).await {
                 Ok(Some(state)) => {
@@ -186,9 +187,12 @@ impl Calls {
             .await
     }
 
-    /// If the peer's ledger is more complete than `rank`, stores the peer's files for finished days
-    /// and returns its state file. Otherwise returns `None`. If `is_copy` is true, `ledger` is an
-    /// earlier copy of the peer's ledger, and only new days are fetched.
+    /// Downloads the peer's spending ledger if it is more complete than a ledger of rank `rank`,
+    /// and otherwise returns `None`. Stores the files of finished days, and returns the peer's
+    /// state file.
+    ///
+    /// Set `is_copy` if `ledger` was copied from the same peer before. Only new days are then
+    /// fetched.
     async fn copy_days(
         &self,
         ledger: &Arc<Ledger>,

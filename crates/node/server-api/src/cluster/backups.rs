@@ -82,8 +82,9 @@ impl BackupService for Backups {
                 "this node cannot export its state from disk: {error}"
             ))
         })?;
-        // Include the ledger only from `RECORDING_SINCE` on. Below that version, the cluster can be
-        // rolled back to a build that would refuse a backup with the ledger's rows.
+        // Include the spending ledger only if the cluster version is at least `RECORDING_SINCE`. An
+        // older cluster can still be rolled back to a release that cannot restore a backup with a
+        // ledger.
         let has_ledger = export.head().version >= RECORDING_SINCE;
         let ledger = OptionFuture::from(has_ledger.then(|| self.calls.ledger())).await;
         let ledger = ledger.transpose().map_err(|error| {

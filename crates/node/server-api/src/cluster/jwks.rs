@@ -53,8 +53,9 @@ async fn serve(State(consensus): State<Consensus>, uri: Uri) -> Response {
 
 /// The keys to publish. ES256 keys come first, because some libraries stop at an unknown key type.
 ///
-/// AWS refuses all ES256 tokens if there are more than [`MAX_ES256_KEYS`]. Only then are in-memory
-/// ES256 keys omitted, beginning with those that were retired earliest, and `doctor` reports that.
+/// AWS refuses all ES256 tokens if the JWKS has more than [`MAX_ES256_KEYS`] ES256 keys. To stay
+/// within that limit, ES256 keys that are neither shared nor persistent are omitted, earliest
+/// retired first. `chancery doctor` reports when this happens.
 fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) -> Vec<TokenKey> {
     let mut issuers: Vec<_> = issuers.into_iter().filter(Issuer::verifies).collect();
     issuers.sort_by_key(|issuer| {
@@ -67,8 +68,8 @@ fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) ->
     let (lasting, in_memory): (Vec<_>, Vec<_>) =
         (issuers.iter()).partition(|issuer| is_lasting(issuer.number));
     let es256 = |issuer: &&Issuer| issuer.keys.p256.map(TokenKey::P256);
-    // Publish only the ES256 key of a shared or persistent signing key, because its Ed25519 key
-    // never signs tokens.
+    // Each signing key has an Ed25519 key and may have an ES256 key. A shared or persistent signing
+    // key (`lasting`) signs tokens only with ES256, so do not publish its Ed25519 key.
     let mut keys: Vec<_> = lasting.iter().filter_map(es256).collect();
     let room = MAX_ES256_KEYS.saturating_sub(keys.len());
     keys.extend(in_memory.iter().filter_map(es256).take(room));
@@ -129,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn beyond_the_limit_only_the_oldest_in_memory_es256_keys_are_omitted() {
+    fn a_jwks_with_too_many_es256_keys_omits_only_the_oldest_non_persistent_ones() {
         let all = Vec::from_iter((1..=120).map(|number| issuer(number, IssuerState::Open)));
         let keys = published(all.clone(), |number| number.0 <= 40);
         let counts = Vec::from_iter(all.iter().map(|it| count(&keys, it)));

@@ -225,9 +225,9 @@ impl Membership {
         }
     }
 
-    /// Asks a node to move its OAuth clients to other nodes, and returns the time that this still
-    /// needs. Returns `None` if the node is down or runs an older release, so that its removal is
-    /// not delayed.
+    /// Asks a node to move its OAuth clients to other nodes, and returns how much longer that will
+    /// take. Returns `None` if there is nothing to wait for: the node has finished, is down, or
+    /// runs an older release.
     async fn drain_oauth(&self, node: NodeNumber) -> Option<Duration> {
         let request = ForwardRequest {
             from: 0,

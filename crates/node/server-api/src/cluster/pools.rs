@@ -171,8 +171,9 @@ impl Pools {
     }
 }
 
-/// Checks that the replica listens at the address that it claims. The source of its request proves
-/// nothing, because that may be a load balancer.
+/// Checks that the joining replica listens at the address that it claims, by connecting to that
+/// address. The request's source address cannot be used for this, because it may be a load
+/// balancer's.
 async fn connect_back(join: &PoolJoin) -> Result<(), Status> {
     let address = join.peer_address;
     let why = match contact_joining_node(&address.to_string(), None).await {

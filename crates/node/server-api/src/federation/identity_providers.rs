@@ -25,8 +25,8 @@ use crate::{
 /// How long operators stay signed in when their rule does not say.
 const WORKING_DAY: Duration = Duration::from_secs(10 * 3_600);
 
-/// The maximum length of each list of renamed people in a response that lists providers. It keeps
-/// the response within the message size limit.
+/// The response that lists identity providers also lists the people whom a provider has renamed.
+/// This caps each such list, to keep the response within the message size limit.
 const MAX_RENAMED_LISTED: usize = 4_096;
 
 /// The `PlatformService` of a node.

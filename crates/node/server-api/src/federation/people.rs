@@ -51,11 +51,11 @@ impl ProviderTokens {
         let read = |state: &State| {
             let person = state.person_in(&platform, &shown.claims, issued_at);
             let naming = state.naming(&platform.spec, &shown.claims);
-            // Decide whether to submit a separate command that binds the person's name to their
-            // account. A new account with an accepted token needs none, because the next command,
-            // such as the login, binds the name. A suspended person never reaches that command, so
-            // bind their name here. Otherwise they could escape the suspension by changing their
-            // name at the provider.
+            // Decide whether to record the person's name for their account now, with a separate
+            // command. A new account whose token is accepted can skip this, because the command
+            // that follows, such as the login, records the name. A suspended person is refused
+            // before that command. Their name must be recorded here, or they could escape the
+            // suspension by changing it at the provider.
             let is_new = naming.as_ref().is_some_and(|naming| {
                 (person.as_ref().ok().map(|it| &it.id) != Some(&naming.name)
                     || state.person_record(&naming.account).is_some())
@@ -74,9 +74,9 @@ impl ProviderTokens {
         ))
     }
 
-    /// Returns the name of the person that an agent acts for in a token exchange. `name` comes from
-    /// the provider's rule, but a name that is already bound to the account takes precedence. A new
-    /// name is stored in the background, because minting never waits for a command.
+    /// Returns the name of the person that an agent acts for in a token exchange. That is the name
+    /// already stored for the person's account, or else `name`, which the identity provider's rule
+    /// produced. A new name is stored in the background, because minting never waits for a command.
     pub(crate) fn exchanged_name(
         self: &Arc<Self>,
         platform: &PlatformRecord,
@@ -153,8 +153,9 @@ impl ProviderTokens {
         })
     }
 
-    /// Records that the account of the calling login is still active. `token` is a new ID token,
-    /// which is validated in the same way as when a run starts.
+    /// Records that a logged-in person's account at the identity provider is still active. `key` is
+    /// the key with which they logged in. `token` is a new ID token, which is validated in the same
+    /// way as when a run starts.
     async fn confirm_login(
         &self,
         key: &KeyThumbprint,

@@ -80,13 +80,14 @@ impl ProviderTokens {
         }
     }
 
-    /// Enrols a caller that has an identity provider's token but no key. The token's hash stands in
-    /// for the key, so the same token always maps to the same instance. No TLS client can
-    /// authenticate with that stand-in key. The provider's rules are checked on each call. Returns
-    /// the token's expiry in Unix seconds.
+    /// Enrols a caller that has an identity provider's token but no key, and returns the token's
+    /// expiry in Unix seconds. The provider's rules are checked on each call.
     ///
-    /// Once the token is verified, the stand-in key is set on `connection`. Limits on requests and
-    /// refusals then apply to the token instead of the caller's address.
+    /// The token's hash serves as the instance's key, so the same token always maps to the same
+    /// instance. No TLS client can authenticate with that hash.
+    ///
+    /// Once the token is verified, the hash is set on `connection`. Limits on requests and refusals
+    /// then apply to the token instead of the caller's address.
     pub(crate) async fn enrolled_by_token(
         &self,
         caller: &Caller,

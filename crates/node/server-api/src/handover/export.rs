@@ -186,10 +186,10 @@ impl Handover {
         if node.0 >= consensus.read_state(State::next_node) {
             return Err(io::Error::other("there is no such node"));
         }
-        // A receipt shows that a removed node's logs were copied, and must normally match the
-        // node's peer key. If the node's record was erased, that key is unknown, so accept any
-        // receipt for this node number. A node that a restore dropped has no record either, but it
-        // never gets a receipt.
+        // Look for a receipt, which shows that a removed node's logs were copied. It must match the
+        // peer key in the node's record. If the record was erased, accept any receipt for this node
+        // number. That is safe even for a node that a restore dropped, because such a node never
+        // gets a receipt.
         let key = record.as_deref().map(key_of);
         let is_current = |peer_key: &String| key.as_ref().is_none_or(|key| key == peer_key);
         let state_of = |complete| match complete {
@@ -211,10 +211,12 @@ impl Handover {
         }
     }
 
-    /// Asks the voters for their receipts, which show that they have copied a removed node's logs.
-    /// Returns each receipt with the voter that holds it. Stops once a majority has answered,
-    /// because any majority has the receipt of every completed copy. If `node` is given and its
-    /// receipt is still missing, waits for the other voters too.
+    /// Asks the voters which removed nodes' logs they have copied. Returns the receipt for each
+    /// copy, with the voter that holds it.
+    ///
+    /// Stops once a majority has answered, because every completed handover of logs has reached a
+    /// majority. If `node` is given and no receipt for it has arrived, waits for the other voters
+    /// too.
     async fn receipts_at_voters(
         &self,
         node: Option<NodeNumber>,

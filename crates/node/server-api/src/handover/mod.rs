@@ -187,9 +187,9 @@ fn receipt_for(record: &NodeRecord, complete: bool) -> Receipt {
     }
 }
 
-/// Whether this cluster should have the node's logs. It should not if the node never served, or was
-/// removed before a restore. In the second case the logs were lost with the voters that held them,
-/// and gaps are already recorded for those voters.
+/// Whether this cluster is expected to have a removed node's logs. False if the node never served.
+/// Also false if it was removed before a restore: its logs were lost with the old voters, and that
+/// loss is already recorded as gaps in those voters' logs.
 fn has_logs(state: &State, record: &NodeRecord) -> bool {
     let has_served = record.newest_issuer.is_some() || record.check_only;
     has_served && !state.was_removed_before_restore(record)

@@ -24,10 +24,10 @@ const READ_TIMEOUT: Duration = Duration::from_secs(15);
 /// The pause between successful rounds of copying the logs of removed nodes.
 const PASS_EVERY: Duration = Duration::from_secs(60);
 const RETRY_AFTER: Duration = Duration::from_secs(5);
-/// The minimum pause between two rounds of copying departed nodes' logs is this time multiplied by
-/// the number of stored receipts. A round examines every receipt (one per departed node), and a
-/// pool can add hundreds each day. Without the pause, the rounds would delay copying the logs of
-/// replicas that are leaving.
+/// Sets the minimum pause between two rounds of copying departed nodes' logs: this much for each
+/// departed node whose receipt is stored. A round examines every receipt, and a replica pool can
+/// add hundreds a day. Without the pause, the rounds would delay copying from replicas that are
+/// leaving right now.
 const PAUSE_PER_RECEIPT: Duration = Duration::from_millis(5);
 /// A download is synced each time this many bytes arrive, so that it never stalls the Raft log.
 const SYNC_BYTES: u64 = 16 << 20;
@@ -235,10 +235,10 @@ impl Handover {
                 // left, and its record was erased or dropped by a restore.
                 None => node.0 < state.next_node(),
             });
-        // Decide whether this node already has everything that the peer offers. With an incomplete
-        // receipt it normally copies again, because the peer may have more of the lost node's call
-        // records. A pool replica stores no call records, so its logs are copied again only if the
-        // offered receipt is complete.
+        // Decide whether this node's copy of the logs is as good as the peer's. An incomplete copy
+        // is normally fetched again, because the peer may have more of the departed node's call
+        // records. A pool replica has no call records, so its logs are fetched again only if the
+        // peer's copy is complete.
         let has_it = self.store.receipt(node).is_some_and(|own| {
             own.peer_key == offered.peer_key && (own.complete || own.is_pooled && !offered.complete)
         });

@@ -49,9 +49,9 @@ impl Handover {
             return Ok(true);
         }
         let key = key_of(record);
-        // A pool replica deletes its logs once this check passes. So when it checks for copies of
-        // its own logs, a voter must hold the very receipt that the replica issued. A receipt that
-        // only records the logs as lost does not count.
+        // A pool replica deletes its logs once this check finds that the voters have copied them.
+        // So a replica that checks its own logs accepts only the receipt that it issued itself,
+        // identified by its timestamp. Another receipt might only record that the logs were lost.
         let own_ms = self.own_receipt.lock().as_ref().map(|it| it.time_ms);
         let is_copy = |it: &HandoverReceipt| {
             it.peer_key == key
@@ -68,9 +68,9 @@ impl Handover {
         let statuses = join_all(asking).await.into_iter().zip(&nodes.voters);
         let voters = statuses.map(|(status, voter)| match status {
             Ok(Some(it)) if it.receipts.iter().any(is_copy) => Voter::Done,
-            // A pool replica may leave once a majority of the voters have copied its logs. So treat
-            // a voter that is still copying them as unreachable, which does not hold up the
-            // removal. That voter later gets the logs from the other voters.
+            // A pool replica's removal needs only a majority of the voters to have copied its logs.
+            // Removals do not wait for unreachable voters, so count a voter that is still copying
+            // as unreachable. It later gets the logs from the other voters.
             Ok(Some(it)) if it.failure.is_empty() && record.is_pooled() => Voter::Unreachable,
             Ok(Some(it)) if it.failure.is_empty() => Voter::Copying,
             Ok(Some(it)) => Voter::Failed(format!("node {voter}: {}", it.failure)),

@@ -21,9 +21,9 @@ use chancery_server_minting::signing_keys::{ActiveIssuer, Signer};
 
 pub use self::established_issuers::EstablishedIssuers;
 
-/// How long a new process hides its own signing key from the health report while it waits for the
-/// shared ES256 key. After this time it reports its own key, with which it can mint EdDSA tokens.
-/// The missing shared key then affects only its readiness.
+/// How long a newly started node waits for the shared ES256 key before its health report lists the
+/// node's own signing key. After this time the node counts as serving, because it can mint EdDSA
+/// tokens. It still does not count as ready until it can also sign with ES256.
 const SHARED_KEY_WAIT: Duration = Duration::from_secs(3);
 
 /// Whether the node is stopping.
@@ -128,9 +128,9 @@ impl NodeStatus {
         }
     }
 
-    /// Whether this process has just registered its first key, and is still fetching the shared
-    /// keys. The health report omits the signing key during this time, so that callers who wait for
-    /// it can then mint with either algorithm.
+    /// Whether this process has just registered its first signing key, and is still fetching the
+    /// shared ES256 keys. Meanwhile, the health report lists no signing key. A caller that waits
+    /// for a key to be listed can therefore mint both EdDSA and ES256 tokens.
     fn is_starting(&self, issuer: &ActiveIssuer) -> bool {
         !self.signer.has_started()
             && !issuer.follows_another

@@ -241,12 +241,12 @@ impl HeldCalls {
     }
 }
 
-/// Finds the approval request whose answer applies to a call. `twins` are the digests of other,
-/// identical calls that are waiting at the same time.
+/// Finds the approval request that decides a held call. Identical calls that wait at the same time
+/// can use each other's requests; `twins` are their digests.
 ///
-/// Normally this is the call's own request. If that is missing, pending, used or declined, an
-/// approved request for an identical call is returned instead. If there is none and the call's own
-/// request was used or declined, a pending request for an identical call is returned.
+/// Normally the result is the call's own request. If that is missing, pending, used or declined, a
+/// twin's approved request takes precedence. If it is used or declined, a twin's pending request is
+/// the second choice.
 fn request_for<'a>(
     state: &'a State,
     spec: &CallSpec,
@@ -271,8 +271,9 @@ fn request_for<'a>(
     }
 }
 
-/// If `call` is pending, adds to `message` the earlier attempt that differs from it only in
-/// headers. Finding that attempt scans the run's calls, so list responses do not include it.
+/// If `call` awaits approval, adds to `message` the caller's latest earlier call that differs from
+/// it only in headers. Responses that list many held calls skip this, because the lookup scans all
+/// of the run's calls.
 fn with_earlier(state: &State, call: &HeldCallRecord, message: api::HeldCall) -> api::HeldCall {
     let earlier = (call.state == CallState::Pending).then(|| state.earlier_attempt(call));
     let earlier = earlier

@@ -13,8 +13,9 @@ use tonic::Status;
 
 /// Longest preview, in bytes.
 pub(super) const MAX_PREVIEW_BYTES: usize = 960 << 10;
-/// The limit on the total size of all previews: 8 KiB for each call that a cluster can hold. While
-/// the total exceeds it, the longest preview is dropped.
+/// The limit on the total size of the request previews that this node keeps for approvers. It
+/// allows 8 KiB for each held call that a cluster can have. While the total exceeds the limit, the
+/// longest preview is dropped.
 const MAX_TOTAL_BYTES: usize = MAX_HELD_CALLS * (8 << 10);
 /// Gateways before 0.11.0 truncate a preview at this length, and send no `PreviewState` to say so.
 const RELEASED_CUT_BYTES: usize = (16 << 10) - 64;

@@ -50,9 +50,9 @@ impl OauthRequest {
                     .await,
             );
         }
-        // If this node does not know the token's signing key, validation waits for the node to
-        // catch up. Fail instead of waiting if too many requests from this address have been
-        // rejected. A waiting request would use up quota that other clients at the address need.
+        // Validation has to wait if this node has not learned of the token's signing key yet. If
+        // the caller's address is blocked for too many rejected requests, fail instead of waiting.
+        // A waiting request would use up quota that other clients at that address need.
         let mut checking = pin!(checker.authenticate(token, presented));
         let outcome = match checking.as_mut().now_or_never() {
             Some(outcome) => outcome,

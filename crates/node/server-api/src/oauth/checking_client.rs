@@ -1,4 +1,5 @@
-//! Who asks a node to check a token, and which tokens it may ask about.
+//! Identifies the client that asks a node to check a token, and decides which tokens that client
+//! may ask about.
 
 use chancery_authority::{Checks, IntrospectedCalls, Introspection, Principal};
 use chancery_credential::{Audience, Claims, KeyThumbprint};
@@ -8,8 +9,8 @@ use tonic::Status;
 use super::{OauthContext, request::OauthRequest};
 
 const VERIFY: &str = "/chancery.v1.TokenService/Verify";
-/// Introspection reuses the permissions of gRPC methods. An agent must be allowed to call
-/// `WHO_AM_I`, and any other client must be allowed to call `VERIFY`.
+/// A client may introspect tokens only if it is authorized to call a certain gRPC method. That
+/// method is `WHO_AM_I` for an agent, and `VERIFY` for any other client.
 const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
 
 /// The authenticated caller.
@@ -113,9 +114,9 @@ impl CheckingClient {
         }
     }
 
-    /// The client's first audience and its setting for recording calls; `None` if it has no
-    /// audience. The call log uses this audience for calls whose token is malformed or is for an
-    /// audience that the client does not serve.
+    /// Returns the first audience that the client serves, and the client's setting for recording
+    /// calls; `None` if it serves no audience. When the client sends a malformed token, or a token
+    /// for someone else's audience, the call is logged under this audience.
     pub(super) fn first_audience(
         &self,
         context: &OauthContext,

@@ -1,9 +1,9 @@
-//! Serves the stateless HTTP routes of the workload agent (the sidecar that checks tokens) on the
-//! node, for services that run without a sidecar.
+//! Lets services that run without the workload agent (the sidecar that checks tokens) call its
+//! stateless HTTP routes on a node instead.
 //!
-//! The answer that the sidecar would give, even a rejection, is wrapped in a response with status
-//! 200. The node blocks a client that gets too many error responses, so anybody could otherwise get
-//! a service blocked by sending it bad tokens.
+//! The sidecar's answer is wrapped in a response with status 200, even if it rejects the token. The
+//! node blocks clients that cause too many error responses, so an attacker could otherwise get a
+//! service blocked by sending it bad tokens.
 
 use std::sync::Arc;
 
@@ -82,9 +82,9 @@ pub(super) async fn serve(State(context): State<Arc<OauthContext>>, request: Req
             return Err(unprocessable("send every requirement in the body, not in a query").into());
         }
         let body = match body {
-            // The body is too long. It contains the headers of the service's caller, so the service
-            // is not at fault. Wrap the error in a response with status 200, because the node
-            // blocks a service that gets too many error responses.
+            // The body is too long. That is not the service's fault, because the body contains
+            // headers that the service's own caller chose. So wrap the error in a response with
+            // status 200, which does not count toward blocking the service for too many errors.
             Err(status) if status.code() == Code::InvalidArgument => {
                 let problem = Problem::bad_request("invalid_request", "the request is too large");
                 return Err(problem.about_token(None).into());
@@ -245,9 +245,10 @@ impl Service<'_> {
         let view = replica.consensus.view();
         let check = || {
             let revision = view.revision();
-            // When a signing key expires, nodes forget which of its tokens were revoked. So report
-            // a token with an unknown key as stale, unless the service passes the revision of its
-            // previous poll. A service that has kept polling has missed no revocation.
+            // When a signing key expires, nodes forget which of its tokens were revoked. So a token
+            // with an unknown key may have been revoked, and is reported as stale. The exception is
+            // a service that passes the revision of its previous poll, because its earlier polls
+            // would have shown the revocation.
             let is_known = |claims| ids_of(claims).all(|id| view.issuer(id.issuer()).is_some());
             let claims = claims.filter(|it| question.revision.is_some() || is_known(it));
             let claims = claims.filter(|_| revision >= examined).ok_or(Ended::Stale);

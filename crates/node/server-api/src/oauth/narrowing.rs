@@ -63,8 +63,8 @@ const NARROWING: [(&[&str], &str); 10] = [
     ),
 ];
 
-/// Maps each parameter name in [`NARROWING`], once [`normalized`], to the advice in the error for a
-/// request that sends the parameter where it would be ignored.
+/// The advice to include in the error when a request has a parameter that should restrict the token
+/// but would be ignored. The keys are the [`normalized`] parameter names from [`NARROWING`].
 static REMEDIES: LazyLock<HashMap<String, &str>> = LazyLock::new(|| {
     let entries = NARROWING
         .iter()

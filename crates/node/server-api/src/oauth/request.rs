@@ -1,4 +1,4 @@
-//! A request to an endpoint that authenticates its client itself.
+//! A request to an OAuth endpoint. These endpoints authenticate the client in their own handlers.
 
 use std::{sync::Arc, time::Duration};
 

@@ -81,8 +81,8 @@ impl OauthContext {
         }
         let view = self.replica.consensus.view();
         let issuer = self.replica.find(|| view.issuer(id.issuer)).await?;
-        // A status list's ID always names a node's own signing key, so no list exists for a shared
-        // key.
+        // Status lists exist only for signing keys that belong to one node. So there is no list if
+        // the ID names a shared key (`NO_NODE`).
         let Some(issuer) = issuer.filter(|it| it.node != chancery_authority::NO_NODE) else {
             return Ok(None);
         };

@@ -22,9 +22,9 @@ use parking_lot::Mutex;
 
 use super::assertion::MAX_AGE;
 
-/// The length of one window of the replay cache, which covers the longest time that an assertion
-/// can be valid. An assertion is remembered for the window in which it was used, and for the next
-/// one.
+/// How often the replay cache starts a new window of entries. An assertion is remembered for the
+/// window in which it was used, and for the next one. A window is at least as long as an assertion
+/// can be valid, so no valid assertion is forgotten.
 const WINDOW: Duration = Duration::from_secs(2 * MAX_AGE + 1);
 /// The maximum number of assertions in one window. That many take about 40 MB of memory.
 const CAPACITY: usize = 1 << 21;
@@ -100,8 +100,8 @@ impl UsedAssertions {
         Self { table, wake }
     }
 
-    /// Records an assertion as used. `signed` is its header and payload, and `key` stands for its
-    /// client.
+    /// Records an assertion as used. `signed` is its header and payload. `key` identifies the
+    /// client whose share of the cache it counts against.
     pub(super) fn take(
         &self,
         key: &KeyThumbprint,
@@ -138,8 +138,8 @@ impl Table {
         if self.current.contains(&id) || self.previous.contains(&id) {
             return Err(NotTaken::Replayed);
         }
-        // Refuse a client that already has as many entries as there are free ones. Busy clients
-        // therefore always leave room for the others.
+        // Refuse a client once its entries are as many as the free slots left in the cache. This
+        // keeps busy clients from filling the cache for the others.
         let share = self.shares.entry(*key).or_default();
         if *share >= self.capacity.saturating_sub(self.current.len()) {
             return Err(NotTaken::OverShare);

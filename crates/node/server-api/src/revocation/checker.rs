@@ -79,7 +79,8 @@ impl Checker {
         self.judge(token, audience, proof).await.map(outcome)
     }
 
-    /// Like [`Self::validate_token`], with a typed reason for a refusal.
+    /// Like [`Self::validate_token`], but reports a refusal as a `Reason` value that the caller can
+    /// match on.
     pub(crate) async fn judge(
         &self,
         token: &str,

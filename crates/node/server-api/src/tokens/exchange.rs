@@ -110,8 +110,8 @@ impl Tokens {
                 let check = |state: &State| {
                     state.is_person_blocked(&id, &platform, &shown.claims, audience)
                 };
-                // An ID-JAG (identity assertion grant) is for one service, so bar onward delegation
-                // to any other audience.
+                // An ID-JAG (identity assertion grant) is issued for one service, so do not let the
+                // new token be delegated to any other audience.
                 id_jag.is_some() && *audience != wanted.audience
                     || self.0.replica.consensus.read_state(check)
             };

@@ -30,24 +30,27 @@ use crate::listener::Activity;
 /// quota. At the limit the oldest is closed, so that the operator can always connect.
 const URGENT_ONLY_OF_ONE: usize = 8;
 const URGENT_ONLY: usize = 256;
-/// The maximum number of connections per caller or address that are about to be closed, because
-/// they were evicted or may make only one request.
+/// How many connections one caller or address may have that are marked for closing but still open.
+/// A connection is marked when it is evicted, or when it exceeds a quota and may make only one
+/// request.
 const CLOSING_OF_ONE: usize = 128;
-/// Sets how many connections may be about to close across all callers: the node's connection limit
-/// divided by this number. These connections are allowed in addition to that limit.
+/// For every this many connections in the node's connection limit, one extra connection may stay
+/// open while it is marked for closing.
 const CONNECTIONS_PER_CLOSING: u32 = 40;
-/// How long a connection over its quota waits for its one request.
+/// How long a connection that exceeds its quota stays open to receive the single request that it is
+/// allowed.
 const ONE_REQUEST_WITHIN: Duration = Duration::from_secs(2);
 
-/// The slots of all open connections.
+/// Tracks all open connections against the connection quotas.
 pub(super) struct ConnectionTable {
     pub(super) counter: Arc<QuotaCounter>,
     /// The unauthenticated connections within their quota, by serial number.
     evictable: Mutex<HashMap<u64, Evictable>>,
     next_serial: AtomicU64,
     urgent_only: Arc<SlotPool<QuotaKey>>,
-    /// Connections that were evicted or may make only one request. When there are too many, the
-    /// caller that has the most of them loses its oldest one at once.
+    /// Connections that will close soon, because they were evicted or may make only one request.
+    /// When this pool is full, the caller with the most connections in it has its oldest one
+    /// dropped at once.
     closing: Arc<SlotPool<QuotaKey>>,
 }
 
@@ -88,8 +91,9 @@ enum Kind {
     Principal {
         _slots: ConnectionSlots,
     },
-    /// A connection without a registered key. Its slots are kept in [`ConnectionTable::evictable`],
-    /// and move to `as_principal` once its key is registered.
+    /// A connection whose client has no registered key. Its quota slots are kept in
+    /// [`ConnectionTable::evictable`]. If the key is registered later, the connection takes slots
+    /// in its principal's quota instead, which are kept in `as_principal`.
     Unauthenticated {
         serial: u64,
         as_principal: OnceLock<ConnectionSlots>,
@@ -110,7 +114,8 @@ impl ConnectionTable {
         }
     }
 
-    /// Takes a connection's slots, and evicts idle connections if that makes room.
+    /// Takes the quota slots for a new connection of `holder`. If a quota is full, evicts idle
+    /// unauthenticated connections where that makes room.
     fn take(&self, bounds: &Quotas, holder: &QuotaKey) -> Result<ConnectionSlots, QuotaExceeded> {
         let share = bounds.scaled(bounds.connections, holder);
         let is_operator = matches!(holder, QuotaKey::Operator(_));
@@ -128,8 +133,9 @@ impl ConnectionTable {
         }
     }
 
-    /// Closes the longest-idle unauthenticated connection that counts against the quota `full`, if
-    /// it has been idle for `least`. Returns whether there was one.
+    /// Frees a slot in the quota `full` by closing its unauthenticated connection that has been
+    /// idle longest. The connection must have been idle for at least the duration `least`. Returns
+    /// whether a connection was closed.
     fn evict(&self, full: &QuotaKey, least: Duration) -> bool {
         let counts = |holder: &QuotaKey| match full {
             QuotaKey::Node => true,

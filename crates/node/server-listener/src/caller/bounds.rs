@@ -71,8 +71,9 @@ pub struct Quota {
     /// The combined limit for the unauthenticated callers at all addresses, except shared
     /// addresses.
     pub unauthenticated: u32,
-    /// For the unauthenticated callers at all [shared addresses](super::SharedAddresses) together.
-    /// They count against neither of the two limits above.
+    /// The combined limit for the unauthenticated callers at all [shared
+    /// addresses](super::SharedAddresses), such as load balancers. These callers do not count
+    /// against `address` or `unauthenticated`.
     pub shared: u32,
 }
 
@@ -145,7 +146,7 @@ pub struct QuotaExceeded {
 /// The caller or callers that a quota is counted for.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum QuotaKey {
-    /// All callers but operators.
+    /// The node-wide quota, which counts all callers except operators.
     Node,
     UnknownKeys,
     Address(IpAddr),
@@ -295,7 +296,8 @@ impl QuotaCounter {
         with_another * holders * FAR_LESS < u64::from(self.held.load(Ordering::Relaxed))
     }
 
-    /// The holders that use at least half of their `bound`, each with the share that it uses.
+    /// Returns the holders that use at least half of their limit (`bound`), each with the fraction
+    /// of the limit that it uses.
     pub(super) fn busiest(&self, bound: impl Fn(&QuotaKey) -> u32) -> Vec<(QuotaKey, f64)> {
         let mut busiest = Vec::new();
         for shard in &self.shards {

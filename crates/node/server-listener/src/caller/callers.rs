@@ -30,8 +30,8 @@ use super::{
 };
 use crate::scheduler::FairScheduler;
 
-/// How many waiting HTTP/1.1 requests may start in one pass over the runtime's task queue. This is
-/// about two milliseconds of work.
+/// How many waiting HTTP/1.1 requests may start before the other tasks in the runtime's queue get a
+/// turn. That many requests take about two milliseconds of work.
 const HTTP1_PER_ROUND: usize = 16;
 /// See [`Callers::revalidation_pause`].
 const PAUSE_PER_STREAM: Duration = Duration::from_micros(200);
@@ -147,8 +147,8 @@ impl Callers {
         &*self.0.registry
     }
 
-    /// For each caller that uses at least half of a quota of connections or streams, the largest
-    /// fraction of a quota that it uses.
+    /// Returns the callers that use at least half of a connection or stream quota. Each caller's
+    /// value is the used fraction of its fullest quota.
     #[must_use]
     pub fn busiest(&self) -> BTreeMap<String, f64> {
         let Shared {
@@ -216,10 +216,11 @@ impl Shared {
         Some(QuotaKey::of_process(&known.identity))
     }
 
-    /// Applies backpressure: makes an HTTP/1.1 request wait while many others are ready to run. Its
-    /// connection carries no other request, so waiting slows the client down at no cost, whereas
-    /// refusals would use CPU time. The requests wait here because in the runtime's own queue they
-    /// would delay probes and suspensions.
+    /// Applies backpressure: makes an HTTP/1.1 request wait while many others are ready to run. In
+    /// the runtime's own queue, those requests would delay health probes and suspensions.
+    ///
+    /// Waiting is cheaper than refusing the request. The client cannot send another request on the
+    /// connection in the meantime, whereas refusals would use CPU time.
     pub(super) async fn wait_for_http1_turn(&self, connection: &Connection) {
         if self.http1_turns.try_take_one().is_none() {
             drop(Box::pin(self.http1_turns.take(self.quota_key(connection))).await);
@@ -257,7 +258,8 @@ impl Shared {
         self.take_of((tally, share, what), identity, connection, shape)
     }
 
-    /// Takes the slots of a probe. Probes have their own quota, so other requests cannot use it up.
+    /// Takes the quota slots for a health probe. Probes have their own quota, so other requests
+    /// cannot use it up.
     pub(super) fn take_probe_slots(&self, connection: &Connection) -> Result<QuotaSlots, Refusal> {
         let quota = (&self.probes, self.bounds.requests, "probes");
         self.take_of(quota, &Identity::Anyone, connection, Shape::Http)

@@ -15,7 +15,7 @@ const DRAIN_TIME: Duration = Duration::from_millis(4_500);
 /// and the node accepts OAuth clients again.
 const ABANDONED_AFTER: Duration = Duration::from_secs(20);
 
-/// Whether this node is sending its OAuth clients elsewhere.
+/// Tracks the drain that moves this node's OAuth clients to other nodes before the node is removed.
 #[derive(Debug, Default)]
 pub struct OauthDrain {
     has_clients: AtomicBool,
@@ -36,7 +36,7 @@ impl OauthDrain {
         DRAIN_TIME.saturating_sub(now - began)
     }
 
-    /// Whether the node must report that it is not ready.
+    /// Whether a drain is in progress, during which the node must report that it is not ready.
     pub fn is_active(&self) -> bool {
         self.began().is_some()
     }

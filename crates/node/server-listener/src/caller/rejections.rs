@@ -107,7 +107,8 @@ impl Rejections {
 pub(super) fn is_about_tenant(refusal: &Status) -> bool {
     match &*reason_of(refusal) {
         reasons::TENANT_SUSPENDED => true,
-        // This is how a suspended tenant's token fails in an exchange.
+        // A token exchange fails with this reason and cause if the subject token belongs to a
+        // suspended tenant.
         "SUBJECT_TOKEN_NOT_IN_FORCE" => cause::of(refusal.message()) == Some("OWNER_REVOKED"),
         _ => false,
     }

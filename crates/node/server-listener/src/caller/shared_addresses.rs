@@ -73,7 +73,7 @@ mod tests {
     }
 
     #[test]
-    fn a_host_name_or_a_wrong_prefix_is_refused_with_an_example() {
+    fn a_host_name_or_invalid_prefix_length_is_refused_and_the_error_shows_a_valid_entry() {
         for entry in ["balancer.example", "10.0.4.0/33", ""] {
             let error = parse(&[entry]).unwrap_err();
             assert!(error.contains(&format!("`{entry}`")) && error.contains("10.0.4.0/24"));

@@ -15,8 +15,9 @@ pub(super) struct Handshake(PoolSlot<IpAddr>);
 
 impl Handshakes {
     pub(super) fn within(limits: &Limits) -> Self {
-        // Set the limit per address to the total limit, because one address may be a load balancer
-        // with many clients. That address gives up slots when other addresses need them.
+        // Let one address use all handshake slots, because it may be a load balancer with many
+        // clients. When the slots run out, the address with the most handshakes loses its oldest
+        // one.
         Self(SlotPool::within(limits.handshakes, limits.handshakes))
     }
 

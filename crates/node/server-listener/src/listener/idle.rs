@@ -45,7 +45,8 @@ impl Activity {
         is_idle.then(|| BootTime(self.active_at.load(Ordering::Relaxed)))
     }
 
-    /// Makes the next HTTP/1.1 response the last, and say so with `Connection: close`.
+    /// Makes the connection close after its next HTTP/1.1 response, which gets the header
+    /// `Connection: close`.
     pub(crate) fn refuse_keep_alive(&self) {
         self.is_keep_alive_refused.store(true, Ordering::Relaxed);
     }

@@ -29,8 +29,9 @@ pub struct Limits {
     pub linger: Duration,
     /// How long connections may take to finish their requests when the node stops.
     pub drain: Duration,
-    /// How long a stopping node still waits for handshakes, and for one more request on each HTTP/1.1
-    /// connection. HTTP/1.1 can announce the end of a connection only in a response.
+    /// How long a stopping node still waits for handshakes to finish, and for one more request on
+    /// each HTTP/1.1 connection. That request is needed because HTTP/1.1 can tell a client that the
+    /// connection is closing only in a response.
     pub drain_grace: Duration,
     /// HTTP/2 streams at a time, for each connection.
     pub streams: u32,

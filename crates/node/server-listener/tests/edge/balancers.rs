@@ -97,7 +97,7 @@ async fn a_full_node_closes_an_idle_unauthenticated_connection_for_a_principal()
 }
 
 #[tokio::test]
-async fn probes_are_answered_despite_many_silent_connections_without_evicting_busy_ones() {
+async fn health_probes_are_answered_when_silent_connections_flood_a_full_quota() {
     let node = node_with(|it| {
         it.connections = TWO;
         // The node allows one over-quota connection for every 40 in `node_connections`, so 80
@@ -159,7 +159,7 @@ async fn readiness_probes_are_answered_even_when_the_request_quota_is_full() {
 }
 
 #[tokio::test]
-async fn shared_addresses_use_one_separate_quota_and_still_need_to_authenticate() {
+async fn shared_addresses_have_their_own_quota_and_their_callers_must_still_authenticate() {
     let node = node_with(|it| it.connections = TWO).await;
     let mut elsewhere = connect(&node, 1).await;
     let mut clients = Vec::new();
@@ -221,7 +221,7 @@ async fn a_failing_client_does_not_keep_others_at_its_address_from_enrolling() {
 }
 
 #[tokio::test]
-async fn a_probe_overtakes_waiting_http1_requests() {
+async fn a_readiness_probe_is_served_ahead_of_queued_http1_requests() {
     const FORMS: usize = 200;
     let mut node = Node::start().await;
     let mut clients = Vec::new();

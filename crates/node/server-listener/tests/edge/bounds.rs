@@ -244,7 +244,7 @@ async fn authenticated_and_unauthenticated_connections_have_separate_quotas() {
 }
 
 #[tokio::test]
-async fn a_service_has_a_larger_quota_and_is_told_which_one_it_exceeds() {
+async fn a_service_gets_a_larger_connection_quota_and_a_refusal_names_the_full_quota() {
     const SUSPEND: &str = "/chancery.v1.AgentService/Suspend";
     let node = bounded(Quotas {
         connections: NARROW,

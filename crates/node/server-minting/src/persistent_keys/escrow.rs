@@ -74,9 +74,10 @@ impl<C: Clock> Escrow<C> {
         self.signs.store(signs, Ordering::Release);
     }
 
-    /// Forgets the key-encryption keys that peers have deposited here. Call this on a node that is
-    /// not a core node. It gets no heartbeats from those peers, so it would treat a running peer as
-    /// stopped, and release that peer's keys to anyone with a copy of the peer's disk.
+    /// Forgets the key-encryption keys that peers have deposited here. Call this if this node is
+    /// not a core node, because only core nodes get those peers' heartbeats. Without heartbeats, a
+    /// running peer would look stopped, and this node would return the peer's keys to anyone with a
+    /// copy of its disk.
     pub(super) fn clear(&self) {
         self.peers.lock().clear();
     }

@@ -298,8 +298,9 @@ impl PersistentIssuers {
         self.replace(&facts).await
     }
 
-    /// After the switch to a shared key, wipes this node's persistent keys once the voters have
-    /// retired them. Until then the node can still sign with them while it fetches the shared key.
+    /// Cleans up after the cluster has switched to a shared key: wipes this node's persistent keys
+    /// once the voters have retired them. Until they are retired, the node can sign with them while
+    /// it fetches the shared key.
     async fn wind_down(&mut self) {
         if (self.signer.lasting()).is_none_or(|key| !self.holds(key.number)) {
             self.signer.set_persistent(None);
@@ -386,8 +387,9 @@ impl PersistentIssuers {
         }
     }
 
-    /// Asks up to two read replicas for their signing status, as a sample of all replicas. Asks
-    /// none if this node already signs with a persistent key, because the answers would not matter.
+    /// Asks up to two read replicas whether they sign with a persistent key, and whether they have
+    /// ES256 clients. Their answers serve as a sample of all replicas. Asks none if this node
+    /// already signs with a persistent key, because the answers would not matter.
     async fn sample_replicas(&self, facts: &Facts) -> Vec<EscrowResponse> {
         if self.signer.lasting().is_some() {
             return Vec::new();

@@ -1,11 +1,12 @@
-//! How nodes deposit sealing keys with their peers, and get them back. A sealing key is the
-//! key-encryption key of a persistent signing key on a node's disk. It exists only in the memory of
-//! that node and of the core nodes, which return it to the node after a restart.
+//! The protocol with which a node recovers its persistent signing keys after a restart. Each
+//! signing key is stored on the node's disk, encrypted with a *sealing key*. The node deposits the
+//! sealing key with the core nodes, and asks for it back after a restart. Sealing keys are kept
+//! only in memory.
 //!
-//! A copy of a node's disk includes the node's peer key, so the peer key alone authorizes neither
-//! step. A deposit must be signed by the signing key that it protects. A request to get keys back
-//! must be signed by the node's current in-memory signing key, whose registration is visible in the
-//! Raft log. Neither private key is on the disk in plaintext.
+//! The key with which a node authenticates to its peers is on its disk, and could be copied. So
+//! each request needs another signature, from a key that is never on disk in plaintext. A deposit
+//! is signed by the persistent key that it protects. A request to get sealing keys back is signed
+//! by the node's current in-memory signing key, whose registration is visible in the Raft log.
 
 use std::{fmt, sync::Arc, time::Duration};
 

@@ -41,14 +41,15 @@ const RETRY_MIN: Duration = Duration::from_millis(20);
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long one round of requests for keys may take.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a voter waits for unreachable nodes before it retires a key that no other node has.
+/// How long a voter waits for unreachable nodes to supply a missing shared key, before it may
+/// retire the key as lost.
 const LOST_AFTER: Duration = Duration::from_secs(30);
 /// How long a follower waits for the leader to propose a due key command before it does so itself.
 /// The delay makes duplicate proposals rare.
 const FOLLOWER_DELAY: Duration = Duration::from_secs(2);
 
-/// The inputs of the task that supplies this node with the shared keys. On a voter, the task also
-/// rotates them.
+/// The inputs of the background task that fetches the shared keys for this node. On a voter, the
+/// task also rotates the keys.
 pub struct SharedKeyManager {
     pub commands: IssuerCommands,
     pub signer: Arc<Signer>,
@@ -73,7 +74,7 @@ struct Task {
     due: Option<(Action, BootTime)>,
 }
 
-/// What one step reads from the replicated state.
+/// The parts of the replicated state that one iteration of the task needs.
 struct Snapshot {
     /// The active shared keys that this node may hold.
     keys: Vec<Arc<IssuerRecord>>,
@@ -82,7 +83,8 @@ struct Snapshot {
     peers: Vec<NodeNumber>,
     has_per_node_keys: bool,
     epoch: Option<EpochNumber>,
-    /// The scheduled command that is due, if this node manages the keys.
+    /// The command that is due to register, release or retire a shared key. Always `None` unless
+    /// this node manages the keys, which normally means that it is a voter.
     due: Option<Action>,
 }
 
@@ -292,11 +294,11 @@ impl Task {
         }
     }
 
-    /// Returns the command to retire a `wanted` key that the cluster has lost. `None` if no key is
+    /// Returns the command to retire a `wanted` key that no node can supply. `None` if no key is
     /// known to be lost, or if this node does not manage the keys.
     ///
-    /// Lost standbys are retired first. Otherwise, retiring a lost signing key would make a lost
-    /// standby the next signing key.
+    /// Lost standbys are retired before a lost signing key, so that the signing key is not replaced
+    /// by a standby that is also lost.
     fn lost(
         &self,
         snapshot: &Snapshot,
@@ -309,9 +311,9 @@ impl Task {
             let mut sources = (snapshot.peers.iter()).filter(|peer| snapshot.may_hold(**peer, key));
             let since = self.wanted_since.get(&key.number);
             let waited = since.and_then(|since| SystemClock::boot().since(*since));
-            // Unless every peer has reported the key missing, at least half of the voters must lack
-            // it. Otherwise one voter with a bad connection could retire a key that the others are
-            // using.
+            // The key is lost if every peer that may hold it reports it missing. It also counts as
+            // lost after `LOST_AFTER`, if at least half of the voters lack it. Requiring half keeps
+            // one voter with a bad connection from retiring a key that the others still use.
             let half_lack_it = 2 * holders.iter().filter(|it| lacks(it)).count() >= holders.len();
             sources.all(lacks) || half_lack_it && waited >= Some(LOST_AFTER)
         };
@@ -339,8 +341,8 @@ impl Task {
         self.catch_up().await
     }
 
-    /// Proposes a new standby. After an attempt without a response it proposes the same key again,
-    /// because the first attempt may still be applied.
+    /// Proposes the registration of a new standby key. If the previous proposal got no response, it
+    /// may still be applied, so the same key is proposed again.
     async fn register(&mut self, snapshot: &Snapshot) -> Next {
         let draw_seed = &*self.manager.draw_seed;
         let keys = || {

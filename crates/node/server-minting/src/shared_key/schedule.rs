@@ -18,9 +18,9 @@ use chancery_authority::{
 use chancery_credential::IssuerNumber;
 
 const HOUR: Duration = Duration::from_secs(3_600);
-/// After signing for this long, a key is replaced even if the standbys are too new to be in JWKS
-/// caches. This limit is reached only if the voters keep restarting together, and lose their
-/// standbys each time.
+/// The longest time for which a key signs. The key is then replaced even if verifiers have not had
+/// time to cache a standby. This happens only if the voters repeatedly restart together, and lose
+/// their standbys each time.
 const LONGEST_USE: Duration = Duration::from_millis(PERSISTENT_KEY_LIFETIME_MS);
 
 /// The periods of the shared key's rotation.
@@ -67,8 +67,8 @@ struct Keys {
     /// How long the current shared key has been signing. `None` if no active shared key has started
     /// to sign.
     signing_for: Option<Duration>,
-    /// Whether the number of revoked tokens of the current key exceeds half of the limit per key.
-    /// If so, the key is replaced early.
+    /// Whether the current key has used more than half of `MAX_SHARED_KEY_REVOKED_TOKENS`, the
+    /// limit on revoked tokens per key. If so, the key is replaced early.
     is_filling: bool,
     /// An older shared key, or a node's persistent key, that is still active.
     replaced: Option<IssuerNumber>,
@@ -118,8 +118,9 @@ impl KeySchedule {
             Some(time) => time >= LONGEST_USE,
             None => !keys.has_per_node_keys,
         };
-        // Start signing with the oldest standby only once a younger standby has been published for
-        // `lead`. An emergency rotation can then still switch to a key that verifiers have cached.
+        // Keep a spare key that verifiers have cached, for an emergency rotation. So unless
+        // `must_release` is set, start signing with the oldest standby only once another standby
+        // has been in the JWKS for `lead`.
         if must_release || younger.iter().any(|(_, age)| *age >= self.lead) {
             return Some(Action::Release(*oldest));
         }
@@ -197,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_signs_at_once_and_then_only_with_keys_published_for_eight_hours() {
+    fn a_new_clusters_first_key_signs_at_once_and_later_keys_are_published_8_hours_ahead() {
         let mut model = Model::default();
         model.run(33 * 60);
         assert_eq!(model.hours_of_releases(), [0, 8, 16, 24, 32]);

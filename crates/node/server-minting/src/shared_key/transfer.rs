@@ -1,9 +1,11 @@
 //! How a shared key moves from one node's memory to another's.
 //!
-//! A copy of a node's disk includes its peer key, so the peer key alone is not enough to fetch a
-//! shared key. A request must also be signed by one of the node's in-memory signing keys, whose
-//! registration is in the audit log. The response is encrypted with a secret from an ephemeral
-//! X25519 key agreement, because TLS buffers are neither locked in memory nor wiped.
+//! The key with which a node authenticates to its peers is on its disk, and could be copied. So a
+//! request for a shared key must also be signed by one of the node's in-memory signing keys, whose
+//! registration is in the audit log.
+//!
+//! TLS buffers are neither locked in memory nor wiped. So the response is also encrypted, with a
+//! secret from an ephemeral X25519 key agreement.
 
 use std::sync::Arc;
 
@@ -63,8 +65,9 @@ fn signed_message(requester: KeyBinding, asked: NodeNumber, recipient: &[u8]) ->
     [purpose, numbers.as_flattened(), recipient].concat()
 }
 
-/// Asks `peer` for the `wanted` keys. `None` if it does not respond, or cannot answer for all of
-/// them yet, as when its state is behind.
+/// Asks `peer` for the `wanted` keys. Returns an answer if the peer sends at least one key, or
+/// reports that it lacks all of them. Otherwise returns `None`, for example if the peer is
+/// unreachable or its state lags.
 pub(super) async fn request(
     consensus: &Consensus,
     signer: &Signer,
@@ -100,9 +103,9 @@ pub(super) async fn request(
 /// Returns the shared keys that `node` may hold. Returns `None` unless one of the node's active
 /// in-memory keys signed the request.
 ///
-/// The signature and the permission are checked against the same `state`. A stale state may not
-/// show that `node` was quarantined, but that is safe. The quarantine has revoked every key that
-/// the stale state allows, and the stale state allows no key that started to sign later.
+/// It is safe if `state` is too old to show that `node` was quarantined, because the signature and
+/// the permission are both checked against that state. The node then gets only keys that its
+/// quarantine has already revoked, and never a key that started to sign later.
 fn allowed_keys(
     state: &State,
     node: NodeNumber,

@@ -78,7 +78,8 @@ impl PersistentIssuer {
         }
     }
 
-    /// Whether the key is active in `view`: it may have been revoked or retired a moment ago.
+    /// Whether the key is still active according to `view`. A key that this process holds may have
+    /// been revoked or retired a moment ago.
     pub fn is_open_in(&self, view: &View) -> bool {
         (view.issuer(self.number)).is_some_and(|issuer| issuer.state == IssuerState::Open)
     }
@@ -103,7 +104,8 @@ pub struct Signer {
     shared: ArcSwapOption<PersistentIssuer>,
     /// Whether the cluster has switched from per-node ES256 keys to a shared key.
     uses_shared_key: AtomicBool,
-    /// Whether this process has had all the shared keys that it needs, at least once.
+    /// Whether this process has finished its initial fetch of the shared keys. Once set, it stays
+    /// set.
     has_started: AtomicBool,
     lasting: ArcSwapOption<PersistentIssuer>,
     /// The persistent key that will sign next. It is set only while no persistent key signs yet.
@@ -154,7 +156,8 @@ impl Signer {
         self.uses_shared_key.store(uses, Ordering::Release);
     }
 
-    /// Whether this process has had all the shared keys that it needs, at least once.
+    /// Whether this process has finished its initial fetch of the shared keys. Once true, it stays
+    /// true.
     pub fn has_started(&self) -> bool {
         self.has_started.load(Ordering::Acquire)
     }
@@ -180,8 +183,9 @@ impl Signer {
         }
     }
 
-    /// Returns the persistent key that is waiting for verifiers to fetch it before it starts to
-    /// sign. It is used before that wait ends if the in-memory signing key has no ES256 key.
+    /// Returns the next persistent key, which normally signs only after verifiers have had time to
+    /// fetch it. It signs sooner if this node has no other key for ES256 tokens, not even an
+    /// in-memory one.
     pub(crate) fn upcoming(&self) -> Option<Arc<PersistentIssuer>> {
         self.upcoming.load_full()
     }
@@ -217,9 +221,9 @@ impl Signer {
         self.peers_have_es256_clients.store(have, Ordering::Release);
     }
 
-    /// Whether load balancers should avoid this node because it has no key for ES256 tokens. A node
-    /// waits 30 minutes for a new persistent key. During that wait, this returns true only if this
-    /// node or its peers were recently asked for an ES256 token.
+    /// Whether load balancers should avoid this node because it has no key for ES256 tokens. A new
+    /// persistent key signs only after a wait of 30 minutes. During that wait, the node is avoided
+    /// only if it or its peers were recently asked for an ES256 token.
     pub fn refuses_es256(&self, view: &View) -> bool {
         let mut keys = [self.shared(), self.lasting()].into_iter().flatten();
         let is_needed =

@@ -345,9 +345,11 @@ pub(super) fn authorize_delegated(
     })
 }
 
-/// Returns the implicit grant for a check token: the bearer token with which an agent authenticates
-/// when it asks a node to check its callers' tokens. Fails unless the agent serves an audience
-/// (`chancery audience put --agent`), or if the request has scopes or restrictions.
+/// Returns the implicit grant that lets an agent mint a check token. An agent uses this bearer
+/// token to ask nodes to check its callers' tokens.
+///
+/// Fails if the agent serves no audience (`chancery audience put --agent`). Also fails if the
+/// request has scopes or restrictions.
 #[cold]
 fn grant_for_checks(
     wanted: &TokenRequest,

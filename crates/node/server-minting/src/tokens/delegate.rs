@@ -56,9 +56,9 @@ impl Delegator<'_> {
 impl<C: Clock + Clone> Minter<C> {
     /// Changes `claims` so that the requester acts for `delegator`.
     ///
-    /// `onward` is set if the requested audience differs from the subject token's. It is a copy of
-    /// the subject token for the requested audience, and is used in place of the original. The
-    /// caller has already checked that a delegation rule lets the requester exchange it.
+    /// `onward` is set if the subject token is exchanged for a different audience. It replaces the
+    /// subject token's claims with those that apply at the new audience. The calling code must
+    /// already have checked that an onward rule allows the exchange.
     pub(super) fn delegate(
         &self,
         claims: &mut Claims,
@@ -72,9 +72,9 @@ impl<C: Clock + Clone> Minter<C> {
         if wanted.narrowed.svid {
             return Err(NotDelegated::Svid.into());
         }
-        // Refuse to delegate a token whose purpose is to authenticate an agent for introspection.
-        // This check also keeps such a token from being the subject token of an exchange, because
-        // it can be exchanged only for its own audience.
+        // A check token, with which an agent asks nodes to check other tokens, must not be
+        // delegated. This refusal also covers using one as a subject token, because it could be
+        // exchanged only for another check token.
         if wanted.audience.is_for_checks() {
             return Err(MintRefusal::DelegationNotGranted(wanted.audience.to_string()).into());
         }

@@ -28,8 +28,8 @@ impl Mint<'_> {
     /// token has the requested tenant, or by default the agent's own. Fails if the agent may not
     /// act for that tenant.
     ///
-    /// Call this after reading the token's revision, so that a concurrent suspension revokes the
-    /// token.
+    /// Read the revision for the new token before calling this. If the tenant is suspended
+    /// concurrently, either this call fails or the suspension revokes the token.
     pub(super) fn tenant(&self) -> Result<Option<OwnerName>, MintRefusal> {
         let own = self.directory.tenant_of(self.agent);
         let requested = self.wanted.tenant.as_ref();

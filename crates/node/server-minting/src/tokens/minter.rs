@@ -302,9 +302,11 @@ impl<C: Clock + Clone> Minter<C> {
         Ok(minted)
     }
 
-    /// Authorizes the request and signs the token. If a request for a connection is refused,
-    /// retries it with `approval=required` on every rule. This lets a caller request part of a
-    /// grant that requires approval, without having to specify `approval=required` itself.
+    /// Authorizes the request and signs the token.
+    ///
+    /// A caller may request part of a grant that requires approval without repeating
+    /// `approval=required`. To allow that, a refused request for a connection is retried with
+    /// `approval=required` on every rule.
     fn authorise_and_sign(
         &self,
         serving: &Serving,
@@ -605,9 +607,9 @@ impl<C: Clock + Clone> Minter<C> {
         }
     }
 
-    /// The key that signs ES256 tokens: the shared key, or else this node's persistent key. Without
-    /// either, returns `None` if the in-memory key `active` may sign instead, and otherwise fails
-    /// with `NoIssuer`.
+    /// Returns the key for signing ES256 tokens: the shared key, or else this node's persistent
+    /// key. `None` means that the caller should sign with the in-memory key `active`. Fails with
+    /// `NoIssuer` if no key may sign.
     pub(super) fn es256_key(
         &self,
         active: &ActiveIssuer,

@@ -1,10 +1,11 @@
 //! Onward delegation: the agent that serves an audience exchanges its caller's token for a token
 //! for another audience. This module has no side effects.
 //!
-//! An exchange cannot read the grants of earlier members of the delegation chain. So each mint
-//! follows the audience's onward rules, and writes an *onward entry* into the token for each
-//! audience that they lead to. An entry says what the chain may do at that audience, and a later
-//! token can only narrow it. An exchange needs both an entry and a rule that still exists.
+//! For example, an onward rule lets the agent that serves A call B. A token minted for A then gets
+//! an *onward entry*, which says what the delegation chain may do at B. The token must carry this,
+//! because an exchange cannot read the grants of earlier members of the chain. Later tokens can
+//! only narrow the entry. An exchange for B needs both the entry and an onward rule that still
+//! exists.
 
 use chancery_authority::Directory;
 use chancery_credential::{
@@ -35,10 +36,9 @@ fn rules_for(audience: &Audience, scopes: &Scopes, directory: &Directory) -> Vec
         .collect()
 }
 
-/// Prepares an exchange of the subject token for another audience. A token lists the audiences that
-/// it may be exchanged for, with limits for each. Returns a copy of the subject token that has the
-/// requested audience and its limits. Fails unless both the token's list and the operator's current
-/// rules allow the request.
+/// Returns the claims to use in place of the subject token's when it is exchanged for another
+/// audience. They have the requested audience, and the limits of the token's onward entry for that
+/// audience. Fails unless both an onward entry and a current onward rule allow the request.
 ///
 /// Returns `None` if the audience is unchanged, or if `agent` does not serve the subject token's
 /// audience.
@@ -58,9 +58,9 @@ pub(super) fn substitute(
         let audience = parent.aud.to_string();
         return Err(NotDelegated::Audience { audience, hint });
     }
-    // Fail if the subject token has no entry for the requested audience, before checking scopes.
-    // Without an entry, a request that names no scope defaults to the subject token's scopes, and
-    // the check below would misleadingly report that no rule allows them.
+    // Check for a missing onward entry before checking scopes, to give the right error. Without an
+    // entry, the requested scopes default to the subject token's, and the scope check would
+    // misleadingly report that no rule allows them.
     let no_entry = || NotDelegated::NoOnwardEntry(wanted.audience.clone());
     extra.onward_to(&wanted.audience).ok_or_else(no_entry)?;
     let is_allowed = |scope: &&Scope| rules.iter().any(|it| it.scopes.contains(scope));
@@ -79,9 +79,9 @@ fn entry_for(extra: &ExtraClaims, wanted: &TokenRequest) -> Option<Onward> {
     entries.find(|it| it.aud == wanted.audience && wanted.scopes.is_subset_of(&it.scope))
 }
 
-/// Returns a copy of the subject token with the audience and limits of `entry`. The copy keeps the
-/// subject token's revision and also names the entry's grant sets, so revoking one of those sets
-/// invalidates it.
+/// Returns a copy of the subject token's claims, with the audience and limits of `entry`. The copy
+/// keeps the token's revision and adds the entry's grant sets. So if one of those sets was revoked
+/// after the token was minted, the copy counts as revoked.
 fn with_entry(parent: &Claims, entry: Onward) -> Claims {
     let restrictions = Restrictions {
         depth: parent
@@ -125,9 +125,10 @@ impl Mint<'_> {
         let (mut entries, mut followed) = (Vec::<Onward>::new(), 0);
         let mut rules = rules_for(&self.wanted.audience, &self.wanted.scopes, self.directory);
         loop {
-            // This round's `rules` may add scopes only to entries from index `first` on. Earlier
-            // entries must stay unchanged, because an exchange takes its default scopes from the
-            // first entry for an audience.
+            // Each iteration handles the onward rules of one audience, and must not add scopes to
+            // the entries of earlier iterations (those before `first`). That would change the
+            // default scopes of an exchange, which come from the first entry for the requested
+            // audience.
             let first = entries.len();
             for OnwardRule {
                 audience, scopes, ..
@@ -160,8 +161,9 @@ impl Mint<'_> {
         }
     }
 
-    /// Computes the onward entry for `audience`: what every member of the delegation chain may pass
-    /// on there. Fails with the reason unless all of `scope` can be passed on.
+    /// Computes the onward entry for `audience`, limited to what every member of the delegation
+    /// chain may delegate at that audience. Fails with the reason if any scope in `scope` cannot be
+    /// delegated.
     fn entry(
         &self,
         audience: &Audience,
@@ -199,8 +201,9 @@ impl Mint<'_> {
         match self.delegator {
             Some(Delegator::Agent { claims, extra, .. }) => {
                 let given = entry_for(extra, &wanted).ok_or(NOT_DELEGATED)?;
-                // Check now whether the entry's grant sets were revoked. The new token gets a newer
-                // revision, so an earlier revocation would not apply to it.
+                // Drop the subject token's entry if one of its grant sets has been revoked. A later
+                // check would miss that, because a revocation applies only to tokens that were
+                // minted before it.
                 if !is_valid(&with_entry(claims, given.clone())) {
                     return Err(NOT_DELEGATED.to_owned());
                 }
@@ -248,9 +251,11 @@ impl Mint<'_> {
     }
 }
 
-/// Adds `scope` to an existing entry for `audience` at index `first` or later, or else appends a
-/// new entry. Grants are never combined, so scopes share an entry only if each member of the chain
-/// has one grant that covers them all. The callback `entry` checks that.
+/// Adds `scope` to the onward entries for `audience`. Extends an entry at index `first` or later if
+/// possible, and otherwise appends a new entry.
+///
+/// The callback `entry` builds the entry for a set of scopes. It fails unless each member of the
+/// delegation chain has a single grant that covers the whole set.
 fn add_scope(
     entries: &mut Vec<Onward>,
     first: usize,

@@ -24,7 +24,7 @@ use super::{
 
 /// The number of agents. They are numbered from 0, and agent N serves audience N.
 const AGENTS: usize = 5;
-/// The number that stands for the person.
+/// The member number of the person in a delegation chain. It follows the agents' numbers.
 const PERSON: usize = AGENTS;
 const SCOPES: [&str; 2] = ["a", "b"];
 const TENANTS: [&str; 2] = ["acme", "globex"];
@@ -48,7 +48,8 @@ fn audience(number: usize) -> Audience {
     format!("https://service-{number}.example").parse().unwrap()
 }
 
-/// The grant set that has a member's grants at an audience. The person has one set for all audiences.
+/// Returns the name of the grant set that holds the grants of `member` (an agent or the person) for
+/// audience number `at`. The person has one set for all audiences.
 fn set(member: usize, at: usize) -> GrantSetName {
     let at = if member == PERSON { 0 } else { at };
     format!("set-{member}-{at}").parse().unwrap()
@@ -76,8 +77,8 @@ struct Held {
     /// The members of the delegation chain in order, as (member number, test step at which it
     /// joined).
     chain: Vec<(usize, usize)>,
-    /// The agents, grant sets and tenant that the token depends on, each with a test step.
-    /// Suspending one of them after that step must revoke the token.
+    /// The agents, grant sets and tenant that the token depends on, as (subject, test step).
+    /// Suspending a subject after its step must revoke the token.
     needs: Vec<(Subject, usize)>,
 }
 

@@ -32,9 +32,9 @@ pub(super) fn draw(issuer: IssuerNumber) -> Result<TokenId, getrandom::Error> {
     })
 }
 
-/// Writes the number of the minting process's in-memory key into bytes 4 to 7 of `id`. A single-use
-/// token must be redeemed where it was minted, and a shared signing key does not identify that
-/// process.
+/// Records in a token's ID which process minted it, by writing the number of that process's
+/// in-memory key into bytes 4 to 7. A single-use token must be redeemed at the process that minted
+/// it, and a signature by the shared key does not identify that process.
 pub(super) const fn with_process_key(id: TokenId, key: IssuerNumber) -> TokenId {
     let mut bytes = *id.as_bytes();
     [bytes[4], bytes[5], bytes[6], bytes[7]] = key.0.to_be_bytes();

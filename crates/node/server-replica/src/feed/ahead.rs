@@ -1,12 +1,13 @@
-//! Remembers the services and gateways that tried to resume the revocation feed from a revision (a
-//! *position*) that was never committed.
+//! Keeps services and gateways from resuming the revocation feed at a revision (a *position*) that
+//! the cluster has lost.
 //!
-//! That happens when the nodes were reverted to a snapshot while a service kept running. The log
-//! soon reaches the same revision again, with different changes. Resuming from there would mix two
-//! histories in the service's view, so the position stays refused until the cluster gets a new ID.
-//! Nodes share these positions, because a node that starts later cannot tell them from valid ones.
+//! For example, the nodes are reverted to a snapshot while a service that has seen revision 90
+//! keeps running. The log soon reaches revision 90 again, but with different changes. Resuming
+//! there would mix two histories in the service's view. So a position that was not committed when a
+//! service sent it stays refused until the cluster gets a new ID. Nodes share these positions,
+//! because a node that starts later cannot tell them from valid ones.
 //!
-//! A service can lie about its revision. So a reported position affects only that service's own
+//! A service can lie about its revision. So a refused position affects only that service's own
 //! subscriptions, and what operators are told.
 
 use std::{
@@ -115,7 +116,7 @@ impl ServicesAhead {
         self.publish(position.lineage);
     }
 
-    /// Offers the positions to peers, and saves them.
+    /// Updates the list of refused positions that peers fetch, and saves it.
     fn publish(&self, lineage: Lineage) {
         let _publishing = self.publishing.lock();
         let (mut lines, mut digest) = (String::new(), DefaultHasher::new());
@@ -155,9 +156,9 @@ impl RevocationFeed {
         };
         let ahead = &self.subscriptions.ahead;
         match reached {
-            // This error means that the node is up to date and the revision was never committed, so
-            // record the revision as refused. The node confirms this with a read lease obtained
-            // after the call arrived. A node that only lags catches up, or returns `STALE` instead.
+            // `FailedPrecondition` means that the revision was never committed, so refuse it from
+            // now on. A node that merely lags cannot return this error, because it first needs a
+            // read lease obtained after the call arrived. It catches up or returns `STALE`.
             Err(status) if status.code() == Code::FailedPrecondition => ahead.remember(name, since),
             Ok(()) if ahead.is_refused(name, since.revision) => {}
             other => return other,
@@ -206,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refused_revision_is_refused_only_for_its_service_until_the_cluster_id_changes() {
+    fn a_refused_revision_affects_only_its_service_and_lasts_until_the_cluster_id_changes() {
         let (ahead, saved) = loaded("", LINEAGE);
         ahead.remember(&name(1), at(90));
         ahead.remember(&name(1), at(90));

@@ -104,9 +104,10 @@ fn stream_grace(issuer: &IssuerRecord, state: &State) -> Duration {
     Duration::from_millis(if is_kept { LONGEST_STREAM_MS } else { 0 })
 }
 
-/// Whether an active signing key is due for retirement. A persistent key is due at its end time. An
-/// in-memory key is due once its epoch has been superseded for `follows`, the time that a rotation
-/// takes. Always false for a shared key, which the voters retire on their own schedule.
+/// Whether an active signing key is due for retirement. A persistent key is due at
+/// `lasts_until_ms`. An in-memory key is due if it is from an older epoch, and the newest epoch
+/// began at least `follows` ago (the time that a rotation takes). Always false for a shared key,
+/// which the voters retire on their own schedule.
 fn is_over(
     issuer: &IssuerRecord,
     state: &State,

@@ -141,8 +141,8 @@ impl Gauges {
         // Only the current leader knows these values, so other nodes report NaN.
         let unknown = f64::NAN;
         for member in &status.members {
-            // Skip pool replicas. They come and go, and the series of a removed one could never be
-            // deleted.
+            // Skip pool replicas. They join and leave often, and the metrics recorder cannot delete
+            // the time series of a replica that has left.
             if self
                 .consensus
                 .read_state(|state| state.node(member.number).is_none_or(|it| it.is_pooled()))

@@ -88,11 +88,11 @@ const RAFT_BLOCKING: usize = 2 * MAX_NODES;
 /// Threads that search the call log.
 const REPORTS_BLOCKING: usize = 2;
 
-/// A node's Tokio runtimes. They are separate so that serving at full load never delays a
-/// heartbeat, and so that no mint waits behind a report to the call log.
+/// A node's Tokio runtimes. They are separate so that a fully loaded API never delays a Raft
+/// heartbeat, and so that mints never queue behind reports to the call log.
 ///
-/// `reports` has half as many threads as `api`, at the same priority. With a lower priority, a
-/// saturated node would mint faster than it records.
+/// `reports` has half as many threads as `api`, at the same priority. If its priority were lower, a
+/// saturated node would mint tokens faster than it could record them.
 pub(crate) struct Threads {
     pub(crate) raft: Runtime,
     pub(crate) api: Runtime,

@@ -15,7 +15,8 @@ const POLL: Duration = Duration::from_millis(100);
 const CERTIFICATE_POLL: Duration = Duration::from_secs(1);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// How long a stopping replica waits for a leader, and for the voters to copy its logs.
+/// The timeouts of a replica that is shutting down: `LEADER_TIMEOUT` for a leader to accept its
+/// request to leave, and `HANDOVER_TIMEOUT` for the voters to copy its logs.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -30,9 +31,10 @@ pub(super) async fn retired(consensus: &Consensus) {
     }
 }
 
-/// Watches the replicated state for renewals of the server certificate that belongs to the pool
-/// secret with which this replica joined. Writes each new certificate to `directory`, from which
-/// the listener loads it. Never returns.
+/// Installs renewals of this replica's server certificate. Never returns.
+///
+/// Each pool secret has a certificate in the replicated state. When the certificate of this
+/// replica's secret changes, it is written to `directory`, from which the listener loads it.
 pub(super) async fn follow_certificate(consensus: Consensus, directory: PathBuf) {
     let current = |state: &State| {
         let pooled = state.node(consensus.node())?.pool.as_ref()?;

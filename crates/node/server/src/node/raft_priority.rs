@@ -1,9 +1,10 @@
 //! Gives Raft priority over the API while the node lacks the CPU time for both.
 //!
-//! The kernel shares a CPU quota about equally between a busy API thread and Raft's threads, and
-//! ignores the priorities of threads on different cores. A leader that needs more than its share
-//! renews the read leases too late. All nodes then refuse requests, and their clients' new
-//! connections make the shortage worse.
+//! A leader whose Raft threads get too little CPU renews the read leases too late. All nodes then
+//! refuse requests, and their clients' reconnections add to the load.
+//!
+//! Thread priorities cannot prevent this. The kernel ignores the priorities of threads on different
+//! cores, and splits a CPU quota about equally between a busy API thread and Raft's threads.
 
 use std::{
     cell::Cell,
@@ -69,8 +70,9 @@ impl RaftPriority {
     /// Pauses one thread of `api` whenever Raft has work and lacks CPU time. One thread is enough,
     /// because heartbeats and leases need less than a core. Never returns.
     ///
-    /// Run this on a runtime other than Raft's and the API's. A saturated runtime fires its own
-    /// timers late, but promptly starts a task that is spawned from outside.
+    /// Do not run this on Raft's or the API's runtime, because a saturated runtime fires its timers
+    /// late. The pause is spawned onto `api` from outside, and such a task starts promptly even
+    /// under load.
     pub(super) async fn run(self: Arc<Self>, api: Handle) {
         let (mut checked_at, mut waited) = (SystemClock::boot(), Duration::ZERO);
         loop {

@@ -1,4 +1,4 @@
-//! The limit of open files, and the number of connections that it allows: some files are
+//! Derives the node's connection limits from the process's limit on open files. Some files are
 //! reserved for the databases, and some connections for registered callers and operators.
 
 use chancery_server_listener::{
@@ -12,7 +12,8 @@ use tracing::warn;
 /// tables and logs, records, the peers, a snapshot in transfer.
 const RESERVED: u64 = 1024;
 
-/// The maximum number of connections that are reserved for handshakes, refusals and operators.
+/// The maximum number of connections that are kept out of the callers' quotas. They are reserved
+/// for TLS handshakes, for telling callers that they are refused, and for operators.
 const RESERVED_CONNECTIONS: usize = 2_000;
 
 /// The bounds of the public listener and of its callers. Raises the limit of open
@@ -53,10 +54,13 @@ fn room_within(limit: Option<u64>, most: usize) -> usize {
     usize::try_from(room).map_or(most, |room| room.min(most))
 }
 
-/// Computes the limits and quotas for a capacity of `room` connections. At most a quarter may be in
-/// the handshake. At most half may be unauthenticated, not counting those from shared addresses. A
-/// service's quota is `service_percent` of the unreserved connections, rounded up to a multiple of
-/// a principal's quota.
+/// Divides a capacity of `room` connections into limits and quotas:
+///
+/// - At most a quarter may be in the TLS handshake.
+/// - At most half may be unauthenticated. Connections from shared (load balancer or NAT) addresses
+///   have a separate quota.
+/// - One service may use `service_percent` of the unreserved connections, rounded up to a multiple
+///   of the per-principal quota.
 fn bounds_within(room: usize, service_percent: u32) -> (Limits, Quotas) {
     let limits = Limits::default();
     let bounds = Quotas::default();

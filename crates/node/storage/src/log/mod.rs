@@ -60,8 +60,9 @@ pub(crate) fn create(directory: &DataDirectory) -> Result<()> {
     mark::SyncedMark::open(&directory.path().join(SYNCED))?.record(0)
 }
 
-/// Opens the log's database without changing it, and fails unless it holds every batch that was
-/// synced. Opening it for writing would discard what follows a damaged record.
+/// Opens the log's database read-only, and fails if any batch that was synced to disk is missing.
+/// The check needs read-only mode, because opening the database for writing discards everything
+/// after a damaged record.
 pub(crate) fn open_read_only(directory: &DataDirectory) -> Result<Database> {
     let path = directory.path().join(DIRECTORY);
     let synced = mark::SyncedMark::read(&directory.path().join(SYNCED))?;

@@ -15,8 +15,8 @@ use crate::{
 /// be rolled back because of a gap.
 pub(crate) struct FoundState {
     path: PathBuf,
-    /// The state database, open for reading. If `has_gap` is true, some writes in the middle were
-    /// lost, and this handle excludes all writes after the lost ones.
+    /// The state database, open for reading. If `has_gap` is true, a write was lost although later
+    /// writes survived. This handle then shows only data from before the lost write.
     database: Database,
     applied: Option<Applied>,
     has_gap: bool,

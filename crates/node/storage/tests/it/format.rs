@@ -1,7 +1,8 @@
-//! Pins the on-disk format: the exact keys and values that the databases store.
+//! Pins the on-disk format: the exact keys and values that the databases store. Changing the format
+//! needs a migration.
 //!
-//! Starting a node from an earlier release's data does not check all of them: a node that finds no
-//! vote or no committed index still starts. A change here needs a migration.
+//! A test that starts a node from an earlier release's data would miss some format changes. For
+//! example, a node still starts if it cannot find its vote or its committed index.
 
 use std::{fs, path::Path};
 

@@ -42,8 +42,9 @@ pub struct BudgetSet {
 }
 
 impl SetBudget {
-    /// Sends the change, and waits for the gateways. First calls `check` with whether the budget
-    /// already exists. An error from `check` cancels the change.
+    /// Sends the budget change, and waits until the gateways have received it. Before sending,
+    /// calls `check(exists)`, where `exists` is true if the budget already exists. An error from
+    /// `check` cancels the change.
     pub async fn run(
         &self,
         client: &Client,
@@ -56,9 +57,9 @@ impl SetBudget {
         if key.connection != ALL_CONNECTIONS {
             registry.get(&key.connection)?;
         }
-        // The warning below depends on which connections have prices. A cluster with a node of an
-        // earlier release does not report that, so skip the warning there unless the budget is for
-        // all connections.
+        // The warning about a single connection's budget depends on whether that connection has
+        // prices. Skip it if the cluster does not report that, which happens while any node runs an
+        // earlier release. A budget for all connections is always checked.
         let is_known = !registry.requirements.is_empty() || key.connection == ALL_CONNECTIONS;
         if limit.is_some()
             && is_known
@@ -115,9 +116,11 @@ async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool
     }
 }
 
-/// Returns a warning if a budget may not work as the user expects. A budget for all model APIs does
-/// not cover connections that are not known as model APIs. A token budget for one of those
-/// connections refuses calls whose token usage cannot be counted.
+/// Returns a warning if a budget may not work as the user expects, because a connection is not
+/// known as a model API. There are two cases:
+///
+/// - The budget is for all model APIs, so it does not cover that connection.
+/// - The budget limits that connection's tokens, so it refuses calls whose usage cannot be counted.
 pub fn coverage_warning<'a>(
     key: &api::BudgetKey,
     connections: impl Iterator<Item = &'a api::ConnectionSpec>,

@@ -20,8 +20,8 @@ use crate::{
 /// secret, or the tokens from an OAuth sign-in.
 #[expect(async_fn_in_trait, reason = "no caller needs the futures to be `Send`")]
 pub trait Credential {
-    /// Obtains the credential and encrypts it with `key`. May change the prefix of the placeholder
-    /// key in `spec`, so that the placeholder looks like the same kind of token as the credential.
+    /// Obtains the credential and encrypts it with `key`. May also change the placeholder key's
+    /// prefix in `spec`, so that the placeholder resembles the real credential.
     async fn seal(
         &mut self,
         change: &Change<'_>,
@@ -222,7 +222,8 @@ impl<'a> Change<'a> {
 }
 
 /// Waits until the gateways have received a committed change to a connection's routes, recording or
-/// policy. Returns the updated `committed`, and the delivery status of each gateway.
+/// policy. Returns `committed` and each gateway's delivery status. If a gateway cannot apply the
+/// change yet, the returned `committed` says so.
 pub async fn await_setting(
     client: &Client,
     name: &str,

@@ -10,8 +10,8 @@ pub mod disallow;
 
 use crate::Failure;
 
-/// The error for a failed read after a successful change. The read's own error would wrongly say
-/// that nothing was changed.
+/// The error to return if a change succeeded, but listing the gateways afterwards failed. The
+/// original error is discarded, because it would wrongly say that nothing was changed.
 fn not_listed(_: Failure) -> Failure {
     Failure::needs_attention("the change was made, but the gateways could not be listed afterwards")
         .next("run `chancery doctor` to check the nodes and the gateways")

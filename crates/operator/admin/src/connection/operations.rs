@@ -21,9 +21,12 @@ pub fn read_routes(path: &Path) -> Result<String, Failure> {
     chancery_files::read(path, MAX_ROUTES_BYTES).map_err(Failure::local)
 }
 
-/// A capability that gateways have from release 0.11.0 on. Such a gateway reads `varying-headers`
-/// in route files: the headers that may differ when an approved call is retried. It also limits a
-/// time-limited approval of a pull request's merge to that merge's base branch.
+/// The name of a gateway capability, added in release 0.11.0, that covers two features of
+/// approvals:
+///
+/// - A route file can list headers that may differ when an approved call is retried
+///   (`varying-headers`).
+/// - Approving a pull request's merge for a period allows merges only into the same base branch.
 pub const APPROVAL_DETAILS: &str = "approval-details";
 
 /// The built-in operations of an HTTP connection, together with those of a route file.

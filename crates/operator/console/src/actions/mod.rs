@@ -37,8 +37,9 @@ pub(crate) enum Progress {
     /// The action is being retried after this error.
     Waits(Problem),
     Done(String),
-    /// The action awaits approval, or was applied with a caveat: its enforcement is unconfirmed,
-    /// its agent is unregistered or has since been resumed, or the action reported warnings.
+    /// The action awaits two-person approval, or it was applied but the user should read this
+    /// message. For example, its enforcement is unconfirmed, the suspended agent is unregistered or
+    /// was already resumed, or the action reported warnings.
     Warning(String),
     Failed(Problem),
 }

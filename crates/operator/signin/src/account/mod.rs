@@ -40,7 +40,7 @@ fn fetcher(roots: Option<&Path>) -> Result<Fetcher, Failure> {
 
 /// One sign-in to an account.
 pub struct SignIn<'a> {
-    /// Whether the browser is on another machine.
+    /// Whether the user pastes the redirect URL, because their browser is on another machine.
     paste: bool,
     roots: Option<&'a Path>,
     /// The secret of the user's own OAuth client.

@@ -111,9 +111,9 @@ pub async fn complete(
         }
         if !is_scope_given && has(metadata.scopes_supported.as_deref(), scopes::OFFLINE) {
             provider.extra_scopes.push(scopes::OFFLINE.to_owned());
-            // An MCP server that lists no scopes needs none, so request only offline access. Do not
-            // do this for another API, because naming a scope would replace the default scopes that
-            // it may depend on.
+            // For an MCP server that lists no scopes, request just `offline_access`, to get a
+            // refresh token. For other APIs, leave the scope empty: a request that names a scope
+            // does not get the provider's default scopes, which the API may need.
             if server.is_some() && provider.default_scope.is_empty() {
                 provider.default_scope = scopes::OFFLINE.to_owned();
             }

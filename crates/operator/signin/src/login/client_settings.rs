@@ -23,8 +23,9 @@ pub struct ClientSettings {
     pub secret: Option<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub scopes: Vec<String>,
-    /// Whether revoking a previous login's refresh token was seen to end the new login too. If so,
-    /// later logins do not revoke the same person's previous token.
+    /// Whether the identity provider has been seen to end all of a person's logins when one refresh
+    /// token is revoked. If true, a new login does not revoke that person's previous token, because
+    /// that would end the new login too.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub revokes_all: bool,
     /// The provider's name, if the last login was a person's.

@@ -190,8 +190,9 @@ impl<'a> Attempt<'a> {
         Ok(LoggedIn::Operator(operator))
     }
 
-    /// Registers the login's key for the session's person, and tests that the session can be
-    /// renewed. Returns the person, the commit, and how long each ID token gives a run access.
+    /// Registers the login's key with the cluster, and tests that the session's ID token can be
+    /// renewed. Returns the person who logged in, the commit that registered the key, and how long
+    /// a run keeps its access with each ID token.
     async fn register(
         &self,
         session: &mut Session,

@@ -125,8 +125,8 @@ impl Provider {
             self.scopes.push("offline_access".to_owned());
             self.extra.insert("prompt".to_owned(), "consent".to_owned());
         }
-        // Skip parameters with a `{…}` placeholder. They name the API to be accessed, and a login
-        // is not for any API.
+        // Add this provider's own parameters, except those whose value has a `{…}` placeholder. The
+        // placeholder stands for the outside API to access, and a login has no such API.
         let parameters = self.habits.parameters.clone().into_iter();
         self.extra
             .extend(parameters.filter(|it| !it.1.contains('{')));
@@ -140,9 +140,11 @@ impl Provider {
         }
     }
 
-    /// The parameters of an authorization request. `claims` (OpenID Connect Core 1.0 §5.5) moves claims
-    /// that a provider serves only at its userinfo endpoint into the signed ID token, which is all that
-    /// a node sees.
+    /// Returns the parameters of an authorization request.
+    ///
+    /// Nodes see only the signed ID token, but some providers serve certain claims only at their
+    /// userinfo endpoint. The `claims` parameter asks for those claims in the ID token too (OpenID
+    /// Connect Core 1.0 §5.5).
     fn parameters(&self) -> providers::Values {
         let mut parameters = self.extra.clone();
         let mut add = |name: &str, value| parameters.insert(name.to_owned(), value);

@@ -78,9 +78,11 @@ pub(super) async fn test(
     Ok(lasts)
 }
 
-/// Checks that the renewed ID token gives the same access as the first one. If it lacks a claim, it
-/// can match a different identity provider rule, which then applies to every run. Fails if that
-/// rule omits one of the person's agents, and warns if it has a different grant set.
+/// Checks that the renewed ID token gives the same access as the first one. Fails if the person
+/// loses access to an agent, and warns if their grant set changes.
+///
+/// This can happen if the renewed token lacks a claim, and so matches a different identity provider
+/// rule. Every run would then use that rule.
 fn compare_rules(first: &api::Person, renewed: &api::Person, notes: Notes) -> Result<(), Failure> {
     if let Some(lost) = first.agents.iter().find(|it| !renewed.agents.contains(it)) {
         let why = format_args!("it matches another rule, which does not list the agent {lost}");

@@ -1,5 +1,5 @@
-//! The token endpoint of a login. It also refreshes an ID token (OpenID Connect Core 1.0 §12), and
-//! revokes a refresh token (RFC 7009).
+//! The client for the identity provider's token endpoint. It gets a login's tokens, refreshes the
+//! ID token (OpenID Connect Core 1.0 §12), and revokes the refresh token (RFC 7009).
 
 use chancery_oauth::{Field, Grant, OAuthClient, Reply};
 use chancery_outbound::fetch::Fetcher;
@@ -58,8 +58,9 @@ impl TokenEndpoint {
             (400 | 401 | 403, "invalid_grant") => RefreshError::Invalid(why),
             (400 | 401 | 403, _) if !TEMPORARY.contains(&code) => RefreshError::Refused(why),
             _ if TEMPORARY.contains(&code) => RefreshError::Unavailable(why),
-            // Treat this as temporary, but suggest a login: Dex sends the same response for a
-            // deleted user as for an outage of its own upstream.
+            // Treat any other error as temporary, but suggest a new login in case it is not. For
+            // example, the identity provider Dex sends the same response for a deleted user as for
+            // an outage of its user directory.
             _ => {
                 RefreshError::Unavailable(format!("{why} (if this persists, run `chancery login`)"))
             }

@@ -228,9 +228,10 @@ impl Policy {
         if let Some((host, check)) = found {
             let has_passed = check.await;
             let mut unchecked = self.unchecked.lock();
-            // If the check failed, disallow the host. Several connections may be waiting for the
-            // same check, and only the first does this. A later one could otherwise disallow the
-            // host after the user has allowed it again.
+            // If the check failed, remove the host from the allowed hosts (`named`). Several
+            // connections may await the same check, so do this only while the host is still in
+            // `unchecked`. Otherwise a late connection could remove a host that the user has just
+            // allowed again.
             if !has_passed && unchecked.iter().any(|it| it.0 == host) {
                 self.named.lock().retain(|it| *it != host);
             }

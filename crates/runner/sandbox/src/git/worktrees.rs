@@ -71,9 +71,9 @@ impl Worktrees {
         worktrees
     }
 
-    /// Protects git's metadata for the worktrees that are not shared with the sandbox
-    /// (`.git/worktrees/NAME`). Makes it read-only if the user has added or replaced it since the
-    /// last call, and restores any deleted `HEAD` file. Returns the restored files.
+    /// Protects `.git/worktrees/NAME`, git's metadata for each worktree that is not shared with the
+    /// sandbox. Metadata that the user has added or replaced since the last call is made read-only.
+    /// Deleted `HEAD` files are restored, and their paths are returned.
     pub(super) fn follow(
         &mut self,
         repositories: &BTreeSet<PathBuf>,

@@ -65,9 +65,9 @@ impl Writable {
         first_line(self.hidden_command(program)?.args(arguments))
     }
 
-    /// Returns the path of the user's real git binary, bypassing any version manager's shim. Git
-    /// has to see the project, so it cannot be run with [`Self::first_line`], which hides the
-    /// project.
+    /// Returns the path of the user's real git binary, bypassing any version manager's shim. A shim
+    /// is safe to run only with the project hidden, as in [`Self::first_line`], but git must be
+    /// able to read the project.
     #[must_use]
     pub fn find_git(&self) -> Option<PathBuf> {
         let in_path = self.command("git");

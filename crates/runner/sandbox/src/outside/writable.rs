@@ -1,4 +1,5 @@
-//! The paths that agents can write or could once write, and which links in them can be trusted.
+//! Tracks the paths that agents have ever had write access to, and decides which symbolic links in
+//! those paths are safe to follow.
 
 use std::{
     collections::BTreeMap,
@@ -64,12 +65,13 @@ impl Writable {
         self.trusts(&resolved).then_some(resolved.path)
     }
 
-    /// Whether the symbolic links that lead to `resolved` are safe to follow. They are safe if the
-    /// user has shared the target with the run. Otherwise, a link in an agent-writable directory
-    /// must be older than the agents' write access, and its target must be inside that directory.
+    /// Whether the symbolic links that lead to `resolved` are safe to follow. They are always safe
+    /// if the user has shared the target with the run.
     ///
-    /// An older link that points outside the directory could still be an agent's, because release
-    /// 0.11.0 and earlier did not record writable paths.
+    /// Otherwise, a link in an agent-writable directory must pass two tests. First, it must predate
+    /// the agents' write access. Second, its target must be inside that directory. The first test
+    /// alone is not enough, because release 0.11.0 and earlier did not record when agents got write
+    /// access.
     pub(crate) fn trusts(&self, resolved: &Resolved) -> bool {
         let is_left = |directory: &PathBuf| {
             !resolved.path.starts_with(directory)
@@ -126,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn links_need_a_shared_target_unless_they_predate_the_agent_and_stay_in_the_project() {
+    fn links_an_agent_could_have_made_are_followed_only_if_the_user_shares_their_target() {
         let temporary = tempfile::tempdir().unwrap();
         let project = temporary.path().canonicalize().unwrap();
         let [link, target, leaving] = ["link", "target", "leaving"].map(|it| project.join(it));

@@ -1,5 +1,7 @@
-//! Reports what the sandbox and the proxy refuse or undo: on the terminal, with a notification while a
-//! full-screen program has the terminal, and in the run's history, which `chancery refusals` reads.
+//! Tells the user when the sandbox or the proxy blocks or undoes something that the program did.
+//!
+//! Alerts are printed on the terminal, and saved in the run's history for `chancery refusals`. If a
+//! full-screen program is using the terminal, the user gets a notification.
 
 mod notification;
 
@@ -15,8 +17,8 @@ use parking_lot::Mutex;
 
 use crate::local_run::LocalRunWriter;
 
-/// The window of the rate limit on notes. Within it, no note is repeated, and at most
-/// [`MAX_PER_REASON`] notes have the same reason code.
+/// The time window for rate-limiting the messages (notes) printed to the user. Within one window,
+/// no message is repeated, and at most [`MAX_PER_REASON`] messages have the same reason code.
 const QUIET_PERIOD: Duration = Duration::from_secs(60);
 const MAX_PER_REASON: usize = 10;
 const MAX_RECENT: usize = 100;
@@ -109,9 +111,10 @@ impl Alerts {
         }
     }
 
-    /// Reports a host when it is first blocked. `option` is the command-line option that would
-    /// allow it. `why` explains the block if the user would expect the host to be allowed. It is a
-    /// clause without a final period.
+    /// Tells the user that `host` was blocked. Call it the first time that the host is blocked.
+    ///
+    /// `option` is the command-line option that would allow the host. `why` gives the reason, as a
+    /// clause without a final period. Pass it if the user would expect the host to be allowed.
     pub(crate) fn blocked_host(&self, host: &str, option: &str, why: Option<&str>) {
         if let Some(history) = &self.history {
             why.inspect(|why| history.explain_block(host, why));

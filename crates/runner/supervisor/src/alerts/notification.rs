@@ -1,4 +1,5 @@
-//! Tells the user of a full-screen program about an alert, without writing into its screen.
+//! Notifies the user of an alert while a full-screen program is running, without drawing over that
+//! program's display.
 
 use std::{
     env,

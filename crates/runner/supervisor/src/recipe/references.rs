@@ -1,8 +1,9 @@
 //! Finds the files that the user's hooks and prompts refer to, so that they can be shared with the
 //! sandbox.
 //!
-//! A hook that guards sensitive files often lists their paths. So of the files that a command or a
-//! script mentions, only other scripts are shared.
+//! If a hook's command or script mentions a file, that file is shared only if it is itself a
+//! script. Other mentioned files may be secrets, because a hook that guards sensitive files often
+//! lists their paths.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -32,8 +33,8 @@ pub(super) struct References<'a> {
     pub(super) projects: &'a Writable,
     /// The real paths that are already visible in the sandbox.
     pub(super) visible: Vec<PathBuf>,
-    /// The referenced files to share with the sandbox. Maps the path by which each is referenced to
-    /// that path with symbolic links resolved.
+    /// The referenced files to share with the sandbox. Each key is a file's path as it was
+    /// referenced, and its value is that path with symbolic links resolved.
     pub(super) followed: BTreeMap<PathBuf, PathBuf>,
     /// The scripts, and the files named in settings, that cannot be shared with the sandbox.
     pub(super) missing: BTreeSet<PathBuf>,
@@ -43,8 +44,8 @@ pub(super) struct References<'a> {
 }
 
 impl References<'_> {
-    /// Adds the scripts that a hook's command line refers to. They are also looked for in any
-    /// directory that the command names, because it may `cd` there, and in `PATH`.
+    /// Adds the scripts that the hook command `text` refers to. Searches for them in `PATH`, and in
+    /// each directory that the command mentions, because the command may `cd` there.
     pub(super) fn add_command(&mut self, text: &str, is_trusted: bool) {
         let unquoted = text.replace('"', "");
         let words = Vec::from_iter(unquoted.split(is_separator));
@@ -116,9 +117,12 @@ impl References<'_> {
         }
     }
 
-    /// Adds the scripts of the hooks in the front matter of a subagent, skill or command file.
-    /// Skips a file that an agent can write to. Programs accept front matter that is not valid
-    /// YAML, so it is read as plain text.
+    /// Adds the scripts that are used by the hooks in `file`'s YAML front matter. `file` is a
+    /// Markdown file that defines a subagent, skill or command. It is skipped if an agent can write
+    /// to it.
+    ///
+    /// The front matter is scanned as plain text, because agent programs also accept invalid YAML
+    /// there.
     pub(super) fn add_front_matter(&mut self, file: &Path) {
         let is_trusted = |it: &PathBuf| it.is_file() && !self.projects.contains(it);
         let Some(real) = self.projects.follow(file).filter(is_trusted) else {
@@ -143,9 +147,11 @@ impl References<'_> {
         }
     }
 
-    /// Adds the files that a setting refers to: a file, a directory, or `{file:PATH}` includes.
-    /// Relative paths are resolved against `base`. Returns one list of files for each reference
-    /// that matches any.
+    /// Adds the files that the setting value `text` refers to. The value can be the path of a file
+    /// or directory, or can contain `{file:PATH}` includes. Relative paths are resolved against
+    /// `base`.
+    ///
+    /// Returns the matching files, grouped by reference. References that match nothing are omitted.
     pub(super) fn add_file(
         &mut self,
         text: &str,
@@ -205,8 +211,8 @@ impl References<'_> {
             .filter(|it| !self.isolation.hides(it));
         let is_in = |path: &Path| self.visible.iter().any(|it| path.starts_with(it));
         let has_place = is_in(path);
-        // A program in `PATH` counts as visible wherever its link leads, because the sandbox shares
-        // the link's target.
+        // Treat a program in `PATH` as visible in the sandbox even if it is a symbolic link to
+        // another directory, because the sandbox also shares the targets of such links.
         let is_in_path = search_path().any(|it| path.parent() == Some(&it));
         let is_visible = real.as_deref().is_some_and(|it| is_in_path || is_in(it));
         if !is_trusted {

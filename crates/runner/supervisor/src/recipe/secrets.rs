@@ -28,9 +28,11 @@ const IN_URLS: [&str; 2] = [
     r"(hooks\.slack\.com/services/|/api/webhooks/)\w[\w/-]*",
 ];
 
-/// Patterns for a secret in a command or a URL. The secret is the text after capture group 1, and
-/// before group 2 if there is one. Settings contain commands because permission rules often quote
-/// one that the user once approved.
+/// Patterns that find a secret in a command or a URL. In a match, group 1 is the text before the
+/// secret, and the optional group 2 is the text after it.
+///
+/// Settings files can contain such commands, because a permission rule often quotes a command that
+/// the user once approved.
 static IN_COMMANDS: LazyLock<Vec<Regex>> = LazyLock::new(|| {
     let assignment = r"(?:key|token|secret|passw(?:or)?d)\w*=";
     let value = r#"[^\s$*'")]{6}(?:[^\s'"]*[^\s'")])?"#;
@@ -144,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_like_name_marks_its_direct_values_but_not_deeply_nested_ones() {
+    fn a_value_is_redacted_only_if_its_own_key_or_its_parent_table_has_a_secret_like_name() {
         for (names, is_secret) in [
             ("a.apiKey", true),
             ("headers.X-Team", true),

@@ -26,11 +26,12 @@ const MAX_SETTINGS_BYTES: u64 = 4 << 20;
 /// What a recipe takes from the user's configuration, as determined for one start of the program.
 #[derive(Clone, Default)]
 pub struct Survey {
-    /// The user's files that the recipe names, and the targets of symbolic links that lead out of
-    /// its shared directories.
+    /// The paths that the run takes from the user: the files and directories that the recipe names.
+    /// If a shared directory contains a symbolic link that points outside it, the link's target is
+    /// listed too.
     pub reads: BTreeSet<String>,
-    /// Maps each path that the recipe names, and that is in `reads`, to its location on the host
-    /// with symbolic links resolved.
+    /// The real location on the host, with symbolic links resolved, of each path in `reads` that
+    /// the recipe names.
     pub sources: BTreeMap<String, PathBuf>,
     /// The scripts and prompts that the user's settings name, each with its real path. They are
     /// shared only with the user's consent.
@@ -46,9 +47,9 @@ pub struct Survey {
     pub(super) settings: Vec<(String, Settings, Value)>,
     /// Each shared path of the recipe, and its real path.
     pub shared: Vec<(String, PathBuf)>,
-    /// The files that settings depend on. Each entry holds a setting's value, and the files that
-    /// match one file reference in that value. A value can have several entries, and is usable only
-    /// if each of them has at least one shared file.
+    /// The files that each setting needs, as (setting's value, files) pairs. There is one pair for
+    /// each file reference in the value, with all the files that the reference matches. The setting
+    /// is usable only if each of its references matches at least one shared file.
     pub(super) needs: Vec<(String, Vec<PathBuf>)>,
     /// The files that a setting refers to, but that are not shared with the sandbox.
     pub(super) missing: BTreeSet<PathBuf>,
@@ -166,8 +167,9 @@ impl Recipe {
                     .and_then(|it| it.strip_prefix("~").ok())
                     .unwrap_or(Path::new("")),
             );
-            // Codex records its trust in a hook under the path of the file that declares it. So
-            // rewrite keys that are host paths to the paths inside the sandbox.
+            // Codex's settings list the hooks that the user trusts, keyed by the path of the file
+            // that declares each hook. Rewrite those keys from host paths to sandbox paths, so that
+            // the hooks stay trusted.
             tree::move_keys(
                 &mut outside,
                 &base.canonicalize().unwrap_or_default(),

@@ -1,4 +1,5 @@
-//! Copies a tool's settings without their credentials, and notes the registries that they name.
+//! Makes a copy of a tool's settings with the credentials removed, and records which package
+//! registries the settings name.
 
 use std::{collections::BTreeSet, env, sync::LazyLock};
 
@@ -120,9 +121,9 @@ impl<'a> Filter<'a> {
                 }));
                 (!kept.is_empty()).then(|| kept.into())
             }
-            // Filter a list item by item, and drop it if nothing is left. An empty list is handled
-            // below like a scalar, so that it can be kept: it may be an allowlist that deliberately
-            // allows nothing.
+            // Filter each item of the list, and drop the list if no item remains. A list that was
+            // empty to begin with skips this arm, so that it can be kept. It may be an allowlist
+            // that deliberately allows nothing.
             Value::Sequence(items) if !items.is_empty() => {
                 let kept = Vec::from_iter(items.into_iter().filter_map(|it| self.tree(key, it)));
                 (!kept.is_empty()).then(|| kept.into())
@@ -260,9 +261,9 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Replaces each `${name}` in a Maven URL with the value of the file's own property, because the
-/// copy has no properties. Secret properties are not substituted. Other references, such as
-/// `${user.home}`, are left for Maven to resolve.
+/// Expands each `${name}` in a Maven URL, using the properties defined in the settings file `text`.
+/// This is needed because the sandbox's copy of the file omits the properties. Secret properties
+/// are not expanded, and neither are those defined elsewhere, such as `${user.home}`.
 fn with_properties(url: &Captures<'_>, text: &str) -> Option<String> {
     let profile = text.get(..url.get(0)?.start())?.rfind("<profile>");
     let scopes = [text.get(profile.unwrap_or(0)..)?, text];

@@ -33,8 +33,9 @@ use crate::IsolationOptions;
 
 const MAVEN_SETTINGS: &str = ".m2/settings.xml";
 const PNPM_LOGINS: &str = "pnpm/auth.ini";
-/// Variables that give Cargo a placeholder token, because Cargo calls no private registry without a
-/// token. The proxy removes the placeholder, and a connection adds the real token.
+/// Environment variables that give Cargo a placeholder token, because Cargo will not contact a
+/// private registry without a token. The run's proxy removes the placeholder, and the gateway adds
+/// the real token.
 const CARGO_TOKEN: [(&str, &str); 2] = [
     (
         "CARGO_CREDENTIAL_ALIAS_PLACEHOLDER",
@@ -135,8 +136,9 @@ impl IsolationOptions {
         if let Some(store) = &setup.pnpm_store {
             pnpm::set_store(store, &setup.home, plan);
         }
-        // Mounting the copied settings leaves an empty file in the agent's home. Maven refuses an
-        // empty settings file, so create a minimal valid one first.
+        // The copy of Maven's settings is mounted over a file in the agent's home, and that file
+        // outlasts the run. By default it would be empty, which Maven rejects, so create it with
+        // minimal valid content.
         if let Some((_, private)) = &plan.home
             && plan.copies.contains_key(&setup.home.join(MAVEN_SETTINGS))
             && let Ok(file) = HomeFile::at(private, Path::new(MAVEN_SETTINGS))
@@ -156,7 +158,7 @@ struct Setup<'a> {
     /// The settings files and environment variables that are withheld from the program because
     /// [`IsolationOptions::has_package_settings`] is false.
     unapplied: BTreeSet<String>,
-    /// The public package registries of the tools whose filtered settings may be missing one of the
+    /// The public registry of each package manager whose filtered settings may have lost one of the
     /// user's private registries.
     partial: BTreeSet<String>,
     /// The path of pnpm's store in the user's settings. `pnpm_store` is the path that the run uses.
@@ -302,9 +304,10 @@ impl<'a> Setup<'a> {
         if self.survey.is_given(&inside) {
             return;
         }
-        // If the filtered copy of an agent-writable file may be missing a private registry, block
-        // the tool's public registry. The usual check, running the tool to list its registries,
-        // cannot see this file, because agent-writable files are hidden from it.
+        // If filtering may have dropped a private registry from this file, the tool could ask its
+        // public registry for private packages. Normally a later check runs the tool to find that
+        // out. That check cannot see files that agents can write, so for those, block the public
+        // registry here.
         if plan.projects.contains(&real) && filter.is_partial {
             self.tools.replaced.extend(tool.registry.clone());
         }
@@ -455,9 +458,9 @@ impl<'a> Setup<'a> {
             .or_else(|| filter.store.clone());
     }
 
-    /// Builds the summary for the user in `self.tools`: the shared paths, and notes on what works
-    /// differently in the sandbox for reasons other than settings files. `roots` are the home
-    /// directories of the tools in `TABLE`.
+    /// Fills in the summary that the user sees (`self.tools`). Lists the shared toolchain paths,
+    /// and warns about those that are hidden or not shared. `roots` are the tools' home
+    /// directories: a path inside one is listed as that directory.
     fn describe(&mut self, roots: &[PathBuf]) {
         for path in &self.survey.taken {
             let root = roots

@@ -21,9 +21,9 @@ use super::{
     table::{TABLE, in_home},
 };
 
-/// The settings files of pnpm 10 and of later releases, each with the prefix of the line that sets
-/// the store. Files are used because an environment variable would override the project's own
-/// choice of a store.
+/// pnpm's settings files (for pnpm 10, and for later releases), each with the start of the line
+/// that sets the store's path. The path is set in these files because an environment variable would
+/// override a project's own store setting.
 const SETTINGS: [(&str, &str); 2] = [
     (".config/pnpm/rc", "store-dir="),
     (".config/pnpm/config.yaml", "storeDir: "),

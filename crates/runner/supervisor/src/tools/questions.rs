@@ -45,13 +45,15 @@ type Verdict = Result<Option<String>, String>;
 #[derive(Default)]
 pub struct Questions {
     options: IsolationOptions,
-    /// The run's file system, and the variables that it gets besides the inherited ones.
+    /// The run's sandbox specification. `variables` holds the environment variables that the run
+    /// gets in addition to those that it inherits.
     spec: SandboxSpec,
     variables: BTreeMap<String, OsString>,
     /// The public registries that are already blocked because of what the settings files contain.
     replaced: BTreeSet<String>,
-    /// The public registries of the tools whose filtered settings may be missing a private
-    /// registry. Such a registry is blocked if running the tool to list its settings fails.
+    /// The public registry of each package manager whose filtered settings may have lost a private
+    /// registry. If that package manager fails to list its settings, its public registry is
+    /// blocked.
     partial: BTreeSet<String>,
     asked: Vec<(&'static Question, OnceLock<Verdict>)>,
 }
@@ -76,9 +78,10 @@ impl Questions {
         }
     }
 
-    /// Delays the program's first connection to each allowed public package registry until the
-    /// package managers that use it have listed their settings. The registry is then blocked if a
-    /// private package could be requested from it, or if a checked setting is lost in the sandbox.
+    /// Makes the program's first connection to each allowed public package registry wait for a
+    /// check. The check runs the registry's package managers to list their settings. It blocks the
+    /// registry if they might ask it for a private package, or if the sandbox loses one of their
+    /// registry or install-script settings.
     pub(crate) fn check_before_use(self: &Arc<Self>, network: &Network) {
         for host in network.hosts() {
             let (questions, name) = (self.clone(), host.to_string());
@@ -107,7 +110,8 @@ impl Questions {
     }
 
     /// Returns the entries of `registries` that must be blocked, each with a sentence that gives
-    /// the reason and the remedy. Waits until their package managers have answered.
+    /// the reason and the remedy. Waits until the package managers that use those registries have
+    /// listed their settings.
     #[must_use]
     pub fn blocks(&self, registries: &[&str]) -> Vec<(&'static str, String)> {
         let asked = (self.asked.iter()).filter(|it| registries.contains(&&*it.0.registry));
@@ -131,7 +135,8 @@ impl Questions {
 
     fn check(&self, question: &Question) -> Verdict {
         let mut spec = self.spec.clone();
-        // Another run may have made more paths writable since this one started.
+        // Reload the recorded agent-writable paths, because another run may have added some since
+        // this run started.
         spec.projects
             .add(recorded().unwrap_or_default().directories());
         let mut names = question.programs.split(' ');
@@ -152,10 +157,10 @@ impl Questions {
         let outside = match ask(View::User) {
             Ok(settings) if settings.is_empty() => return Ok(None),
             Ok(settings) => settings,
-            // A version manager's shim fails in this check if the tool's version is set only in
-            // project files, which are hidden, or if it must download the tool, because there is no
-            // network. Allow the registry anyway, unless the filtered settings may be missing a
-            // private registry.
+            // This failure can be harmless. The check hides the project and has no network, so a
+            // version manager's shim may be unable to choose or download the tool's version. Keep
+            // the public registry allowed, unless filtering may have dropped a private registry
+            // from the settings.
             Err(cause) if cause == FAILED && !self.partial.contains(&question.registry) => {
                 return Ok(Some(format!(
                     "{name} does not start without a project or a network, so only its usual settings \

@@ -32,15 +32,19 @@ pub(super) struct Question {
     pub(super) programs: String,
     pub(super) variable: String,
     pub(super) arguments: String,
-    /// The environment variable and the cache directory that let a launcher such as Corepack find
-    /// the tool without downloading it.
+    /// For a launcher that downloads the tool, such as Corepack: the environment variable that
+    /// selects its cache, and the cache's directory. The launcher needs its cache, because the
+    /// query runs without a network.
     pub(super) downloads: Option<(String, String)>,
     /// Text that the package manager's output must contain to be valid. `setting` is a regular
     /// expression that captures each setting's key and value from that output.
     pub(super) marker: String,
     pub(super) setting: String,
-    /// The keys that name a replacement for the public registry, as in [`Tool::replaces`].
-    /// `compares` lists the other keys whose values must be the same inside the sandbox as outside.
+    /// The keys of the settings that replace the public registry with another registry, as in
+    /// [`Tool::replaces`].
+    ///
+    /// `compares` holds the keys of the other settings to check. Their values must be the same
+    /// inside the sandbox as outside.
     pub(super) replaces: String,
     pub(super) compares: String,
 }

@@ -68,7 +68,10 @@ public final class Caller implements Principal {
         return claim("tenant") instanceof String tenant ? tenant : null;
     }
 
-    /** A claim as the verified token has it, or null. A custom claim is a string or a list of strings. */
+    /**
+     * Returns the named claim from the verified token, or null if it is absent. A custom claim is a string or
+     * a list of strings.
+     */
     public Object claim(String name) {
         return Jose.claimsOf(token).get(name);
     }
@@ -88,8 +91,9 @@ public final class Caller implements Principal {
     }
 
     /**
-     * Call this before each step that cannot be undone, also in work that outlives its request. It asks a node
-     * if the last answer is more than a second old.
+     * Throws if the caller's token is no longer valid. Call this before each step that cannot be undone,
+     * including in background work after the response. It asks a node again if the last answer is more than a
+     * second old.
      *
      * @throws ChanceryException of the kind {@code STOPPED}, if the token is revoked or no node answers
      */

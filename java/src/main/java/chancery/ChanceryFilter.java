@@ -34,7 +34,10 @@ public final class ChanceryFilter implements Filter {
     private final String scope;
     private final String origin;
 
-    /** Requires tokens for the audience, which is the service's URL, that have all of the scopes. */
+    /**
+     * Creates a filter that requires a token for {@code audience} with all of {@code scopes}. The audience is
+     * the service's URL.
+     */
     public ChanceryFilter(Cluster cluster, String audience, String... scopes) {
         this.cluster = cluster;
         this.audience = audience;

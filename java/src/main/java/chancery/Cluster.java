@@ -16,7 +16,10 @@ import java.util.stream.Stream;
 import org.tomlj.Toml;
 import org.tomlj.TomlTable;
 
-/** A cluster's nodes, and a program's credential. It is thread-safe, so a program needs only one. */
+/**
+ * A client for a cluster's nodes, which authenticates with the program's credential. It is thread-safe, so
+ * one instance can serve the whole program.
+ */
 public final class Cluster {
     final Nodes nodes;
     final Credential credential;
@@ -123,9 +126,11 @@ public final class Cluster {
     }
 
     /**
-     * Returns the form parameters that send a JWT as a client assertion, or else as the grant (RFC 7523).
-     * Release 0.11.0 accepts an identity provider's token only as the grant, so it cannot authenticate an
-     * exchange with that token.
+     * Returns the form parameters that send a JWT (RFC 7523): as a client assertion if {@code asClient} is
+     * true, and otherwise as the authorization grant.
+     *
+     * Release 0.11.0 accepts an identity provider's token only as the grant. A token exchange needs the
+     * client assertion form, so it does not work with such a token on that release.
      */
     private static Map<String, String> asserting(String token, boolean asClient) {
         return asClient

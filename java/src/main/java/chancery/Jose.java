@@ -66,7 +66,10 @@ final class Jose {
         }
     }
 
-    /** Uses the JDK's signatures, because Nimbus needs a further library for Ed25519. */
+    /**
+     * Signs a JWT with the JDK's own signature API, because the Nimbus JOSE library needs an extra dependency
+     * for Ed25519.
+     */
     private static String sign(JWSHeader header, PrivateKey key, Map<String, Object> given) {
         var claims = new HashMap<>(given);
         claims.values().removeIf(""::equals);

@@ -9,8 +9,8 @@ import java.util.concurrent.TimeoutException;
 import java.util.function.Supplier;
 
 /**
- * Caches the identity provider's token that the program's supplier returns. Each new token that a node sees
- * enrols an instance, which costs a Raft log entry.
+ * Caches the identity provider's token that the program's supplier returns. Reusing the token avoids Raft
+ * writes, because a node enrols a new instance for each token that it has not seen before.
  */
 final class PlatformToken {
     private static final long ABANDON_MS = 30_000;
@@ -24,8 +24,9 @@ final class PlatformToken {
     }
 
     /**
-     * Returns the cached token or a new one. If {@code notBefore} is not null, the token must have been
-     * requested no earlier than that {@link System#nanoTime}, so that a refused token is replaced.
+     * Returns the cached token or a new one. To replace a token that a node refused, pass a {@link
+     * System#nanoTime} value as {@code notBefore}: a token requested before that time is not reused.
+     * Otherwise pass null.
      */
     String get(Long notBefore, Duration within) {
         String failure = "returned no token";

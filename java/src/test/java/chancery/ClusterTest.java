@@ -37,7 +37,7 @@ class ClusterTest {
     }
 
     @Test
-    void incompleteSettingsNameWhatIsMissing(@TempDir Path profile) throws Exception {
+    void incompleteSettingsGiveAnErrorThatNamesTheMissingSetting(@TempDir Path profile) throws Exception {
         refusal(() -> Cluster.from(Map.of("CHANCERY_KEY", "")), "set one of");
         refusal(() -> Cluster.from(Map.of("CHANCERY_KEY", "key.pem")), "CHANCERY_CLIENT_ID");
         refusal(() -> Cluster.from(Map.of("CHANCERY_PLATFORM", "eyJh.secret.c")), "not a token");

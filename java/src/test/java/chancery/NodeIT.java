@@ -77,7 +77,7 @@ class NodeIT {
     }
 
     @Test
-    void aRefusedTokenIsReplacedOnce() throws Exception {
+    void aRequestThatGetsA401IsRetriedOnceWithANewToken() throws Exception {
         var seen = new CopyOnWriteArrayList<String>();
         var server = HttpServer.create(new InetSocketAddress(InetAddress.getLoopbackAddress(), 0), 0);
         server.createContext("/", exchange -> {
@@ -102,7 +102,7 @@ class NodeIT {
     }
 
     @Test
-    void aSubAgentExchangesItsCallersToken() throws Exception {
+    void anAgentExchangesItsCallersTokenForATokenToAnotherService() throws Exception {
         String front = "https://front.example";
         chancery("agent key planner");
         chancery("agent register planner --owner payments --public-key planner/identity.pub --grant", LEDGER + " read", "--grant", front + " ask bearer");

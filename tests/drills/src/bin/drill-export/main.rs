@@ -1,8 +1,9 @@
-//! `make drill NAME=export` runs `drill-export RECORDS CHECKER…`. It reports RECORDS calls to three
-//! nodes, and exports the call log while the exporter and the nodes are killed.
+//! The export drill: `make drill NAME=export` runs `drill-export RECORDS CHECKER…`.
 //!
-//! It then runs the command CHECKER, which compares the exported files in `history` with
-//! `expected.json`. Finally, it measures how fast a new exporter exports the whole log.
+//! The drill sends RECORDS call records to three nodes. It exports the call log while it kills the
+//! exporter and the nodes. It then runs the command CHECKER, which compares the exported files in
+//! `history` with `expected.json`. Finally, it measures how fast a new exporter exports the whole
+//! log.
 
 mod load;
 

@@ -1,9 +1,10 @@
-//! `make drill NAME=oauth`: standard OAuth clients use a cluster through a load balancer. Meanwhile the
-//! cluster is upgraded from the latest release and puts three successive shared signing keys into
-//! use, and its nodes join, leave, crash and restart.
+//! `make drill NAME=oauth` checks that standard OAuth clients keep working through a load balancer
+//! while the cluster changes. The cluster is upgraded from the latest release, and rotates through
+//! three shared signing keys. Its nodes join, leave, crash and restart.
 //!
-//! The clock jumps by half an hour at a time. Clients pause for each jump, because it expires every
-//! read lease and token. They keep running during all faults.
+//! To reach the key rotations quickly, the drill advances the clock by half an hour at a time.
+//! Clients pause during each jump, because it expires every read lease and token. They keep running
+//! during all faults.
 
 mod clock;
 mod http_client;
@@ -48,14 +49,14 @@ use crate::{
 
 const CLIENTS: usize = 500;
 const STEP: Duration = Duration::from_secs(30 * 60);
-/// Readers fetch the JWKS every two hours.
+/// The number of clock jumps between two JWKS fetches by a simulated verifier (two hours).
 const STEPS_PER_REFRESH: usize = 4;
 /// How long the clients run in each step, not counting the time spent on faults.
 const LOAD_PER_STEP: Duration = Duration::from_millis(1_500);
 /// How long clients may take to notice that a killed node's connections have closed.
 const NOTICED_WITHIN_MS: u64 = 200;
-/// The length of the drill in clock jumps of `STEP` each. It covers the time from the first use of
-/// the first shared signing key until an hour after the third key comes into use.
+/// The number of clock jumps in the drill. This is enough to rotate the shared signing key twice,
+/// and then run for another simulated hour.
 const STEPS: usize = 35;
 
 #[derive(Parser)]
@@ -286,7 +287,8 @@ impl Drill {
                 nodes.iter().for_each(|it| self.kill(*it));
                 self.end_outage(began, &nodes).await;
             }
-            // One voter and the read replica are down when the second shared key comes into use.
+            // Kill a follower and the read replica (node index 3), so that both are down during the
+            // switch to the second shared key.
             14 => [follower, 3].into_iter().for_each(|it| self.kill(it)),
             18 => {
                 let down = Vec::from_iter((1..5).filter(|it| !self.running().contains(it)));
@@ -312,7 +314,8 @@ impl Drill {
         self.advance().await;
     }
 
-    /// Refreshes the oldest JWKS caches, and advances the clock.
+    /// Makes the simulated verifiers with the oldest JWKS fetch it again, and advances the clock by
+    /// `STEP`.
     async fn advance(&mut self) {
         self.load
             .refresh(Readers::group(self.steps, STEPS_PER_REFRESH))
@@ -459,8 +462,9 @@ impl Drill {
             page_size: 2_000,
             ..Default::default()
         };
-        // Retry for a while: the last calls may still be queued, and the last clock jump looks like
-        // a gap in the log until the nodes report again.
+        // Retry for up to 30 seconds, because the nodes may not have logged the last calls yet.
+        // Also, until the nodes next report calls, the log shows the last clock jump as a false gap
+        // (a period of missing records).
         let deadline = Instant::now() + Duration::from_secs(30);
         loop {
             sleep(Duration::from_secs(2)).await;

@@ -12,7 +12,8 @@ use jsonwebtoken::{Algorithm, DecodingKey, Validation, jwk::JwkSet};
 
 pub const READERS: usize = 2_000;
 
-/// Readers with the same JWKS give the same verdict, so each distinct JWKS is stored once.
+/// The JWKS that each simulated verifier (reader) has cached. Readers with the same JWKS accept the
+/// same tokens, so each distinct JWKS is stored only once.
 #[derive(Default)]
 pub struct Readers(RwLock<Caches>);
 
@@ -50,7 +51,8 @@ impl Readers {
             .filter(|keys| keys.find(&kid).is_none());
         let lacking: usize = lacking.map(|keys| Arc::strong_count(keys) - 1).sum();
         let unknown = (lacking > 0).then(|| format!("{lacking} readers lack the key {kid}"));
-        // A `kid` is its key's thumbprint, so one signature check stands for all readers.
+        // Check the signature only once. A `kid` is the key's thumbprint, so every reader that
+        // knows this `kid` has the same key.
         let Some(key) = caches.by_text.values().find_map(|keys| keys.find(&kid)) else {
             return (String::new(), unknown);
         };

@@ -1,4 +1,5 @@
-//! Decides which failures and which missing records the drill's faults explain.
+//! Checks that every failed request and every missing call record is explained by a fault that the
+//! drill injected.
 
 use std::{collections::HashMap, ops::RangeInclusive};
 
@@ -9,12 +10,12 @@ use crate::{
     load::{Failure, Tally},
 };
 
-/// How far back a gap in the call log reaches from its timestamp. A gap is timestamped this long
-/// after the reporter's last batch of calls, so any call in that period may be missing.
+/// The length of the period that a gap in the call log covers. When a node stops reporting calls,
+/// the gap is dated this long after its last report. Any call in between may be missing.
 const SILENCE_MS: u64 = 15_000;
-/// The maximum number of requests that may fail because they raced with the closing of an idle
-/// HTTP/1.1 connection. No server can prevent that race. The drill's clean shutdowns close about a
-/// thousand connections, so more failures indicate a bug.
+/// How many requests may fail because a node closed an idle HTTP/1.1 connection just as the client
+/// reused it. No server can prevent that race, but it is rare. The drill's clean shutdowns close
+/// about a thousand connections, and more failures than this indicate a bug.
 const MOST_CROSSINGS: usize = 3;
 
 #[derive(Default)]
@@ -83,8 +84,8 @@ impl Faults {
         assert!(crossings <= MOST_CROSSINGS);
     }
 
-    /// Checks the call log, and returns a summary. Fails if a call is neither logged nor covered by
-    /// a gap, or if a gap does not coincide with a killed node.
+    /// Checks the call log, and returns a summary. A call may be missing only during a period that
+    /// the log reports as a gap. Each gap must coincide with the kill of a node.
     pub fn check_calls(
         &self,
         tally: &Tally,

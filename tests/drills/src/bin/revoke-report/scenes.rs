@@ -42,8 +42,8 @@ impl fmt::Display for Kind {
 /// How long a node is paused. The worst case is a pause shorter than its read lease, after which it
 /// still accepts tokens.
 const PAUSE: Duration = Duration::from_millis(1_000);
-/// The leader is killed within this time after the revocation is sent. With a longer delay, a
-/// healthy cluster would already have enforced the revocation.
+/// The longest delay between sending a revocation and killing the leader. It must be short, or the
+/// cluster would enforce the revocation before the leader dies.
 pub const KILL_WITHIN_MS: u64 = 2;
 /// How long to watch for further acceptances after the response.
 const WATCH_AFTER: Duration = Duration::from_millis(300);

@@ -323,8 +323,8 @@ async fn by_sdk(cluster: &Cluster, identity: impl Fn() -> Identity) -> Vec<Secre
     tokens
 }
 
-/// Replaces the shared keys with keys from the known seeds, waits until the first node has stored
-/// them, and makes a backup.
+/// Rotates the shared signing keys until they come from `seeds`, so that the test knows the private
+/// keys. Then waits until the first node has stored them, and makes a backup.
 async fn share_known_keys(cluster: &Cluster, seeds: &Seeds, printed: &Printed) {
     cluster.promote(SEEDED).await;
     let operate = |line: &str| {
@@ -332,8 +332,8 @@ async fn share_known_keys(cluster: &Cluster, seeds: &Seeds, printed: &Printed) {
         printed.succeed(&cluster.path(), &arguments, "");
     };
     let is_known = |key: &v1::Issuer| seeds.find(&key.p256).is_some();
-    // Make the seeded node the leader, because the leader usually generates the new keys. Retry,
-    // because a follower is sometimes faster.
+    // Transfer leadership to the node whose random seeds the test knows, because the leader usually
+    // generates the new keys. Retry, because a follower sometimes generates them first.
     until("the keys came from the seeds", async || {
         operate(&format!("node transfer {}", SEEDED + 1));
         operate("epoch rotate --emergency");

@@ -94,7 +94,7 @@ impl Scene {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn quarantining_a_replica_revokes_its_shared_key_and_a_cached_jwks_has_the_successor() {
+async fn quarantining_a_replica_replaces_the_shared_key_with_one_already_in_a_cached_jwks() {
     let scene = Scene::new().await;
     let Scene { cluster, agent, .. } = &scene;
     let (_, cached) = jwks::fetch(&cluster.nodes[0].api(), &cluster.root()).await;
@@ -142,7 +142,7 @@ async fn quarantining_a_replica_revokes_its_shared_key_and_a_cached_jwks_has_the
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_peer_must_sign_its_request_and_gets_only_permitted_shared_keys_in_encrypted_form() {
+async fn fetching_shared_keys_needs_a_signature_and_returns_only_permitted_keys_encrypted() {
     let scene = Scene::new().await;
     let cluster = &scene.cluster;
     let peer_key = fs::read_to_string(cluster.nodes[REPLICA].directory().join("peer.key")).unwrap();

@@ -19,12 +19,12 @@ use chancery_mutation::Mutation;
 pub use self::command::{Single, Suite};
 use crate::world::{Checked, Script};
 
-/// The time limit of a step for which the product promises no particular time.
+/// The time limit for a step whose duration Chancery does not guarantee.
 const EVENTUALLY: Duration = Duration::from_secs(30);
 /// The time limit for enforcing a suspension while a majority of voters runs.
 const ENFORCED_WITHIN: Duration = Duration::from_secs(10);
-/// The time within which a node without a quorum stops serving: its read lease, plus a margin for a
-/// renewal that is in progress.
+/// A node that loses its quorum stops serving within this time. It is the duration of a read lease,
+/// plus a margin for a renewal that is in progress.
 const STALE_WITHIN: Duration = Duration::from_millis(2_200);
 
 struct Scenario {
@@ -33,8 +33,9 @@ struct Scenario {
     voters: usize,
     /// The scenario's script. It starts when the cluster has been created and every node mints.
     play: fn(&mut Script) -> Checked,
-    /// The mutations (injected bugs) to detect. Each must break one of the scenario's own
-    /// expectations, not just a general invariant.
+    /// The mutations (injected bugs) that this scenario must detect. Each must fail one of the
+    /// checks in `play`. It is not enough that it violates one of the simulator's general
+    /// invariants.
     detects: &'static [Mutation],
 }
 

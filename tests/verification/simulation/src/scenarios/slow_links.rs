@@ -48,9 +48,9 @@ pub(super) fn a_voter_catches_up_over_a_slow_link(script: &mut Script) -> Checke
     script.mint_at(&[behind], EVENTUALLY)
 }
 
-/// A second follower is killed, so the leader cannot commit until the lagging voter has caught up
-/// over its slow link. The leader appears stalled meanwhile, but that must not prevent the voter
-/// from catching up.
+/// One voter lags behind on a slow link, and another follower is killed. The leader therefore
+/// cannot commit, and appears stalled, until the lagging voter has caught up. The apparent stall
+/// must not prevent that voter from catching up.
 pub(super) fn a_voter_that_the_quorum_needs_catches_up_over_a_slow_link(
     script: &mut Script,
 ) -> Checked {

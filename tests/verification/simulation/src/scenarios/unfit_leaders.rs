@@ -1,6 +1,6 @@
-//! Scenarios with unfit leaders, which make progress but should not lead, such as unreachable or
-//! quarantined ones. They transfer leadership if a fit voter can win an election, and otherwise
-//! keep it.
+//! Scenarios with an unfit leader: one that still makes progress but should not lead, for example
+//! because it is unreachable or quarantined. It must transfer leadership if a fit voter can win an
+//! election, and must otherwise remain the leader.
 
 use std::time::Duration;
 
@@ -15,14 +15,15 @@ use crate::{
     world::{Checked, Script},
 };
 
-/// How long each firewall rule lasts. This is longer than the time that the cluster is allowed for
-/// recovery, so a majority must serve again while the rule still applies.
+/// How long each firewall rule lasts. The rule outlasts the time limit for recovery, so the cluster
+/// cannot pass by waiting for the rule to expire.
 const RULE_LASTS: Duration = Duration::from_secs(12);
-/// How long a leader must keep its term to count as stable; longer than several hand-overs.
+/// How long a leader must keep its term to count as stable. Several leadership transfers would fit
+/// into this time.
 const QUIET_PERIOD: Duration = Duration::from_secs(20);
 
-/// Checks that `majority` enforces a suspension and mints within ten seconds, counted from a fault
-/// that has just begun.
+/// Call this right after a fault begins. Checks that the nodes in `majority` enforce a suspension
+/// and mint tokens within ten seconds.
 fn expect_to_serve(script: &mut Script, majority: &[u64]) -> Checked {
     let deadline = script.now() + ENFORCED_WITHIN;
     script.suspend(majority, subject(0), ENFORCED_WITHIN)?;

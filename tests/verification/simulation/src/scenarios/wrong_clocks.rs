@@ -27,8 +27,9 @@ fn revoke_and_suspend(script: &mut Script, agent: usize) -> Checked {
     Ok(())
 }
 
-/// All three clocks differ by a few seconds. The nodes ignore such a clock change for a minute, and
-/// then accept it, so the scenario tests both phases.
+/// Sets the three nodes' wall clocks a few seconds apart. A node ignores such a jump of its clock
+/// for a minute, and then accepts the new time. The scenario revokes and suspends both during and
+/// after that minute.
 pub(super) fn suspensions_and_revocations_succeed_while_all_three_clocks_differ(
     script: &mut Script,
 ) -> Checked {

@@ -13,9 +13,9 @@ const LIMIT_SYNCS: u64 = 20;
 pub(super) struct Availability {
     /// When a majority of the voters last served at the same time.
     served_us: u64,
-    /// The start of the time limit for replacing a quarantined leader: the last time at which the
-    /// leader was not quarantined, or a voter's clock was wrong (which can prevent the
-    /// replacement).
+    /// The time limit for replacing a quarantined leader counts from this time. It is reset to the
+    /// current time while the leader is not quarantined. It is also reset while any voter's clock
+    /// is wrong, because that can prevent the replacement.
     led_by_member_us: u64,
 }
 
@@ -41,8 +41,8 @@ impl World {
         }
     }
 
-    /// Reports a violation if the leader has been quarantined for too long, although a majority is
-    /// healthy and not quarantined.
+    /// Reports a violation if a quarantined node has remained the leader for too long, although a
+    /// majority of healthy, unquarantined voters could replace it.
     pub(super) fn check_quarantined_leader(&mut self) {
         let leader = self.oracle.lock().leader().unwrap_or(0);
         let quarantined = self.board.consensus(leader).map(|consensus| {

@@ -36,9 +36,10 @@ impl Health {
         *until = until_us.max(*until);
     }
 
-    /// The earliest time since which one fixed majority of voters, excluding the nodes in
-    /// `without`, has been running and fully connected. Returns `u64::MAX` if too few voters remain
-    /// for a majority.
+    /// Returns the time since which a majority of the voters has been continuously running and
+    /// connected to each other. If there are several such majorities, returns the earliest time.
+    /// Ignores the nodes in `without`, and returns `u64::MAX` if too few voters remain for a
+    /// majority.
     pub(super) fn majority_since(&self, voters: u64, without: &[u64]) -> u64 {
         let sets = (0_u64..1 << voters).map(|set| set << 1);
         let sets = sets.filter(|set| without.iter().all(|node| (set >> node) & 1 == 0));
@@ -115,8 +116,9 @@ impl World {
         }
     }
 
-    /// Records outages of voters that are down or draining, checks that a majority elects a
-    /// leader and serves in time, and tells the oracle since when a majority has been healthy.
+    /// Checks that a healthy majority of the voters elects a leader and serves in time. Voters that
+    /// are down or draining count as unhealthy. Also tells the oracle (the invariant checker) how
+    /// long a majority has been healthy.
     pub(super) fn observe_health(&mut self) {
         let (up, voters) = (self.board.up(), self.plan.voters as u64);
         for node in 1..=voters {

@@ -1,5 +1,5 @@
 //! Lets a scenario control the simulation: the scenario causes each fault itself, and advances time
-//! until a condition holds. The oracle still checks its invariants at every step.
+//! until a condition holds. The simulator still checks its general invariants at every step.
 
 use std::{sync::Arc, time::Duration};
 
@@ -233,8 +233,8 @@ impl Script {
         }
     }
 
-    /// Injects `fault`. The invariant checks allow for it just as they do for a randomly chosen
-    /// fault.
+    /// Injects `fault`. The invariant checks tolerate the outage that it causes, as they do for a
+    /// randomly chosen fault.
     pub fn inflict(&mut self, fault: Fault) {
         self.world.inflict(fault);
     }
@@ -249,10 +249,11 @@ impl Script {
         self.world.crash(node, Crash::Process, FOREVER_US);
     }
 
-    /// Makes each sync that `nodes` begin from now on take `duration`.
+    /// Makes every later disk sync on `nodes` take `duration`.
     pub fn slow_disks(&mut self, nodes: &[u64], duration: Duration) {
         let us = duration.as_micros() as u64;
-        // Record the slowest sync in the plan, so that the oracle allows more time for elections.
+        // Record the slowest sync in the plan, so that the invariant checks allow more time for
+        // elections.
         self.world.plan.slow_sync_us = self.world.plan.slow_sync_us.max(Some(us));
         // A simulated sync is reported a quarter of the latency after the write.
         let latency_us = us * 4 / 5;

@@ -1,12 +1,13 @@
-//! The order of publication, tested with the real view and the real validation: every interleaving
-//! of a writer with readers, and every value that the orderings let a reader see.
+//! Tests the order in which the revocation view publishes its updates to readers. Loom runs the
+//! real view and validation code under every interleaving of a writer with readers, and with every
+//! value that the memory orderings let a reader see.
 //!
 //! ```text
 //! make suite NAME=loom
 //! ```
 //!
-//! Each guarantee is followed by tests that inject ordering bugs, to show that the model would
-//! detect them.
+//! The test of each guarantee is followed by tests that inject ordering bugs, to show that the
+//! model would detect them.
 
 mod closing;
 mod freshness;

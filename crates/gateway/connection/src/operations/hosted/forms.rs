@@ -64,8 +64,8 @@ impl Names {
     }
 
     pub(super) fn contains_in(&self, parent: &str, name: &str) -> bool {
-        // Compare byte by byte instead of with `==`, which would call `memcmp` for each name of the
-        // same length.
+        // For speed, compare the short names byte by byte. `==` would make a `memcmp` call for
+        // every known name of the same length.
         let is_same = |known: &str| known.len() == name.len() && known.bytes().eq(name.bytes());
         (self.0.iter()).any(|it| is_same(&it.1) && it.0.as_ref().is_none_or(|it| it == parent))
     }
@@ -101,8 +101,8 @@ impl Forms {
     }
 
     pub(super) fn is_url_key(&self, key: &str) -> bool {
-        // Compare from the last byte instead of using `ends_with`, which would call `memcmp` for
-        // each ending of each key.
+        // For speed, compare the suffixes byte by byte. `ends_with` would make a `memcmp` call for
+        // every suffix.
         let is_ending = |ending: &str| {
             ending
                 .bytes()
@@ -137,8 +137,8 @@ pub(super) fn fold(name: &str) -> String {
     .collect()
 }
 
-/// Like [`fold`], but does not allocate for a key that has only lower-case letters. Every message
-/// has such keys, for example `role` and `content`.
+/// Normalizes a JSON key like [`fold`], but without allocating if the key has only lower-case
+/// letters. That case is common: every chat message has keys such as `role` and `content`.
 pub(super) fn fold_key(key: &str) -> Cow<'_, str> {
     match key.bytes().all(|it| it.is_ascii_lowercase()) {
         true => Cow::Borrowed(key),

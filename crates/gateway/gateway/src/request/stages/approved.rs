@@ -54,7 +54,8 @@ pub(super) async fn forward(
 ) -> Result<Response<ResponseBody>, Refusal> {
     let limit = permitted.state().context.limits.buffered_body_bytes;
     let (sent, claim) = send(permitted, via, record).await?;
-    // Ignore the WebSocket upgrade in the result, because a WebSocket cannot be approved.
+    // Discard the second value, a WebSocket upgrade. It is never needed here, because a request to
+    // open a WebSocket cannot be approved.
     let (response, _) = sent.respond(shared, via.caller, record, uri)?;
     let (Some(claim), status) = (claim, response.status()) else {
         return Ok(response);
@@ -64,8 +65,8 @@ pub(super) async fn forward(
         return Ok(response);
     }
     // Read the whole 4xx response, because only a complete response proves that the API refused the
-    // call. Record the refusal in the cluster before forwarding it, because the agent may
-    // immediately request a new approval, which requires that record.
+    // call. Then record the refusal in the cluster before the agent sees it. The agent may retry at
+    // once, and the call can be approved again only if that record exists.
     let (head, body) = response.into_parts();
     let body = Limited::new(body, limit).collect().await.map_err(|_| {
         UNREACHABLE.because(format!(
@@ -292,9 +293,10 @@ async fn bind(
             )
             .await?;
             pinned_body = Some(merge.pinned(&pull.head).map_err(not_approvable)?);
-            // Put the pull request's number, base branch and auto-merge flag in the summary. A
-            // time-limited approval covers every call with the same summary, at any commit, so
-            // these details keep it from covering other merges.
+            // Add the pull request's number, base branch and auto-merge flag to the call's summary.
+            // A time-limited approval covers every call with the same summary, whatever its commit.
+            // Without these details, approving one merge would also approve merges of other pull
+            // requests.
             let later = if merge.is_deferred {
                 ", auto-merge=true"
             } else {

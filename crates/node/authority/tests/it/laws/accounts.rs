@@ -1,5 +1,6 @@
-//! Checks the parts of laws L1, L8 and L9 that concern accounts. A person is identified by their
-//! account, even if their name changes. A key that an agent could read must not approve calls.
+//! Checks the invariants about people's accounts (parts of L1, L8 and L9 in
+//! `docs/concepts/laws.md`). A person is identified by their account, even if their name changes. A
+//! key that an agent could read must not approve calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 

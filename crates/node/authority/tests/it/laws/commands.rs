@@ -29,7 +29,7 @@ pub const KEYS: [&str; 5] = ["k1", "k2", "k3", "k4", "k5"];
 pub const BUDGET_SUBJECTS: [&str; 2] = ["a", "owner:alice"];
 pub const BUDGET_LIMITS: [u64; 3] = [10, 100, 1_000];
 const OWNERS: [&str; 2] = ["alice", "bob"];
-/// Tenant names. Every generated history starts with the first one registered, if its cluster
+/// Tenant names. Every random command sequence starts with `acme` registered, if the cluster
 /// version supports tenants.
 pub const TENANTS: [&str; 2] = ["acme", "globex"];
 const CLAIM_RULES: [&str; 5] = [

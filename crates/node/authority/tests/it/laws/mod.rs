@@ -152,7 +152,7 @@ fn the_model_detects_the_limit_bypass_in_cluster_version_13() {
 }
 
 #[test]
-fn the_model_detects_every_account_law_violation_that_cluster_version_20_allows() {
+fn the_model_detects_each_account_bug_that_is_possible_at_cluster_version_20() {
     use accounts::{Accounts, ESCAPED, KEY_READ, LOGIN_READ, RENAMED, REUSED, UNCONFIRMED};
     let start = Cluster::with_people(chancery_authority::RUNS_FOR_PEOPLE_SINCE, false);
     let mut unseen = BTreeSet::from([ESCAPED, KEY_READ, LOGIN_READ, RENAMED, REUSED, UNCONFIRMED]);
@@ -161,7 +161,8 @@ fn the_model_detects_every_account_law_violation_that_cluster_version_20_allows(
         for seed in history * 150..(history + 1) * 150 {
             for step in Generator::new(seed, &cluster).run_steps() {
                 match step {
-                    // Long enough for logins and runs to expire.
+                    // This test takes no backups. Use the step to advance the clock until logins
+                    // and runs have expired.
                     Step::BackUp => cluster.now_ms += 13 * 3_600_000,
                     Step::Pass(ms) => cluster.now_ms += ms,
                     Step::Restore(_) => {}

@@ -147,8 +147,9 @@ impl Generator<'_> {
             request.actor = Actor::Person(it.person.id.clone());
             request.evidence = Evidence::RegisteredKey(it.key);
         }
-        // Sometimes an operator starts the program with a plain enrolment secret instead of as a
-        // run. The program can then read the operator's key.
+        // Sometimes an operator creates a plain enrolment secret instead of starting a run. The
+        // program that enrols with that secret can read the operator's key, so `ExposeKey` is sent
+        // below.
         let has_secret = account.is_none() && self.one_in(2);
         if let Command::AddEnrolment(spec) = &mut request.command {
             spec.run.take_if(|_| has_secret);

@@ -48,8 +48,8 @@ pub fn shown(name: &str, account: &str) -> Vec<PlatformClaim> {
     claims(&[("groups", "developers"), ("name", name), ("sub", account)])
 }
 
-/// Builds the `Naming` (account and name) for an ID token from the identity provider `staff`, with
-/// this `name` and `iat`, and `account` as its `sub`.
+/// Returns the account and name (a `Naming`) that an ID token from the identity provider `staff`
+/// gives a person. `name`, `account` and `iat` are the token's `name`, `sub` and `iat` claims.
 pub fn naming(state: &State, name: &str, account: &str, iat: u64) -> Option<Naming> {
     let spec = &state.platform(&principal("staff"))?.spec;
     let naming = state.naming(spec, &shown(name, account))?;

@@ -31,9 +31,8 @@ use crate::{
 const ANSWER_LIMIT: Duration = Duration::from_secs(3);
 /// The lowest bandwidth that the time limits allow for, in bytes a second (128 kbit/s).
 const LOWEST_BANDWIDTH: u64 = 16_000;
-/// The time limit for opening a stream, which can include connecting to a distant peer. It is
-/// passed as an `RPCOption`, so the request itself times out after three quarters of it
-/// (`RPCOption::soft_ttl`).
+/// The time limit for opening a stream, which can include connecting to a distant peer. The
+/// effective timeout is three quarters of this value, because requests use `RPCOption::soft_ttl`.
 const OPEN_LIMIT: Duration = Duration::from_secs(5);
 /// The maximum extra delay before a heartbeat is sent to a learner, to save CPU time. It is well
 /// below the time after which the leader considers a learner unresponsive.

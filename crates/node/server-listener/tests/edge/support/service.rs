@@ -24,11 +24,11 @@ pub enum ServiceEvent {
     Dropped,
 }
 
-/// A fake service for testing the listener. Streams send one message and then nothing, except that
-/// `MintStream` echoes what it is sent. Unary requests and an instance's `MintStream` are read to
-/// their end and answered.
+/// A fake service for testing the listener. It reads a unary request to its end, and then answers.
+/// A streaming call gets one message and then nothing. `MintStream` instead echoes its input, or is
+/// handled like a unary request if the caller is an agent's instance.
 ///
-/// `AgentService/List` and `/oauth/revoke` wait until the test lets them answer. Before it waits,
+/// `AgentService/List` and `/oauth/revoke` wait until the test notifies `answer`. Before it waits,
 /// `/oauth/revoke` authenticates the key in its `x-key` header, as a client assertion would.
 #[derive(Clone)]
 pub struct Probe {

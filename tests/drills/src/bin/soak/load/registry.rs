@@ -15,8 +15,9 @@ const SUSPEND_EVERY: Duration = Duration::from_millis(500);
 const CHANGE_SET_EVERY: Duration = Duration::from_secs(2);
 /// The number of temporary agents at a time.
 const GUESTS: usize = 50;
-/// The number of names that the temporary agents cycle through. Anomaly detection remembers up to
-/// 250,000 agents, including removed ones, so unique names would make memory grow for 14 hours.
+/// The number of names that the temporary agents reuse. With unique names, a node's memory would
+/// grow for 14 hours and look like a leak: anomaly detection remembers up to 250,000 agents,
+/// including removed ones.
 const GUEST_NAMES: usize = 500;
 
 /// Keeps registering temporary agents that mint once. Removes the oldest when there are over fifty.
