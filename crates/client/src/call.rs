@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use chancery_revocation::BootTime;
 use tonic::{Response, Status};
 
 use crate::{
@@ -19,6 +20,9 @@ use crate::{
     pin::OTHER_CLUSTER,
     retry::{Failure, RetryPolicy, classify},
 };
+
+/// An attempt that the call's deadline ends sooner than this says nothing about its connection.
+const MIN_SILENCE: Duration = Duration::from_millis(100);
 
 /// Whether a call may be sent again when its outcome is unknown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,8 +86,15 @@ struct Tries {
     last: parking_lot::Mutex<Option<String>>,
     refusal: parking_lot::Mutex<Option<Refusal>>,
     unknown: AtomicBool,
-    in_flight: parking_lot::Mutex<Option<Delivery>>,
+    in_flight: parking_lot::Mutex<Option<InFlight>>,
     begun: AtomicU32,
+}
+
+/// The attempt that is waiting for its response.
+struct InFlight {
+    node: Arc<Node>,
+    began: BootTime,
+    delivery: Delivery,
 }
 
 impl Tries {
@@ -112,7 +123,12 @@ impl Tries {
                 let number = self.begun.fetch_add(1, Ordering::Relaxed);
                 endpoints.counters.try_began(number);
                 let delivery = Delivery::default();
-                *self.in_flight.lock() = Some(delivery.clone());
+                let try_began = SystemClock::boot();
+                *self.in_flight.lock() = Some(InFlight {
+                    node: node.clone(),
+                    began: try_began,
+                    delivery: delivery.clone(),
+                });
                 let this = Try {
                     previous: before + number,
                     delivery: delivery.clone(),
@@ -120,7 +136,10 @@ impl Tries {
                 let outcome = within(policy.try_timeout, call(node.clone(), this)).await;
                 *self.in_flight.lock() = None;
                 let status = match outcome {
-                    Ok(response) => return Ok((node, response.into_inner())),
+                    Ok(response) => {
+                        endpoints.record_success();
+                        return Ok((node, response.into_inner()));
+                    }
                     Err(status) => status,
                 };
                 let failure = failure_of(&status, &delivery);
@@ -149,6 +168,7 @@ impl Tries {
                     continue 'rounds;
                 }
                 endpoints.avoid(&node, SystemClock::boot());
+                endpoints.reconnect_if_only(&node, try_began);
                 if number == 0 && reason_of(&status).is_none() {
                     endpoints.prefetch_addresses();
                 }
@@ -185,9 +205,18 @@ impl Tries {
     /// Withdraws the attempt in flight at the deadline. If it was sent, the outcome becomes
     /// unknown.
     fn interrupt(&self, endpoints: &Endpoints) {
-        let Some(delivery) = self.in_flight.lock().take() else {
+        let Some(InFlight {
+            node,
+            began,
+            delivery,
+        }) = self.in_flight.lock().take()
+        else {
             return;
         };
+        // Callers whose deadline is shorter than an attempt must also get away from a frozen node.
+        if SystemClock::elapsed(began) >= MIN_SILENCE {
+            endpoints.reconnect_if_only(&node, began);
+        }
         if self.begun.load(Ordering::Relaxed) == 1 {
             endpoints.counters.try_failed(0);
         }

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU32, Ordering},
     },
     time::Duration,
 };
@@ -29,9 +29,6 @@ use crate::{
     statistics::Counters,
     trace::Traceparent,
 };
-
-/// A failed call replaces only a connection of this age, which limits the rate of TLS handshakes.
-const MIN_AGE_TO_RECONNECT: Duration = Duration::from_secs(1);
 
 /// An error in a client's configuration.
 #[derive(Debug, Error)]
@@ -103,6 +100,8 @@ impl Nodes {
 /// node costs the client one failed attempt, and not one for each call.
 pub(crate) struct Endpoints {
     nodes: RwLock<Nodes>,
+    /// How often a connection was replaced since the last successful response.
+    reconnects: AtomicU32,
     /// The trusted root certificates. `None` in tests and simulations, which supply their own
     /// channels.
     pub(crate) roots: Option<Arc<Roots>>,
@@ -149,6 +148,7 @@ impl Endpoints {
         let preference = Preference::over(list.len());
         Self {
             nodes: RwLock::new(Nodes { list, preference }),
+            reconnects: AtomicU32::new(0),
             roots: None,
             membership: Membership::new(Vec::new()),
             mint_limit: MintLimit::default(),
@@ -175,15 +175,18 @@ impl Endpoints {
     /// Records that `node` failed, so that later calls prefer another node.
     pub(crate) fn avoid(&self, node: &Node, now: BootTime) {
         self.record_problem(node, Problem::Failed, now);
-        self.reconnect_if_only(node);
     }
 
     /// Gives later calls a new connection if `failed` is the client's only endpoint. That endpoint
     /// may be a load balancer, where only a new connection can reach another node. Calls in flight
     /// continue on the old connection.
-    fn reconnect_if_only(&self, failed: &Node) {
+    ///
+    /// `began` is when the failed attempt began. An attempt that had to wait for the handshake may
+    /// have timed out for that reason alone, so its connection is kept.
+    pub(crate) fn reconnect_if_only(&self, failed: &Node, began: BootTime) {
+        let min_age = min_age_to_reconnect(self.reconnects.load(Ordering::Relaxed));
         let connected_at = *failed.connected_at.lock();
-        if connected_at.is_some_and(|at| SystemClock::elapsed(at) >= MIN_AGE_TO_RECONNECT)
+        if connected_at.is_some_and(|at| at <= began && SystemClock::elapsed(at) >= min_age)
             && let [only] = self.nodes.write().list.as_mut_slice()
             && std::ptr::eq(only.as_ref(), failed)
         {
@@ -191,7 +194,16 @@ impl Endpoints {
             let _runtime = failed.lane.runtime.enter();
             if let Some(unconnected) = self.connect(&failed.address) {
                 *only = unconnected;
+                self.reconnects.fetch_add(1, Ordering::Relaxed);
             }
+        }
+    }
+
+    /// Records a successful response, which resets the backoff of [`Self::reconnect_if_only`].
+    pub(crate) fn record_success(&self) {
+        // Read first, so that concurrent calls do not contend for the counter.
+        if self.reconnects.load(Ordering::Relaxed) > 0 {
+            self.reconnects.store(0, Ordering::Relaxed);
         }
     }
 
@@ -330,6 +342,12 @@ impl Endpoints {
     }
 }
 
+/// How old a connection must be before a failure replaces it. The age doubles from 1 to 32 seconds
+/// while reconnecting does not help, so that clients do not flood a failing cluster with handshakes.
+fn min_age_to_reconnect(reconnects: u32) -> Duration {
+    Duration::from_secs(1 << (reconnects.clamp(1, 6) - 1))
+}
+
 /// The distinct `host:port` of these addresses, in their order.
 pub(crate) fn normalized(addresses: &[String]) -> Result<Vec<String>, InvalidEndpoint> {
     let mut distinct = Vec::new();
@@ -364,6 +382,24 @@ fn is_other_lineage(reason: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn reconnects_back_off_and_spare_a_connection_that_is_newer_than_the_attempt() {
+        let root = crate::Identity::generate().unwrap().certificate_pem();
+        let endpoints = Endpoints::new(&["balancer:7411".to_owned()], &root, &None).unwrap();
+        let ago = |seconds| SystemClock::boot().minus(Duration::from_secs(seconds));
+        let is_replaced = |connection_age, attempt_age| {
+            let node = endpoints.preferred().unwrap();
+            *node.connected_at.lock() = Some(ago(connection_age));
+            endpoints.reconnect_if_only(&node, ago(attempt_age));
+            !Arc::ptr_eq(&node, &endpoints.preferred().unwrap())
+        };
+        assert!(!is_replaced(2, 3));
+        assert!((0..6).all(|_| is_replaced(32, 0)));
+        assert!(!is_replaced(16, 0));
+        endpoints.record_success();
+        assert!(is_replaced(1, 0));
+    }
 
     #[test]
     fn an_endpoint_may_be_a_host_and_port_or_a_url() {

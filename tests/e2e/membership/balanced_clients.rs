@@ -82,6 +82,25 @@ async fn a_mint_is_retried_on_a_new_connection_when_the_node_behind_a_balancer_f
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn calls_with_a_deadline_shorter_than_one_attempt_leave_a_frozen_connection() {
+    let cluster = Cluster::of(1).await;
+    let balancer = Balancer::to(cluster.nodes[0].api()).await;
+    let agent = Agent::register(&cluster, "billing").await;
+    let client = balancer.client(&cluster, agent.identity());
+    mint(&client).await.unwrap();
+
+    balancer.freeze_connections();
+    let hurried = client.with_retry(RetryPolicy {
+        deadline: Duration::from_secs(1),
+        ..RetryPolicy::default()
+    });
+    let minted = until("a mint succeeded", async || mint(&hurried).await.ok());
+    tokio::time::timeout(BEFORE_KEEPALIVE, minted)
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_verifier_subscribes_on_a_new_connection_when_the_node_behind_a_balancer_freezes() {
     let cluster = Cluster::of(1).await;
     let balancer = Balancer::to(cluster.nodes[0].api()).await;

@@ -29,6 +29,7 @@ use super::{
 use crate::{
     call::jitter,
     calls::{Calls, PolicyGate},
+    clock::SystemClock,
     endpoints::{Endpoints, Node},
     error::Refusal,
     retry::RetryPolicy,
@@ -208,7 +209,7 @@ pub(super) async fn follow(
         let Some(node) = endpoints.preferred() else {
             return;
         };
-        let before = *shared.answered.borrow();
+        let (before, began) = (*shared.answered.borrow(), SystemClock::boot());
         let why = tokio::select! {
             biased;
             why = stream(&shared, &mut follower, &node, retry, &clock) => why,
@@ -225,8 +226,12 @@ pub(super) async fn follow(
         endpoints.avoid(&node, clock.now().boot);
         if *shared.answered.borrow() == before {
             rounds += 1;
+            endpoints.reconnect_if_only(&node, began);
         } else {
             rounds = 0;
+            endpoints.record_success();
+            // The stream worked, so a slow handshake did not cause its failure.
+            endpoints.reconnect_if_only(&node, SystemClock::boot());
         }
         tokio::time::sleep(retry.pause_after(rounds, jitter())).await;
     }
