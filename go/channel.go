@@ -13,15 +13,13 @@ import (
 	"google.golang.org/grpc/resolver/manual"
 )
 
-// A failed call replaces only a connection of this age, which limits the rate of TLS handshakes.
-const minAgeToReconnect = time.Second
-
 // channel is a gRPC channel to one address, whose connection can be replaced.
 type channel struct {
 	*grpc.ClientConn
 	address     string
 	resolver    *manual.Resolver          // Passes the host name to the dialer unresolved.
 	connectedAt atomic.Pointer[time.Time] // Nil until a connection has completed its handshake.
+	reconnects  atomic.Int64              // Since the last successful response.
 }
 
 func newChannel(address string, d *dialer, options []grpc.DialOption) (_ *channel, err error) {
@@ -41,13 +39,24 @@ func newChannel(address string, d *dialer, options []grpc.DialOption) (_ *channe
 	return c, err
 }
 
-// reconnect gives later calls a new connection. Calls in flight continue on the old one.
-func (c *channel) reconnect() {
+// reconnect gives later calls a new connection, after an attempt that started at began has failed.
+// Calls in flight continue on the old connection.
+//
+// It keeps a connection that is newer than the attempt: the attempt either used an earlier
+// connection, or may have timed out only because it waited for the handshake.
+func (c *channel) reconnect(began time.Time) {
+	// The minimum age doubles from 1 to 32 seconds while reconnecting does not help, so that clients
+	// do not flood a failing cluster with handshakes.
+	minAge := time.Second << (min(max(c.reconnects.Load(), 1), 6) - 1)
 	at := c.connectedAt.Load()
-	if at == nil || time.Since(*at) < minAgeToReconnect || !c.connectedAt.CompareAndSwap(at, nil) {
+	if at == nil || at.After(began) || time.Since(*at) < minAge || !c.connectedAt.CompareAndSwap(at, nil) {
 		return
 	}
+	c.reconnects.Add(1)
 	// gRPC treats an address with different attributes as a different server, and connects again.
 	address := resolver.Address{Addr: c.address, Attributes: attributes.New("replaces", at)}
 	c.resolver.UpdateState(resolver.State{Addresses: []resolver.Address{address}})
 }
+
+// succeeded records a successful response, which resets the backoff of reconnect.
+func (c *channel) succeeded() { c.reconnects.Store(0) }

@@ -187,11 +187,12 @@ func (c *Client) invoke(parent context.Context, method string, request, response
 	last := &Error{Code: codes.Unavailable, Message: "no node answered in time"}
 	for failures := 1; c.ctx.Err() == nil; failures++ {
 		n, usable := c.members.pick()
-		sent := uptime()
+		sent, began := uptime(), time.Now()
 		attempt, cancel := context.WithTimeout(ctx, attemptTimeout)
 		err := n.conn.Invoke(attempt, method, request, response)
 		cancel()
 		if err == nil {
+			n.conn.succeeded()
 			return sent, nil
 		}
 		failure, pause := nodeError(err), time.Duration(0)
@@ -202,7 +203,7 @@ func (c *Client) invoke(parent context.Context, method string, request, response
 		case ctx.Err() != nil:
 			// Callers with short deadlines must also get away from an unresponsive node.
 			if ctx.Err() == context.DeadlineExceeded && uptime()-sent > 100*time.Millisecond {
-				c.members.avoid(n)
+				c.members.avoid(n, began)
 			}
 		case failure.isRateLimit():
 			last, pause = failure, failure.RetryAfter+backoff(20*time.Millisecond, time.Second, failures)
@@ -210,7 +211,7 @@ func (c *Client) invoke(parent context.Context, method string, request, response
 				return 0, failure
 			}
 		default:
-			c.members.avoid(n)
+			c.members.avoid(n, began)
 			if last = failure; failure.Reason == "" {
 				last.Code, last.Message = codes.Unavailable, n.address+": "+failure.Message
 				last.Remedy = "check that the cluster runs, and that the profile has its addresses and root certificate"

@@ -15,6 +15,7 @@ import (
 
 const (
 	attemptDelay = 250 * time.Millisecond // Before the next address is tried as well (RFC 8305 §5).
+	redialDelay  = 2 * time.Second        // Before the first address is tried a second time, in parallel.
 	rootInterval = 2 * time.Second        // How often open connections are checked against the roots.
 )
 
@@ -57,6 +58,8 @@ func (d *dialer) dial(ctx context.Context, address string) (net.Conn, error) {
 		}
 	}
 	var failures []error
+	redial := time.NewTicker(redialDelay)
+	defer redial.Stop()
 	for started := 0; len(failures) < len(addresses); {
 		if started < len(addresses) {
 			go attempt(net.JoinHostPort(addresses[started].Unmap().String(), port))
@@ -76,6 +79,8 @@ func (d *dialer) dial(ctx context.Context, address string) (net.Conn, error) {
 					addresses = append(slices.Clip(addresses), found)
 				}
 			}
+		case <-redial.C: // A load balancer may have chosen a frozen node, and may now choose another.
+			addresses = append(slices.Clip(addresses), addresses[0])
 		case <-ctx.Done():
 			return nil, errors.Join(append(failures, ctx.Err())...)
 		}

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/netip"
 	"os"
@@ -102,6 +103,25 @@ func TestDialerCopesWithBadAddressesAndSlowNameServers(t *testing.T) {
 		defer abandoned.Close()
 		abandoned.SetDeadline(time.Now().Add(testcluster.Timeout))
 		must(new(bytes.Buffer).ReadFrom(abandoned)) // Returns once the dialer has closed it.
+	})
+
+	t.Run("an address whose first handshake hangs is dialled again", func(t *testing.T) {
+		balancer := must(net.Listen("tcp", "127.0.0.5:"+port))
+		defer balancer.Close()
+		go func() {
+			frozen := must(balancer.Accept())
+			defer frozen.Close()
+			if client, err := balancer.Accept(); err == nil {
+				node := must(net.Dial("tcp", c.Nodes[0].API))
+				defer node.Close()
+				go io.Copy(client, node)
+				io.Copy(node, client)
+			}
+		}()
+		d := &dialer{profile: p, resolver: newResolver(t.Context(), func(context.Context, string, string) ([]netip.Addr, error) {
+			return addresses("127.0.0.5"), nil
+		})}
+		must(d.dial(testContext(t), p.seeds[0])).Close()
 	})
 
 	t.Run("a slow lookup overtakes a frozen address from before", func(t *testing.T) {

@@ -1,6 +1,7 @@
 package chancery
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -28,19 +29,22 @@ func (v *Verifier) follow(ctx context.Context) {
 	for failures := 0; ; failures++ {
 		n, usable := v.client.members.pick()
 		s := &subscription{verifier: v, feed: feed{validator: &v.validator, requestedAge: v.maxAge}}
+		began := time.Now()
 		err := s.run(ctx, n)
 		if v.isClosed.Load() || ctx.Err() != nil {
 			return
 		}
-		if s.wasAnswered {
-			failures = 0
+		if !s.answeredAt.IsZero() {
+			// The stream worked, so a slow handshake did not cause its failure.
+			failures, began = 0, s.answeredAt
+			n.conn.succeeded()
 		}
 		if failures&(failures-1) == 0 { // Repeated failures are logged ever more rarely.
 			slog.Info("chancery: the revocation stream ended; switching nodes", "node", n.address, "error", err)
 		}
 		v.pauses.failed(usable)
 		v.announce(fmt.Errorf("%s: %w", n.address, err))
-		v.client.members.avoid(n)
+		v.client.members.avoid(n, began)
 		if !sleep(ctx, backoff(20*time.Millisecond, 500*time.Millisecond, failures)) {
 			return
 		}
@@ -54,8 +58,8 @@ type subscription struct {
 	policies <-chan received[pb.WatchCallPolicyResponse]
 
 	lastMessage, lastPing time.Duration
-	reported              uint64 // The revision in the last ping.
-	wasAnswered           bool
+	reported              uint64    // The revision in the last ping.
+	answeredAt            time.Time // When the node first answered a ping.
 }
 
 func (s *subscription) run(ctx context.Context, n *node) error {
@@ -165,7 +169,7 @@ func (s *subscription) receive(message received[pb.WatchResponse]) error {
 		return err
 	}
 	if message.value.GetPong() != nil {
-		s.wasAnswered = true
+		s.answeredAt = cmp.Or(s.answeredAt, time.Now())
 		s.verifier.announce(nil)
 	}
 	return nil

@@ -120,9 +120,10 @@ func (m *membership) awaitChoice(ctx context.Context) {
 	}
 }
 
-// avoid moves on from a node that failed a call. If calls can use no other address, it reconnects:
-// the address may be a load balancer's, where only a new connection can reach another node.
-func (m *membership) avoid(n *node) {
+// avoid moves on from a node that failed an attempt, which started at began. If calls can use no
+// other address, it reconnects: the address may be a load balancer's, where only a new connection
+// can reach another node.
+func (m *membership) avoid(n *node, began time.Time) {
 	m.mu.Lock()
 	n.failed = time.Now()
 	if m.current == n {
@@ -131,7 +132,7 @@ func (m *membership) avoid(n *node) {
 	isOnly := m.current == n
 	m.mu.Unlock()
 	if isOnly {
-		n.conn.reconnect()
+		n.conn.reconnect(began)
 	}
 	notify(m.refresh)
 }
