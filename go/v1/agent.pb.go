@@ -1222,8 +1222,9 @@ type CanResponse struct {
 	Refusal *Refusal `protobuf:"bytes,5,opt,name=refusal,proto3" json:"refusal,omitempty"`
 	// If the mint is allowed: the token's `TokenClaims.extra_claims`.
 	ExtraClaims *string `protobuf:"bytes,6,opt,name=extra_claims,json=extraClaims,proto3,oneof" json:"extra_claims,omitempty"`
-	// If the mint is allowed: the scopes in the audience's onward rules (`AudienceSettings.onward`)
-	// that an exchange of this token could not obtain, each with the reason.
+	// If the mint is allowed: the onward scopes that the token would lack, each with the reason.
+	// These are scopes that `AudienceSettings.onward` lists, but that a service could not get by
+	// exchanging this token.
 	OnwardOmitted []string `protobuf:"bytes,7,rep,name=onward_omitted,json=onwardOmitted,proto3" json:"onward_omitted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -39,8 +39,8 @@ type AudienceSettings struct {
 	Introspection *IntrospectionSettings `protobuf:"bytes,5,opt,name=introspection,proto3,oneof" json:"introspection,omitempty"`
 	// The audience's custom claims. To change this, `onward` or `ttl_seconds`, send an `AudienceChange`.
 	Claims *AudienceRules `protobuf:"bytes,6,opt,name=claims,proto3,oneof" json:"claims,omitempty"`
-	// The onward rules: the other audiences that this audience's agent may call on behalf of its
-	// callers.
+	// The onward rules. They list the other audiences for which `agent` may exchange a caller's
+	// token.
 	Onward *AudienceRules `protobuf:"bytes,7,opt,name=onward,proto3,oneof" json:"onward,omitempty"`
 	// The default lifetime of the audience's tokens, in seconds.
 	TtlSeconds    *uint32 `protobuf:"varint,8,opt,name=ttl_seconds,json=ttlSeconds,proto3,oneof" json:"ttl_seconds,omitempty"`

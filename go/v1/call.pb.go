@@ -2929,7 +2929,8 @@ type AudienceCoverage struct {
 	// The audience, or an audience pattern from a grant. A pattern's entry covers the matching
 	// audiences that have no entry of their own.
 	Audience string `protobuf:"bytes,1,opt,name=audience,proto3" json:"audience,omitempty"`
-	// The audience's services, and its agent. Anybody else can verify tokens only with the JWKS.
+	// The services that are registered for the audience, and the agent that may introspect its
+	// tokens. Anybody else can verify tokens only with the JWKS.
 	Verifiers []*VerifierUse `protobuf:"bytes,2,rep,name=verifiers,proto3" json:"verifiers,omitempty"`
 	// Whether the audience's tokens refer to a status list.
 	StatusList    bool `protobuf:"varint,3,opt,name=status_list,json=statusList,proto3" json:"status_list,omitempty"`

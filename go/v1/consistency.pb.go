@@ -160,9 +160,9 @@ type Enforcement struct {
 	// Whether gateways may have to enforce the change too. If so, `GatewayService.AwaitGateways`
 	// waits for them.
 	MayHaveGateways bool `protobuf:"varint,7,opt,name=may_have_gateways,json=mayHaveGateways,proto3" json:"may_have_gateways,omitempty"`
-	// The services and gateways that resumed at the responding node from a revision that the cluster
-	// had not committed, as they do after the nodes were reverted to a snapshot. They cannot follow
-	// the cluster, so `verifiers` is false.
+	// The services and gateways that asked the responding node to resume their revocation stream from
+	// a revision that the cluster had not committed. This happens after the nodes are reverted to a
+	// snapshot. They get no revocation updates, so `verifiers` is false.
 	ServicesAhead []string `protobuf:"bytes,8,rep,name=services_ahead,json=servicesAhead,proto3" json:"services_ahead,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -32,9 +32,9 @@ const (
 	HeldCallState_HELD_CALL_STATE_PENDING HeldCallState = 1
 	// It may be sent once, within 30 minutes.
 	HeldCallState_HELD_CALL_STATE_APPROVED HeldCallState = 2
-	// A gateway has claimed the call, and may have sent it. It is kept for ten minutes. If the API
-	// refused it with a 4xx status other than 408 (see `api_status`), repeating the call opens a new
-	// request for approval.
+	// A gateway has used the approval, and may have sent the call to the API. The held call is kept
+	// for ten minutes. If the API refused the call with a 4xx status other than 408 (see
+	// `api_status`), repeating the call opens a new request for approval.
 	HeldCallState_HELD_CALL_STATE_CLAIMED HeldCallState = 3
 	// Until it expires, the same run may make any call with the same `summary`.
 	HeldCallState_HELD_CALL_STATE_APPROVED_FOR_A_TIME HeldCallState = 4
@@ -734,13 +734,13 @@ type HoldCallRequest struct {
 	// The names of at most 32 headers that the approval is bound to, each with a short hash of its
 	// value.
 	HeaderHashes map[string]uint32 `protobuf:"bytes,10,rep,name=header_hashes,json=headerHashes,proto3" json:"header_hashes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"`
-	// The other digests under which an earlier attempt at this call may have been held. Identical
-	// calls that wait at the same time get different digests, so a retry's digest can differ from the
-	// original's.
+	// The `digest` values that an earlier attempt at this call may have had, so that a retry finds
+	// that attempt's approval. A retry's digest can differ because identical calls that wait at the
+	// same time get different digests.
 	//
-	// The node can return the approval request for one of these instead of the request for `digest`.
-	// It does so if only that other request is approved, or if it is pending and the request for
-	// `digest` has been used or declined.
+	// If the approval request for `digest` is missing, pending, used or declined, the node returns an
+	// approved request for one of these digests instead. If it is used or declined and none of these
+	// is approved, the node returns a pending one, if there is any.
 	TwinDigests   [][]byte `protobuf:"bytes,11,rep,name=twin_digests,json=twinDigests,proto3" json:"twin_digests,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -962,8 +962,9 @@ type ConfirmPersonResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token of a state that has the confirmation.
 	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
-	// The person, with the new `valid_until`. If the caller is a person's login and not a run,
-	// `valid_until` is the time until which this ID token would let a run mint.
+	// The person, with the new `valid_until`. If the caller used a person's login key instead of an
+	// instance's key, `valid_until` is the end of the grace period that this ID token would give a
+	// run.
 	Person        *Person `protobuf:"bytes,2,opt,name=person,proto3" json:"person,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -58,16 +58,17 @@ type InstanceServiceClient interface {
 	// last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
 	// version 4.
 	BeginRun(ctx context.Context, in *BeginRunRequest, opts ...grpc.CallOption) (*BeginRunResponse, error)
-	// Presents a new ID token for the calling instance's person. Without one, the instance stops
-	// minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
-	// version 20.
+	// Extends a run's access by presenting a new ID token for the person that the calling instance
+	// acts for. The instance stops minting once its latest ID token is older than the setting
+	// `person_grace_s`. Needs cluster version 20.
 	//
-	// From version 22, a person may also call it with their login key. That key can approve calls
-	// only while the account's latest ID token is within the same grace period.
+	// From version 22, a person may also call this method with the key of their login. That key can
+	// approve held calls only while the person's latest ID token is no older than `person_grace_s`.
 	ConfirmPerson(ctx context.Context, in *ConfirmPersonRequest, opts ...grpc.CallOption) (*ConfirmPersonResponse, error)
-	// Reports that an instance's program can read the calling operator's or person's key. Afterwards,
-	// that operator cannot approve the instance's calls, and that person cannot approve any call from
-	// any login. Needs cluster version 22.
+	// Reports that an instance's program can read the caller's private key, and so could approve its
+	// own held calls. If the caller is an operator, they can no longer approve that instance's calls.
+	// If the caller is a person, they can no longer approve any call, whichever login they use. Needs
+	// cluster version 22.
 	ExposeKey(ctx context.Context, in *ExposeKeyRequest, opts ...grpc.CallOption) (*ExposeKeyResponse, error)
 }
 
@@ -188,16 +189,17 @@ type InstanceServiceServer interface {
 	// last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
 	// version 4.
 	BeginRun(context.Context, *BeginRunRequest) (*BeginRunResponse, error)
-	// Presents a new ID token for the calling instance's person. Without one, the instance stops
-	// minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
-	// version 20.
+	// Extends a run's access by presenting a new ID token for the person that the calling instance
+	// acts for. The instance stops minting once its latest ID token is older than the setting
+	// `person_grace_s`. Needs cluster version 20.
 	//
-	// From version 22, a person may also call it with their login key. That key can approve calls
-	// only while the account's latest ID token is within the same grace period.
+	// From version 22, a person may also call this method with the key of their login. That key can
+	// approve held calls only while the person's latest ID token is no older than `person_grace_s`.
 	ConfirmPerson(context.Context, *ConfirmPersonRequest) (*ConfirmPersonResponse, error)
-	// Reports that an instance's program can read the calling operator's or person's key. Afterwards,
-	// that operator cannot approve the instance's calls, and that person cannot approve any call from
-	// any login. Needs cluster version 22.
+	// Reports that an instance's program can read the caller's private key, and so could approve its
+	// own held calls. If the caller is an operator, they can no longer approve that instance's calls.
+	// If the caller is a person, they can no longer approve any call, whichever login they use. Needs
+	// cluster version 22.
 	ExposeKey(context.Context, *ExposeKeyRequest) (*ExposeKeyResponse, error)
 	mustEmbedUnimplementedInstanceServiceServer()
 }

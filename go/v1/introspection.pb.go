@@ -83,8 +83,9 @@ func (IntrospectedCalls) EnumDescriptor() ([]byte, []int) {
 // unset keeps its value. Needs cluster version 24.
 type IntrospectionSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The restrictions that the service checks itself. If unset, introspection reports bound and
-	// tool-limited tokens as active to a registered service, and as inactive to an audience's agent.
+	// The token restrictions that the service enforces itself. If unset, the result for a bound or
+	// tool-limited token depends on who introspects it: a registered service is told that it is
+	// active, and an audience's agent that it is inactive.
 	Checks *ServiceChecks `protobuf:"bytes,1,opt,name=checks,proto3,oneof" json:"checks,omitempty"`
 	// What nodes do with the calls that the service introspects.
 	Calls         *IntrospectedCalls `protobuf:"varint,2,opt,name=calls,proto3,enum=chancery.v1.IntrospectedCalls,oneof" json:"calls,omitempty"`
@@ -136,7 +137,8 @@ func (x *IntrospectionSettings) GetCalls() IntrospectedCalls {
 	return IntrospectedCalls_INTROSPECTED_CALLS_UNSPECIFIED
 }
 
-// The restrictions that a service checks itself. A token with any other restriction is inactive.
+// The token restrictions that a service enforces itself. Introspection reports a token as inactive
+// if it has any other restriction.
 type ServiceChecks struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The service compares a token's `cnf` claim with its caller's certificate or DPoP key.

@@ -104,7 +104,8 @@ type Issuer struct {
 	// The public key for ES256, as an uncompressed point of 65 bytes (SEC 1 §2.3.3). Empty if there
 	// is none.
 	P256 []byte `protobuf:"bytes,10,opt,name=p256,proto3" json:"p256,omitempty"`
-	// Whether the key survives a node's restart. Such a key signs only with ES256, for hours.
+	// Whether this is a persistent signing key, which survives a node's restart. It signs only ES256
+	// tokens, and stays in use for hours.
 	Lasting bool `protobuf:"varint,11,opt,name=lasting,proto3" json:"lasting,omitempty"`
 	// Whether this is a shared key that has not been released for signing. It is published in
 	// advance, so that JWKS caches have it in time.

@@ -50,9 +50,9 @@ type Platform struct {
 	ReviewUrl string `protobuf:"bytes,7,opt,name=review_url,json=reviewUrl,proto3" json:"review_url,omitempty"`
 	// 1 to 64 rules. The first rule that a token matches applies.
 	Rules []*PlatformRule `protobuf:"bytes,8,rep,name=rules,proto3" json:"rules,omitempty"`
-	// The tenant of the provider's people: a tenant's name, in which `{name}` is replaced by the value
-	// of the claim `name`. Empty means that they have none. In a `Put`, unset keeps the current value.
-	// Needs cluster version 25.
+	// The name of the tenant that this provider's people belong to. It may contain placeholders:
+	// `{org}` is replaced by the value of the claim `org`. Empty means no tenant. In a `Put`, unset
+	// keeps the current value. Needs cluster version 25.
 	Tenant *string `protobuf:"bytes,9,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
 	// The claim that identifies a person's account permanently. Empty means `sub`, or `uid` in Okta's
 	// access tokens. In a `Put`, unset keeps the current value. Needs cluster version 25.
@@ -565,9 +565,9 @@ type ListPlatformsResponse struct {
 	// keeps their original SPIFFE ID. Each key is the SPIFFE ID that the rules derive from the new
 	// user name, and its value is the original ID.
 	RenamedPeople map[string]string `protobuf:"bytes,3,rep,name=renamed_people,json=renamedPeople,proto3" json:"renamed_people,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
-	// The people whose user name at their identity provider has changed to a name that another
-	// account holds in Chancery, at most 4,096. Each key is the person's original SPIFFE ID, which
-	// they keep. Its value is the SPIFFE ID that the rules derive from the new user name.
+	// Renamed people whose new user name at the identity provider is already taken by another account
+	// in Chancery, at most 4,096. Each key is the person's original SPIFFE ID, which they keep. Its
+	// value is the SPIFFE ID that the rules derive from the new user name.
 	Namesakes     map[string]string `protobuf:"bytes,4,rep,name=namesakes,proto3" json:"namesakes,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"bytes,2,opt,name=value"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -805,7 +805,7 @@ type ReleaseNamesRequest struct {
 	Platform string `protobuf:"bytes,2,opt,name=platform,proto3" json:"platform,omitempty"`
 	// The SPIFFE IDs of at most 64 people.
 	People []string `protobuf:"bytes,3,rep,name=people,proto3" json:"people,omitempty"`
-	// Releases all names that the provider's rules can give, instead of `people`.
+	// Releases every name that this provider's rules can assign. Set either this or `people`.
 	Everyone      bool `protobuf:"varint,4,opt,name=everyone,proto3" json:"everyone,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

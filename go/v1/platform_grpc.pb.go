@@ -45,10 +45,10 @@ type PlatformServiceClient interface {
 	// its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
 	// rules set `operators`.
 	Remove(ctx context.Context, in *RemovePlatformRequest, opts ...grpc.CallOption) (*RemovePlatformResponse, error)
-	// Frees people's names for reuse. Each account at the identity provider keeps the first Chancery
-	// name that a rule gave it, and no other account gets that name until it is released. The next
-	// account to get the name also inherits the name's budgets and records. A suspended person's name
-	// is not released. Needs the admin role and cluster version 22.
+	// Frees people's names, so that other accounts can get them. An account at the identity provider
+	// keeps the first Chancery name that a rule gave it, and that name is reserved until it is
+	// released. The next account to get the name inherits its budgets and records. A suspended
+	// person's name is not released. Needs the admin role and cluster version 22.
 	ReleaseNames(ctx context.Context, in *ReleaseNamesRequest, opts ...grpc.CallOption) (*ReleaseNamesResponse, error)
 }
 
@@ -120,10 +120,10 @@ type PlatformServiceServer interface {
 	// its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
 	// rules set `operators`.
 	Remove(context.Context, *RemovePlatformRequest) (*RemovePlatformResponse, error)
-	// Frees people's names for reuse. Each account at the identity provider keeps the first Chancery
-	// name that a rule gave it, and no other account gets that name until it is released. The next
-	// account to get the name also inherits the name's budgets and records. A suspended person's name
-	// is not released. Needs the admin role and cluster version 22.
+	// Frees people's names, so that other accounts can get them. An account at the identity provider
+	// keeps the first Chancery name that a rule gave it, and that name is reserved until it is
+	// released. The next account to get the name inherits its budgets and records. A suspended
+	// person's name is not released. Needs the admin role and cluster version 22.
 	ReleaseNames(context.Context, *ReleaseNamesRequest) (*ReleaseNamesResponse, error)
 	mustEmbedUnimplementedPlatformServiceServer()
 }

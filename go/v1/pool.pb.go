@@ -213,9 +213,9 @@ type PutPoolRequest struct {
 	// How long a replica may be silent before the leader removes it: from 5 to 3600 seconds. A new
 	// pool's default is 300.
 	RemoveAfterSeconds *uint32 `protobuf:"varint,6,opt,name=remove_after_seconds,json=removeAfterSeconds,proto3,oneof" json:"remove_after_seconds,omitempty"`
-	// A server certificate and its chain, in PEM. If `root_certificate` is also set, the
-	// certificate's key becomes the pool's newest secret. Otherwise the certificate replaces that of
-	// the existing secret with the same key.
+	// A server certificate and its chain, in PEM. To add a secret to the pool, also set
+	// `root_certificate`: the certificate's key becomes the newest secret. Without
+	// `root_certificate`, this renews the certificate of the existing secret that has the same key.
 	CertificateChain string `protobuf:"bytes,7,opt,name=certificate_chain,json=certificateChain,proto3" json:"certificate_chain,omitempty"`
 	// The root certificates in a new secret's file, in PEM, newest first.
 	RootCertificate string `protobuf:"bytes,8,opt,name=root_certificate,json=rootCertificate,proto3" json:"root_certificate,omitempty"`

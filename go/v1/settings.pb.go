@@ -443,8 +443,8 @@ type SettingsChange struct {
 	// The maximum age of a person's last login, in seconds. After that, their ID tokens are refused
 	// until they log in again. At least 10, or 0 to disable the limit. Needs cluster version 22.
 	PersonLoginS *uint64 `protobuf:"varint,23,opt,name=person_login_s,json=personLoginS,proto3,oneof" json:"person_login_s,omitempty"`
-	// The complete new list of names for every node's server certificate, at most 32. Needs cluster
-	// version 23.
+	// Replaces the list of DNS names and IP addresses that every node's server certificate needs. It
+	// has at most 32 entries. Needs cluster version 23.
 	ServerNames   *ServerNames `protobuf:"bytes,24,opt,name=server_names,json=serverNames,proto3" json:"server_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

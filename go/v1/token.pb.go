@@ -337,8 +337,9 @@ type MintRequest struct {
 	// `limited_audience`.
 	Svid bool `protobuf:"varint,12,opt,name=svid,proto3" json:"svid,omitempty"`
 	// The tenant that the token is for. Only an agent with `Limits.any_tenant` can choose it. Other
-	// agents' tokens get the agent's own tenant, and an exchanged token gets the subject token's. A
-	// node of 0.11.0 or earlier ignores this field, so check the token's `tenant` claim.
+	// agents' tokens get the agent's own tenant, and an exchanged token gets the subject token's
+	// tenant. Nodes of release 0.11.0 or earlier ignore this field, so check the returned token's
+	// `tenant` claim.
 	Tenant        *string `protobuf:"bytes,13,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1350,8 +1351,8 @@ type TokenClaims struct {
 	Svid bool `protobuf:"varint,21,opt,name=svid,proto3" json:"svid,omitempty"`
 	// The `tenant` claim, if the token has one.
 	Tenant *string `protobuf:"bytes,22,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
-	// A JSON object with the claims that restrict nothing: `tenant`, `onward` and the audience's custom
-	// claims. Unset if there are none.
+	// A JSON object with the token's `tenant` and `onward` claims, and the audience's custom claims.
+	// None of these claims restricts the token's use. Unset if there are none.
 	ExtraClaims   *string `protobuf:"bytes,23,opt,name=extra_claims,json=extraClaims,proto3,oneof" json:"extra_claims,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -683,8 +683,9 @@ class CanResponse(_message.Message):
 
     @_builtins.property
     def onward_omitted(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """If the mint is allowed: the scopes in the audience's onward rules (`AudienceSettings.onward`)
-        that an exchange of this token could not obtain, each with the reason.
+        """If the mint is allowed: the onward scopes that the token would lack, each with the reason.
+        These are scopes that `AudienceSettings.onward` lists, but that a service could not get by
+        exchanging this token.
         """
 
     def __init__(

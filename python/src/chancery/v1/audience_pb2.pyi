@@ -59,8 +59,8 @@ class AudienceSettings(_message.Message):
 
     @_builtins.property
     def onward(self) -> Global___AudienceRules:
-        """The onward rules: the other audiences that this audience's agent may call on behalf of its
-        callers.
+        """The onward rules. They list the other audiences for which `agent` may exchange a caller's
+        token.
         """
 
     def __init__(

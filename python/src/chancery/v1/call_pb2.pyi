@@ -1548,7 +1548,9 @@ class AudienceCoverage(_message.Message):
     """Whether the audience's tokens refer to a status list."""
     @_builtins.property
     def verifiers(self) -> _containers.RepeatedCompositeFieldContainer[Global___VerifierUse]:
-        """The audience's services, and its agent. Anybody else can verify tokens only with the JWKS."""
+        """The services that are registered for the audience, and the agent that may introspect its
+        tokens. Anybody else can verify tokens only with the JWKS.
+        """
 
     def __init__(
         self,

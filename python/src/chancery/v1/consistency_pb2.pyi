@@ -141,9 +141,9 @@ class Enforcement(_message.Message):
 
     @_builtins.property
     def services_ahead(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The services and gateways that resumed at the responding node from a revision that the cluster
-        had not committed, as they do after the nodes were reverted to a snapshot. They cannot follow
-        the cluster, so `verifiers` is false.
+        """The services and gateways that asked the responding node to resume their revocation stream from
+        a revision that the cluster had not committed. This happens after the nodes are reverted to a
+        snapshot. They get no revocation updates, so `verifiers` is false.
         """
 
     def __init__(

@@ -34,9 +34,9 @@ class _HeldCallStateEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_HeldCal
     HELD_CALL_STATE_APPROVED: _HeldCallState.ValueType  # 2
     """It may be sent once, within 30 minutes."""
     HELD_CALL_STATE_CLAIMED: _HeldCallState.ValueType  # 3
-    """A gateway has claimed the call, and may have sent it. It is kept for ten minutes. If the API
-    refused it with a 4xx status other than 408 (see `api_status`), repeating the call opens a new
-    request for approval.
+    """A gateway has used the approval, and may have sent the call to the API. The held call is kept
+    for ten minutes. If the API refused the call with a 4xx status other than 408 (see
+    `api_status`), repeating the call opens a new request for approval.
     """
     HELD_CALL_STATE_APPROVED_FOR_A_TIME: _HeldCallState.ValueType  # 4
     """Until it expires, the same run may make any call with the same `summary`."""
@@ -55,9 +55,9 @@ HELD_CALL_STATE_PENDING: HeldCallState.ValueType  # 1
 HELD_CALL_STATE_APPROVED: HeldCallState.ValueType  # 2
 """It may be sent once, within 30 minutes."""
 HELD_CALL_STATE_CLAIMED: HeldCallState.ValueType  # 3
-"""A gateway has claimed the call, and may have sent it. It is kept for ten minutes. If the API
-refused it with a 4xx status other than 408 (see `api_status`), repeating the call opens a new
-request for approval.
+"""A gateway has used the approval, and may have sent the call to the API. The held call is kept
+for ten minutes. If the API refused the call with a 4xx status other than 408 (see
+`api_status`), repeating the call opens a new request for approval.
 """
 HELD_CALL_STATE_APPROVED_FOR_A_TIME: HeldCallState.ValueType  # 4
 """Until it expires, the same run may make any call with the same `summary`."""
@@ -459,13 +459,13 @@ class HoldCallRequest(_message.Message):
 
     @_builtins.property
     def twin_digests(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """The other digests under which an earlier attempt at this call may have been held. Identical
-        calls that wait at the same time get different digests, so a retry's digest can differ from the
-        original's.
+        """The `digest` values that an earlier attempt at this call may have had, so that a retry finds
+        that attempt's approval. A retry's digest can differ because identical calls that wait at the
+        same time get different digests.
 
-        The node can return the approval request for one of these instead of the request for `digest`.
-        It does so if only that other request is approved, or if it is pending and the request for
-        `digest` has been used or declined.
+        If the approval request for `digest` is missing, pending, used or declined, the node returns an
+        approved request for one of these digests instead. If it is used or declined and none of these
+        is approved, the node returns a pending one, if there is any.
         """
 
     def __init__(

@@ -539,8 +539,9 @@ class ConfirmPersonResponse(_message.Message):
     """The consistency token of a state that has the confirmation."""
     @_builtins.property
     def person(self) -> _principal_pb2.Person:
-        """The person, with the new `valid_until`. If the caller is a person's login and not a run,
-        `valid_until` is the time until which this ID token would let a run mint.
+        """The person, with the new `valid_until`. If the caller used a person's login key instead of an
+        instance's key, `valid_until` is the end of the grace period that this ID token would give a
+        run.
         """
 
     def __init__(

@@ -137,21 +137,22 @@ class InstanceServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ConfirmPerson(self, request, context):
-        """Presents a new ID token for the calling instance's person. Without one, the instance stops
-        minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
-        version 20.
+        """Extends a run's access by presenting a new ID token for the person that the calling instance
+        acts for. The instance stops minting once its latest ID token is older than the setting
+        `person_grace_s`. Needs cluster version 20.
 
-        From version 22, a person may also call it with their login key. That key can approve calls
-        only while the account's latest ID token is within the same grace period.
+        From version 22, a person may also call this method with the key of their login. That key can
+        approve held calls only while the person's latest ID token is no older than `person_grace_s`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExposeKey(self, request, context):
-        """Reports that an instance's program can read the calling operator's or person's key. Afterwards,
-        that operator cannot approve the instance's calls, and that person cannot approve any call from
-        any login. Needs cluster version 22.
+        """Reports that an instance's program can read the caller's private key, and so could approve its
+        own held calls. If the caller is an operator, they can no longer approve that instance's calls.
+        If the caller is a person, they can no longer approve any call, whichever login they use. Needs
+        cluster version 22.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -63,17 +63,18 @@ class InstanceServiceStub:
     version 4.
     """
     ConfirmPerson: _grpc.UnaryUnaryMultiCallable[_instance_pb2.ConfirmPersonRequest, _instance_pb2.ConfirmPersonResponse]
-    """Presents a new ID token for the calling instance's person. Without one, the instance stops
-    minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
-    version 20.
+    """Extends a run's access by presenting a new ID token for the person that the calling instance
+    acts for. The instance stops minting once its latest ID token is older than the setting
+    `person_grace_s`. Needs cluster version 20.
 
-    From version 22, a person may also call it with their login key. That key can approve calls
-    only while the account's latest ID token is within the same grace period.
+    From version 22, a person may also call this method with the key of their login. That key can
+    approve held calls only while the person's latest ID token is no older than `person_grace_s`.
     """
     ExposeKey: _grpc.UnaryUnaryMultiCallable[_instance_pb2.ExposeKeyRequest, _instance_pb2.ExposeKeyResponse]
-    """Reports that an instance's program can read the calling operator's or person's key. Afterwards,
-    that operator cannot approve the instance's calls, and that person cannot approve any call from
-    any login. Needs cluster version 22.
+    """Reports that an instance's program can read the caller's private key, and so could approve its
+    own held calls. If the caller is an operator, they can no longer approve that instance's calls.
+    If the caller is a person, they can no longer approve any call, whichever login they use. Needs
+    cluster version 22.
     """
 
 @_typing.type_check_only
@@ -111,17 +112,18 @@ class InstanceServiceAsyncStub(InstanceServiceStub):
     version 4.
     """
     ConfirmPerson: _aio.UnaryUnaryMultiCallable[_instance_pb2.ConfirmPersonRequest, _instance_pb2.ConfirmPersonResponse]  # type: ignore[assignment]
-    """Presents a new ID token for the calling instance's person. Without one, the instance stops
-    minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
-    version 20.
+    """Extends a run's access by presenting a new ID token for the person that the calling instance
+    acts for. The instance stops minting once its latest ID token is older than the setting
+    `person_grace_s`. Needs cluster version 20.
 
-    From version 22, a person may also call it with their login key. That key can approve calls
-    only while the account's latest ID token is within the same grace period.
+    From version 22, a person may also call this method with the key of their login. That key can
+    approve held calls only while the person's latest ID token is no older than `person_grace_s`.
     """
     ExposeKey: _aio.UnaryUnaryMultiCallable[_instance_pb2.ExposeKeyRequest, _instance_pb2.ExposeKeyResponse]  # type: ignore[assignment]
-    """Reports that an instance's program can read the calling operator's or person's key. Afterwards,
-    that operator cannot approve the instance's calls, and that person cannot approve any call from
-    any login. Needs cluster version 22.
+    """Reports that an instance's program can read the caller's private key, and so could approve its
+    own held calls. If the caller is an operator, they can no longer approve that instance's calls.
+    If the caller is a person, they can no longer approve any call, whichever login they use. Needs
+    cluster version 22.
     """
 
 class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -198,12 +200,12 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _instance_pb2.ConfirmPersonRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.ConfirmPersonResponse, _abc.Awaitable[_instance_pb2.ConfirmPersonResponse]]:
-        """Presents a new ID token for the calling instance's person. Without one, the instance stops
-        minting once its latest ID token is older than the setting `person_grace_s`. Needs cluster
-        version 20.
+        """Extends a run's access by presenting a new ID token for the person that the calling instance
+        acts for. The instance stops minting once its latest ID token is older than the setting
+        `person_grace_s`. Needs cluster version 20.
 
-        From version 22, a person may also call it with their login key. That key can approve calls
-        only while the account's latest ID token is within the same grace period.
+        From version 22, a person may also call this method with the key of their login. That key can
+        approve held calls only while the person's latest ID token is no older than `person_grace_s`.
         """
 
     @_abc_1.abstractmethod
@@ -212,9 +214,10 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _instance_pb2.ExposeKeyRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.ExposeKeyResponse, _abc.Awaitable[_instance_pb2.ExposeKeyResponse]]:
-        """Reports that an instance's program can read the calling operator's or person's key. Afterwards,
-        that operator cannot approve the instance's calls, and that person cannot approve any call from
-        any login. Needs cluster version 22.
+        """Reports that an instance's program can read the caller's private key, and so could approve its
+        own held calls. If the caller is an operator, they can no longer approve that instance's calls.
+        If the caller is a person, they can no longer approve any call, whichever login they use. Needs
+        cluster version 22.
         """
 
 def add_InstanceServiceServicer_to_server(servicer: InstanceServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

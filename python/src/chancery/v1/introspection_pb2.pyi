@@ -63,8 +63,9 @@ class IntrospectionSettings(_message.Message):
     """What nodes do with the calls that the service introspects."""
     @_builtins.property
     def checks(self) -> Global___ServiceChecks:
-        """The restrictions that the service checks itself. If unset, introspection reports bound and
-        tool-limited tokens as active to a registered service, and as inactive to an audience's agent.
+        """The token restrictions that the service enforces itself. If unset, the result for a bound or
+        tool-limited token depends on who introspects it: a registered service is told that it is
+        active, and an audience's agent that it is inactive.
         """
 
     def __init__(
@@ -90,7 +91,9 @@ Global___IntrospectionSettings: _TypeAlias = IntrospectionSettings  # noqa: Y015
 
 @_typing.final
 class ServiceChecks(_message.Message):
-    """The restrictions that a service checks itself. A token with any other restriction is inactive."""
+    """The token restrictions that a service enforces itself. Introspection reports a token as inactive
+    if it has any other restriction.
+    """
 
     DESCRIPTOR: _descriptor.Descriptor
 

@@ -91,7 +91,9 @@ class Issuer(_message.Message):
     is none.
     """
     lasting: _builtins.bool
-    """Whether the key survives a node's restart. Such a key signs only with ES256, for hours."""
+    """Whether this is a persistent signing key, which survives a node's restart. It signs only ES256
+    tokens, and stays in use for hours.
+    """
     standby: _builtins.bool
     """Whether this is a shared key that has not been released for signing. It is published in
     advance, so that JWKS caches have it in time.

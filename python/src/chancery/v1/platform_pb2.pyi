@@ -62,9 +62,9 @@ class Platform(_message.Message):
     the token file with which the node authenticates to that server.
     """
     tenant: _builtins.str
-    """The tenant of the provider's people: a tenant's name, in which `{name}` is replaced by the value
-    of the claim `name`. Empty means that they have none. In a `Put`, unset keeps the current value.
-    Needs cluster version 25.
+    """The name of the tenant that this provider's people belong to. It may contain placeholders:
+    `{org}` is replaced by the value of the claim `org`. Empty means no tenant. In a `Put`, unset
+    keeps the current value. Needs cluster version 25.
     """
     account_claim: _builtins.str
     """The claim that identifies a person's account permanently. Empty means `sub`, or `uid` in Okta's
@@ -398,9 +398,9 @@ class ListPlatformsResponse(_message.Message):
 
     @_builtins.property
     def namesakes(self) -> _containers.ScalarMap[_builtins.str, _builtins.str]:
-        """The people whose user name at their identity provider has changed to a name that another
-        account holds in Chancery, at most 4,096. Each key is the person's original SPIFFE ID, which
-        they keep. Its value is the SPIFFE ID that the rules derive from the new user name.
+        """Renamed people whose new user name at the identity provider is already taken by another account
+        in Chancery, at most 4,096. Each key is the person's original SPIFFE ID, which they keep. Its
+        value is the SPIFFE ID that the rules derive from the new user name.
         """
 
     def __init__(
@@ -516,7 +516,7 @@ class ReleaseNamesRequest(_message.Message):
     platform: _builtins.str
     """The identity provider's name."""
     everyone: _builtins.bool
-    """Releases all names that the provider's rules can give, instead of `people`."""
+    """Releases every name that this provider's rules can assign. Set either this or `people`."""
     @_builtins.property
     def meta(self) -> _consistency_pb2.CommandMeta:
         """The request id, the reason and how long to wait."""

@@ -93,10 +93,10 @@ class PlatformServiceServicer(object):
         raise NotImplementedError('Method not implemented!')
 
     def ReleaseNames(self, request, context):
-        """Frees people's names for reuse. Each account at the identity provider keeps the first Chancery
-        name that a rule gave it, and no other account gets that name until it is released. The next
-        account to get the name also inherits the name's budgets and records. A suspended person's name
-        is not released. Needs the admin role and cluster version 22.
+        """Frees people's names, so that other accounts can get them. An account at the identity provider
+        keeps the first Chancery name that a rule gave it, and that name is reserved until it is
+        released. The next account to get the name inherits its budgets and records. A suspended
+        person's name is not released. Needs the admin role and cluster version 22.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -51,10 +51,10 @@ class PlatformServiceStub:
     rules set `operators`.
     """
     ReleaseNames: _grpc.UnaryUnaryMultiCallable[_platform_pb2.ReleaseNamesRequest, _platform_pb2.ReleaseNamesResponse]
-    """Frees people's names for reuse. Each account at the identity provider keeps the first Chancery
-    name that a rule gave it, and no other account gets that name until it is released. The next
-    account to get the name also inherits the name's budgets and records. A suspended person's name
-    is not released. Needs the admin role and cluster version 22.
+    """Frees people's names, so that other accounts can get them. An account at the identity provider
+    keeps the first Chancery name that a rule gave it, and that name is reserved until it is
+    released. The next account to get the name inherits its budgets and records. A suspended
+    person's name is not released. Needs the admin role and cluster version 22.
     """
 
 @_typing.type_check_only
@@ -80,10 +80,10 @@ class PlatformServiceAsyncStub(PlatformServiceStub):
     rules set `operators`.
     """
     ReleaseNames: _aio.UnaryUnaryMultiCallable[_platform_pb2.ReleaseNamesRequest, _platform_pb2.ReleaseNamesResponse]  # type: ignore[assignment]
-    """Frees people's names for reuse. Each account at the identity provider keeps the first Chancery
-    name that a rule gave it, and no other account gets that name until it is released. The next
-    account to get the name also inherits the name's budgets and records. A suspended person's name
-    is not released. Needs the admin role and cluster version 22.
+    """Frees people's names, so that other accounts can get them. An account at the identity provider
+    keeps the first Chancery name that a rule gave it, and that name is reserved until it is
+    released. The next account to get the name inherits its budgets and records. A suspended
+    person's name is not released. Needs the admin role and cluster version 22.
     """
 
 class PlatformServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -130,10 +130,10 @@ class PlatformServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _platform_pb2.ReleaseNamesRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_platform_pb2.ReleaseNamesResponse, _abc.Awaitable[_platform_pb2.ReleaseNamesResponse]]:
-        """Frees people's names for reuse. Each account at the identity provider keeps the first Chancery
-        name that a rule gave it, and no other account gets that name until it is released. The next
-        account to get the name also inherits the name's budgets and records. A suspended person's name
-        is not released. Needs the admin role and cluster version 22.
+        """Frees people's names, so that other accounts can get them. An account at the identity provider
+        keeps the first Chancery name that a rule gave it, and that name is reserved until it is
+        released. The next account to get the name inherits its budgets and records. A suspended
+        person's name is not released. Needs the admin role and cluster version 22.
         """
 
 def add_PlatformServiceServicer_to_server(servicer: PlatformServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

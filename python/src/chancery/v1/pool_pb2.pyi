@@ -134,9 +134,9 @@ class PutPoolRequest(_message.Message):
     pool's default is 300.
     """
     certificate_chain: _builtins.str
-    """A server certificate and its chain, in PEM. If `root_certificate` is also set, the
-    certificate's key becomes the pool's newest secret. Otherwise the certificate replaces that of
-    the existing secret with the same key.
+    """A server certificate and its chain, in PEM. To add a secret to the pool, also set
+    `root_certificate`: the certificate's key becomes the newest secret. Without
+    `root_certificate`, this renews the certificate of the existing secret that has the same key.
     """
     root_certificate: _builtins.str
     """The root certificates in a new secret's file, in PEM, newest first."""

@@ -323,8 +323,8 @@ class SettingsChange(_message.Message):
 
     @_builtins.property
     def server_names(self) -> Global___ServerNames:
-        """The complete new list of names for every node's server certificate, at most 32. Needs cluster
-        version 23.
+        """Replaces the list of DNS names and IP addresses that every node's server certificate needs. It
+        has at most 32 entries. Needs cluster version 23.
         """
 
     def __init__(

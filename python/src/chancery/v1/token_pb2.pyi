@@ -194,8 +194,9 @@ class MintRequest(_message.Message):
     """
     tenant: _builtins.str
     """The tenant that the token is for. Only an agent with `Limits.any_tenant` can choose it. Other
-    agents' tokens get the agent's own tenant, and an exchanged token gets the subject token's. A
-    node of 0.11.0 or earlier ignores this field, so check the token's `tenant` claim.
+    agents' tokens get the agent's own tenant, and an exchanged token gets the subject token's
+    tenant. Nodes of release 0.11.0 or earlier ignore this field, so check the returned token's
+    `tenant` claim.
     """
     @_builtins.property
     def scopes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -737,8 +738,8 @@ class TokenClaims(_message.Message):
     tenant: _builtins.str
     """The `tenant` claim, if the token has one."""
     extra_claims: _builtins.str
-    """A JSON object with the claims that restrict nothing: `tenant`, `onward` and the audience's custom
-    claims. Unset if there are none.
+    """A JSON object with the token's `tenant` and `onward` claims, and the audience's custom claims.
+    None of these claims restricts the token's use. Unset if there are none.
     """
     @_builtins.property
     def scopes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
