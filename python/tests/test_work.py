@@ -65,10 +65,11 @@ class Service:
 
 @pytest.fixture
 def service(request: pytest.FixtureRequest, authority: Authority) -> Iterator[Service]:
+    """Start a service and an agent that calls it. A parameter adds options to the agent's grant."""
     name = f"work-{next(numbers)}"
-    ttl = "ttl=4s" if "expires" in request.node.name else ""
+    grant_options = getattr(request, "param", "")
     with authority.site(name) as (url, socket):
-        agent = authority.agent(f"{name}-agent", f"{url} read bearer {ttl}")
+        agent = authority.agent(f"{name}-agent", f"{url} read bearer {grant_options}")
         auth = Auth(url, socket=agent.endpoint.path)
         options: dict[str, Any] = {"socket": socket}
         with httpx.Client(base_url=url, auth=auth, timeout=60) as client:
@@ -122,6 +123,7 @@ def test_check_raises_stopped_in_background_work_after_its_request_has_failed(
         service.finished("/answer/504").check()
 
 
+@pytest.mark.parametrize("service", ["ttl=4s"], indirect=True)
 def test_background_work_continues_past_token_expiry_only_until_it_releases_its_hold(
     service: Service,
 ) -> None:
