@@ -26,7 +26,9 @@ struct Balancer {
 
 impl Balancer {
     async fn to(node: String) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        // Listen on the node's own address, because its certificate is valid for no other.
+        let (host, _) = node.rsplit_once(':').unwrap();
+        let listener = TcpListener::bind((host, 0)).await.unwrap();
         let address = listener.local_addr().unwrap().to_string();
         let freezes = watch::Sender::new(());
         let announced = freezes.clone();
