@@ -165,19 +165,19 @@ test-crate: rocksdb $(NEEDS_$(CRATE)) ## Test one crate: CRATE=authority; TEST=t
 test-unit: rocksdb ## Run the Rust tests that start no node; TEST=text selects tests by name, here and below
 	@$(RUST_TESTS) unit $(SELECTED)
 
-test-e2e: binary install-test-tools ## Run the Rust tests that start real processes
+test-e2e: rocksdb binary install-test-tools ## Run the Rust tests that start real processes
 	@$(WITH_BINARY) $(RUST_TESTS) e2e $(SELECTED)
 
-test-upgrade: binary released-latest install-test-tools ## Upgrade a running cluster from the latest release
+test-upgrade: rocksdb binary released-latest install-test-tools ## Upgrade a running cluster from the latest release
 	@$(WITH_BINARY) $(RUST_TESTS) upgrade $(SELECTED)
 
-test-extended: binary released setup-interop setup-console ## Run the Rust tests that need an older release, a third-party program or Chromium
+test-extended: rocksdb binary released setup-interop setup-console ## Run the Rust tests that need an older release, a third-party program or Chromium
 	@$(WITH_BINARY) $(RUST_TESTS) extended $(SELECTED)
 
-test-load: binary install-test-tools ## Run the Rust tests under load and faults
+test-load: rocksdb binary install-test-tools ## Run the Rust tests under load and faults
 	@$(WITH_BINARY) $(RUST_TESTS) load $(SELECTED)
 
-test-scale: binary ## Start a node with a million agents, and record a million mints (writes a gigabyte)
+test-scale: rocksdb binary ## Start a node with a million agents, and record a million mints (writes a gigabyte)
 	@$(WITH_BINARY) $(RUST_TESTS) scale --config .cargo/optimized.toml --crate consensus tests $(SELECTED)
 
 test-docs: rocksdb
