@@ -56,10 +56,10 @@ async fn drill(deployment: &mut Deployment, agent: &Agent) {
             deployment.caller(1, agent, "api").await,
         ];
         let (progress, mut written) = tokio::sync::mpsc::unbounded_channel();
-        let mut writers = JoinSet::new();
+        let mut writers = [JoinSet::new(), JoinSet::new()];
         for writer in 0..16 {
             let (caller, progress) = (callers[writer % 2].clone(), progress.clone());
-            writers.spawn(async move {
+            writers[writer % 2].spawn(async move {
                 for number in 0..30 {
                     let request =
                         caller.request("POST", &format!("/orders/{round}-{writer}-{number}"));
@@ -83,7 +83,13 @@ async fn drill(deployment: &mut Deployment, agent: &Agent) {
             deployment.cluster.nodes[node].kill();
             kills[1] += 1;
         }
-        writers.join_all().await;
+        // A request that the HTTP client queues just as its connection closes may never return.
+        if let Some(gateway) = gateway {
+            writers[gateway].shutdown().await;
+        }
+        for of_gateway in writers {
+            of_gateway.join_all().await;
+        }
         if let Some(node) = node {
             deployment.cluster.start(node).await;
         }
