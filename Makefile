@@ -122,7 +122,7 @@ release-check: rocksdb ## Run the drills, and the suites that are too slow for `
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" $(RUN_STEPS) \
 		beside:install-test-tools,setup-deploy,setup-interop,setup-github,setup-agents,setup-all-agents,setup-console \
 		binary released wait \
-		idle:suite-upstream,check-sdk-rust suite-deploy-check drill-attacks drill-nemesis drill-powercut drill-replace \
+		suite-deploy-check idle:suite-upstream,check-sdk-rust drill-attacks drill-nemesis drill-powercut drill-replace \
 		drill-records drill-approvals drill-pools drill-surroundings wait \
 		beside:drill-kubernetes beside:drill-people,drill-refresh-kills,drill-keycloak beside:suite-differential \
 		drill-expiry drill-go suite-accounts suite-providers suite-logins wait \

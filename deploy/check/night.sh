@@ -20,9 +20,10 @@ node_environment() {
 for n in 1 2 3; do
     set_ns node-$n.clock 0
     set_ns node-$n.sync 0
+    # Keep the data in memory, so that only an injected fault can make a disk slow or full.
+    mkdir node-$n
+    mount -t tmpfs -o size=1400m tmpfs node-$n
 done
-mkdir node-2
-mount -t tmpfs -o size=1400m tmpfs node-2
 found_cluster
 
 # ── Prometheus, with the packaged alerts changed to fire at once ─────────────
