@@ -120,6 +120,17 @@ class Drill:
             self.durations["suspension"].append(took)
             is_in_time = state == "enforced" and took < ENFORCED_WITHIN_SECONDS
             self.expect(is_in_time, f"a suspension was {state} after {took:.1f} s")
+            self.resume()
+
+    def resume(self) -> None:
+        """Resumes the agent. A request that was sent during an election may have to be sent again."""
+        try:
+            chancery("resume agent victim --reason drill")
+        except AssertionError as error:
+            # See the limits in docs/decisions/0019-order-by-request-time.md.
+            if "[ASKED_BEFORE]" not in str(error):
+                raise
+            self.say("a resume was refused with ASKED_BEFORE, and is sent again")
             chancery("resume agent victim --reason drill")
 
     def operate(self, when: str) -> None:
