@@ -19,7 +19,7 @@ tools=$(cd "$tools" && pwd)
 CHANCERY_BIN=$(realpath -m "${CHANCERY_BIN:-${CARGO_TARGET_DIR:-$(dirname "$0")/../target}/optimized/debug/chancery}")
 export CHANCERY_BIN
 cd "$(dirname "$0")"
-./usable.sh || exec ../tests/harness/scripts/skip.sh "the Go package: it needs Go 1.25"
+./usable.sh || exec ../tests/harness/scripts/skip.sh "the Go package: it needs Go 1.27"
 
 # install PACKAGE VERSION: installs a program into a directory of its own, and puts that on the PATH.
 install() {
@@ -60,7 +60,7 @@ case ${2:-} in
     run -tags differential -v -run '^TestAgreesWithRust$' .
     ;;
 --grpcurl)
-    command -v grpcurl >/dev/null 2>&1 || install github.com/fullstorydev/grpcurl/cmd/grpcurl v1.9.3
+    command -v grpcurl >/dev/null 2>&1 || install github.com/fullstorydev/grpcurl/cmd/grpcurl v1.9.4
     run -tags grpcurl -run '^TestGrpcurl$' .
     ;;
 --bench) go -C bench test -run '^$' -bench . -benchmem -cpu 1 -count 5 ;;

@@ -1,5 +1,5 @@
 module tls-peer
 
-go 1.25
+go 1.27.0
 
-require github.com/spiffe/go-spiffe/v2 v2.8.2
+require github.com/spiffe/go-spiffe/v2 v2.11.0

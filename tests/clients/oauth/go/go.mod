@@ -1,6 +1,6 @@
 module chancery/clients
 
-go 1.26.0
+go 1.27.0
 
 require github.com/coreos/go-oidc/v3 v3.22.0
 
