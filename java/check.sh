@@ -9,7 +9,7 @@ export CHANCERY_BIN
 [ "${2:-}" = benchmark ] || export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1"
 cd "$(dirname "$0")"
 ../tests/harness/scripts/need.sh javac:default-jdk-headless mvn:maven ||
-    exec ../tests/harness/scripts/skip.sh "the Java package: it needs JDK 17 and Maven"
+    exec ../tests/harness/scripts/skip.sh "the Java package: it needs JDK 25 and Maven"
 rm -rf "$tools"
 mkdir -p "$tools"
 cp -R pom.xml src "$tools"
