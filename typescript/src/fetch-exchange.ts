@@ -35,7 +35,7 @@ export class FetchBody implements Body {
   async peek(length: number): Promise<Uint8Array> {
     const reader = this.#request.clone().body?.getReader();
     const chunks: Uint8Array<ArrayBuffer>[] = [];
-    for (let size = 0; reader && size < length; ) {
+    for (let size = 0; reader && size < length;) {
       const { value } = await reader.read().catch(() => {
         throw new Refusal(400, "invalid_request", "the request's body is incomplete");
       });

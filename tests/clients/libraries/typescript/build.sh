@@ -8,7 +8,7 @@ root=$(realpath "$1") into=$(realpath -m "$2")
 tools=$(realpath -m "$into/../tools/typescript") work=$into/typescript-files
 "$repository/typescript/check.sh" "$tools" --install
 PATH=$tools/node_modules/.bin:$PATH
-node=$(find "$tools/node_modules" -path '*/node-linux-*/bin/node' | grep . || command -v node)
+node=$(command -v node)
 workerd=$(echo "$tools"/node_modules/@cloudflare/workerd-*/bin/workerd)
 
 rm -rf "$work" "$tools/package"
