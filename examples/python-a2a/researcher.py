@@ -35,7 +35,7 @@ class Researcher(AgentExecutor):
                 for page in range(1, 1000):
                     planner.check()
                     print(f"read page {page} for {planner.subject}", flush=True)
-                    with suppress(asyncio.TimeoutError):
+                    with suppress(TimeoutError):
                         await asyncio.wait_for(planner.stopped.wait(), timeout=1)
             except Stopped as stop:
                 await updater.cancel()

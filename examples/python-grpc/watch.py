@@ -64,7 +64,7 @@ class Follower:
                     await self.follow(channel, max_age_ms)
             except grpc.aio.AioRpcError as error:
                 print(f"{node}: {error.details()}", file=sys.stderr)
-            except asyncio.TimeoutError:
+            except TimeoutError:
                 print(f"{node}: the node did not answer in time", file=sys.stderr)
             except StreamError as error:
                 print(f"{node}: {error}", file=sys.stderr)

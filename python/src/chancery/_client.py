@@ -5,7 +5,7 @@ from __future__ import annotations
 import time
 from collections.abc import AsyncGenerator, Awaitable, Callable, Generator, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, TypeVar, overload
+from typing import TYPE_CHECKING, Any, overload
 
 import anyio
 
@@ -22,9 +22,6 @@ if TYPE_CHECKING:
         pass
 else:
     _HttpAuth = type("_HttpAuth", tuple(of_http_clients("Auth")), {})
-
-RequestT = TypeVar("RequestT")
-ResponseT = TypeVar("ResponseT")
 
 
 class Auth(TokenSource, _HttpAuth):
@@ -54,10 +51,10 @@ class Auth(TokenSource, _HttpAuth):
         bearer: With `cluster`, send bearer tokens instead of binding them with DPoP.
     """
 
-    def auth_flow(self, request: Any) -> Generator[Any, Any, None]:
+    def auth_flow(self, request: Any) -> Generator[Any, Any]:
         return self.sync_auth_flow(request)
 
-    def sync_auth_flow(self, request: Any) -> Generator[Any, Any, None]:
+    def sync_auth_flow(self, request: Any) -> Generator[Any, Any]:
         with _about(request):
             self._check_origin(str(request.url))
             retries = self._retries()
@@ -80,10 +77,10 @@ class Auth(TokenSource, _HttpAuth):
                 raise stop
 
     @overload
-    def __call__(self, request: RequestT, /) -> RequestT: ...
+    def __call__[RequestT](self, request: RequestT, /) -> RequestT: ...
 
     @overload
-    def __call__(
+    def __call__[RequestT, ResponseT](
         self, request: RequestT, handler: Callable[[RequestT], Awaitable[ResponseT]], /
     ) -> Awaitable[ResponseT]: ...
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import ssl
-import sys
+import tomllib
 from collections.abc import Callable, Iterable
 from pathlib import Path
 from typing import Any
@@ -147,10 +147,6 @@ def _read(path: Source, what: str) -> str:
 
 
 def _settings(path: Source, *names: str) -> dict[str, Any]:
-    if sys.version_info >= (3, 11):
-        import tomllib
-    else:
-        import tomli as tomllib
     try:
         settings = tomllib.loads(_read(path, f"settings in {path}"))
     except tomllib.TOMLDecodeError as error:

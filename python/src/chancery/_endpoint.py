@@ -41,7 +41,7 @@ class Conversation:
             data = await self._stream.receive()
         except anyio.EndOfStream:
             data = b""
-        except (anyio.BrokenResourceError, anyio.ClosedResourceError):
+        except anyio.BrokenResourceError, anyio.ClosedResourceError:
             raise ConnectionError("it closed the connection") from None
         self._exchange.receive(data)
 
@@ -49,7 +49,7 @@ class Conversation:
         """Send the request and read the response. Unless `whole`, a success is left to stream."""
         try:
             await self._stream.send(self._exchange.to_send)
-        except (anyio.BrokenResourceError, anyio.ClosedResourceError):
+        except anyio.BrokenResourceError, anyio.ClosedResourceError:
             raise ConnectionError("it closed the connection") from None
         while not self._exchange.is_complete:
             if not whole and self.answer.status == 200 and self.answer.body:

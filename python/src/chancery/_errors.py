@@ -6,9 +6,7 @@ import importlib
 import sys
 from collections.abc import Iterable
 from functools import cache
-from typing import TYPE_CHECKING, Any, TypeVar
-
-ErrorT = TypeVar("ErrorT", bound=Exception)
+from typing import TYPE_CHECKING, Any
 
 
 def of_http_clients(name: str) -> Iterable[type]:
@@ -84,7 +82,7 @@ def _not_allowed_and(other: type) -> type[NotAllowed]:
     return type("NotAllowed", (NotAllowed, other), {})
 
 
-def find(kind: type[ErrorT], error: BaseException | None) -> ErrorT | None:
+def find[ErrorT: Exception](kind: type[ErrorT], error: BaseException | None) -> ErrorT | None:
     """`error` itself, or the first error of that kind in an exception group."""
     if isinstance(error, kind):
         return error

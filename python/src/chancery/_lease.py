@@ -174,7 +174,7 @@ class LeaseConnection:
                 self._parse(self._socket.recv(65_536))
             except BlockingIOError:
                 return False
-            except (OSError, ValueError):
+            except OSError, ValueError:
                 self.is_closed = True
             return True
 

@@ -14,7 +14,7 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from http.client import HTTPException, HTTPSConnection
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import anyio
@@ -28,11 +28,10 @@ ATTEMPT_SECONDS = 2.0
 FAILOVER_SECONDS = 10.0
 MAX_THREADS = 64
 TOO_OLD = "the cluster is older than 0.12.0: upgrade it, or use the workload agent"
-ResultT = TypeVar("ResultT")
 _limiters: RunVar[dict[str, anyio.CapacityLimiter]] = RunVar("chancery.limiters")
 
 
-async def in_thread(kind: str, call: Callable[..., ResultT], *arguments: Any) -> ResultT:
+async def in_thread[ResultT](kind: str, call: Callable[..., ResultT], *arguments: Any) -> ResultT:
     """Run `call` in a worker thread.
 
     Each `kind` has its own thread limit, so that neither the app's handlers nor other kinds of call

@@ -77,5 +77,5 @@ def retry_after(headers: Mapping[str, str]) -> float | None:
             return max(float(value), SHORTEST_WAIT)
         date = parsedate_tz(value)
         return max(mktime_tz(date) - time.time(), SHORTEST_WAIT) if date else None
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None

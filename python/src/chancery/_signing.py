@@ -35,7 +35,7 @@ def private_key(pem: str) -> Any:
             signer = jwt.get_algorithm_by_name(algorithm)
             key = signer.prepare_key(load_pem_private_key(pem.encode(), None))
             return jwt.PyJWK(signer.to_jwk(key, as_dict=True), algorithm)
-        except (TypeError, ValueError, jwt.InvalidKeyError):
+        except TypeError, ValueError, jwt.InvalidKeyError:
             continue
     raise ValueError("the key must be an unencrypted Ed25519, P-256 or RSA private key in PEM")
 

@@ -25,7 +25,7 @@ def session_key(caller: Caller, query: bytes) -> SessionKey | None:
     """The session that a query names, as the SDKs read it. A session has only one owner."""
     try:
         session = UUID(hex=parse_qs(query.decode("latin-1"))["session_id"][-1])
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
     return caller.subject, str(caller.claims.get("client_id")), session
 

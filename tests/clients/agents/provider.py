@@ -65,7 +65,7 @@ class Call:
 
 
 class Model(ApiHandler):
-    server: "Provider"
+    server: Provider
 
     def respond(self) -> None:
         body, path = self.read_body(), self.path.partition("?")[0]

@@ -90,7 +90,7 @@ class Network(unittest.TestCase):
         self.agent = self.id().rpartition(".test_")[2]
         shell(f"chancery allow {self.agent} '{GITHUB}'")
 
-    def start(self, options: str, script: str) -> "subprocess.Popen[str]":
+    def start(self, options: str, script: str) -> subprocess.Popen[str]:
         command = ["chancery", "agent", "run", self.agent, *options.split(), "--", "sh", "-c", script]
         pipe = subprocess.PIPE
         run = subprocess.Popen(

@@ -23,7 +23,7 @@ def setUpModule() -> None:
 
 
 class Sdks(unittest.TestCase):
-    def start(self, dollars: float, *arguments: str) -> tuple[str, "subprocess.Popen[str]"]:
+    def start(self, dollars: float, *arguments: str) -> tuple[str, subprocess.Popen[str]]:
         """Runs the client as a new agent with this budget."""
         agent = "-".join(arguments)
         connection = "anthropic" if "messages" in arguments else "openai"

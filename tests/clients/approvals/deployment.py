@@ -13,7 +13,7 @@ from harness.web import Handler, Server
 
 
 class ApiHandler(Handler):
-    server: "Api"
+    server: Api
 
     def respond(self) -> None:
         self.read_body()

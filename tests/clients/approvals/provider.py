@@ -21,7 +21,7 @@ def base64url(data: bytes) -> str:
 
 
 class ProviderHandler(Handler):
-    server: "Provider"
+    server: Provider
 
     def respond(self) -> None:
         provider, form = self.server, dict(parse_qsl(self.read_body().decode()))

@@ -31,7 +31,7 @@ GRACE_SECONDS = 12
 OK, EXHAUSTED = "200", "429 BUDGET_EXHAUSTED"
 api: Api
 provider: Provider
-ann: "Shell"
+ann: Shell
 upgraded_at: float
 
 

@@ -34,7 +34,7 @@ class Request:
 
 
 class Service(ApiHandler):
-    server: "Internet"
+    server: Internet
 
     def read_body(self) -> bytes:
         body = super().read_body()

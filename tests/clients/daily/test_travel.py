@@ -20,7 +20,7 @@ CLOCK = Path(__file__).parents[2] / "harness/preload/clock.c"
 
 
 class Tunnel(Handler):
-    server: "Proxy"
+    server: Proxy
 
     def do_CONNECT(self) -> None:
         self.server.logins.append(base64.b64decode(self.headers["Proxy-Authorization"].split()[1]).decode())

@@ -182,7 +182,7 @@ class Run:
                 text=True,
             )
 
-    def __enter__(self) -> "Run":
+    def __enter__(self) -> Run:
         return self
 
     def __exit__(self, *_: object) -> None:

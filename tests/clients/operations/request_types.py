@@ -12,13 +12,13 @@ from dataclasses import dataclass, field
 from functools import cache, partial
 from pkgutil import resolve_name
 from types import NoneType, UnionType
-from typing import Any
+from typing import Any, TypeAliasType, get_type_hints
 
 import botocore.session
 from google.genai import _common, types
 from harness.models import Json
 from pydantic.alias_generators import to_camel, to_snake
-from typing_extensions import TypeAliasType, get_type_hints, is_typeddict
+from typing_extensions import is_typeddict
 
 # A type annotation or a botocore shape, and any JSON value.
 Kind = Any

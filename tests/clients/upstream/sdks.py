@@ -8,13 +8,13 @@ import typing
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from pkgutil import resolve_name
-from typing import Any
+from typing import Any, TypeAliasType, get_type_hints
 
 import botocore.session
 from pydantic import BaseModel
 from pydantic.alias_generators import to_camel
 from tables import Routes, Survey, Tables
-from typing_extensions import TypeAliasType, get_type_hints, is_typeddict
+from typing_extensions import is_typeddict
 
 # A type annotation, a botocore shape, or the value of a literal.
 Kind = Any

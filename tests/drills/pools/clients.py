@@ -32,7 +32,7 @@ class Token:
     minter: str
 
     @staticmethod
-    def parse(token: str, request_id: str) -> "Token":
+    def parse(token: str, request_id: str) -> Token:
         claims = json.loads(base64.urlsafe_b64decode(token.split(".")[1] + "=="))
         return Token(claims["jti"], claims["iat"], request_id.partition("-")[0])
 

@@ -1,6 +1,6 @@
 """Recovers from a crash of rustc or Clippy.
 
-Version 1.95 can crash on an incremental cache that an earlier commit left behind.
+They can crash on an incremental cache that an earlier commit left behind.
 """
 
 from __future__ import annotations

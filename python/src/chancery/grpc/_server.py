@@ -109,9 +109,7 @@ def _admitted(
         loop.call_soon_threadsafe(call.close)
 
 
-def _relay(
-    method: Method, behavior: Behavior, request: Any, context: Any
-) -> Generator[Any, None, None]:
+def _relay(method: Method, behavior: Behavior, request: Any, context: Any) -> Generator[Any]:
     """Run a stream's handler in a thread of its own, and yield its responses.
 
     Only gRPC's thread can end the call with a status, for example when the token is revoked. The

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import activity_pb2 as chancery_dot_v1_dot_activity__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ActivityServiceStub(object):
+class ActivityServiceStub:
     """Reports the recent activity of agents, summed over all nodes, with a delay of a few seconds. An
     agent's activity is kept while the agent is in use, and for 400 days after that.
     """
@@ -43,7 +43,7 @@ class ActivityServiceStub(object):
                 _registered_method=True)
 
 
-class ActivityServiceServicer(object):
+class ActivityServiceServicer:
     """Reports the recent activity of agents, summed over all nodes, with a delay of a few seconds. An
     agent's activity is kept while the agent is in use, and for 400 days after that.
     """
@@ -72,7 +72,7 @@ def add_ActivityServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class ActivityService(object):
+class ActivityService:
     """Reports the recent activity of agents, summed over all nodes, with a delay of a few seconds. An
     agent's activity is kept while the agent is in use, and for 400 days after that.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import agent_pb2 as chancery_dot_v1_dot_agent__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class AgentServiceStub(object):
+class AgentServiceStub:
     """Manages the registry of agents: which tokens each agent may mint, and who is accountable for the
     agent.
     """
@@ -93,7 +93,7 @@ class AgentServiceStub(object):
                 _registered_method=True)
 
 
-class AgentServiceServicer(object):
+class AgentServiceServicer:
     """Manages the registry of agents: which tokens each agent may mint, and who is accountable for the
     agent.
     """
@@ -256,7 +256,7 @@ def add_AgentServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class AgentService(object):
+class AgentService:
     """Manages the registry of agents: which tokens each agent may mint, and who is accountable for the
     agent.
     """

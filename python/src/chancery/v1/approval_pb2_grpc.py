@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import approval_pb2 as chancery_dot_v1_dot_approval__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ApprovalServiceStub(object):
+class ApprovalServiceStub:
     """Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
     until a second operator approves them. The sender of such a command gets the reason code
     `SECOND_PERSON_NEEDED`. Needs cluster version 10.
@@ -54,7 +54,7 @@ class ApprovalServiceStub(object):
                 _registered_method=True)
 
 
-class ApprovalServiceServicer(object):
+class ApprovalServiceServicer:
     """Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
     until a second operator approves them. The sender of such a command gets the reason code
     `SECOND_PERSON_NEEDED`. Needs cluster version 10.
@@ -110,7 +110,7 @@ def add_ApprovalServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class ApprovalService(object):
+class ApprovalService:
     """Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
     until a second operator approves them. The sender of such a command gets the reason code
     `SECOND_PERSON_NEEDED`. Needs cluster version 10.

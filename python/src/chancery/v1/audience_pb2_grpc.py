@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import audience_pb2 as chancery_dot_v1_dot_audience__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class AudienceServiceStub(object):
+class AudienceServiceStub:
     """Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
     status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
     """
@@ -53,7 +53,7 @@ class AudienceServiceStub(object):
                 _registered_method=True)
 
 
-class AudienceServiceServicer(object):
+class AudienceServiceServicer:
     """Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
     status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
     """
@@ -107,7 +107,7 @@ def add_AudienceServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class AudienceService(object):
+class AudienceService:
     """Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
     status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
     """

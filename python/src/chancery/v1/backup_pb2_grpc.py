@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import backup_pb2 as chancery_dot_v1_dot_backup__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class BackupServiceStub(object):
+class BackupServiceStub:
     """Creates backups of the registry, the settings and the audit log. A backup contains no private key
     and no credential.
     """
@@ -43,7 +43,7 @@ class BackupServiceStub(object):
                 _registered_method=True)
 
 
-class BackupServiceServicer(object):
+class BackupServiceServicer:
     """Creates backups of the registry, the settings and the audit log. A backup contains no private key
     and no credential.
     """
@@ -73,7 +73,7 @@ def add_BackupServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class BackupService(object):
+class BackupService:
     """Creates backups of the registry, the settings and the audit log. A backup contains no private key
     and no credential.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import budget_pb2 as chancery_dot_v1_dot_budget__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class BudgetServiceStub(object):
+class BudgetServiceStub:
     """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
     Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
     """
@@ -63,7 +63,7 @@ class BudgetServiceStub(object):
                 _registered_method=True)
 
 
-class BudgetServiceServicer(object):
+class BudgetServiceServicer:
     """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
     Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
     """
@@ -141,7 +141,7 @@ def add_BudgetServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class BudgetService(object):
+class BudgetService:
     """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
     Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import call_pb2 as chancery_dot_v1_dot_call__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class CallServiceStub(object):
+class CallServiceStub:
     """Records the calls that agents make to services, and tells services which agents to throttle. An
     enforcement point is the process that verifies a call's token.
     """
@@ -78,7 +78,7 @@ class CallServiceStub(object):
                 _registered_method=True)
 
 
-class CallServiceServicer(object):
+class CallServiceServicer:
     """Records the calls that agents make to services, and tells services which agents to throttle. An
     enforcement point is the process that verifies a call's token.
     """
@@ -200,7 +200,7 @@ def add_CallServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class CallService(object):
+class CallService:
     """Records the calls that agents make to services, and tells services which agents to throttle. An
     enforcement point is the process that verifies a call's token.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import certificate_pb2 as chancery_dot_v1_dot_certificate__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class CertificateServiceStub(object):
+class CertificateServiceStub:
     """Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
     certificate. A certificate is valid for as long as a token may be, and anything that revokes the
     agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root
@@ -55,7 +55,7 @@ class CertificateServiceStub(object):
                 _registered_method=True)
 
 
-class CertificateServiceServicer(object):
+class CertificateServiceServicer:
     """Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
     certificate. A certificate is valid for as long as a token may be, and anything that revokes the
     agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root
@@ -113,7 +113,7 @@ def add_CertificateServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class CertificateService(object):
+class CertificateService:
     """Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
     certificate. A certificate is valid for as long as a token may be, and anything that revokes the
     agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import cluster_pb2 as chancery_dot_v1_dot_cluster__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ClusterServiceStub(object):
+class ClusterServiceStub:
     """Reports the status of the cluster's nodes and manages their membership.
     """
 
@@ -97,7 +97,7 @@ class ClusterServiceStub(object):
                 _registered_method=True)
 
 
-class ClusterServiceServicer(object):
+class ClusterServiceServicer:
     """Reports the status of the cluster's nodes and manages their membership.
     """
 
@@ -266,7 +266,7 @@ def add_ClusterServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class ClusterService(object):
+class ClusterService:
     """Reports the status of the cluster's nodes and manages their membership.
     """
 

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import export_pb2 as chancery_dot_v1_dot_export__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ExportServiceStub(object):
+class ExportServiceStub:
     """Serves the issuance logs and the audit log to `chancery export`, which reads calls with
     `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
     needs the auditor role.
@@ -70,7 +70,7 @@ class ExportServiceStub(object):
                 _registered_method=True)
 
 
-class ExportServiceServicer(object):
+class ExportServiceServicer:
     """Serves the issuance logs and the audit log to `chancery export`, which reads calls with
     `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
     needs the auditor role.
@@ -160,7 +160,7 @@ def add_ExportServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class ExportService(object):
+class ExportService:
     """Serves the issuance logs and the audit log to `chancery export`, which reads calls with
     `CallService.ReadCallLogs`. Any node answers for all nodes. Every method except `ListExporters`
     needs the auditor role.

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import finding_pb2 as chancery_dot_v1_dot_finding__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class FindingServiceStub(object):
+class FindingServiceStub:
     """Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
     behaves differently than it did before. Needs cluster version 9.
     """
@@ -53,7 +53,7 @@ class FindingServiceStub(object):
                 _registered_method=True)
 
 
-class FindingServiceServicer(object):
+class FindingServiceServicer:
     """Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
     behaves differently than it did before. Needs cluster version 9.
     """
@@ -108,7 +108,7 @@ def add_FindingServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class FindingService(object):
+class FindingService:
     """Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
     behaves differently than it did before. Needs cluster version 9.
     """

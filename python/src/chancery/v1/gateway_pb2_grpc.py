@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import gateway_pb2 as chancery_dot_v1_dot_gateway__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class GatewayServiceStub(object):
+class GatewayServiceStub:
     """Manages gateways and connections. A connection describes an outside API and holds its secret,
     sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
     that have a grant for the audience `connection:NAME`. Changes need cluster version 13.
@@ -119,7 +119,7 @@ class GatewayServiceStub(object):
                 _registered_method=True)
 
 
-class GatewayServiceServicer(object):
+class GatewayServiceServicer:
     """Manages gateways and connections. A connection describes an outside API and holds its secret,
     sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
     that have a grant for the audience `connection:NAME`. Changes need cluster version 13.
@@ -338,7 +338,7 @@ def add_GatewayServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class GatewayService(object):
+class GatewayService:
     """Manages gateways and connections. A connection describes an outside API and holds its secret,
     sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
     that have a grant for the audience `connection:NAME`. Changes need cluster version 13.

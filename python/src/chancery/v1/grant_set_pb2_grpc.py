@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import grant_set_pb2 as chancery_dot_v1_dot_grant__set__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class GrantSetServiceStub(object):
+class GrantSetServiceStub:
     """Manages grant sets: lists of grants that many agents share. An agent that has a set may mint
     tokens under the set's grants. Those tokens name the set in their `set` claim.
 
@@ -66,7 +66,7 @@ class GrantSetServiceStub(object):
                 _registered_method=True)
 
 
-class GrantSetServiceServicer(object):
+class GrantSetServiceServicer:
     """Manages grant sets: lists of grants that many agents share. An agent that has a set may mint
     tokens under the set's grants. Those tokens name the set in their `set` claim.
 
@@ -150,7 +150,7 @@ def add_GrantSetServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class GrantSetService(object):
+class GrantSetService:
     """Manages grant sets: lists of grants that many agents share. An agent that has a set may mint
     tokens under the set's grants. Those tokens name the set in their `set` claim.
 

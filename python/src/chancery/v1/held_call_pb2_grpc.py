@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import held_call_pb2 as chancery_dot_v1_dot_held__call__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class HeldCallServiceStub(object):
+class HeldCallServiceStub:
     """Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
     of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
     restore. Needs cluster version 20.
@@ -64,7 +64,7 @@ class HeldCallServiceStub(object):
                 _registered_method=True)
 
 
-class HeldCallServiceServicer(object):
+class HeldCallServiceServicer:
     """Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
     of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
     restore. Needs cluster version 20.
@@ -145,7 +145,7 @@ def add_HeldCallServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class HeldCallService(object):
+class HeldCallService:
     """Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
     of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
     restore. Needs cluster version 20.

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import history_pb2 as chancery_dot_v1_dot_history__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class HistoryServiceStub(object):
+class HistoryServiceStub:
     """Reads the audit log. Each entry has a command, its sender, the node that authenticated the
     sender, the reason and the outcome. The log has every command that reached the Raft log, whether
     it succeeded or was refused, for as long as the nodes retain it. It omits the leader's internal
@@ -45,7 +45,7 @@ class HistoryServiceStub(object):
                 _registered_method=True)
 
 
-class HistoryServiceServicer(object):
+class HistoryServiceServicer:
     """Reads the audit log. Each entry has a command, its sender, the node that authenticated the
     sender, the reason and the outcome. The log has every command that reached the Raft log, whether
     it succeeded or was refused, for as long as the nodes retain it. It omits the leader's internal
@@ -75,7 +75,7 @@ def add_HistoryServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class HistoryService(object):
+class HistoryService:
     """Reads the audit log. Each entry has a command, its sender, the node that authenticated the
     sender, the reason and the outcome. The log has every command that reached the Raft log, whether
     it succeeded or was refused, for as long as the nodes retain it. It omits the leader's internal

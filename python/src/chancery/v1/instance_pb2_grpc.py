@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import instance_pb2 as chancery_dot_v1_dot_instance__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class InstanceServiceStub(object):
+class InstanceServiceStub:
     """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
     that agent. A suspension or revocation of the agent applies to all of its instances, including
     those that enrol later. Needs cluster version 3.
@@ -79,7 +79,7 @@ class InstanceServiceStub(object):
                 _registered_method=True)
 
 
-class InstanceServiceServicer(object):
+class InstanceServiceServicer:
     """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
     that agent. A suspension or revocation of the agent applies to all of its instances, including
     those that enrol later. Needs cluster version 3.
@@ -209,7 +209,7 @@ def add_InstanceServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class InstanceService(object):
+class InstanceService:
     """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
     that agent. A suspension or revocation of the agent applies to all of its instances, including
     those that enrol later. Needs cluster version 3.

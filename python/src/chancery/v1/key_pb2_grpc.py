@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import key_pb2 as chancery_dot_v1_dot_key__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class KeyServiceStub(object):
+class KeyServiceStub:
     """Manages signing keys and their epochs. This API calls a signing key an issuer. An epoch is one
     generation of the nodes' own signing keys.
     """
@@ -53,7 +53,7 @@ class KeyServiceStub(object):
                 _registered_method=True)
 
 
-class KeyServiceServicer(object):
+class KeyServiceServicer:
     """Manages signing keys and their epochs. This API calls a signing key an issuer. An epoch is one
     generation of the nodes' own signing keys.
     """
@@ -105,7 +105,7 @@ def add_KeyServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class KeyService(object):
+class KeyService:
     """Manages signing keys and their epochs. This API calls a signing key an issuer. An epoch is one
     generation of the nodes' own signing keys.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import membership_pb2 as chancery_dot_v1_dot_membership__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class MembershipServiceStub(object):
+class MembershipServiceStub:
     """Tells clients where the cluster's nodes are, and tells operators which clients depend on one node.
     """
 
@@ -47,7 +47,7 @@ class MembershipServiceStub(object):
                 _registered_method=True)
 
 
-class MembershipServiceServicer(object):
+class MembershipServiceServicer:
     """Tells clients where the cluster's nodes are, and tells operators which clients depend on one node.
     """
 
@@ -90,7 +90,7 @@ def add_MembershipServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class MembershipService(object):
+class MembershipService:
     """Tells clients where the cluster's nodes are, and tells operators which clients depend on one node.
     """
 

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import platform_pb2 as chancery_dot_v1_dot_platform__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class PlatformServiceStub(object):
+class PlatformServiceStub:
     """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
     or any other OIDC issuer. A process presents a provider's token to
     `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.
@@ -59,7 +59,7 @@ class PlatformServiceStub(object):
                 _registered_method=True)
 
 
-class PlatformServiceServicer(object):
+class PlatformServiceServicer:
     """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
     or any other OIDC issuer. A process presents a provider's token to
     `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.
@@ -133,7 +133,7 @@ def add_PlatformServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class PlatformService(object):
+class PlatformService:
     """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
     or any other OIDC issuer. A process presents a provider's token to
     `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.

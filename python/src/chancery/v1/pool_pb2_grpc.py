@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import pool_pb2 as chancery_dot_v1_dot_pool__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class PoolServiceStub(object):
+class PoolServiceStub:
     """Manages replica pools: read replicas that join with a shared secret, and leave without an
     operator. Needs cluster version 26.
     """
@@ -63,7 +63,7 @@ class PoolServiceStub(object):
                 _registered_method=True)
 
 
-class PoolServiceServicer(object):
+class PoolServiceServicer:
     """Manages replica pools: read replicas that join with a shared secret, and leave without an
     operator. Needs cluster version 26.
     """
@@ -141,7 +141,7 @@ def add_PoolServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class PoolService(object):
+class PoolService:
     """Manages replica pools: read replicas that join with a shared secret, and leave without an
     operator. Needs cluster version 26.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import price_pb2 as chancery_dot_v1_dot_price__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class PriceServiceStub(object):
+class PriceServiceStub:
     """Manages the prices by which gateways charge money budgets. Changes need cluster version 15.
     """
 
@@ -47,7 +47,7 @@ class PriceServiceStub(object):
                 _registered_method=True)
 
 
-class PriceServiceServicer(object):
+class PriceServiceServicer:
     """Manages the prices by which gateways charge money budgets. Changes need cluster version 15.
     """
 
@@ -86,7 +86,7 @@ def add_PriceServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class PriceService(object):
+class PriceService:
     """Manages the prices by which gateways charge money budgets. Changes need cluster version 15.
     """
 

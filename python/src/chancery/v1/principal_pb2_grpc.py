@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import principal_pb2 as chancery_dot_v1_dot_principal__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class PrincipalServiceStub(object):
+class PrincipalServiceStub:
     """Manages operators, services and owners. Operators administer the cluster, services verify tokens,
     and owners are accountable for agents.
     """
@@ -103,7 +103,7 @@ class PrincipalServiceStub(object):
                 _registered_method=True)
 
 
-class PrincipalServiceServicer(object):
+class PrincipalServiceServicer:
     """Manages operators, services and owners. Operators administer the cluster, services verify tokens,
     and owners are accountable for agents.
     """
@@ -288,7 +288,7 @@ def add_PrincipalServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class PrincipalService(object):
+class PrincipalService:
     """Manages operators, services and owners. Operators administer the cluster, services verify tokens,
     and owners are accountable for agents.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import proof_pb2 as chancery_dot_v1_dot_proof__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class ProofServiceStub(object):
+class ProofServiceStub:
     """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
     node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
     transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.
@@ -49,7 +49,7 @@ class ProofServiceStub(object):
                 _registered_method=True)
 
 
-class ProofServiceServicer(object):
+class ProofServiceServicer:
     """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
     node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
     transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.
@@ -92,7 +92,7 @@ def add_ProofServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class ProofService(object):
+class ProofService:
     """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
     node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
     transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.

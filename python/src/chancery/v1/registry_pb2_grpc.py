@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import registry_pb2 as chancery_dot_v1_dot_registry__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class RegistryServiceStub(object):
+class RegistryServiceStub:
     """Checks changes to the registry before they are made.
     """
 
@@ -42,7 +42,7 @@ class RegistryServiceStub(object):
                 _registered_method=True)
 
 
-class RegistryServiceServicer(object):
+class RegistryServiceServicer:
     """Checks changes to the registry before they are made.
     """
 
@@ -71,7 +71,7 @@ def add_RegistryServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class RegistryService(object):
+class RegistryService:
     """Checks changes to the registry before they are made.
     """
 

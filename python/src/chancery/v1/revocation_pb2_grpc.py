@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import revocation_pb2 as chancery_dot_v1_dot_revocation__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class RevocationServiceStub(object):
+class RevocationServiceStub:
     """Revokes tokens, checks whether tokens are still active, and publishes revocations to verifiers.
     """
 
@@ -72,7 +72,7 @@ class RevocationServiceStub(object):
                 _registered_method=True)
 
 
-class RevocationServiceServicer(object):
+class RevocationServiceServicer:
     """Revokes tokens, checks whether tokens are still active, and publishes revocations to verifiers.
     """
 
@@ -181,7 +181,7 @@ def add_RevocationServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class RevocationService(object):
+class RevocationService:
     """Revokes tokens, checks whether tokens are still active, and publishes revocations to verifiers.
     """
 

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import settings_pb2 as chancery_dot_v1_dot_settings__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class SettingsServiceStub(object):
+class SettingsServiceStub:
     """Reads and changes the cluster-wide settings, on which the cluster's safety depends. Each node's
     own settings are in its `node.toml`.
     """
@@ -53,7 +53,7 @@ class SettingsServiceStub(object):
                 _registered_method=True)
 
 
-class SettingsServiceServicer(object):
+class SettingsServiceServicer:
     """Reads and changes the cluster-wide settings, on which the cluster's safety depends. Each node's
     own settings are in its `node.toml`.
     """
@@ -107,7 +107,7 @@ def add_SettingsServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class SettingsService(object):
+class SettingsService:
     """Reads and changes the cluster-wide settings, on which the cluster's safety depends. Each node's
     own settings are in its `node.toml`.
     """

@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import token_pb2 as chancery_dot_v1_dot_token__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class TokenServiceStub(object):
+class TokenServiceStub:
     """Mints, exchanges and verifies JWT access tokens (RFC 9068) and transaction tokens. A transaction
     token is valid for one specific request.
     """
@@ -68,7 +68,7 @@ class TokenServiceStub(object):
                 _registered_method=True)
 
 
-class TokenServiceServicer(object):
+class TokenServiceServicer:
     """Mints, exchanges and verifies JWT access tokens (RFC 9068) and transaction tokens. A transaction
     token is valid for one specific request.
     """
@@ -173,7 +173,7 @@ def add_TokenServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class TokenService(object):
+class TokenService:
     """Mints, exchanges and verifies JWT access tokens (RFC 9068) and transaction tokens. A transaction
     token is valid for one specific request.
     """

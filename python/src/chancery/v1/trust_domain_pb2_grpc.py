@@ -5,7 +5,7 @@ import warnings
 
 from chancery.v1 import trust_domain_pb2 as chancery_dot_v1_dot_trust__domain__pb2
 
-GRPC_GENERATED_VERSION = '1.76.0'
+GRPC_GENERATED_VERSION = '1.86.1'
 GRPC_VERSION = grpc.__version__
 _version_not_supported = False
 
@@ -25,7 +25,7 @@ if _version_not_supported:
     )
 
 
-class TrustDomainServiceStub(object):
+class TrustDomainServiceStub:
     """Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
     workloads from those domains. Federation does not make those workloads agents of this cluster.
     Needs cluster version 8.
@@ -59,7 +59,7 @@ class TrustDomainServiceStub(object):
                 _registered_method=True)
 
 
-class TrustDomainServiceServicer(object):
+class TrustDomainServiceServicer:
     """Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
     workloads from those domains. Federation does not make those workloads agents of this cluster.
     Needs cluster version 8.
@@ -128,7 +128,7 @@ def add_TrustDomainServiceServicer_to_server(servicer, server):
 
 
  # This class is part of an EXPERIMENTAL API.
-class TrustDomainService(object):
+class TrustDomainService:
     """Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
     workloads from those domains. Federation does not make those workloads agents of this cluster.
     Needs cluster version 8.

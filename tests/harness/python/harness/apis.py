@@ -39,7 +39,7 @@ class Traffic:
 
 
 class ApiHandler(Handler):
-    server: "Apis"
+    server: Apis
 
     def respond(self) -> None:
         self.traffic = self.server.traffic

@@ -67,7 +67,7 @@ def is_tool_result(item: Json) -> bool:
 class Turn:
     """The model's next move and its true usage. `previous` is the stored response that it continues."""
 
-    def __init__(self, request: Json, previous: "Turn | None") -> None:
+    def __init__(self, request: Json, previous: Turn | None) -> None:
         history = walk([request.get(key) for key in ("input", "messages", "contents")])
         self.id = uuid.uuid4().hex
         self.model = request.get("model", "model")
