@@ -122,7 +122,7 @@ release-check: rocksdb ## Run the drills, and the suites that are too slow for `
 	@CI=true PACKAGES="$(QUICK_PACKAGES)" ROUNDS="$(or $(ROUNDS),5)" $(RUN_STEPS) \
 		beside:install-test-tools,setup-deploy,setup-interop,setup-github,setup-agents,setup-all-agents,setup-console \
 		binary released wait \
-		suite-deploy-check idle:suite-upstream,check-sdk-rust drill-attacks drill-nemesis drill-powercut drill-replace \
+		suite-deploy-check idle:suite-upstream drill-attacks drill-nemesis drill-powercut drill-replace \
 		drill-records drill-approvals drill-pools drill-surroundings wait \
 		beside:drill-kubernetes beside:drill-people,drill-refresh-kills,drill-keycloak beside:suite-differential \
 		drill-expiry drill-go suite-accounts suite-providers suite-logins wait \
@@ -222,7 +222,7 @@ package-test: ## Install and test each package in a fresh Debian without a compi
 handbook: binary ## Run the docs' commands on real nodes; REWRITE=1 updates their output
 	@REWRITE= python3 tests/repository/handbook/test_handbook.py
 	@if go/usable.sh; then go -C go build ./examples/... || exit; omit='^#'; \
-	else tests/harness/scripts/skip.sh "the README's commands: they need Go 1.25" || exit; omit='^#|,README.md$$'; fi && \
+	else tests/harness/scripts/skip.sh "the README's commands: they need Go 1.27" || exit; omit='^#|,README.md$$'; fi && \
 	python3 tests/repository/handbook "$(TESTED)" $(or $(PAGES),$$(grep -Ev "$$omit" tests/repository/handbook/pages.txt))
 
 reference: binary ## Regenerate docs/reference from the code

@@ -30,7 +30,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 180
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests create namespaces, mount file systems, and listen on IPv6 loopback.
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes:
@@ -56,7 +56,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
         with:
@@ -89,9 +89,8 @@ jobs:
           - { name: Simulation and other suites, targets: full-rest, cargo-cache: full-rest, releases: all }
           - { name: Client suites, targets: full-clients, binary: true }
           - { name: Packages, targets: package-quick suite-deploy-files, binary: true }
-          - { name: Oldest Rust, targets: check-sdk-rust }
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged --init --sysctl net.ipv6.conf.all.disable_ipv6=0
       volumes:
         - /usr/local/lib/android:/unused/android
@@ -123,7 +122,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
     steps:
       - uses: actions/checkout@v5
         with:

@@ -20,7 +20,7 @@ jobs:
           - { architecture: arm64, runner: ubuntu-24.04-arm }
     container:
       # The oldest C library that the packages support.
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The packages are tested in a chroot, with its own mounts and network.
       options: --privileged --init
     steps:

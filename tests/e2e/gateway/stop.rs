@@ -107,7 +107,7 @@ impl Traffic {
         self.pump = Some(tokio::spawn(async move {
             let mut pace = tokio::time::interval(Duration::from_millis(2));
             pace.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Skip);
-            for turn in 0.. {
+            for turn in 0..usize::MAX {
                 pace.tick().await;
                 let mut uploads = uploads.lock();
                 let next = turn % uploads.len();

@@ -64,7 +64,7 @@ impl Flood {
 
 async fn write(operator: Client, prefix: String, registered: Arc<AtomicUsize>) {
     let template = Agent::unregistered(&prefix, OWNER).spec();
-    for fleet in 0.. {
+    for fleet in 0..u64::MAX {
         // Generate a key for each agent, but no certificate. Certificates take so long to generate
         // that these tasks could not overload the cluster.
         let agent = |agent| v1::AgentSpec {

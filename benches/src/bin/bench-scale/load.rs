@@ -216,7 +216,7 @@ impl Load {
     async fn report(self: Arc<Self>, reporter: Arc<Reporter>) {
         let mut report = api::RecordCallsRequest::default();
         (report.process, report.is_open) = (fastrand::u64(..), true);
-        for round in 0_u64.. {
+        for round in 0..u64::MAX {
             // The jitter keeps services from reporting together after they were frozen.
             sleep(Duration::from_millis(fastrand::u64(750..1_250))).await;
             let records = std::mem::take(&mut *reporter.records.lock().unwrap());

@@ -47,8 +47,8 @@ impl ConsistencyToken {
             self.lineage.random,
             self.revision.0,
         ];
-        for (target, word) in bytes.chunks_exact_mut(8).zip(words) {
-            target.copy_from_slice(&word.to_be_bytes());
+        for (target, word) in bytes.as_chunks_mut().0.iter_mut().zip(words) {
+            *target = word.to_be_bytes();
         }
         bytes
     }
@@ -56,10 +56,7 @@ impl ConsistencyToken {
     /// Reads the binary form.
     #[must_use]
     pub fn from_bytes(bytes: [u8; 24]) -> Self {
-        let mut words = bytes.chunks_exact(8).map(|word| {
-            word.iter()
-                .fold(0_u64, |number, byte| number << 8 | u64::from(*byte))
-        });
+        let mut words = bytes.as_chunks().0.iter().copied().map(u64::from_be_bytes);
         let mut next = || words.next().unwrap_or_default();
         Self {
             lineage: Lineage {

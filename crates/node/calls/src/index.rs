@@ -286,7 +286,8 @@ impl Summary {
         }
         let length = 4 * (end - start) as usize;
         let entries = read_at(index, self.entries_at() + 4 * start, length)?;
-        let matching = entries.chunks_exact(4).filter_map(|mut entry| {
+        let matching = entries.as_chunks::<4>().0.iter().filter_map(|entry| {
+            let mut entry = entry.as_slice();
             let (remainder, frame) = (entry.get_u16(), entry.get_u16());
             (remainder == term.remainder()).then_some(usize::from(frame))
         });

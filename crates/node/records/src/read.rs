@@ -318,8 +318,8 @@ impl<R: Read> SegmentReader<R> {
 
     /// The refusal counts in the last frame, after [`Step::Refusals`].
     pub(super) fn refusals(&self) -> impl Iterator<Item = RefusalRow> + '_ {
-        let rows = self.payload.chunks_exact(RefusalRow::BYTES);
-        rows.filter_map(RefusalRow::decode)
+        let (rows, _) = self.payload.as_chunks::<{ RefusalRow::BYTES }>();
+        rows.iter().filter_map(|row| RefusalRow::decode(row))
     }
 
     /// The signing key of each record in the last frame.

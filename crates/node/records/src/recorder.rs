@@ -293,7 +293,7 @@ impl Recorder {
     fn take_uncounted(&self) -> bool {
         let take = |left: u64| left.checked_sub(1);
         (self.uncounted)
-            .fetch_update(Ordering::AcqRel, Ordering::Acquire, take)
+            .try_update(Ordering::AcqRel, Ordering::Acquire, take)
             .is_ok()
     }
 

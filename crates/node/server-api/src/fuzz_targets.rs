@@ -226,7 +226,6 @@ mod tests {
 #[cfg(test)]
 mod corpus {
     use chancery_fuzzing::keep;
-    use prost::Message as _;
 
     use super::*;
 

@@ -86,7 +86,7 @@ fn read_instant(text: &str) -> Result<SystemTime, InvalidInstant> {
             "the time is before 1970, which is not supported".to_owned(),
         ));
     }
-    Ok(at.into())
+    SystemTime::try_from(at).map_err(|it| InvalidInstant::Unusable(it.to_string()))
 }
 
 /// This machine's time zone. Without a configured zone it is UTC.
@@ -193,10 +193,11 @@ impl FromStr for Moment {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if text == "today" {
-            let start = jiff::Zoned::now()
+            let start = jiff::ZonedDateTime::now()
                 .start_of_day()
+                .and_then(|it| SystemTime::try_from(it.timestamp()))
                 .map_err(|it| it.to_string())?;
-            return Ok(Self::At(start.timestamp().into()));
+            return Ok(Self::At(start));
         }
         timestamp_or_duration(
             text,

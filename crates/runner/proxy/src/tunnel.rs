@@ -61,7 +61,7 @@ impl Tunnels {
                 .https(outer)
                 .http(plain)
                 .no(direct)
-                .build(),
+                .build_lossy(),
             refusals,
         }
     }

@@ -93,7 +93,8 @@ async fn forged(scene: &Fixture, report: &mut Report) {
             kid: Some(KEY_ID.to_owned()),
             ..Header::new(Algorithm::HS256)
         };
-        jsonwebtoken::encode(&header, &claims, &EncodingKey::from_secret(secret)).unwrap()
+        let key = EncodingKey::from_secret(secret).unwrap();
+        jsonwebtoken::encode(&header, &claims, &key).unwrap()
     };
     let unsigned = |header: Value| {
         let part = |value: &Value| BASE64_URL_SAFE_NO_PAD.encode(value.to_string());

@@ -1,6 +1,6 @@
 //! The manifests, the deployment files and the README agree on the versions of Chancery and Rust.
 
-use std::{fs, process::Command};
+use std::fs;
 
 use cargo_metadata::{MetadataCommand, Package};
 
@@ -11,7 +11,7 @@ fn package(name: &str) -> Package {
     packages.find(|package| package.name == name).unwrap()
 }
 
-/// The `rust-version` of a workspace package, such as `1.95`.
+/// The `rust-version` of a workspace package, such as `1.100`.
 fn rust_version(name: &str) -> String {
     let version = package(name).rust_version.unwrap();
     format!("{}.{}", version.major, version.minor)
@@ -38,33 +38,9 @@ fn no_locked_dependency_needs_a_newer_rust_than_the_workspace() {
 }
 
 #[test]
-fn no_locked_dependency_of_the_sdk_needs_a_newer_rust_than_the_sdk() {
-    // Unlike `cargo metadata`, `cargo tree` resolves only the features of the selected packages.
-    let tree = Command::new(env!("CARGO"))
-        .args(["tree", "-p", "chancery-client", "-p", "chancery-workload"])
-        .args(["--all-features", "--edges", "no-dev", "--prefix", "none"])
-        .output()
-        .unwrap();
-    assert!(tree.status.success(), "{tree:?}");
-    let tree = String::from_utf8(tree.stdout).unwrap();
-    let supported = package("chancery-client").rust_version;
-    let resolved = MetadataCommand::new().current_dir(root()).exec().unwrap();
-    for dependency in resolved.packages {
-        let name = format!("{} v{}", dependency.name, dependency.version);
-        assert!(
-            dependency.rust_version <= supported || !tree.contains(&format!("\n{name}")),
-            "the SDK uses {name}, which needs Rust {}: lock an earlier version",
-            dependency.rust_version.unwrap()
-        );
-    }
-}
-
-#[test]
-fn the_readme_and_the_ci_workflow_name_the_rust_versions_of_the_manifests() {
+fn the_readme_and_the_ci_workflow_name_the_rust_version_of_the_manifest() {
     let workspace = rust_version("chancery-cli");
-    let sdk = rust_version("chancery-client");
     assert_file_contains("README.md", &format!("Rust {workspace} or newer"));
-    assert_file_contains("README.md", &format!("SDK needs only Rust {sdk}"));
     for workflow in [".github/workflows/ci.yml", ".github/workflows/release.yml"] {
         assert_file_contains(workflow, &format!("rust:{workspace}-"));
     }

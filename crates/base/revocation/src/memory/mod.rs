@@ -44,7 +44,7 @@ impl Published {
     pub(crate) fn raise(&self, word: u64, goes_beyond: impl Fn(u64, u64) -> bool) {
         let release = effective(Ordering::Release);
         // An error only means that the current value was kept.
-        let _ = self.0.fetch_update(release, Ordering::Relaxed, |current| {
+        let _ = self.0.try_update(release, Ordering::Relaxed, |current| {
             goes_beyond(current, word).then_some(word)
         });
     }

@@ -97,7 +97,7 @@ impl Setup {
                 get("federation-rule-id")
             )],
         };
-        let claims = Some(claims).filter(|_| !provider.kind.has_secret());
+        let claims = (!provider.kind.has_secret()).then_some(claims);
         if claims.is_some() {
             let publish = "Serve the JWKS at the issuer URL: chancery discovery publish \
                            DESTINATION --watch";

@@ -315,6 +315,10 @@ impl Lease {
         self.is_reused
     }
 
+    #[expect(
+        clippy::result_large_err,
+        reason = "hyper returns the unsent request in its error"
+    )]
     pub(super) fn send(
         &self,
         request: Request<RequestBody>,

@@ -179,7 +179,7 @@ impl AgentActivity {
                 None => since = since.max(expiry(used.last)),
             }
         }
-        Some((since, until?)).filter(|_| since <= now)
+        (since <= now).then_some((since, until?))
     }
 }
 

@@ -29,8 +29,8 @@ impl RowSetHash {
 
     pub(crate) fn to_bytes(self) -> [u8; 32] {
         let mut bytes = [0; 32];
-        for (chunk, limb) in bytes.chunks_exact_mut(8).zip(self.0) {
-            chunk.copy_from_slice(&limb.to_le_bytes());
+        for (chunk, limb) in bytes.as_chunks_mut().0.iter_mut().zip(self.0) {
+            *chunk = limb.to_le_bytes();
         }
         bytes
     }
@@ -51,11 +51,8 @@ impl RowSetHash {
 fn hash(row: &Row) -> [u64; 4] {
     let hash = sha256(&[DOMAIN, &canonical(row)]);
     let mut limbs = [0; 4];
-    for (limb, bytes) in limbs.iter_mut().zip(hash.chunks_exact(8)) {
-        *limb = bytes
-            .iter()
-            .rev()
-            .fold(0, |number, byte| number << 8 | u64::from(*byte));
+    for (limb, bytes) in limbs.iter_mut().zip(hash.as_chunks().0) {
+        *limb = u64::from_le_bytes(*bytes);
     }
     limbs
 }

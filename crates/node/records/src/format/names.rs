@@ -274,7 +274,8 @@ impl Names {
             return Some(Vec::new());
         }
         let (found, name) = self.get(number)?;
-        let ids = name.chunks_exact(16).map(|id| TokenId::try_from(id).ok());
+        let (ids, _) = name.as_chunks::<16>();
+        let ids = ids.iter().map(|id| TokenId::try_from(id.as_slice()).ok());
         (found == NameKind::Tokens).then(|| ids.collect()).flatten()
     }
 }
@@ -282,6 +283,5 @@ impl Names {
 const TOO_SHORT: DecodeError = DecodeError::Length("the names");
 
 fn numbers(list: &[u8]) -> impl Iterator<Item = u32> + '_ {
-    list.chunks_exact(4)
-        .filter_map(|number| number.try_into().ok().map(u32::from_be_bytes))
+    list.as_chunks().0.iter().copied().map(u32::from_be_bytes)
 }

@@ -93,10 +93,10 @@ impl RollupFile {
                     }
                 }
                 Piece::Frame(Kind::Rollups) => {
-                    let chunks = payload.chunks_exact(RollupRow::BYTES);
-                    let is_whole = chunks.remainder().is_empty();
+                    let (chunks, remainder) = payload.as_chunks::<{ RollupRow::BYTES }>();
+                    let is_whole = remainder.is_empty();
                     let before = rows.len();
-                    rows.extend(chunks.filter_map(RollupRow::decode));
+                    rows.extend(chunks.iter().filter_map(|row| RollupRow::decode(row)));
                     let mut new = rows.iter().skip(before);
                     if !is_whole || !new.all(|row| row.is_named(&names)) {
                         return Ok(Err("the file's rollups are not valid".to_owned()));

@@ -65,7 +65,7 @@ impl Faults {
         };
         let _ = self
             .room
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, take);
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, take);
         if given == 0 && wanted > 0 {
             self.refused.fetch_add(1, Ordering::SeqCst);
             return Err(io::ErrorKind::StorageFull.into());

@@ -7,7 +7,7 @@ use chancery_revocation::Facts;
 use chancery_server_replica::parse;
 use chancery_wire::api;
 use prost::encoding::decode_varint;
-use smallvec::{Array, SmallVec};
+use smallvec::SmallVec;
 use tonic::Status;
 
 /// The maximum number of owners, grant sets, ancestors and actors of a token, each.
@@ -18,7 +18,7 @@ const VARINT: u8 = 0;
 const LEN: u8 = 2;
 
 /// A list that usually has one entry or none, and then needs no allocation.
-type Few<T> = SmallVec<[T; 2]>;
+type Few<T> = SmallVec<T, 2>;
 
 /// The facts of a token, parsed.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(crate) struct StatedFacts {
     actors: Few<SpiffeId>,
     owners: Few<OwnerName>,
     grant_sets: Few<GrantSetName>,
-    ancestors: SmallVec<[TokenId; 1]>,
+    ancestors: SmallVec<TokenId, 1>,
     issued_at: u64,
     expires_at: u64,
 }
@@ -128,7 +128,10 @@ fn text_field<T: FromStr>(rest: &mut &[u8]) -> Option<T> {
     str::from_utf8(bytes_field(rest)?).ok()?.parse().ok()
 }
 
-fn push_field<A: Array<Item: FromStr>>(rest: &mut &[u8], list: &mut SmallVec<A>) -> Option<()> {
+fn push_field<T: FromStr, const N: usize>(
+    rest: &mut &[u8],
+    list: &mut SmallVec<T, N>,
+) -> Option<()> {
     list.push(text_field(rest)?);
     (list.len() <= MAX_NAMES).then_some(())
 }

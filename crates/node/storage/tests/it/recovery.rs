@@ -324,7 +324,7 @@ fn acknowledged_writes_survive_sigkill() {
 
 fn append_for_ever(path: &Path) -> ! {
     let log = open_log(path);
-    for index in 0.. {
+    for index in 0..u64::MAX {
         let (on_flushed, flushed) = completion();
         let report = Box::new(move |result: std::io::Result<()>| {
             if result.is_ok() {

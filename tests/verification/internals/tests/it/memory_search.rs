@@ -253,7 +253,7 @@ fn present(pages: &File, mapping: &Mapping) -> Vec<(u64, u64)> {
         if pages.read_exact_at(&mut entries, page * 8).is_err() {
             break;
         }
-        for (number, entry) in (page..).zip(entries.chunks_exact(8)) {
+        for (number, entry) in (page..).zip(entries.as_chunks::<8>().0) {
             if entry[7] & 0b1100_0000 == 0 {
                 continue;
             }

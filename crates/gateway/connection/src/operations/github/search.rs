@@ -82,7 +82,7 @@ fn top_level_terms(query: &str) -> Option<Vec<(usize, &str)>> {
     }
     let (mut terms, mut start, mut depth) = (Vec::new(), 0, 0_usize);
     let (mut is_quoted, mut previous) = (false, b' ');
-    for (at, byte) in query.bytes().chain([b' ']).enumerate() {
+    for (at, byte) in query.bytes().chain(*b" ").enumerate() {
         let next = query.as_bytes().get(at + 1).unwrap_or(&b' ');
         match byte {
             b'"' if is_quoted && b" ),".contains(next) => is_quoted = false,

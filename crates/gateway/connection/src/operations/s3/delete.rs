@@ -18,17 +18,16 @@ fn read(text: &str) -> Option<Vec<String>> {
     loop {
         match reader.read_event().ok()? {
             Event::Start(element) => match (depth, element.name().as_ref()) {
-                (0, b"Delete") => depth = 1,
-                (1, b"Object") if objects == keys.len() && objects < MAX_VALUES => {
+                (0, "Delete") => depth = 1,
+                (1, "Object") if objects == keys.len() && objects < MAX_VALUES => {
                     (depth, objects) = (2, objects + 1)
                 }
-                (1, b"Quiet")
-                | (2, b"Key" | b"VersionId" | b"ETag" | b"LastModifiedTime" | b"Size") => {
+                (1, "Quiet") | (2, "Key" | "VersionId" | "ETag" | "LastModifiedTime" | "Size") => {
                     let span = reader.read_to_end(element.name()).ok()?;
                     let content = text
                         .get(span.start as usize..span.end as usize)
                         .filter(|it| !it.contains('<'))?;
-                    if element.name().as_ref() == b"Key" {
+                    if element.name().as_ref() == "Key" {
                         (keys.len() < objects).then_some(())?;
                         keys.push(unescape(content).ok()?.into_owned());
                     }
@@ -40,7 +39,7 @@ fn read(text: &str) -> Option<Vec<String>> {
             Event::Decl(declaration) => {
                 let is_utf8 = declaration
                     .encoding()
-                    .is_none_or(|it| it.is_ok_and(|it| it.eq_ignore_ascii_case(b"utf-8")));
+                    .is_none_or(|it| it.is_ok_and(|it| it.eq_ignore_ascii_case("utf-8")));
                 is_utf8.then_some(())?;
             }
             // The reader's positions do not count a byte order mark.

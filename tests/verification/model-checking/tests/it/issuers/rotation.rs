@@ -222,7 +222,7 @@ impl Rotation {
                 r.node_revoked = true;
             }
             Command::Readmit => {
-                r.node_revoked = Some(false).filter(|_| r.node_revoked)?;
+                r.node_revoked = r.node_revoked.then_some(false)?;
                 r.peer_key += u8::from(!self.is(ReadmittedWithSamePeerKey));
             }
         }
