@@ -39,12 +39,19 @@ runs:
         git config --system --add safe.directory "$GITHUB_WORKSPACE"
         rustup component add clippy rustfmt
         tests/harness/scripts/need.sh venv:python3-venv ip:iproute2 jq:jq systemd-analyze:systemd zstd:zstd
+    - uses: actions/setup-python@v6
+      with:
+        python-version: "3.15"
+    - uses: actions/setup-java@v5
+      with:
+        distribution: temurin
+        java-version: "25"
     - uses: actions/setup-node@v5
       with:
-        node-version: "20"
+        node-version: "26"
     - uses: actions/setup-go@v6
       with:
-        go-version: "1.26"
+        go-version: "1.27"
         # govulncheck also reports the advisories of an outdated standard library.
         check-latest: true
         cache: false

@@ -22,7 +22,7 @@ part vercel npm ai@7.1.5 @ai-sdk/anthropic@4.0.119 @ai-sdk/mcp@2.0.108 @ai-sdk/o
 arch=$("$into/conda/bin/node" -p process.arch)
 part claude npm "@anthropic-ai/claude-code-linux-$arch@2.1.358"
 ln -sfn "node_modules/@anthropic-ai/claude-code-linux-$arch" "$into/claude/bin"
-part sdks pip anthropic==2.25.0 openai==3.76.1 websockets==17.4
+part sdks pip anthropic==2.25.0 openai==3.80.0 websockets==17.4
 [ "$which" = all ] || exit 0
 
 part gemini npm @google/gemini-cli@0.72.0
@@ -32,6 +32,7 @@ ln -sfn "node_modules/$opencode/bin" "$into/opencode/bin"
 part qwen npm @qwen-code/qwen-code@0.24.4
 part mini pip litellm==1.115.1 mini-swe-agent==2.4.6 smolagents==1.26.0
 # aider needs Python 3.10 to 3.12, and older libraries than the frameworks.
-part aider pip aider-chat==0.86.2
+"$install" conda "$into/python-3.12" python=3.12
+PATH=$into/python-3.12/bin:$PATH "$install" pip "$into/aider" aider-chat==0.86.2
 part python pip anthropic==2.25.0 'langchain[mcp]==1.7.1' langchain-anthropic==1.9.3 langchain-openai==1.8.11 \
-    langgraph==1.3.6 mcp==2.4.1 openai==3.76.1 openai-agents==0.30.0 'pydantic-ai-slim[bedrock,mcp,openai]==2.84.0'
+    langgraph==1.3.6 mcp==2.4.1 openai==3.80.0 openai-agents==0.30.0 'pydantic-ai-slim[bedrock,mcp,openai]==2.84.0'

@@ -9,5 +9,4 @@ here=$(cd "$(dirname "$0")" && pwd)
 need curl:curl npm:npm openssl:openssl
 install_python -r "$here/requirements.txt"
 "$install" npm "$into" "$here/package.json"
-install_node
 install_typescript

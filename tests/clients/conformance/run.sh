@@ -39,7 +39,7 @@ start endpoint "$CHANCERY_BIN" workload "$work/caller" "$work/service" --socket 
 await endpoint test -S "$CHANCERY_SOCKET"
 start server "$into/python/bin/python" "$here/mcp_server.py" "$4" "$RESOURCE"
 start bare-server "$into/python/bin/python" "$here/mcp_server.py" "$5"
-start guard "$into/node" "$here/guard.mjs" "$6" "$5" "$RESOURCE"
+start guard node "$here/guard.mjs" "$6" "$5" "$RESOURCE"
 guarded="http://127.0.0.1:$6/mcp"
 await server answers "$RESOURCE"
 await bare-server answers "http://127.0.0.1:$5/mcp"
@@ -61,7 +61,7 @@ program 'RFC 7520, the JOSE cookbook' jose_cookbook.py
 program 'OCSF, Detection Findings' ocsf.py
 
 suite() {
-    "$into/node" "$into/node_modules/@modelcontextprotocol/conformance/dist/index.js" "$@" \
+    node "$into/node_modules/@modelcontextprotocol/conformance/dist/index.js" "$@" \
         --output-dir "$work/results" >"$work/output" 2>&1
 }
 # The suite also runs optional scenarios, which it lists last. Only the required ones are checked.

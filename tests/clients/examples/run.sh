@@ -7,7 +7,7 @@ here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=tests/harness/scripts/suite.sh
 . "$here/../../harness/scripts/suite.sh"
 begin
-install_go
+configure_go
 
 # Before the node starts: from then on, programs trust only the cluster's root.
 cd "$work"
@@ -37,7 +37,7 @@ ln -s "$into/typescript-oauth4webapi/node_modules" examples/typescript-oauth4web
 agents_call() {
     run "$1, without a token" 401 curl --silent --output answer --write-out '%{http_code}\n' "$ledger/balance"
     run "$1, from Python" 42 "$into/python/bin/python" examples/python-authlib/agent.py
-    run "$1, from TypeScript" 42 "$into/node" examples/typescript-oauth4webapi/agent.ts
+    run "$1, from TypeScript" 42 node examples/typescript-oauth4webapi/agent.ts
     run "$1, from Go" 42 ./go-oauth2
 }
 

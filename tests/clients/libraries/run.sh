@@ -3,6 +3,6 @@
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 tools=$(realpath -m "${CARGO_TARGET_DIR:-$here/../../../target}/libraries")
-"$here/../../harness/scripts/install.sh" pip "$tools/python" 'pyjwt[crypto]==2.15.1'
+"$here/../../harness/scripts/install.sh" pip "$tools/python" 'pyjwt[crypto]==2.16.0'
 "$here/../interop/balancers.sh" "$tools"
 TIMEOUT=${TIMEOUT:-45} TOOLS=$tools exec python3 -B "$here/build.py" "$@"

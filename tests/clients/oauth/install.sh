@@ -15,7 +15,7 @@ once $sources "$here/../../harness/scripts/suite.sh" "$examples"/python-authlib/
 # The installs mostly wait for downloads, so they run in parallel.
 (
     install_python -r "$here/python/requirements.txt"
-    install_go
+    configure_go
     mkdir -p "$into/programs"
     cd "$here/go" && go build -o "$into/programs/" ./...
 ) &
@@ -24,7 +24,6 @@ python=$!
     "$install" npm "$into/javascript" "$here/javascript/package.json"
     cp "$here"/javascript/*.mjs "$into/javascript/"
     "$install" npm "$into/typescript-oauth4webapi" "$examples/typescript-oauth4webapi/package.json"
-    install_node
 ) &
 javascript=$!
 (

@@ -58,7 +58,7 @@ for program in requests_client authlib_client requests_oauthlib_client mcp_clien
     run "Python: $program" "" "$into/python/bin/python" "$here/python/$program.py"
 done
 for program in oauth4webapi openid-client jose mcp-v1 mcp-v2; do
-    run "JavaScript: $program" "" "$into/node" "$into/javascript/$program.mjs"
+    run "JavaScript: $program" "" node "$into/javascript/$program.mjs"
 done
 run 'Go: oidc' '' "$into/programs/oidc"
 keytool -importcert -noprompt -alias root -file "$ROOT" -keystore "$KEYS/root.p12" -storepass changeit 2>/dev/null
@@ -79,7 +79,7 @@ for program in SpringClient SpringResourceServer NimbusVerifier; do java "Java: 
 issuer=$ISSUER
 ISSUER="$issuer/"
 for program in oauth4webapi openid-client; do
-    run "a slash, JavaScript: $program" '' "$into/node" "$into/javascript/$program.mjs"
+    run "a slash, JavaScript: $program" '' node "$into/javascript/$program.mjs"
 done
 # shellcheck disable=SC2016
 run 'a slash, Go: oidc refuses it' 'did not match' sh -c '! "$1"' sh "$into/programs/oidc"
@@ -94,7 +94,7 @@ ISSUER="$issuer/tenant"
 chancery settings set --issuer-url "$ISSUER"
 get_token
 for program in oauth4webapi openid-client jose; do
-    run "a path, JavaScript: $program" '' "$into/node" "$into/javascript/$program.mjs"
+    run "a path, JavaScript: $program" '' node "$into/javascript/$program.mjs"
 done
 run 'a path, Go: oidc' '' "$into/programs/oidc"
 run 'a path, Python: pyjwt_verifier' '' "$into/python/bin/python" "$here/python/pyjwt_verifier.py"

@@ -5,6 +5,6 @@ set -eu
 . "$(dirname "$0")/../../harness/scripts/suite.sh"
 root=$(dirname "$tests")
 go -C "$root/go" build -o "$into/go" ./internal/drillprogram
-install_node
+ln -sf "$(command -v node)" "$into/node"
 install_typescript
 install_python -r "$root/python/tests/requirements-mcp1.txt" -e "$root/python"

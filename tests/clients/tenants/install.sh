@@ -13,7 +13,7 @@ install_conda minio-client=2025.08.13.08.35.41 minio-server=2025.01.20.14.49.07 
 # reports a skip.
 release=5d12a0da
 if [ ! -x "$into/go-ledger" ] && git -C "$tests/.." cat-file -e "$release" 2>/dev/null; then
-    install_go
+    configure_go
     git -C "$tests/.." archive "$release" go | tar -x -C "$into"
     go -C "$into/go" build -buildvcs=false -o "$into/go-ledger" ./examples/service
     rm -r "$into/go"

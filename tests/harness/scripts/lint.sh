@@ -92,7 +92,7 @@ check_javascript() {
 }
 
 check_go() {
-    install_go
+    configure_go
     for module in $clients/oauth/go examples/go-grpc examples/go-oauth2; do
         [ -z "$(gofmt -l $module)" ] || fail "gofmt would change $(gofmt -l $module)"
         go vet -C $module ./...

@@ -135,6 +135,8 @@ tenants)
 *) echo "namespace.sh: no such suite: $suite" >&2 && exit 2 ;;
 esac
 
+# Debian's own Python, which the PATH also has, may be too old for the harness.
+[ -x "$tools/python/bin/python3" ] || ln -sf "$system_python" "$work/bin/python3"
 set -- env "$@"
 [ -z "$user" ] || set -- unshare --map-user="$user" --map-group="$user" "$@"
 cd "$work"

@@ -16,7 +16,7 @@ install_tools() {
     tests/harness/scripts/need.sh venv:python3-venv &&
         rm -rf "$into/python" &&
         install_python -r "$here/requirements.txt" &&
-        install_go &&
+        configure_go &&
         GOBIN=$bin go install google.golang.org/protobuf/cmd/protoc-gen-go@v1.36.12 &&
         GOBIN=$bin go install google.golang.org/grpc/cmd/protoc-gen-go-grpc@v1.6.2 &&
         : >"$stamp"
