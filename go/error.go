@@ -44,8 +44,7 @@ func (e *Error) GRPCStatus() *status.Status { return status.New(e.Code, e.Error(
 
 // Reason returns the reason code of err, or "" if it has none.
 func Reason(err error) string {
-	var refusal *Error
-	if errors.As(err, &refusal) {
+	if refusal, ok := errors.AsType[*Error](err); ok {
 		return refusal.Reason
 	}
 	return ""
