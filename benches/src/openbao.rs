@@ -51,7 +51,7 @@ impl OpenBao {
     pub fn start() -> Option<Self> {
         let home = tempfile::tempdir().unwrap();
         let path = home.path().display();
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let certificate = CertificateParams::new([HOST.to_owned()]).unwrap();
         let certificate = certificate.self_signed(&key).unwrap().pem();
         let settings = format!(

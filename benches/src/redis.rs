@@ -8,7 +8,7 @@ use std::{
 };
 
 use chancery_testing::Process;
-use chancery_tests::until::until;
+use chancery_tests::{tls, until::until};
 use tempfile::TempDir;
 
 use crate::{
@@ -41,9 +41,9 @@ impl Redis {
     /// Starts a server with a million revoked ids. `None` when Redis is not installed.
     pub async fn start() -> Option<Self> {
         let home = tempfile::tempdir().unwrap();
-        let identity = rcgen::generate_simple_self_signed([ADDRESS.to_owned()]).unwrap();
-        fs::write(home.path().join(CERTIFICATE), identity.cert.pem()).unwrap();
-        fs::write(home.path().join(KEY), identity.signing_key.serialize_pem()).unwrap();
+        let (certificate, key) = tls::self_signed(&[ADDRESS]);
+        fs::write(home.path().join(CERTIFICATE), certificate.pem()).unwrap();
+        fs::write(home.path().join(KEY), key.serialize_pem()).unwrap();
         let server = Command::new(SERVER)
             .args(["--bind", ADDRESS, "--port", "0", "--tls-port", PORT])
             .args(["--tls-cert-file", CERTIFICATE, "--tls-key-file", KEY])

@@ -169,7 +169,7 @@ type Svid = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
 
 /// Attests a SPIRE agent with the join token, and returns its certificate chain and new key.
 async fn attest(root: &str, token: &str) -> Svid {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let request = CertificateParams::default().serialize_request(&key);
     let attest = Attest {
         params: Some(Params {

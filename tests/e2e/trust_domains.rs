@@ -27,7 +27,7 @@ fn ca(trust_domain: &str) -> String {
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     let id = format!("spiffe://{trust_domain}");
     params.subject_alt_names = vec![SanType::URI(id.try_into().unwrap())];
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     STANDARD.encode(params.self_signed(&key).unwrap().der())
 }
 

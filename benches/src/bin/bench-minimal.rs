@@ -28,13 +28,13 @@ use tower::Service as _;
 
 #[tokio::main]
 async fn main() {
-    let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-    let config = tls::server_config(&identity.cert, &identity.signing_key, &[tls::HTTP2]);
+    let (certificate, key) = tls::self_signed(&["127.0.0.1"]);
+    let config = tls::server_config(&certificate, &key, &[tls::HTTP2]);
     let acceptor = TlsAcceptor::from(config);
     let tokens = TokenServiceServer::new(Tokens(Arc::new(Signer::generate())));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap().to_string();
-    println!("{}", serde_json::json!([address, identity.cert.pem()]));
+    println!("{}", serde_json::json!([address, certificate.pem()]));
     loop {
         let (tcp, _) = listener.accept().await.unwrap();
         tokio::spawn(serve(tcp, acceptor.clone(), tokens.clone()));

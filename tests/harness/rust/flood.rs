@@ -69,7 +69,11 @@ async fn write(operator: Client, prefix: String, registered: Arc<AtomicUsize>) {
         // that these tasks could not overload the cluster.
         let agent = |agent| v1::AgentSpec {
             id: format!("{}-{fleet}/{agent}", template.id),
-            public_keys: vec![KeyPair::generate().unwrap().subject_public_key_info()],
+            public_keys: vec![
+                KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+                    .unwrap()
+                    .subject_public_key_info(),
+            ],
             ..template.clone()
         };
         let agents = (0..FLEET).map(agent).collect();

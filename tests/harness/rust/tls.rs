@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use chancery_client::Identity;
-use rcgen::{Certificate, KeyPair};
+use rcgen::{Certificate, CertificateParams, KeyPair};
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
     pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject},
@@ -12,9 +12,16 @@ use rustls::{
 /// A self-signed certificate for a server on this machine, and its key.
 #[must_use]
 pub fn loopback_certificate() -> (Certificate, KeyPair) {
-    let names = ["127.0.0.1", "localhost"].map(str::to_owned);
-    let made = rcgen::generate_simple_self_signed(names).unwrap();
-    (made.cert, made.signing_key)
+    self_signed(&["127.0.0.1", "localhost"])
+}
+
+/// A self-signed certificate for these names, and its key. The curve is P-256, as for a node.
+#[must_use]
+pub fn self_signed(names: &[&str]) -> (Certificate, KeyPair) {
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+    let names: Vec<_> = names.iter().map(ToString::to_string).collect();
+    let params = CertificateParams::new(names).unwrap();
+    (params.self_signed(&key).unwrap(), key)
 }
 
 /// A client configuration that trusts `root`, presents `identity` and offers `protocols` (ALPN).

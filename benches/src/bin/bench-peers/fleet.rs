@@ -107,8 +107,8 @@ impl Fleet {
 
     async fn of_nginx(beside: &Cluster, count: usize) -> Option<(Process, Arc<Self>)> {
         let address = format!("127.0.0.1:{}", free_port());
-        let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()]).unwrap();
-        let (root, key) = (identity.cert.pem(), identity.signing_key.serialize_pem());
+        let (certificate, key) = tls::self_signed(&["127.0.0.1"]);
+        let (root, key) = (certificate.pem(), key.serialize_pem());
         let server = format!("server {{ listen {address} ssl http2; return 204; }}");
         let nginx = nginx::start(&beside.path(), &root, &key, &server)?;
         until("nginx listened", || async {

@@ -234,7 +234,7 @@ mod corpus {
     const KEY: &str = "kPrK_qmxVWaYVA9wwBF6Iuo3vVzz7TxHCTwXBygrS4k";
 
     fn spki() -> Vec<u8> {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         rcgen::PublicKeyData::subject_public_key_info(&key)
     }
 

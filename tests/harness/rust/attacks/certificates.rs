@@ -47,7 +47,7 @@ async fn issue(
 
 /// Sends malicious certificate requests, which must be refused or gain nothing.
 async fn requests(scene: &Fixture, report: &mut Report, mallory: &Client) {
-    let key = KeyPair::generate().unwrap();
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let request = |params: CertificateParams, key: &KeyPair| {
         params.serialize_request(key).unwrap().der().to_vec()
     };
@@ -129,7 +129,10 @@ async fn as_evidence(scene: &Fixture, report: &mut Report, certified: &Certified
     let thumbprint = KeyThumbprint::of_spki(&key.subject_public_key_info());
     let by_thief = SigningKey::from_seed(&[1; 32]);
     let signed = CertificateStatement::sign(&own.claims, &thumbprint, own.obtained_by, &by_thief);
-    let thief = Issuer::new(CertificateParams::default(), KeyPair::generate().unwrap());
+    let thief = Issuer::new(
+        CertificateParams::default(),
+        KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+    );
     let forged = forge(&thief, &key, &own.claims, Some(&signed));
     let forged = pem::encode(&pem::Pem::new("CERTIFICATE", forged));
     report.refused(
@@ -236,7 +239,7 @@ async fn verified(scene: &Fixture, report: &mut Report, certified: &CertifiedKey
         ..own.claims.clone()
     };
     let stolen = KeyPair::from_pem(&first.key).unwrap();
-    let new = KeyPair::generate().unwrap();
+    let new = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
     let thumbprint = KeyThumbprint::of_spki(&new.subject_public_key_info());
     let by_thief = SigningKey::from_seed(&[1; 32]);
     let signed = |claims: &Claims| {

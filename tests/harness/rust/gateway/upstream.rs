@@ -149,7 +149,10 @@ impl Upstream {
     }
 
     fn launch(router: Option<Router>) -> Self {
-        let (ca_key, key) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
+        let (ca_key, key) = (
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(),
+        );
         let mut ca = CertificateParams::default();
         ca.distinguished_name.push(DnType::CommonName, "Test CA");
         ca.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);

@@ -188,7 +188,7 @@ mod tests {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.subject_alt_names = vec![SanType::URI(id.try_into().unwrap())];
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         STANDARD.encode(params.self_signed(&key).unwrap().der())
     }
 
@@ -231,7 +231,7 @@ mod tests {
         let small =
             json!({ "use": "jwt-svid", "kid": "a", "kty": "RSA", "n": "AQAB", "e": "AQAB" });
         let nameless = json!({ "use": "jwt-svid", "kty": "RSA", "n": "AQAB", "e": "AQAB" });
-        let leaf = KeyPair::generate().unwrap();
+        let leaf = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let leaf = CertificateParams::default().self_signed(&leaf).unwrap();
         let leaf = json!({ "use": "x509-svid", "x5c": [STANDARD.encode(leaf.der())] });
         let broken = json!({ "use": "x509-svid", "x5c": ["MIIB"] });

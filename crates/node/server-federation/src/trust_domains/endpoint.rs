@@ -98,7 +98,7 @@ fn certify(
     previous: &[PreviousCaCertificate],
     now_s: u64,
 ) -> Result<(CertifiedKey, u64), String> {
-    let key = KeyPair::generate().map(Zeroizing::new);
+    let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map(Zeroizing::new);
     let key = key.map_err(|error| error.to_string())?;
     let certified = ca.certify_node(id, &key, now_s, LIFE_S);
     let (certificate, expires_at) = certified.map_err(|error| error.to_string())?;

@@ -139,7 +139,7 @@ mod tests {
     }
 
     fn pair() -> (String, String) {
-        let key = rcgen::KeyPair::generate().unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = rcgen::CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         params.not_after = rcgen::date_time_ymd(2100, 1, 1);
         (params.self_signed(&key).unwrap().pem(), key.serialize_pem())

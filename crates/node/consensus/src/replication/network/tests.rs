@@ -64,7 +64,9 @@ async fn retry_forever(mut network: Network) {
 }
 
 async fn entries_to_a_peer(refusing: Arc<Refusing>, first_held: FirstHeld) -> Network {
-    let key = rcgen::KeyPair::generate().unwrap().serialize_der();
+    let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
+        .unwrap()
+        .serialize_der();
     let identity = PeerIdentity::from_pkcs8(&key).unwrap();
     let record = PeerRecord {
         name: "gone".into(),

@@ -23,7 +23,7 @@ pub struct Root {
 
 pub fn root() -> &'static Root {
     static ROOT: LazyLock<Root> = LazyLock::new(|| {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         let mut store = RootCertStore::empty();
@@ -57,7 +57,7 @@ impl ServerFiles {
 
     /// PEM of a certificate for `localhost`, valid in those years, and its key.
     pub fn issue(years: (i32, i32)) -> (String, String) {
-        let key = KeyPair::generate().unwrap();
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
         let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
         params.not_before = rcgen::date_time_ymd(years.0, 1, 1);
         params.not_after = rcgen::date_time_ymd(years.1, 1, 1);
