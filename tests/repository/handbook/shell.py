@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import contextlib
 import os
-import select
 import shlex
 import signal
 import subprocess
 import threading
+import time
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -34,6 +34,19 @@ def _processes_in(session: int) -> list[int]:
     return found
 
 
+def _kill_and_wait(pid: int) -> None:
+    """Kills a process that may not be a child, and returns when its last thread has exited."""
+    # This polls, because some builds of Python have no `os.pidfd_open`.
+    deadline = time.monotonic() + LIMIT_SECONDS
+    with contextlib.suppress(ProcessLookupError, FileNotFoundError):
+        os.kill(pid, signal.SIGKILL)
+        while time.monotonic() < deadline:
+            status = Path(f"/proc/{pid}/status").read_text()
+            if "\nState:\tZ" in status and "\nThreads:\t1\n" in status:
+                return
+            time.sleep(0.01)
+
+
 class Shell:
     """A bash process. Leaving the context kills every process in its session."""
 
@@ -56,9 +69,7 @@ class Shell:
         self._kill()
         # The nodes of `chancery dev` are in other process groups, and the next page needs their ports.
         for pid in _processes_in(self._bash.pid):
-            with contextlib.suppress(ProcessLookupError), os.fdopen(os.pidfd_open(pid)) as process:
-                signal.pidfd_send_signal(process.fileno(), signal.SIGKILL)
-                select.select([process], [], [], LIMIT_SECONDS)
+            _kill_and_wait(pid)
         self._bash.wait()
 
     def run(self, command: str) -> Answer:
