@@ -56,10 +56,11 @@ pub fn example_binary(name: &str) -> PathBuf {
 pub fn profile_directory() -> PathBuf {
     let mut path = env::current_exe().unwrap();
     path.pop();
-    if path.ends_with("deps") {
-        path.pop();
+    // Cargo keeps a test's executable in `build/PACKAGE/HASH/out`.
+    match path.ancestors().nth(4) {
+        Some(profile) if path.ends_with("out") => profile.to_owned(),
+        _ => path,
     }
-    path
 }
 
 /// Returns a `cargo build` command that builds into [`profile_directory`].

@@ -14,9 +14,8 @@ use crate::endpoint::{
 
 /// The nginx binary that `tests/clients/interop/tools.sh` unpacked, or else the system's.
 fn nginx() -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    let target = test.ancestors().nth(3).unwrap();
-    let unpacked = target.join("interop/nginx/usr/sbin/nginx");
+    let unpacked =
+        chancery_testing::profile_directory().with_file_name("interop/nginx/usr/sbin/nginx");
     match unpacked.exists() {
         true => unpacked,
         false => "nginx".into(),

@@ -237,7 +237,9 @@ pub async fn until<T, F: Future<Output = Option<T>>>(what: &str, look: impl Fn()
 
 /// The path of a third-party program that `tools.sh` installed. Panics if it is missing.
 pub fn tool(name: &str) -> PathBuf {
-    let path = target().join("../interop/workload").join(name);
+    let path = chancery_testing::profile_directory()
+        .with_file_name("interop/workload")
+        .join(name);
     let script = "crates/workload/tests/spiffe_and_envoy/tools.sh";
     assert!(
         path.exists(),
@@ -245,10 +247,4 @@ pub fn tool(name: &str) -> PathBuf {
         path.display()
     );
     path
-}
-
-/// `target/debug`
-fn target() -> PathBuf {
-    let test = std::env::current_exe().unwrap();
-    test.ancestors().nth(2).unwrap().to_owned()
 }
