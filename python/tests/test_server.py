@@ -44,6 +44,12 @@ def test_malformed_headers_get_a_client_error(
     assert "resource_metadata=" in answer.headers["www-authenticate"]
 
 
+def test_a_token_without_the_required_scope_is_refused(shop: Shop, agent: Agent) -> None:
+    answer = httpx.get(f"{shop.origin}/read", auth=Auth(shop.url, "shop:read"))
+    assert answer.status_code == 403
+    assert 'error="insufficient_scope"' in answer.headers["www-authenticate"]
+
+
 def test_revoking_a_token_cancels_its_running_request(shop: Shop, agent: Agent) -> None:
     """The response stream is aborted. The agent can continue with a new token."""
     with httpx.Client(auth=Auth(shop.url), timeout=60) as client:
