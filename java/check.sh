@@ -8,7 +8,7 @@ CHANCERY_BIN=$(realpath "${CHANCERY_BIN:-$(dirname "$0")/../target/optimized/deb
 export CHANCERY_BIN
 [ "${2:-}" = benchmark ] || export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1"
 cd "$(dirname "$0")"
-../tests/harness/scripts/need.sh javac:default-jdk-headless mvn:maven ||
+{ ./usable.sh && ../tests/harness/scripts/need.sh mvn:maven; } ||
     exec ../tests/harness/scripts/skip.sh "the Java package: it needs JDK 25 and Maven"
 rm -rf "$tools"
 mkdir -p "$tools"

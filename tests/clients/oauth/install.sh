@@ -7,7 +7,8 @@ here=$(cd "$(dirname "$0")" && pwd)
 . "$here/../../harness/scripts/suite.sh"
 examples=$(cd "$here/../../../examples" && pwd)
 
-need curl:curl javac:default-jdk-headless mvn:maven npm:npm openssl:openssl
+"$tests/../java/usable.sh" || fail 'install JDK 25, and try again'
+need curl:curl mvn:maven npm:npm openssl:openssl
 sources=$(find "$here" -type f | LC_ALL=C sort)
 # shellcheck disable=SC2086
 once $sources "$here/../../harness/scripts/suite.sh" "$examples"/python-authlib/requirements.txt "$examples"/typescript-oauth4webapi/package.json
