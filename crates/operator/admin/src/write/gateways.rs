@@ -129,7 +129,7 @@ impl<'a> GatewayWait<'a> {
     pub fn not_confirmed(&self) -> Failure {
         let state = match self.progress {
             Progress::Pending(ms) => format!(
-                "a gateway may still forward what it forbids{}",
+                "a gateway might not enforce it yet{}",
                 ms.map_or_else(String::new, at_most)
             ),
             _ => "no node has confirmed that every gateway enforces it".to_owned(),
