@@ -1,8 +1,8 @@
 //! Shared OAuth client code. It builds token requests, parses their responses, and describes how
 //! well-known providers deviate from the standards. The caller sends the requests.
 //!
-//! It is used to sign connections in to OAuth accounts, by gateways, and for the logins of people
-//! and operators.
+//! Gateways use it to get tokens. The command line uses it to link a connection to an OAuth
+//! account, and to log in people and operators.
 
 #![forbid(unsafe_code)]
 

@@ -112,9 +112,9 @@ pub(crate) fn related<'a>(request: &'a Request<'_>, plan: &Plan) -> Vec<&'a Plan
     request.plans.iter().filter(is_related).collect()
 }
 
-/// Why an agent may have chosen this plan's directory or repository.
+/// Returns a warning if an agent could have influenced which directory or repository the plan uses.
 fn suspicion(request: &Request<'_>, plan: &Plan) -> Option<String> {
-    // The shell's path shows a link that leads out of a project.
+    // Also check `$PWD`, which keeps a symbolic link that leads out of a project unresolved.
     let here = [
         env::current_dir().ok(),
         env::var_os("PWD").map(PathBuf::from),

@@ -91,8 +91,8 @@ pub struct Secrets {
 }
 
 /// Reports which secrets in the shared directories a sandbox would hide, and which would stay
-/// readable. Unlike a real sandbox, it searches all the visible files that it finds for stored API
-/// keys, up to a size limit.
+/// readable. It also searches every visible file for stored API keys, up to a size limit. The
+/// start of a real sandbox searches only some of those files.
 #[must_use]
 pub fn visible_secrets(plan: &SandboxSpec) -> Secrets {
     let ((mut layout, named), mut found) = (given(plan), Found::default());

@@ -43,8 +43,8 @@ enum Failure {
     Answer(Box<Problem>),
     /// The node refuses the service itself, or cannot answer.
     Refusal(Status),
-    /// The token or call that the service asked about is not accepted. This is also sent inside a
-    /// response with status 200.
+    /// The token or call under check was rejected. The HTTP status is still 200, and the body has
+    /// the rejection.
     Rejected(Rejected),
 }
 

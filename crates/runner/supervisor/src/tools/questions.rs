@@ -40,8 +40,8 @@ type Settings = BTreeSet<(String, String)>;
 /// may hold a remark to show the user. `Err` holds the reason for blocking the registry.
 type Verdict = Result<Option<String>, String>;
 
-/// The queries that one run makes to package managers about their settings. Each runs once, when
-/// its answer is first needed.
+/// Queries for package managers' settings. Each query is executed when its answer is first needed,
+/// and at most once for each run of an agent.
 #[derive(Default)]
 pub struct Questions {
     options: IsolationOptions,
