@@ -140,7 +140,17 @@ async fn count(cluster: &mut CountedCluster, transport: Option<Transport>) -> Co
         Some(transport) => cluster.mint(transport, 1).await,
         None => cluster.write(1).await,
     };
-    profile.total(|layer| is_repeatable(layer) && (transport.is_none() || !handles_commands(layer)))
+    let cost = profile
+        .total(|layer| is_repeatable(layer) && (transport.is_none() || !handles_commands(layer)));
+    // Counting relies on function names, which a library update can change. A count near zero
+    // would then pass any budget.
+    for (unit, figure) in Cost::UNITS.into_iter().zip(cost.figures()) {
+        assert!(
+            figure >= 1.0,
+            "counted no {unit} for a request: update the function names in benches/src/counting"
+        );
+    }
+    cost
 }
 
 /// Reports that the instruction count check was skipped. In CI, a skip is a failure.

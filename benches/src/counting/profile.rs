@@ -7,10 +7,17 @@ use serde::{Deserialize, Serialize};
 use super::layers::{OTHER, layer_of};
 
 /// The entry points of mimalloc that Rust calls, and those of the C library.
-const ALLOCATORS: [&str; 7] = [
+const ALLOCATORS: &[&str] = &[
+    "mi_malloc",
     "mi_malloc_aligned",
+    "mi_wmalloc_small",
+    "mi_zalloc",
     "mi_zalloc_aligned",
+    "mi_wzalloc_small",
+    "mi_realloc",
     "mi_realloc_aligned",
+    "mi_rezalloc",
+    "mi_rezalloc_aligned",
     "malloc",
     "calloc",
     "realloc",
