@@ -191,7 +191,18 @@ class Approvals(unittest.TestCase):
         self.assertEqual(
             (call["effect"], refs()["refs/heads/main"]), (f"merges commit {head} into main", before)
         )
-        self.assertTrue(eventually(lambda: json.loads(as_owner(pull))["mergeable"]))
-        approve(call)
-        shell.succeed()
+
+        def is_merged() -> bool:
+            until("Gitea had checked the push", lambda: json.loads(as_owner(pull))["mergeable"])
+            approve(pending()[0])
+            status, output = shell.finish()
+            # Gitea checks each push in the background, and may start only after it has reported the pull
+            # request as mergeable. The merge then fails, and its repetition needs a new approval.
+            if "try again later" in output:
+                shell.hold(merge)
+                return False
+            self.assertEqual(status, 0, output)
+            return True
+
+        until("Gitea had merged the pull request", is_merged)
         run(f"git -C data/gitea-repositories/acme/app.git merge-base --is-ancestor {head} main")
