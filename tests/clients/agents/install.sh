@@ -23,6 +23,9 @@ arch=$("$into/conda/bin/node" -p process.arch)
 part claude npm "@anthropic-ai/claude-code-linux-$arch@2.1.358"
 ln -sfn "node_modules/@anthropic-ai/claude-code-linux-$arch" "$into/claude/bin"
 part sdks pip anthropic==2.25.0 openai==3.80.0 websockets==17.4
+# The distribution's Python uses the system's CA bundle. Other builds, such as Conda's, have their own.
+"$tests/harness/scripts/need.sh" /usr/bin/python3:python3
+PATH=/usr/bin:$PATH "$install" pip "$into/aiohttp" aiohttp==3.14.5
 [ "$which" = all ] || exit 0
 
 part gemini npm @google/gemini-cli@0.72.0

@@ -152,7 +152,7 @@ class Network(unittest.TestCase):
         Path("net/get.mjs").write_text("console.log(await (await fetch(process.argv[2])).text())")
         # The system's Node.js is usually older than the one that the agents use.
         path = "${PATH%%:*}:/usr/bin:${PATH#*:}"
-        for client in "curl -sS", "node get.mjs", "java Get.java", f"{TOOLS}/aider/bin/python get.py":
+        for client in "curl -sS", "node get.mjs", "java Get.java", f"{TOOLS}/aiohttp/bin/python get.py":
             with self.subTest(client):
                 if not shutil.which(client.split()[0]):
                     self.skipTest("not installed")
