@@ -1,4 +1,5 @@
-#!/usr/bin/env python3
+#!/usr/bin/python3
+# The distribution's Python uses the system's CA bundle, which a sandbox extends. Conda's has its own bundle.
 """An MCP server with one tool. As a program it uses stdio, and its tool calls GitHub with GITHUB_TOKEN."""
 
 import json
