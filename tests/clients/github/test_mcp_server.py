@@ -28,6 +28,8 @@ PULL_READS = """
     get_check_runs"""
 LISTS = "branches commits issue_fields issue_types issues pull_requests releases tags"
 SEARCHES = "code commits issues pull_requests repositories"
+# The methods of `ui_get`, except `reviewers`: no operation lists a repository's teams.
+FORM_CHOICES = "labels assignees milestones branches issue_fields"
 # The calls that `@contribute` and `@triage` allow together.
 BUNDLED: list[tuple[str, Json]] = [
     *(("issue_read", ISSUE | {"method": it}) for it in ISSUE_READS.split()),
@@ -64,6 +66,7 @@ BUNDLED: list[tuple[str, Json]] = [
     ("list_issues", {"labels": ["bug"], "since": "2026-01-01"}),
     ("list_repository_collaborators", {}),
     ("push_files", {"branch": "agent/x", "message": "m", "files": [{"path": "a", "content": "c"}]}),
+    *(("ui_get", {"method": it}) for it in FORM_CHOICES.split()),
 ]
 # The other calls, with the operation that each needs.
 FURTHER: list[tuple[str, Json, str]] = [
@@ -83,6 +86,7 @@ FURTHER: list[tuple[str, Json, str]] = [
     ),
     ("update_pull_request", PULL | {"title": "t", "draft": True, "reviewers": ["ada"]}, "pulls.update"),
     ("request_copilot_review", PULL, "pulls.update"),
+    ("update_issue_comment", {"comment_id": 1, "body": "b"}, "comments.edit"),
     ("merge_pull_request", PULL, "pulls.merge"),
     ("update_pull_request_branch", PULL, "pulls.merge"),
     ("assign_copilot_to_issue", ISSUE, "copilot.assign"),
@@ -93,6 +97,7 @@ FURTHER: list[tuple[str, Json, str]] = [
     ("search_users", {"query": "ada"}, "accounts.read"),
     ("list_issue_types", {"repo": ""}, "accounts.read"),
     ("list_issue_fields", {"repo": ""}, "accounts.read"),
+    ("ui_get", {"method": "issue_types"}, "accounts.read"),
 ]
 apis: Apis
 
@@ -221,7 +226,9 @@ class McpServer(unittest.TestCase):
         with session("coder") as request:
             for tool, arguments in [*BUNDLED, *(it[:2] for it in FURTHER)]:
                 self.assertFalse(call(request, tool, arguments, "secret")[0], tool)
-            self.assertEqual({it["url"] for it in forwarded() if "{viewer{login}}" not in it["body"]}, set())
+            # The server may still ask who the token's user is.
+            identity = '{"query":"{viewer{login}}"}', '{"query":"{viewer{id}}"}'
+            self.assertEqual([it for it in forwarded() if it["body"].strip() not in identity], [])
             # Issue 2 links to that repository.
             for method in "get", "get_parent", "get_sub_issues":
                 succeeded, result = call(request, "issue_read", {"method": method, "issue_number": 2})
