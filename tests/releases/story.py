@@ -38,6 +38,7 @@ history --limit 0
 operator list
 owner list
 platform list
+pool list
 price list
 review research --unused 1s
 service list
@@ -60,6 +61,7 @@ routes = ["POST /v1/refunds"]
 arguments.amount = { type = "number" }
 arguments.charge = { resource = true }
 """
+LISTENERS = ("api", "peer", "admin")
 TIMEOUT_SECONDS = 60
 
 
@@ -68,7 +70,7 @@ def until(said: str, holds: Callable[[], bool]) -> None:
     end = time.monotonic() + TIMEOUT_SECONDS
     while not holds():
         if time.monotonic() > end:
-            sys.exit(f"keep: it never came that {said}")
+            sys.exit(f"record: it never came that {said}")
         time.sleep(0.05)
 
 
@@ -91,13 +93,13 @@ class Cluster:
     def _serves(self) -> bool:
         log = self._log.read_text()
         if self._process.poll() is not None:
-            sys.exit(f"keep: `chancery dev` ended: {log}")
+            sys.exit(f"record: `chancery dev` ended: {log}")
         return "Ctrl-C ends it." in log
 
     def stop(self) -> None:
         self._process.terminate()
         if self._process.wait() != 0:
-            sys.exit(f"keep: `chancery dev` did not stop cleanly: {self._log.read_text()}")
+            sys.exit(f"record: `chancery dev` did not stop cleanly: {self._log.read_text()}")
         self._log.unlink()
 
     def run(self, *words: str, by: str = "cluster/profile", refused: bool = False) -> str:
@@ -107,7 +109,7 @@ class Cluster:
             [self._binary, *words], cwd=self.home, env=environment, capture_output=True, text=True
         )
         if answer.returncode != 0 and not refused:
-            sys.exit(f"keep: chancery {' '.join(words)}: {answer.stderr}")
+            sys.exit(f"record: chancery {' '.join(words)}: {answer.stderr}")
         return answer.stdout
 
     def start(self, line: str) -> subprocess.Popen[str]:
@@ -233,7 +235,7 @@ suspend instance {stopped} --reason 'its disk was copied'
 suspend owner travel --reason 'nobody knows it yet'
 suspend grant-set writers --reason 'under review'
 suspend agent ci/74 --reason 'it failed'
-resume agent ci/74 --reason 'it is mended'
+resume agent ci/74 --reason 'it is fixed'
 revoke agent ci/74 --reason 'its log was public'
 slow planner --for 7d --reason 'what is it doing?'
 slow billing --reason 'what is it doing?'
@@ -351,7 +353,7 @@ def account(cluster: Cluster, provider: Provider) -> None:
         (state,) = urllib.parse.parse_qs(page.strip())["state"]
         said, _ = add.communicate(f"http://127.0.0.1/?code=code&state={state}\n")
     if add.returncode != 0:
-        sys.exit(f"keep: the sign-in failed: {said}")
+        sys.exit(f"record: the sign-in failed: {said}")
 
 
 def during_suspensions(cluster: Cluster, provider: Provider) -> None:
@@ -361,6 +363,34 @@ grant-set put writers --grant '{PAY} pay:send ttl=2m depth=1'
 platform put ci --issuer {provider.url} --key-set provider.json \
   --rule 'ci/{{repository_id}} branch=release like=billing lasts=90d'
 """)
+
+
+def tenants(cluster: Cluster) -> None:
+    """Adds two tenants, of which one is suspended, a shared agent and an audience with custom claims."""
+    cluster.run("agent", "key", "assistant")
+    cluster.type(f"""
+owner add acme --tenant
+owner add globex --tenant
+agent register assistant --owner research --any-tenant --public-key assistant/identity.pub \
+  --grant '{LEDGER} ledger:read bearer'
+audience put https://s3.example --claim 'policy={{tenant}}-rw scope=s3:write'
+""")
+    mint = f"token mint --audience {LEDGER} --scope ledger:read --bearer"
+    for tenant in ("acme", "globex"):
+        cluster.type(f"{mint} --tenant {tenant} --out token-{tenant}", by="assistant")
+    cluster.type("suspend tenant globex --reason 'the contract has ended'")
+
+
+def pool(cluster: Cluster, port: int) -> None:
+    """Creates a pool, whose only replica mints a token and leaves."""
+    cluster.type("pool create web --ca cluster/ca --network 127.0.0.0/8 --max-size 10 --secret pool.secret")
+    listen = " ".join(f"--{kind}-listen 127.0.0.1:{port + offset}" for offset, kind in enumerate(LISTENERS))
+    mint = f"token mint --audience {LEDGER} --scope ledger:read --bearer --endpoint 127.0.0.1:{port}"
+    with cluster.start(f"pool serve --secret pool.secret --dir replica {listen} --log error") as replica:
+        try:
+            until("the replica minted", lambda: bool(cluster.run(*mint.split(), by="billing", refused=True)))
+        finally:
+            replica.terminate()
 
 
 def prove(cluster: Cluster) -> None:
@@ -385,6 +415,12 @@ def judge(cluster: Cluster) -> dict[str, str | None]:
     return judged
 
 
+def without_time_left(command: str, answer: str) -> str:
+    """Removes the field that shows the time until expiry, because it differs between runs."""
+    remaining = "expires" if command == "held" else "ends_in"
+    return re.sub(rf'\n *"{remaining}": "[^"]*",', "", answer)
+
+
 def read(cluster: Cluster, readings: str) -> None:
     expected = cluster.home / "expected"
     expected.mkdir(exist_ok=True)
@@ -395,11 +431,7 @@ def read(cluster: Cluster, readings: str) -> None:
         answer = cluster.run(*words, "--output", "json")
         if answer.strip() in ("", "[]"):
             print(f"missing: `chancery {reading}` shows nothing")
-        # Remove the field that shows the time left until expiry, because it differs between runs. That field
-        # is `expires` for a held call, and `ends_in` otherwise.
-        remaining = "expires" if words[0] == "held" else "ends_in"
-        answer = re.sub(rf'\n *"{remaining}": "[^"]*",', "", answer)
-        (expected / f"{reading}.json").write_text(answer)
+        (expected / f"{reading}.json").write_text(without_time_left(words[0], answer))
 
 
 def play(home: Path, binary: Path, port: int) -> None:
@@ -412,6 +444,8 @@ def play(home: Path, binary: Path, port: int) -> None:
             instances(cluster)
             platforms(cluster, provider)
             tokens(cluster)
+            tenants(cluster)
+            pool(cluster, port + 5)
             during_suspensions(cluster, provider)
             gateways(cluster, port + 4)
             calls(cluster, port + 4)

@@ -1,9 +1,9 @@
 """Records a release for the compatibility tests, in the directory tests/releases/COMMIT.
 
-usage: "$CARGO_TARGET_DIR/interop/python/bin/python" tests/releases/keep.py COMMIT BINARY
+usage: "$CARGO_TARGET_DIR/interop/python/bin/python" tests/releases/record.py COMMIT BINARY
 
 BINARY is the `chancery` of COMMIT. `make setup NAME=interop` installs this Python. README.md says what is
-in the folder; story.py creates what is in the data.
+in the folder; story.py creates what is in the data, and scenarios.py continues from it.
 """
 
 from __future__ import annotations
@@ -81,28 +81,29 @@ def write_api(protocol: Path, file: Path) -> None:
     sources = [str(source) for package in PACKAGES for source in sorted((protocol / package).glob("*.proto"))]
     well_known = Path(protoc.__file__).parent / "_proto"
     if protoc.main(["protoc", f"-I{protocol}", f"-I{well_known}", f"--descriptor_set_out={file}", *sources]):
-        sys.exit("keep: the protocol does not compile")
+        sys.exit("record: the protocol does not compile")
+
+
+def without_local_details(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    """Omits RocksDB's info logs from an archive, and the files' owners."""
+    if re.search(r"/LOG(\.old\.\d+)?$", entry.name):
+        return None
+    entry.uid = entry.gid = 0
+    entry.uname = entry.gname = ""
+    return entry
 
 
 def pack(home: Path, archive: Path) -> None:
-    """Archives `home` without RocksDB's info logs, and replaces its absolute path with a neutral one."""
-
-    def kept(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
-        if re.search(r"/data/.*/LOG(\.old\.\d+)?$", entry.name):
-            return None
-        entry.uid = entry.gid = 0
-        entry.uname = entry.gname = ""
-        return entry
-
+    """Archives `home`, and replaces its absolute path with a neutral one."""
     node = home / "cluster/node/node.toml"
     node.write_text(node.read_text().replace(str(home), NEUTRAL))
     with tarfile.open(archive, "w:gz") as packed:
-        packed.add(home, ".", filter=kept)
+        packed.add(home, ".", filter=without_local_details)
     with tarfile.open(archive) as packed:
         for entry in packed:
             content = packed.extractfile(entry) if entry.isfile() else None
             if content and str(home).encode() in content.read():
-                sys.exit(f"keep: {entry.name} names the directory in which it was made")
+                sys.exit(f"record: {entry.name} names the directory in which it was made")
 
 
 def api_port(archive: Path) -> int:
