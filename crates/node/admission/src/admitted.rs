@@ -194,6 +194,7 @@ impl Admission {
             settings: bootstrap.settings()?,
             node: self.node_spec(),
             operators: bootstrap.operators(),
+            version: Some(chancery_authority::CLUSTER_VERSION),
         }))
     }
 

@@ -2,7 +2,10 @@
 
 /// The newest cluster version that this build knows (`docs/operations/upgrade.md`). A new kind of
 /// command or row, and another outcome of an old command, needs a new one.
-pub const CLUSTER_VERSION: u32 = 26;
+pub const CLUSTER_VERSION: u32 = 27;
+/// The oldest cluster version at which this build runs, which is that of the previous release. Data
+/// of a lower version is migrated first.
+pub const MIN_CLUSTER_VERSION: u32 = 26;
 /// Longest reason of a command, in bytes.
 pub const MAX_REASON_BYTES: usize = 512;
 /// Longest description, in bytes.

@@ -50,6 +50,7 @@ impl StateFixture {
         };
         let bootstrap = Bootstrap {
             lineage: LINEAGE,
+            version: Some(chancery_authority::CLUSTER_VERSION),
             settings: Settings::new("example.org".parse().unwrap(), "https://chancery.example"),
             node: NodeSpec {
                 name: "node-1".into(),

@@ -20,7 +20,7 @@ mod process;
 mod registry;
 mod traces;
 
-pub use chancery_authority::{CLUSTER_VERSION, MAX_ES256_KEYS};
+pub use chancery_authority::{CLUSTER_VERSION, MAX_ES256_KEYS, MIN_CLUSTER_VERSION};
 pub use chancery_machine::{cpu_time, resident_bytes};
 pub use chancery_server_api::ReflectionError;
 

@@ -129,5 +129,6 @@ pub fn bootstrap(plan: &Plan) -> Bootstrap {
         settings: settings(plan),
         node: node_spec(1),
         operators: vec![root],
+        version: Some(chancery_authority::MIN_CLUSTER_VERSION),
     }
 }

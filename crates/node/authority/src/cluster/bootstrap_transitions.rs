@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use chancery_credential::{EpochNumber, Revision};
 
-use crate::bounds::MAX_FIRST_OPERATORS;
-use crate::cluster::MetaRecord;
+use crate::bounds::{CLUSTER_VERSION, MAX_FIRST_OPERATORS, MIN_CLUSTER_VERSION};
+use crate::cluster::{CalendarRecord, MetaRecord, VersionRecord};
 use crate::command::Bootstrap;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -19,11 +19,17 @@ use crate::state::row::Row;
 use crate::transition::{TargetState, Transition};
 
 impl Transition<'_> {
-    /// Creates the cluster's settings, first epoch, first node and first operators. `apply` calls
-    /// this only if the cluster does not exist yet.
+    /// Creates the cluster's version, wall clock, settings, first epoch, first node and first
+    /// operators. `apply` calls this only if the cluster does not exist yet.
     pub(crate) fn bootstrap(&mut self, bootstrap: &Bootstrap) -> Result<Answer, Rejection> {
         if *self.actor != Actor::Bootstrap {
             return Err(Rejection::new(Reason::RoleMissing, self.actor));
+        }
+        if let Some(number) = bootstrap.version
+            && !(MIN_CLUSTER_VERSION..=CLUSTER_VERSION).contains(&number)
+        {
+            let about = format_args!("this build does not support version {number}");
+            return Err(Rejection::new(Reason::VersionUnknown, about));
         }
         check_settings(&bootstrap.settings)?;
         self.check_node(&bootstrap.node)?;
@@ -39,6 +45,12 @@ impl Transition<'_> {
             view_revision: Revision(0),
             gateway_removed_at: None,
         }));
+        if let Some(number) = bootstrap.version {
+            let raised_at = self.revision;
+            self.put(Row::Version(VersionRecord { number, raised_at }));
+            let calendar = CalendarRecord::beginning(self.now.log_ms, self.stamped_ms);
+            self.put(Row::Calendar(Arc::new(calendar)));
+        }
         self.put(Row::Settings(Arc::new(Settings {
             former: FormerSpans::default(),
             ..bootstrap.settings.clone()

@@ -736,6 +736,9 @@ pub struct Bootstrap {
     pub node: NodeSpec,
     /// The first operators. At least one must be an admin with no expiry date.
     pub operators: Vec<OperatorSpec>,
+    /// The cluster version at which the cluster starts. `None` in the log of a cluster that 0.12.0
+    /// created: that starts at version 1, and [`Command::RaiseVersion`] follows.
+    pub version: Option<u32>,
 }
 
 /// A request to register a signing key, signed with the node's peer key and with the new key.

@@ -168,16 +168,20 @@ fn bootstrap() -> impl Strategy<Value = Bootstrap> {
         sound,
         node(),
         prop::collection::vec(operator(), 0..20),
+        prop::option::of(0..=CLUSTER_VERSION + 1),
     )
-        .prop_map(|(generation, random, settings, node, mut operators)| {
-            operators.push(operator_spec("root", &[chancery_authority::Role::Admin]));
-            Bootstrap {
-                lineage: Lineage { generation, random },
-                settings,
-                node,
-                operators,
-            }
-        })
+        .prop_map(
+            |(generation, random, settings, node, mut operators, version)| {
+                operators.push(operator_spec("root", &[chancery_authority::Role::Admin]));
+                Bootstrap {
+                    lineage: Lineage { generation, random },
+                    settings,
+                    node,
+                    operators,
+                    version,
+                }
+            },
+        )
 }
 
 fn open_issuer() -> impl Strategy<Value = OpenIssuer> {

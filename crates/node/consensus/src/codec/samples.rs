@@ -348,8 +348,10 @@ fn bootstrap() -> impl Strategy<Value = Bootstrap> {
         settings(),
         node_spec(),
         vec(operator_spec(), 0..3),
+        proptest::option::of(0..=chancery_authority::CLUSTER_VERSION),
     )
-        .prop_map(|(lineage, settings, node, operators)| Bootstrap {
+        .prop_map(|(lineage, settings, node, operators, version)| Bootstrap {
+            version,
             lineage,
             settings,
             node,

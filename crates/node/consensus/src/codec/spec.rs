@@ -8,6 +8,7 @@ use super::{
     Undecodable,
     principal::{operator_spec, read_operator_spec},
     raft::required,
+    record::read_cluster_version,
     scalar::{bytes, read_issuer_key, read_p256_key, read_peer_key},
     settings::{read_settings, settings},
 };
@@ -31,12 +32,14 @@ pub(super) fn bootstrap(bootstrap: &Bootstrap) -> pb::Bootstrap {
         settings: first,
         node,
         operators,
+        version,
     } = bootstrap;
     pb::Bootstrap {
         lineage: Some(lineage(drawn)),
         settings: Some(settings(first)),
         node: Some(node_spec(node)),
         operators: operators.iter().map(operator_spec).collect(),
+        version: *version,
     }
 }
 
@@ -50,6 +53,7 @@ pub(super) fn read_bootstrap(bootstrap: &pb::Bootstrap) -> Result<Bootstrap, Und
             .iter()
             .map(read_operator_spec)
             .collect::<Result<_, _>>()?,
+        version: bootstrap.version.map(read_cluster_version).transpose()?,
     })
 }
 

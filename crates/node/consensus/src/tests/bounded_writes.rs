@@ -66,6 +66,7 @@ impl World {
         };
         let bootstrap = Bootstrap {
             lineage: LINEAGE,
+            version: Some(chancery_authority::CLUSTER_VERSION),
             settings: Settings::new(
                 "example.org".parse().unwrap(),
                 "https://chancery.example.org",

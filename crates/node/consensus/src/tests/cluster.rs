@@ -202,6 +202,7 @@ impl Cluster {
         };
         Bootstrap {
             lineage: LINEAGE,
+            version: Some(chancery_authority::CLUSTER_VERSION),
             settings,
             node: self.machines[&1].spec(),
             operators: vec![root],

@@ -4,7 +4,7 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_admission::InstalledNode;
-use chancery_authority::{CLUSTER_VERSION, Command, Inequality, Settings};
+use chancery_authority::{Inequality, Settings};
 use chancery_consensus::{
     Admission, Clocks, Compaction, Consensus, Entropy, HistoryBounds, Options, PeerHandlers,
     PeerIdentity, PeerRecord, SystemClocks, TcpTransport, Timing,
@@ -22,7 +22,7 @@ use chancery_wire::peer::{
     ReadLogFileRequest, ReadSpendingRequest, StoreCallsRequest,
 };
 use tokio::runtime::Runtime;
-use tracing::{error, info, warn};
+use tracing::{error, info};
 
 use crate::{config::Config, node::serve_error::ServeError};
 
@@ -230,7 +230,6 @@ async fn bootstrap(installed: &InstalledNode, consensus: &Consensus) -> Result<(
     match outcome.verdict {
         Ok(_) => {
             info!(lineage = %consensus.view().lineage(), "the cluster was created");
-            raise_version(consensus).await;
             Ok(())
         }
         // The cluster was created between the check and the proposal: the state was behind the
@@ -238,18 +237,6 @@ async fn bootstrap(installed: &InstalledNode, consensus: &Consensus) -> Result<(
         Err(rejection) if rejection.code() == "ALREADY_BORN" => Ok(()),
         Err(rejection) => Err(ServeError::Bootstrap(rejection.to_string())),
     }
-}
-
-/// Raises a new cluster to the version of this build: no member has a previous build to go back to.
-/// If it fails, the leader does it after a day.
-async fn raise_version(consensus: &Consensus) {
-    let command = Command::RaiseVersion(CLUSTER_VERSION);
-    let raised = consensus.propose_own(command, "a new cluster", BOOTSTRAP_WAIT);
-    let Err(why) = raised.await else { return };
-    warn!(
-        why,
-        "the cluster version was not upgraded; run `chancery cluster upgrade` to upgrade it"
-    );
 }
 
 #[cfg(test)]

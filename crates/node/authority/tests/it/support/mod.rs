@@ -112,6 +112,7 @@ pub fn node_spec(number: u64) -> NodeSpec {
 pub fn bootstrap() -> Bootstrap {
     Bootstrap {
         lineage: LINEAGE,
+        version: Some(chancery_authority::CLUSTER_VERSION),
         settings: settings(),
         node: node_spec(1),
         operators: vec![
