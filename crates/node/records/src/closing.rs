@@ -18,7 +18,7 @@ use chancery_authority::SumsHead;
 use chancery_credential::NodeNumber;
 use tracing::{info, warn};
 
-use super::{files, format::Version, rollups::RollupWriter, walk::segments};
+use super::{files, rollups::RollupWriter, walk::segments};
 
 /// The delay before a failed job is retried.
 const TRY_AGAIN: Duration = Duration::from_secs(30);
@@ -35,8 +35,8 @@ pub(super) struct Closed {
 /// A job for the closer thread. Jobs run in order.
 #[derive(Debug, Clone, Copy)]
 enum Job {
-    /// Roll up and compress this segment. The version is the format of the next segment.
-    Close(u64, Version),
+    /// Roll up and compress this segment.
+    Close(u64),
     /// Delete all segments up to and including this one.
     Delete(u64),
 }
@@ -73,11 +73,10 @@ impl Closer {
         })
     }
 
-    /// Queues a closed segment for rollup and compression. `format` is the format that the node
-    /// currently writes.
-    pub(super) fn take(&self, segment: u64, format: Version) {
+    /// Queues a closed segment for rollup and compression.
+    pub(super) fn take(&self, segment: u64) {
         // Sending cannot fail: the thread runs until this sender is dropped.
-        let _ = self.jobs.send(Job::Close(segment, format));
+        let _ = self.jobs.send(Job::Close(segment));
     }
 
     /// Queues the deletion of all segments up to `through`. They are rolled up first.
@@ -114,12 +113,12 @@ fn work(
             }
         }
         waiting.extend(to_do.try_iter());
-        let (segment, format) = match waiting.front() {
+        let segment = match waiting.front() {
             Some(Job::Close(..)) if is_stopping.load(Ordering::Relaxed) => {
                 waiting.pop_front();
                 continue;
             }
-            Some(Job::Close(segment, format)) => (*segment, *format),
+            Some(Job::Close(segment)) => *segment,
             Some(Job::Delete(through)) => {
                 closing.delete(*through);
                 waiting.pop_front();
@@ -127,7 +126,7 @@ fn work(
             }
             None => continue,
         };
-        let error = match closing.close(segment, format) {
+        let error = match closing.close(segment) {
             Ok(closed) => {
                 waiting.pop_front();
                 // The receiver is gone once the writer has stopped.
@@ -150,7 +149,7 @@ fn work(
         });
         if let Some(through) = deletions.max() {
             closing.delete(through);
-            waiting.retain(|job| matches!(job, Job::Close(segment, _) if *segment > through));
+            waiting.retain(|job| matches!(job, Job::Close(segment) if *segment > through));
             continue;
         }
         match to_do.recv_timeout(TRY_AGAIN) {
@@ -195,11 +194,10 @@ impl SegmentProcessor {
 
     /// Rolls up a segment, and compresses it if compression is enabled and it is still
     /// uncompressed.
-    fn close(&mut self, segment: u64, format: Version) -> io::Result<Closed> {
+    fn close(&mut self, segment: u64) -> io::Result<Closed> {
         (self.check_disk_space)()?;
         let directory = self.directory.clone();
-        // Builds that read only the first format do not find compressed segments.
-        let compress = self.compress && format == Version::Second;
+        let compress = self.compress;
         let rollup_writer = self.rollup_writer()?;
         let sealed = (compress && files::is_plain(&directory, segment)).then(|| {
             files::seal(&directory, segment, |input, length| {

@@ -3,7 +3,7 @@
 use std::{
     sync::{
         OnceLock,
-        atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     thread::Thread,
     time::Duration,
@@ -19,7 +19,6 @@ use tokio::sync::watch;
 
 use super::{
     Issued, Refused,
-    format::Version,
     queues::{RecordQueue, thread_number},
 };
 
@@ -87,7 +86,6 @@ pub struct Recorder {
     sums: Mutex<Option<SumsHead>>,
     /// The estimated retention period in milliseconds; 0 if not known yet.
     retention_estimate_ms: AtomicU64,
-    cluster_version: AtomicU32,
     writer: OnceLock<Thread>,
 }
 
@@ -112,7 +110,6 @@ impl Recorder {
             head: Mutex::new(None),
             sums: Mutex::new(None),
             retention_estimate_ms: AtomicU64::new(0),
-            cluster_version: AtomicU32::new(1),
             writer: OnceLock::new(),
         }
     }
@@ -243,21 +240,6 @@ impl Recorder {
 
     pub(super) fn set_head(&self, head: RecordsHead) {
         *self.head.lock() = Some(head);
-    }
-
-    /// Sets the cluster version, which selects the format of the files: they stay readable for
-    /// every build that the node can be rolled back to.
-    pub fn set_cluster_version(&self, version: u32) {
-        self.cluster_version.fetch_max(version, Ordering::AcqRel);
-    }
-
-    /// Whether no higher cluster version would change the format.
-    pub fn has_newest_format(&self) -> bool {
-        self.format() == Version::Second
-    }
-
-    pub(super) fn format(&self) -> Version {
-        Version::for_cluster_version(self.cluster_version.load(Ordering::Acquire))
     }
 
     /// Whether a mint would be refused for lack of queue space. Checked first, to avoid signing.

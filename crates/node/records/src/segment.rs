@@ -10,7 +10,7 @@ use super::{
     disk::SegmentFile,
     format::{
         Chain, Close, Ending, IssuedWithin, Kind, Mark, NameTable, Record, RefusalRow, SegmentEnd,
-        SegmentHeader, Version,
+        SegmentHeader,
     },
     refusals::Refusals,
     tail::Tail,
@@ -89,7 +89,7 @@ impl Segment {
 
     /// Encodes a record. Returns the size of the batch with it, in bytes.
     pub(super) fn add(&mut self, issued: &Issued) -> usize {
-        Record::new(issued, &mut self.names, self.header.version).encode(&mut self.batch.bytes);
+        Record::new(issued, &mut self.names).encode(&mut self.batch.bytes);
         self.batch.records += 1;
         self.issued.add(issued.issued_at);
         self.batch.bytes.len() + self.names.fresh_bytes()
@@ -204,10 +204,6 @@ impl Segment {
     /// An I/O error.
     pub(super) fn write(&mut self) -> io::Result<()> {
         self.tail.write(&*self.file)
-    }
-
-    pub(super) const fn version(&self) -> Version {
-        self.header.version
     }
 
     pub(super) const fn number(&self) -> u64 {

@@ -50,8 +50,6 @@ pub struct WriterIdentity {
     pub process: u64,
     /// The boot of the machine that it runs in.
     pub boot: BootId,
-    /// The cluster version when it started; see [`Recorder::set_cluster_version`].
-    pub cluster_version: u32,
 }
 
 /// The running recorder of a node.
@@ -144,7 +142,6 @@ pub(super) fn start_on_disk<D: Disk + 'static>(
 ) -> io::Result<Records> {
     let waiting = usize::try_from(limits.waiting).unwrap_or(usize::MAX);
     let recorder = Arc::new(Recorder::new(threads, waiting, SystemClock::boot()));
-    recorder.set_cluster_version(author.cluster_version);
     let writer = Writer::new(recorder.clone(), disk, limits.clone(), author, found, wall)?;
     let (end, ended) = oneshot::channel();
     let thread = thread::Builder::new()

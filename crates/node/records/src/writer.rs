@@ -102,8 +102,6 @@ pub(super) struct Writer<D> {
     is_gone: bool,
     /// The last segment that was queued for rollup and compression.
     closing: u64,
-    /// The format of the newest segment of this process.
-    format: Version,
     /// The head to publish once the running sync succeeds.
     syncing_head: Option<RecordsHead>,
     /// The segments have every record that was enqueued before this, in milliseconds since the Unix
@@ -144,7 +142,6 @@ impl<D: Disk> Writer<D> {
         let closing = disk.closing(author.node, limits.compress);
         let closer = closing.map(Closer::start).transpose()?;
         Ok(Self {
-            format: recorder.format(),
             recorder,
             disk,
             limits,
@@ -275,9 +272,7 @@ impl<D: Disk> Writer<D> {
         }
         while let Some(refused) = self.recorder.take_refused() {
             self.uses.add_refused(&refused);
-            if self.format == Version::Second {
-                self.refusals.add(refused);
-            }
+            self.refusals.add(refused);
         }
         let uptime_ms = self.uptime_ms();
         let are_due = uptime_ms.saturating_sub(self.refusals_ms) >= REFUSALS_EVERY_MS;
@@ -313,12 +308,8 @@ impl<D: Disk> Writer<D> {
                  starting a new file"
             );
         }
-        let format = self.recorder.format();
         let is_due = |segment: &&mut Segment| {
-            is_gone
-                || segment.version() != format
-                || segment.is_full(limits.segment_bytes)
-                || segment.age_ms(uptime_ms) >= age_ms
+            is_gone || segment.is_full(limits.segment_bytes) || segment.age_ms(uptime_ms) >= age_ms
         };
         let Some(segment) = self.segment.as_mut().filter(is_due) else {
             return Ok(());
@@ -433,15 +424,10 @@ impl<D: Disk> Writer<D> {
         if self.segment.is_some() {
             return Ok(());
         }
-        let format = self.recorder.format();
-        if std::mem::replace(&mut self.format, format) != format {
-            // The format has changed: queue all closed segments again, now for compression.
-            self.closing = 0;
-        }
         let reserved = self.reservation();
         let beginning = Beginning {
             header: SegmentHeader {
-                version: format,
+                version: Version::Second,
                 segment: self.next.number,
                 node: self.author.node,
                 lineage: self.author.lineage,
@@ -480,7 +466,7 @@ impl<D: Disk> Writer<D> {
         };
         // Every ended segment now has a successor. At startup this covers all existing segments.
         for segment in self.kept.after(self.closing) {
-            closer.take(segment, format);
+            closer.take(segment);
             self.closing = segment;
         }
         if let Some(through) = beginning.deleted {

@@ -1,7 +1,6 @@
 //! The first frame of a segment: who wrote it, and which segment it follows.
 
 use bytes::{Buf, BufMut, TryGetError};
-use chancery_authority::ISSUANCE_LOG_HEADS_SINCE;
 use chancery_credential::{Lineage, NodeNumber};
 
 use super::{DecodeError, frame::Hash};
@@ -11,23 +10,13 @@ const MAGIC: [u8; 8] = *b"CHANCREC";
 /// A version of the format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Version {
-    /// Records have a hash of their scopes, and say nothing of grants and networks.
+    /// Records have a hash of their scopes, and say nothing of grants and networks. Only read.
     First = 1,
     Second = 2,
 }
 
 impl Version {
     const ALL: [Self; 2] = [Self::First, Self::Second];
-
-    /// The newest format that every build of a cluster version reads. A node can be rolled back to
-    /// any of those builds.
-    pub(crate) const fn for_cluster_version(cluster_version: u32) -> Self {
-        if cluster_version < ISSUANCE_LOG_HEADS_SINCE {
-            Self::First
-        } else {
-            Self::Second
-        }
-    }
 }
 
 /// The time within which the records of a segment were issued. Taken from the records themselves,

@@ -55,10 +55,8 @@ pub(crate) enum Scope {
 }
 
 impl Record {
-    /// Builds a token's record, interning its strings in `names`. Format 1 omits the grant and the
-    /// network, and stores only a hash of the scopes.
-    pub(crate) fn new(issued: &Issued, names: &mut NameTable, version: Version) -> Self {
-        let is_detailed = version == Version::Second;
+    /// Builds a token's record, interning its strings in `names`.
+    pub(crate) fn new(issued: &Issued, names: &mut NameTable) -> Self {
         let lifetime = issued.expires_at.saturating_sub(issued.issued_at);
         Self {
             id: issued.id,
@@ -67,7 +65,7 @@ impl Record {
             owners: names.list(NameKind::Owner, &issued.owners),
             audience: names.number(NameKind::Audience, issued.audience.as_str().as_bytes()),
             grant_sets: names.list(NameKind::GrantSet, &issued.grant_sets),
-            grant: match issued.grant.as_ref().filter(|_| is_detailed) {
+            grant: match issued.grant.as_ref() {
                 Some(grant) => names.number(NameKind::Grant, grant.to_string().as_bytes()),
                 None => 0,
             },
@@ -75,12 +73,8 @@ impl Record {
             key: names.number(NameKind::Key, issued.key.as_bytes()),
             network: issued
                 .address
-                .filter(|_| is_detailed)
                 .map_or(0, |address| names.network(Network::of(address))),
-            scope: match version {
-                Version::First => Scope::Hashed(super::scopes_hash(&issued.scopes.to_string())),
-                Version::Second => Scope::Named(scope(issued, names)),
-            },
+            scope: Scope::Named(scope(issued, names)),
             rev: issued.rev,
             issued_at: issued.issued_at,
             lifetime: u32::try_from(lifetime).unwrap_or(u32::MAX),

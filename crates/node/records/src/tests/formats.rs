@@ -1,74 +1,38 @@
-//! The format follows the cluster version, so that a node can be rolled back.
+//! Segments of the first format are still read, and the log continues after them.
 
 use super::*;
 use crate::{
-    Cause, Gap, Refused,
+    Cause, Gap,
     files::is_plain,
-    format::{Chain, Kind, Piece, SegmentEnd, SegmentHeader, Version},
+    format::{SegmentEnd, SegmentHeader, Version},
     next_head,
     read::Opening,
     rollups::{self, RollupWriter},
     segment::Beginning,
 };
 
-fn start_at_version_1(node: &TestNode, process: u64) -> Records {
-    let author = WriterIdentity {
-        cluster_version: 1,
-        ..author(process)
-    };
-    node.start_as(author, 1, &|_| Vec::new())
-}
-
 fn header(node: &TestNode, segment: u64) -> SegmentHeader {
     Opening::read(node.path(), segment).unwrap().header
 }
 
-/// Checks a segment as the first release reads it: format 1, seven kinds of frames and of names.
-fn assert_first_format(node: &TestNode, segment: u64) {
-    assert_eq!(header(node, segment).version, Version::First);
-    let bytes = fs::read(node.segment(segment)).unwrap();
-    let (mut input, mut chain, mut payload) = (bytes.as_slice(), Chain::START, Vec::new());
-    while let Piece::Frame(kind) = chain.read(&mut input, &mut payload).unwrap() {
-        assert!(kind as u8 <= Kind::Close as u8, "{kind:?}");
-        let mut names = payload.as_slice();
-        while let (Kind::Names, [name, high, low, rest @ ..]) = (kind, names) {
-            assert!(*name <= 7, "a name of kind {name}");
-            names = &rest[usize::from(u16::from_be_bytes([*high, *low]))..];
-        }
-    }
-}
-
 #[test]
-fn the_first_format_is_written_uncompressed_until_the_cluster_version_is_raised() {
+fn the_log_continues_after_a_segment_of_the_first_format() {
     let node = TestNode::with(RecordLimits::default());
-    for process in 1..=2 {
-        let records = start_at_version_1(&node, process);
-        mint(records.recorder(), 8, 3);
-        records.recorder().refused(Refused {
-            agent: issued(8, 0).subject,
-            audience: None,
-            network: None,
-            refusal: "NOT_GRANTED",
-            at: 1_000,
-        });
-        close(records);
-    }
-    let records = start_at_version_1(&node, 3);
-    for segment in 1..=3 {
-        assert_first_format(&node, segment);
-    }
+    let stored = include_bytes!("../../../../../fuzz/corpus/segment/ok-closed");
+    fs::write(node.segment(1), stored).unwrap();
+    assert_eq!(header(&node, 1).version, Version::First);
 
-    records.recorder().set_cluster_version(9);
-    until("the closed segments were compressed", || {
-        (1..=3).all(|segment| !is_plain(node.path(), segment))
+    let records = node.start(2, 1);
+    until("the closed segment was compressed", || {
+        !is_plain(node.path(), 1)
     });
     mint(records.recorder(), 8, 1);
     close(records);
     assert_eq!(node.verify().damage, []);
     let found = node.find(&Filter::default());
     let scopes: Vec<_> = found.iter().map(|found| found.scope.as_deref()).collect();
-    assert_eq!(scopes, [&[None; 6][..], &[Some("ledger:read")]].concat());
-    assert_eq!(found[0].scope_sha256, found[6].scope_sha256);
+    assert_eq!(scopes, [None, None, Some("ledger:read")]);
+    assert_eq!(found[0].scope_sha256, found[2].scope_sha256);
 }
 
 #[test]

@@ -153,7 +153,6 @@ fn author(process: u64) -> WriterIdentity {
         },
         process,
         boot: BootId([1; 16]),
-        cluster_version: chancery_authority::CLUSTER_VERSION,
     }
 }
 

@@ -400,13 +400,7 @@ impl Running {
         self.spawn(api, self.calls.clone().run());
         let recorder = self.records.recorder().clone();
         let heads = self.records_heads.clone();
-        self.spawn(
-            api,
-            self.handover
-                .clone()
-                .run(recorder.clone(), heads, local_calls),
-        );
-        self.spawn(api, follow_cluster_version(consensus.clone(), recorder));
+        self.spawn(api, self.handover.clone().run(recorder, heads, local_calls));
         let following = self.activity.clone().run(
             consensus.clone(),
             self.records.recorder().clone(),
@@ -601,7 +595,6 @@ fn start_records(
         lineage: consensus.view().lineage(),
         process,
         boot: BootId::current(),
-        cluster_version: consensus.read_state(State::version),
     };
     let issuers_of = |former: Option<u64>| {
         consensus.read_state(|state| {
@@ -631,16 +624,6 @@ fn start_records(
         records.recorder().expect_drops();
     }
     Ok(records)
-}
-
-/// Tells the recorder when the cluster version allows a newer format. Never returns.
-async fn follow_cluster_version(consensus: Consensus, recorder: Arc<Recorder>) {
-    while !recorder.has_newest_format() {
-        let (version, revision) = consensus.read_state(|state| (state.version(), state.revision()));
-        recorder.set_cluster_version(version);
-        consensus.wait_past(revision).await;
-    }
-    std::future::pending().await
 }
 
 async fn bind_public(
