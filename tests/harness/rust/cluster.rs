@@ -17,9 +17,6 @@ pub const TRUST_DOMAIN: &str = "test.example";
 /// The `iss` of every token.
 pub const ISSUER: &str = "https://chancery.test.example";
 
-/// The first cluster version in which nodes have issuing CAs.
-const ISSUING_CAS_SINCE: u32 = 4;
-
 /// When set, the files and logs of each cluster are kept, to investigate a failure.
 const KEEP: &str = "CHANCERY_KEEP_TEST_CLUSTERS";
 
@@ -317,7 +314,7 @@ impl Cluster {
             let issuing = known.await.map(|it| it.issuing).unwrap_or_default();
             let status = operator.status(v1::StatusRequest::default()).await.ok()?;
             let has_offered = issuing.iter().any(|ca| ca.node == status.node);
-            (has_offered || status.cluster_version < ISSUING_CAS_SINCE).then_some(status)
+            has_offered.then_some(status)
         })
         .await
     }

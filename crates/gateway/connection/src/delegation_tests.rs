@@ -119,15 +119,13 @@ fn allowed(kind: RuleKind, rules: &[ToolCalls]) -> Vec<bool> {
                             )
                         }))
                     }
-                    RuleKind::Http | RuleKind::EarlierHttp => {
-                        all.extend(at_each_host("GET", "/x/y").map(|http| {
-                            allows(Call::Operations {
-                                http: Some(http),
-                                api: &API,
-                                operations,
-                            })
-                        }))
-                    }
+                    RuleKind::Http => all.extend(at_each_host("GET", "/x/y").map(|http| {
+                        allows(Call::Operations {
+                            http: Some(http),
+                            api: &API,
+                            operations,
+                        })
+                    })),
                 }
             }
         }

@@ -5,8 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use chancery_client::{Client, Error, api};
 
-/// Reads one page of the call log. A node of an earlier release returns no details, and ignores
-/// the filter.
+/// Reads one page of the call log.
 ///
 /// # Errors
 /// As [`Client::search_calls`].
@@ -16,25 +15,8 @@ pub async fn search(
     filter: api::CallFilter,
 ) -> Result<api::SearchCallsResponse, Error> {
     let mut request = api::SearchCallsRequest::default();
-    (request.query, request.filter) = (Some(query.clone()), Some(filter));
-    let page = match client.send(request).await {
-        Err(error) if error.is_unknown_method() => client.send(query).await?,
-        answer => return answer,
-    };
-    let widen = |it: api::CallRecord| api::DetailedRecord {
-        id: it.id,
-        token: it.token,
-        calls: it.calls,
-        reporter: it.reporter,
-        details: None,
-    };
-    Ok(api::SearchCallsResponse {
-        records: page.records.into_iter().map(widen).collect(),
-        next_page_token: page.next_page_token,
-        gaps: page.gaps,
-        unanswered_nodes: page.unanswered_nodes,
-        now_ms: page.now_ms,
-    })
+    (request.query, request.filter) = (Some(query), Some(filter));
+    client.send(request).await
 }
 
 /// What a call amounts to.
@@ -46,7 +28,7 @@ pub enum Effect {
     Refusal,
     /// A read or a model call.
     Read,
-    /// It was accepted by a service or an older gateway, which report no details.
+    /// It was accepted by a service, or its record has no details.
     Unknown,
 }
 

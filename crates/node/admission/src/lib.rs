@@ -43,7 +43,7 @@ mod workload_root;
 
 pub use admitted::{Admission, AdmittedPeer};
 pub use bootstrap::{Bootstrap, BootstrapSettings, FirstOperator};
-pub use chancery_authority::{SERVER_NAMES_SINCE, required_names};
+pub use chancery_authority::required_names;
 pub use error::AdmissionError;
 pub use installed::{
     ADMISSION_FILE, Installation, InstalledNode, SERVER_CERTIFICATE_FILE, data_directory,

@@ -91,27 +91,10 @@ pub const MAX_CA_CERTIFICATE_BYTES: usize = 4 * 1_024;
 pub const MAX_CRL_BYTES: usize = 1_024 * 1_024;
 /// Maximum number of serial numbers that are kept of an issuing CA's certificates.
 pub const MAX_CA_SERIALS: usize = 64;
-/// The first cluster version with persistent signing keys, which survive a restart.
-pub const PERSISTENT_KEYS_SINCE: u32 = 7;
 /// The longest that a persistent signing key stays active, in milliseconds of log time: two days.
 /// Its node replaces it after one day.
 pub const PERSISTENT_KEY_LIFETIME_MS: u64 = 2 * 24 * 3_600 * 1_000;
-/// The first cluster version in which a suspension drops the enrolment secrets and pending changes
-/// that could later bypass it.
-pub(crate) const SUSPENSIONS_DROP_SINCE: u32 = 11;
-/// The first cluster version that authorizes commands by their effect (`gains`), and keeps a
-/// suspension attached to agents and keys that are moved or removed.
-pub const EFFECTS_SINCE: u32 = 12;
-/// The first cluster version in which budgets, throttles and pending changes cannot be bypassed
-/// (`limits`), and a suspension reaches streams that outlive their tokens.
-pub const LIMITS_SINCE: u32 = 14;
-/// The first cluster version with prices and money budgets, and in which every node withholds a
-/// connection from gateways that lack a capability for it.
-pub const CAPABILITIES_SINCE: u32 = 15;
 
-/// The first cluster version with tenants, custom claims and onward delegation, and in which a claim
-/// other than `sub` can identify a person's account.
-pub const TENANTS_SINCE: u32 = 25;
 /// How long a stream may outlive its token at a gateway that does not authorize it again, in
 /// milliseconds: the default of `--max-stream-age`.
 pub const LONGEST_STREAM_MS: u64 = 3_600_000;
@@ -124,8 +107,7 @@ pub const MAX_WORKLOAD_INSTANCES: usize = 1_024;
 pub const MAX_TEMPLATES: usize = 3;
 /// Maximum number of senders whose reasons a suspension keeps.
 pub const MAX_SUSPENDED_BY: usize = 8;
-/// Maximum number of claims in an enrolment from cluster version 12 on, which includes those that
-/// previous rules name.
+/// Maximum number of claims in an enrolment, which includes those that previous rules name.
 pub const MAX_ENROLMENT_CLAIMS: usize = 1_024;
 /// Maximum number of request outcomes kept for retries. Each is kept for at most twice
 /// [`REQUEST_WINDOW_MS`].

@@ -5,9 +5,6 @@ use std::fmt;
 use crate::command::details::Details;
 use crate::state::encoding::Canonical;
 
-/// The first cluster version with introspection settings, and in which an audience can name an agent.
-pub const INTROSPECTION_SINCE: u32 = 24;
-
 /// A service's introspection settings, as declared by an operator. In an update, a field that is
 /// `None` keeps its current value.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq)]
@@ -96,8 +93,8 @@ impl Introspection {
         }
     }
 
-    /// Adds these settings to the state's digest. Writes nothing if none is set, so that the digest
-    /// matches that of older builds.
+    /// Adds these settings to the state's digest. Writes nothing if none is set, so that stored
+    /// rows keep their digest.
     pub(crate) fn encode(self, out: &mut Canonical) {
         let Self { checks, calls } = self;
         if !self.is_empty() {

@@ -88,14 +88,13 @@ pub use access::{Operation, Rule, TABLE, Who};
 pub use agent::{AgentRecord, AgentSpec, AgentTerms, Limits};
 
 pub use audience::token_rules::TokenRules;
-pub use audience::{ALGORITHMS_SINCE, AudienceAgent, AudienceRecord, STATUS_LISTS_SINCE};
+pub use audience::{AudienceAgent, AudienceRecord};
 pub use bounds::*;
 pub use budget::{
     BUDGET_SIGNAL, BudgetKey, BudgetLedger, BudgetPeriod, BudgetRecord, BudgetScope, BudgetSubject,
     BudgetUnit, BudgetUsage, MAX_BUDGET_FINDINGS, MAX_BUDGET_LIMIT, MAX_BUDGETS, MAX_SLICE_REPORTS,
-    MAX_SLICES, ModelPrice, OverdraftClaim, OverdraftState, PriceList, PriceRate,
-    RESERVATION_RULES_SINCE, RateDetails, Requirements, ReservationRule, Slice, SliceLease,
-    SliceReport,
+    MAX_SLICES, ModelPrice, OverdraftClaim, OverdraftState, PriceList, PriceRate, RateDetails,
+    Requirements, ReservationRule, Slice, SliceLease, SliceReport,
 };
 pub use chancery_transparency::RecordsTree;
 pub use cluster::restore::{entries_between, first_node_after};
@@ -109,25 +108,21 @@ pub use command::rejection::{Kind, Reason, Rejection};
 pub use command::stamped::{Actor, Meta, RequestId, Stamp, Stamped};
 pub use command::{Bootstrap, Command, OpenIssuer, ProvedP256Key, Seat};
 pub use connection::account::{
-    ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, ACCOUNTS_SINCE, Account, AccountPhase,
-    AccountPosition, AccountStep, AccountUpdate,
+    ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, Account, AccountPhase, AccountPosition, AccountStep,
+    AccountUpdate,
 };
 pub use connection::capability::{MONEY_BUDGETS, PERSON_BUDGETS};
-pub use connection::gateway::{
-    GATEWAYS_SINCE, GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS,
-};
-pub use connection::provider_policy::PROVIDER_POLICY_SINCE;
-pub use connection::recording::{RECORDING_SINCE, Recording};
+pub use connection::gateway::{GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS};
+pub use connection::recording::Recording;
 pub use connection::{
-    API_KINDS_SINCE, Connection, ConnectionRecord, ConnectionSpec, MAX_CIPHERTEXT_BYTES,
-    MAX_CONNECTION_NAMES, MAX_CONNECTIONS, MAX_UPSTREAMS, Provider, ProviderSetting, SealedSecret,
-    Upstream, UpstreamCredential,
+    Connection, ConnectionRecord, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_CONNECTION_NAMES,
+    MAX_CONNECTIONS, MAX_UPSTREAMS, Provider, ProviderSetting, SealedSecret, Upstream,
+    UpstreamCredential,
 };
 pub use directory::{Connections, Directory, TokenForm};
 pub use finding::{
-    ClosedFinding, FINDINGS_SINCE, FindingRecord, FindingSpec, IDLE, IDLE_SUSPENSIONS_SINCE,
-    MANUAL_THROTTLE_SIGNAL, MAX_AUTO_THROTTLES_PER_HOUR, MAX_FINDING_BYTES, MAX_FINDINGS, Slowed,
-    Slowing,
+    ClosedFinding, FindingRecord, FindingSpec, IDLE, MANUAL_THROTTLE_SIGNAL,
+    MAX_AUTO_THROTTLES_PER_HOUR, MAX_FINDING_BYTES, MAX_FINDINGS, Slowed, Slowing,
 };
 pub use held_call::{
     CallAnswer, CallHeaders, CallSpec, CallState, HeldCallRecord, MAX_CALL_HEADERS, MAX_HELD_CALLS,
@@ -135,26 +130,21 @@ pub use held_call::{
 };
 pub use identity_provider::rule::{People, PlatformClaim, PlatformRule};
 pub use identity_provider::{
-    PROVIDER_SUSPENSIONS_SINCE, PlatformEnrolment, PlatformKeys, PlatformRecord, PlatformSpec,
-    PlatformTokenRecord,
+    PlatformEnrolment, PlatformKeys, PlatformRecord, PlatformSpec, PlatformTokenRecord,
 };
 pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
-pub use introspection::{Checks, INTROSPECTION_SINCE, IntrospectedCalls, Introspection};
-pub use node::core_nodes::CORE_NODES_SINCE;
-pub use node::issuance_log_head::{CallLogHead, ISSUANCE_LOG_HEADS_SINCE, RecordsHead, SumsHead};
+pub use introspection::{Checks, IntrospectedCalls, Introspection};
+pub use node::issuance_log_head::{CallLogHead, RecordsHead, SumsHead};
 pub use node::{NodeRecord, NodeSpec};
 pub use pending_change::sensitive::Sensitivity;
-pub use pending_change::{
-    APPROVALS_SINCE, MAX_PENDING, MAX_TEAM_PENDING, PendingRecord, RESERVED_REMOVALS,
-};
+pub use pending_change::{MAX_PENDING, MAX_TEAM_PENDING, PendingRecord, RESERVED_REMOVALS};
 pub use person::{
     LogIn, LoginRecord, MAX_CONFIRMED_AT_ONCE, MAX_LOGINS, MAX_OPERATOR_RUNS, MAX_PERSON_RUNS,
-    Naming, Origin, PERSON_ACCOUNTS_SINCE, Person, PersonName, PersonRecord, RUNS_FOR_PEOPLE_SINCE,
-    RunStart,
+    Naming, Origin, Person, PersonName, PersonRecord, RunStart,
 };
 pub use pool::{
-    MAX_POOLED_REPLICAS, MAX_REPLICA_RECORDS, POOLS_SINCE, PoolChange, PoolJoin, PoolRecord,
-    PoolSecret, Pooled, SecretChange,
+    MAX_POOLED_REPLICAS, MAX_REPLICA_RECORDS, PoolChange, PoolJoin, PoolRecord, PoolSecret, Pooled,
+    SecretChange,
 };
 pub use principal::keys::KeyChange;
 pub use principal::operator::{MAX_OPERATOR_OWNERS, OperatorChange, OperatorRecord, OperatorSpec};
@@ -166,17 +156,16 @@ pub use principal::{
 pub use public_key::PublicKeyRecord;
 pub use revocation::ViewCursor;
 pub use settings::inequality::Inequality;
-pub use settings::server_names::{SERVER_NAMES_SINCE, required_names};
+pub use settings::server_names::required_names;
 pub use settings::{
     DEFAULT_PERSON_GRACE_S, FormerSpans, ParseWhenBehindError, Settings, SettingsChange, WhenBehind,
 };
 pub use signing_key::persistent::{MAX_ES256_KEYS, MAX_MINTING_NODES};
 pub use signing_key::registration_transitions::open_issuer_message;
-pub use signing_key::shared::{KeyRelease, MAX_STANDBYS, NO_NODE, SHARED_KEYS_SINCE, SharedKey};
+pub use signing_key::shared::{KeyRelease, MAX_STANDBYS, NO_NODE, SharedKey};
 pub use signing_key::{EpochRecord, IssuerRecord, SigningKeyStatus};
 pub use sso::{
-    LONGEST_SIGN_IN_MS, NONCE, Operators, SHORTEST_SIGN_IN_MS, SIGN_INS_SINCE, SignIn, SignInTerms,
-    SignedIn,
+    LONGEST_SIGN_IN_MS, NONCE, Operators, SHORTEST_SIGN_IN_MS, SignIn, SignInTerms, SignedIn,
 };
 pub use state::State;
 pub use state::key_holders::Holder;
@@ -187,10 +176,9 @@ pub use suspension::bypass::SuspensionBypass;
 pub use suspension::link::{Link, Linked};
 pub use suspension::{SuspendedBy, SuspensionRecord};
 pub use trust_domain::{
-    BUNDLE_ENDPOINT, BundleProfile, BundleRenewal, FetchedBundle, RefreshFailure,
-    TRUST_DOMAINS_SINCE, TrustBundle, TrustDomainRecord, TrustDomainSpec,
+    BUNDLE_ENDPOINT, BundleProfile, BundleRenewal, FetchedBundle, RefreshFailure, TrustBundle,
+    TrustDomainRecord, TrustDomainSpec,
 };
 pub use workload_ca::{
-    CERTIFICATES_SINCE, IssuingCaCertificate, IssuingCaRecord, WorkloadCertification,
-    WorkloadRootRecord,
+    IssuingCaCertificate, IssuingCaRecord, WorkloadCertification, WorkloadRootRecord,
 };

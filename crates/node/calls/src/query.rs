@@ -232,7 +232,7 @@ impl Query {
     }
 }
 
-/// Judges a call without details, such as an older gateway's, by its method.
+/// Judges a call without details by its method.
 fn may_be_change(token: &api::CallToken, call: &api::CallCount) -> bool {
     let is_read = match call.method.as_str() {
         "GET" | "HEAD" | "OPTIONS" | "initialize" | "ping" => true,

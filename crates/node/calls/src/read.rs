@@ -293,7 +293,7 @@ impl Reader<'_> {
     }
 }
 
-/// Earlier releases do not set `has_next_part`, so this does not rely on it.
+/// Stored batches may lack `has_next_part`, so this does not rely on it.
 fn continues(whole: &Batch, part: &Batch) -> bool {
     (whole.process, whole.sequence, &whole.reporter)
         == (part.process, part.sequence, &part.reporter)

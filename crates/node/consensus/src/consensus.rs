@@ -230,8 +230,8 @@ impl Consensus {
 /// Calls that wait for other nodes.
 impl Consensus {
     /// The log time, in milliseconds, that this node would stamp a command with now if it leads.
-    /// In cluster version 1 it is `None` until this node has heard from the clocks of most
-    /// voters.
+    /// Before the cluster is created, it is `None` until this node has heard from the clocks of
+    /// most voters.
     pub fn leading_time_ms(&self) -> Option<u64> {
         self.inner.proposer.leading_time_ms()
     }

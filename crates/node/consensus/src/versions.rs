@@ -13,9 +13,6 @@ use parking_lot::Mutex;
 /// member may run another build.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
-/// The version assumed for builds that report none.
-const FIRST: u32 = 1;
-
 /// The newest cluster version that each peer has reported supporting.
 #[derive(Default)]
 pub(crate) struct Versions {
@@ -29,10 +26,8 @@ struct ReportedVersion {
 }
 
 impl Versions {
-    /// Records the newest version that the current process of a node knows; 0 from a build that
-    /// cannot report it.
+    /// Records the newest version that the current process of a node knows.
     pub(crate) fn record_report(&self, node: NodeNumber, knows: u32, at: BootTime) {
-        let knows = knows.max(FIRST);
         self.reported
             .lock()
             .insert(node, ReportedVersion { knows, at });
@@ -97,8 +92,8 @@ mod tests {
         assert_eq!(versions.known_by(NODE, at(90), slow), Some(2));
         versions.forget(NODE);
         assert_eq!(versions.known_by(NODE, at(7), slow), None);
-        // The node went back to a build that reports no version.
-        versions.record_report(NODE, 0, at(7));
+        // The node went back to the previous build.
+        versions.record_report(NODE, 1, at(7));
         assert_eq!(versions.known_by(NODE, at(7), TICK), Some(1));
     }
 

@@ -5,8 +5,7 @@ use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use chancery_activity::{AgentActivity, AgentAnomaly, Kind, Level, Signal};
 use chancery_authority::{
-    Command, FINDINGS_SINCE, FindingRecord, FindingSpec, IDLE, MAX_FINDING_BYTES, MAX_FINDINGS,
-    Slowing, State,
+    Command, FindingRecord, FindingSpec, IDLE, MAX_FINDING_BYTES, MAX_FINDINGS, Slowing, State,
 };
 use chancery_consensus::{Consensus, HistoryQuery};
 use chancery_credential::{Revision, SpiffeId};
@@ -55,7 +54,7 @@ impl Detector {
             .extend(noticed.into_iter().map(|anomaly| (now, anomaly)));
         let status = consensus.status();
         let leads = status.leader == Some(status.node);
-        if !leads || consensus.read_state(State::version) < FINDINGS_SINCE {
+        if !leads {
             self.waiting
                 .retain(|(at, _)| now.saturating_sub(*at) < KEEP_S);
             self.recent.clear();

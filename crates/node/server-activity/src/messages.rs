@@ -144,7 +144,7 @@ fn figures(agent: &AgentActivity) -> pb::AgentActivity {
         week: spans.week,
         busiest: spans.busiest.to_vec(),
     });
-    // Earlier releases read only the first three spans.
+    // The earlier peaks are stored as a fourth span.
     let earlier_peaks = pb::Spans {
         busiest: agent.pace.earlier_peaks.as_flattened().to_vec(),
         ..pb::Spans::default()
@@ -211,7 +211,7 @@ fn read_pace(spans: &[pb::Spans]) -> Pace {
         Some(&[previous_hour, hour, previous_day, day]) => {
             [[previous_hour, hour], [previous_day, day]]
         }
-        // An earlier release wrote the message.
+        // A stored message may lack them.
         _ => [[u32::try_from(pace.busiest(RateWindow::Minutes)).unwrap_or(u32::MAX); 2]; 2],
     };
     pace

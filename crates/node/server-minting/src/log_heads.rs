@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::{Command, ISSUANCE_LOG_HEADS_SINCE, RecordsHead, State};
+use chancery_authority::{Command, RecordsHead, State};
 use chancery_consensus::Consensus;
 use chancery_records::{HeadPosition, Recorder, next_head};
 use tokio::{
@@ -111,9 +111,8 @@ impl LogHeads {
     /// # Errors
     /// The Raft log is unavailable, or the records cannot be read.
     pub async fn note(&self, urgency: Urgency) -> Result<(), String> {
-        let is_known = self.consensus.read_state(State::version) >= ISSUANCE_LOG_HEADS_SINCE;
         let mut noted = self.noted.lock().await;
-        let Some(present) = self.recorder.head().filter(|_| is_known) else {
+        let Some(present) = self.recorder.head() else {
             return Ok(());
         };
         // Forget the last head until the commit succeeds, because its response may be lost.

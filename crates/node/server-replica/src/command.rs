@@ -78,8 +78,6 @@ impl Replica {
             None => self.new_request()?,
         };
         let (reason, reason_cut) = reason::recorded(meta.reason, &command)?;
-        let check = |state: &State| state.check_before_upgrade(&actor, &command);
-        (self.consensus.read_state(check)).map_err(|rejection| rejected(&rejection))?;
         let proposal = Proposal {
             command,
             actor,

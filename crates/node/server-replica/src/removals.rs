@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::{Command, NodeRecord, POOLS_SINCE, State};
+use chancery_authority::{Command, NodeRecord, State};
 use chancery_consensus::{
     ChangeError, Consensus, Departure, Member, MembershipChange, Progress, Status,
 };
@@ -94,7 +94,7 @@ pub async fn advance(
 pub async fn run(consensus: Consensus, handovers: Arc<dyn Handovers>) {
     loop {
         sleep(TICK).await;
-        if consensus.leads() && consensus.read_state(State::version) >= POOLS_SINCE {
+        if consensus.leads() {
             let term = Term {
                 consensus: &consensus,
                 handovers: &*handovers,

@@ -1,10 +1,9 @@
 //! A node's configuration file. It holds only settings that are local to the node; the settings
 //! that safety depends on are replicated and changed by command.
 //!
-//! A node's directory can be moved or copied: while `data_dir` still names the directory in
-//! which `chancery node request` created the file, it means the directory that the file is in
-//! now. The original directory is recorded in a comment ([`made_in`]). Earlier releases ignore
-//! that comment and open the absolute path in `data_dir`.
+//! A node's directory can be moved or copied: while `data_dir` still names the directory in which
+//! `chancery node request` created the file, it means the directory that the file is in now. The
+//! original directory is recorded in a comment ([`made_in`]).
 
 use std::{
     net::SocketAddr,

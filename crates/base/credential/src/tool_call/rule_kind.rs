@@ -34,9 +34,6 @@ pub enum RuleKind {
     Tools,
     /// A connection to an HTTP API, whose rules name paths or operations.
     Http,
-    /// [`Self::Http`] as the state machine reads it before cluster version 18, when wildcards still
-    /// covered provider operations.
-    EarlierHttp,
 }
 
 impl ToolCalls {
@@ -131,14 +128,10 @@ impl RuleKind {
         self.covers_tool(wide, narrow) && self.exceeded_limit(wide, narrow).is_none()
     }
 
-    fn reserves(self, name: &str) -> bool {
-        is_reserved_operation(name) && !(self == Self::EarlierHttp && is_provider_operation(name))
-    }
-
     fn covers_tool(self, wide: &ToolCalls, narrow: &ToolCalls) -> bool {
         match (self, &wide.tool.0, &narrow.tool.0) {
             (Self::Tools, wide, narrow) => wide.covers(narrow),
-            (_, _, Pattern::Exact(name)) if self.reserves(name) => wide.tool == narrow.tool,
+            (_, _, Pattern::Exact(name)) if is_reserved_operation(name) => wide.tool == narrow.tool,
             _ if wide.names_any_path() => true,
             // A path prefix also matches itself.
             (_, Pattern::Under(prefix), Pattern::Exact(path)) if wide.is_path_rule() => {

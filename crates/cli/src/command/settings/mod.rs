@@ -5,7 +5,7 @@ mod change;
 use std::time::Duration;
 
 use chancery_admin::{Failure, membership::status, time::DurationArg, write::CommittedView};
-use chancery_admission::{SERVER_NAMES_SINCE, required_names};
+use chancery_admission::required_names;
 use chancery_client::{Client, api, reasons};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -329,13 +329,6 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     let former = current(&client, String::new()).await?;
     // Refuse `--server-name` if the cluster version is too low. An older node would silently ignore
     // the server names, and apply only the other settings.
-    if change.server_names.is_some() && status(&client).await?.cluster_version < SERVER_NAMES_SINCE
-    {
-        return Err(Failure::refused(format_args!(
-            "--server-name needs cluster version {SERVER_NAMES_SINCE}"
-        ))
-        .next("upgrade all nodes, and run `chancery cluster upgrade`"));
-    }
     let write = args.write.request()?;
     let request = api::SetSettingsRequest {
         change: Some(change),

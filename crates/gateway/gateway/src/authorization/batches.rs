@@ -2,22 +2,18 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use chancery_client::{Client, Error, Verifier, api};
+use chancery_client::{Client, Verifier, api};
 use chancery_credential::{ConsistencyToken, GrantSetName, OwnerName, Revision};
 use tokio::{
     sync::{mpsc, oneshot},
     task::JoinSet,
     time::Instant,
 };
-use tonic::Code;
 
 /// A batch is closed at this size. A node accepts 64 KiB, and the last request of a batch may add a
 /// token of 8 KiB with the names of its owners and grant sets.
 const BATCH_BYTES: usize = 40 << 10;
 const MAX_IN_FLIGHT: usize = 8;
-/// How long the gateway sends no reauthorization requests after a node turned out not to support
-/// them. Nodes penalize a caller for many refused requests.
-const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(5);
 
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct RenewalRequest {
@@ -39,8 +35,6 @@ pub(super) struct Renewal {
 pub(super) enum Decision {
     Confirmed(Arc<Renewal>),
     Refused,
-    /// The node runs an earlier release, which cannot reauthorize streams.
-    Unsupported,
     Unavailable,
 }
 
@@ -67,23 +61,16 @@ impl Authorizer {
 }
 
 async fn run(mut queue: mpsc::UnboundedReceiver<Queued>, client: Client, verifier: Verifier) {
-    let (mut in_flight, mut unsupported_until) = (JoinSet::new(), Instant::now());
+    let mut in_flight = JoinSet::new();
     loop {
         let first = tokio::select! {
             biased;
-            Some(supported) = in_flight.join_next() => {
-                if matches!(supported, Ok(false)) {
-                    unsupported_until = Instant::now() + UNSUPPORTED_PAUSE;
-                }
-                continue;
-            }
+            Some(_) = in_flight.join_next() => continue,
             first = queue.recv(), if in_flight.len() < MAX_IN_FLIGHT => first,
         };
         let Some(first) = first else { return };
         let batch = fill(first, &mut queue);
-        if Instant::now() < unsupported_until {
-            answer(batch, std::iter::repeat(Decision::Unsupported));
-        } else if !batch.is_empty() {
+        if !batch.is_empty() {
             let min_revision = verifier.consistency_token().unwrap_or_default();
             in_flight.spawn(send(client.clone(), min_revision, batch));
         }
@@ -105,8 +92,7 @@ fn fill(first: Queued, queue: &mut mpsc::UnboundedReceiver<Queued>) -> Batch {
     batch.into_iter().collect()
 }
 
-/// Returns `false` if the node does not have the method.
-async fn send(client: Client, min_revision: String, batch: Batch) -> bool {
+async fn send(client: Client, min_revision: String, batch: Batch) {
     let streams = batch.iter().map(|(request, _)| request.message()).collect();
     let sent_at = Instant::now();
     match client
@@ -124,15 +110,8 @@ async fn send(client: Client, min_revision: String, batch: Batch) -> bool {
             });
             answer(batch, decisions);
         }
-        Err(Error::Refused(refusal))
-            if refusal.code == Code::Unimplemented || refusal.reason == "METHOD_NOT_IN_TABLE" =>
-        {
-            answer(batch, std::iter::repeat(Decision::Unsupported));
-            return false;
-        }
         Err(error) => tracing::warn!(%error, "cannot authorize open streams again"),
     }
-    true
 }
 
 fn answer(batch: Batch, decisions: impl Iterator<Item = Decision>) {

@@ -36,8 +36,6 @@ const MAX_PAUSE: Duration = Duration::from_secs(1);
 const RENEW_BEFORE: Duration = Duration::from_secs(30);
 const MIN_RETRY: Duration = Duration::from_millis(100);
 const MAX_RETRY: Duration = Duration::from_secs(5);
-/// How long an authorization is extended each time a node turns out not to support reauthorization.
-const UNSUPPORTED_TERM: Duration = Duration::from_secs(60);
 
 pub(crate) struct Authorization {
     authorizer: Authorizer,
@@ -170,10 +168,7 @@ impl Authorization {
                     Err(ended) => return Err(ended),
                 }
             }
-            Decision::Unsupported if self.hold.check().is_ok() => {
-                self.extend(now + UNSUPPORTED_TERM)
-            }
-            Decision::Refused | Decision::Unsupported => return paused.map_or(Ok(()), Err),
+            Decision::Refused => return paused.map_or(Ok(()), Err),
             Decision::Confirmed(_) | Decision::Unavailable => {}
         }
         Ok(())

@@ -25,13 +25,10 @@ use tokio::{
 };
 use tonic::Code;
 
+use self::twins::Twins;
 pub(crate) use self::{
     claim::{Claim, Dispatched},
     description::{Content, Description, shown},
-};
-use self::{
-    preview::{RELEASED_PREVIEW_BYTES, cut},
-    twins::Twins,
 };
 use crate::refusals::{
     ALREADY_SENT, APPROVAL_UNAVAILABLE, APPROVAL_VOIDED, DECLINED, HELD_CALLS_FULL, NEEDS_APPROVAL,
@@ -78,19 +75,7 @@ impl HeldCalls {
         request: &api::HoldCallRequest,
     ) -> Result<(api::HeldCall, String), Refusal> {
         let _turn = self.holds.acquire().await;
-        let response = match self.client.send(request.clone()).await {
-            // An older node refuses a long preview, so shorten it and try again.
-            Err(Error::Refused(why))
-                if request.preview.len() > RELEASED_PREVIEW_BYTES
-                    && matches!(why.code, Code::InvalidArgument | Code::OutOfRange) =>
-            {
-                let mut short = request.clone();
-                cut(&mut short.preview, RELEASED_PREVIEW_BYTES);
-                short.set_preview_state(api::PreviewState::Cut);
-                self.client.send(short).await
-            }
-            response => response,
-        };
+        let response = self.client.send(request.clone()).await;
         let response = response.map_err(not_held)?;
         Ok((
             response.call.unwrap_or_default(),

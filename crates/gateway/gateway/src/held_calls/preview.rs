@@ -13,8 +13,6 @@ use crate::{
 
 /// The largest preview that a node accepts.
 pub(super) const MAX_PREVIEW_BYTES: usize = 960 << 10;
-/// The largest preview that nodes before release 0.11.0 accept.
-pub(super) const RELEASED_PREVIEW_BYTES: usize = 16 << 10;
 /// The bytes reserved for the notice that ends a truncated preview.
 const NOTICE_BYTES: usize = 64;
 

@@ -9,7 +9,7 @@ use crate::access::Operation;
 use crate::access::evidence::Evidence;
 use crate::access::role::Roles;
 use crate::agent::AgentRecord;
-use crate::bounds::{EFFECTS_SINCE, LIMITS_SINCE, MAX_REASON_BYTES};
+use crate::bounds::MAX_REASON_BYTES;
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::{Actor, Meta, Stamped};
@@ -40,10 +40,8 @@ impl State {
         let roles = self.authenticated_roles(stamped, now_ms)?;
         self.check_may_send(&stamped.command, &meta.actor, roles)?;
         self.check_restorer(&meta.actor, &stamped.command)?;
-        if self.version() >= LIMITS_SINCE {
-            self.check_limits(&meta.actor, &stamped.command, now_ms)?;
-            self.check_pending_kept(&meta.actor, &stamped.command, now_ms)?;
-        }
+        self.check_limits(&meta.actor, &stamped.command, now_ms)?;
+        self.check_pending_kept(&meta.actor, &stamped.command, now_ms)?;
         self.check_not_quarantined(stamped)
     }
 
@@ -56,13 +54,11 @@ impl State {
     ) -> Result<(), Rejection> {
         let is_removal = matches!(command, Command::RetireNode(_) | Command::RemoveNode { .. });
         let operation = match actor {
-            Actor::Node(_) if is_removal && self.version() >= crate::POOLS_SINCE => {
-                Operation::Maintain
-            }
+            Actor::Node(_) if is_removal => Operation::Maintain,
             _ => self.operation_of(command),
         };
         command.check_permission_for(operation, actor, roles)?;
-        self.check_team(actor, operation, command, Self::owner_limit)
+        self.check_team(actor, operation, command)
     }
 
     /// Whether the actor is authorized to end the suspension of `subject`.
@@ -73,34 +69,6 @@ impl State {
             .map_or(Roles::NONE, |operator| operator.roles);
         self.check_may_send(&resume, actor, roles).is_ok()
             && self.check_restorer(actor, &resume).is_ok()
-    }
-
-    /// Applies the authorization checks of cluster versions 12 and 14 at the node that receives a
-    /// request, while the cluster version is lower. `apply` cannot make them yet, because it must
-    /// accept what older builds accept.
-    ///
-    /// # Errors
-    /// Why cluster version 12 or 14 would reject the command.
-    pub fn check_before_upgrade(&self, actor: &Actor, command: &Command) -> Result<(), Rejection> {
-        if self.version() >= LIMITS_SINCE || !matches!(actor, Actor::Operator(_)) {
-            return Ok(());
-        }
-        let has_effects = self.version() >= EFFECTS_SINCE;
-        let (mut sender, mut command) = (actor, command);
-        if let Command::Approve(number) = command
-            && let Some(pending) = self.pending(*number)
-        {
-            self.check_other_person(actor, pending)?;
-            (sender, command) = (&pending.meta.actor, &pending.command);
-        }
-        if !has_effects {
-            let operation = self.operation_of(command);
-            self.check_team(actor, operation, command, Self::owner_limit_by_rules)?;
-            self.check_no_obstruction(&[actor, sender], command)?;
-            self.check_bypasses(sender, command)?;
-        }
-        self.check_limits(sender, command, self.calendar_ms())?;
-        self.check_pending_kept(sender, command, self.calendar_ms())
     }
 
     /// The record of an actor that is an operator.

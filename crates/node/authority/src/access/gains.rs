@@ -520,8 +520,7 @@ Command::CertifyIssuingCas(certification) => {
     fn of_connection(&self, connection: &Connection, is_new: bool) -> Effect {
         let Connection { spec, secret } = connection;
         let mut gains = Vec::from_iter(is_new.then_some(Gain::Registration));
-        // Show approvers how many records already have a grant for this connection. Before cluster
-        // version 13, a holder of `*` could get one without approval.
+        // Show approvers how many records already have a grant for this connection.
         let holders = self.tables.connection_holders.get(spec.name.as_str());
         gains.extend(holders.map(|count| setting("agents-and-grant-sets-with-access", count)));
         gains.extend(spec.upstreams.iter().map(|it| setting("upstream", it)));

@@ -1,6 +1,5 @@
 //! Keeps agents under their budgets and throttles. Both cover what a suspension of the same subject
-//! covers, so only an operator who may lift one may detach an agent from its subject. Available from
-//! cluster version 14.
+//! covers, so only an operator who may lift one may detach an agent from its subject.
 
 use std::collections::BTreeSet;
 

@@ -9,7 +9,6 @@ use crate::access::gains::Gain;
 use crate::access::role::{Role, Roles};
 use crate::access::{Operation, Who};
 use crate::agent::AgentSpec;
-use crate::bounds::EFFECTS_SINCE;
 use crate::budget::{BudgetKey, BudgetSubject, ReservationRule};
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
@@ -29,22 +28,10 @@ struct Team<'a> {
 }
 
 impl State {
-    /// The owners whose agents the operator may manage in `role`; empty means all owners. From
-    /// cluster version 12 on, an SSO operator gets the owners of the matching identity provider
-    /// rules that grant this role.
+    /// The owners whose agents the operator may manage in `role`; empty means all owners. An SSO
+    /// operator gets the owners of the matching identity provider rules that grant this role.
     #[must_use]
     pub fn owner_limit(&self, operator: &OperatorRecord, role: Role) -> Vec<OwnerName> {
-        match self.version() >= EFFECTS_SINCE {
-            true => self.owner_limit_by_rules(operator, role),
-            false => operator.owners.clone(),
-        }
-    }
-
-    pub(crate) fn owner_limit_by_rules(
-        &self,
-        operator: &OperatorRecord,
-        role: Role,
-    ) -> Vec<OwnerName> {
         let Some(signed_in) = &operator.signed_in else {
             return operator.owners.clone();
         };
@@ -83,7 +70,6 @@ impl State {
         actor: &Actor,
         operation: Operation,
         command: &Command,
-        limit: fn(&Self, &OperatorRecord, Role) -> Vec<OwnerName>,
     ) -> Result<(), Rejection> {
         let Some(operator) = self.operator_of(actor) else {
             return Ok(());
@@ -91,7 +77,7 @@ impl State {
         let who = operation.rule().who;
         let is_permitted = |role: &Role| who.has(Who::of_roles(Roles::of(&[*role])));
         let check = |role| {
-            let (state, owners) = (self, limit(self, operator, role));
+            let (state, owners) = (self, self.owner_limit(operator, role));
             match owners.is_empty() {
                 true => Ok(()),
                 false => Team {

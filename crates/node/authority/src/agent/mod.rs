@@ -20,33 +20,22 @@ use crate::bounds::{
 };
 use crate::command::details::Details;
 use crate::command::rejection::{Reason, Rejection};
-use crate::connection::gateway::GATEWAYS_SINCE;
-use crate::instance::INSTANCES_SINCE;
 use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::key_holders::Holder;
 use crate::state::lists::{is_ordered, sorted};
 use crate::state::validate::{Broken, ensure, within};
 use crate::transition::{Transition, check_description, check_expiry, check_grants, refuse};
-use crate::trust_domain::{BUNDLE_ENDPOINT, TRUST_DOMAINS_SINCE};
-
-/// The first cluster version in which grants have conditions.
-pub(crate) const CONDITIONS_SINCE: u32 = 5;
-
-/// Whether one of the grants has conditions.
-pub(crate) fn have_conditions(grants: &[Grant]) -> bool {
-    grants.iter().any(|grant| grant.limited.is_some())
-}
+use crate::trust_domain::BUNDLE_ENDPOINT;
 
 /// Limits on the requests of an agent.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Limits {
     /// Maximum mints per second on each node; 0 means unlimited.
     pub rate: u32,
-    /// Whether the agent gets only tokens whose subject is a person. From cluster version 20 on.
+    /// Whether the agent gets only tokens whose subject is a person.
     pub people_only: bool,
-    /// Whether the agent may act for every tenant. Such an agent belongs to no tenant. Requires
-    /// cluster version 25.
+    /// Whether the agent may act for every tenant. Such an agent belongs to no tenant.
     pub any_tenant: bool,
 }
 
@@ -68,8 +57,7 @@ pub struct AgentTerms {
 pub struct AgentSpec {
     /// The agent's SPIFFE ID, which is in the cluster's trust domain.
     pub id: SpiffeId,
-    /// The agent's keys: at most 8, and at least 1 before cluster version 3. No other principal or
-    /// node may have them.
+    /// The agent's keys: at most 8. No other principal or node may have them.
     pub keys: Box<[KeyThumbprint]>,
     /// The agent's owners, grants and limits. Agents with equal terms share one allocation.
     pub terms: Arc<AgentTerms>,
@@ -90,7 +78,7 @@ pub struct AgentRecord {
     /// The revision of the last change. Never after the applied revision.
     pub changed_at: Revision,
     /// The template that the agent was created from, then the template of that one, and so on.
-    /// Suspending any of them suspends the agent. From cluster version 12 on.
+    /// Suspending any of them suspends the agent.
     pub templates: Box<[SpiffeId]>,
 }
 
@@ -258,7 +246,7 @@ impl Transition<'_> {
                 },
         } = &**terms;
         self.check_domain(id)?;
-        if self.state.version() >= TRUST_DOMAINS_SINCE && id.path() == BUNDLE_ENDPOINT {
+        if id.path() == BUNDLE_ENDPOINT {
             return refuse(Reason::AgentIdReserved, id);
         }
         // An existing agent keeps its id even if a later provider rule reserves that id for a
@@ -272,11 +260,11 @@ impl Transition<'_> {
         if grant_sets.len() > MAX_AGENT_GRANT_SETS {
             return refuse(Reason::GrantSetsCount, grant_sets.len());
         }
-        check_grants(grants, self.state.version())?;
+        check_grants(grants)?;
         check_description(description)?;
         check_expiry(*expires_at, self.now.calendar_ms())?;
         // An agent without a key of its own has instances only.
-        if !keys.is_empty() || self.state.version() < INSTANCES_SINCE {
+        if !keys.is_empty() {
             self.check_keys(keys, Some(&Holder::Agent(id.clone())))?;
         }
         if let Some(owner) = owners.iter().find(|it| self.state.owner(it).is_none()) {
@@ -304,8 +292,7 @@ impl AgentRecord {
     }
 
     /// Whether the agent looks as if it was created from `template`: it has equal terms and no
-    /// keys. Needed for agents created before cluster version 12, which do not record their
-    /// template.
+    /// keys. Needed for stored agents that do not record their template.
     pub(crate) fn is_copy_of(&self, template: &Self) -> bool {
         self.id != template.id && self.keys.is_empty() && self.terms == template.terms
     }
@@ -346,7 +333,7 @@ impl AgentRecord {
         out.text(description);
         out.u64(registered_at.0);
         out.u64(changed_at.0);
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if !templates.is_empty() {
             out.list(templates, |out, template| out.text(template.as_str()));
         }
@@ -385,7 +372,6 @@ impl AgentRecord {
                 },
         } = &**terms;
         let domain = state.settings().map(|settings| &settings.trust_domain);
-        let least_keys = usize::from(state.version() < INSTANCES_SINCE);
         let checks = [
             (
                 domain.is_some_and(|it| id.is_member_of(it)),
@@ -395,7 +381,7 @@ impl AgentRecord {
                 within(owners, 1, MAX_AGENT_OWNERS),
                 "the owners are invalid",
             ),
-            (within(keys, least_keys, MAX_KEYS), "the keys are invalid"),
+            (within(keys, 0, MAX_KEYS), "the keys are invalid"),
             (
                 within(grant_sets, 0, MAX_AGENT_GRANT_SETS),
                 "the grant sets are invalid",
@@ -442,22 +428,15 @@ pub(crate) fn covers(next: &[Grant], former: &[Grant], state: &State) -> bool {
 /// connection is created, too: a grant that was added beside `*` without approval would otherwise
 /// open it later.
 pub(crate) fn is_covered(grant: &Grant, others: &[Grant], state: &State) -> bool {
-    let version = state.version();
     let connection = grant.connection_name();
-    let connection = connection.filter(|_| version >= GATEWAYS_SINCE);
     let has_connection = |it: &Grant| connection.is_none() || it.connection_name() == connection;
     let record = connection.and_then(|name| state.connection(name));
-    let at_version = |kind| match kind {
-        RuleKind::Http if version < crate::PROVIDER_POLICY_SINCE => RuleKind::EarlierHttp,
-        kind => kind,
-    };
     let covers = |other: &Grant| match record {
-        _ if version < crate::CAPABILITIES_SINCE => other.covers(grant),
-        Some(record) => other.covers_as(grant, at_version(record.rule_kind())),
+        Some(record) => other.covers_as(grant, record.rule_kind()),
         // A connection that does not exist yet may become either kind.
         None => {
             other.covers_as(grant, RuleKind::Tools)
-                && (connection.is_none() || other.covers_as(grant, at_version(RuleKind::Http)))
+                && (connection.is_none() || other.covers_as(grant, RuleKind::Http))
         }
     };
     others

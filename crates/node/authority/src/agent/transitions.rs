@@ -5,15 +5,12 @@ use std::sync::Arc;
 
 use chancery_credential::{OwnerName, Revision, SpiffeId, Subject};
 
-use crate::access::role::Role;
 use crate::agent::{AgentRecord, AgentSpec};
 use crate::bounds::MAX_AGENTS_AT_ONCE;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
-use crate::command::stamped::Actor;
 use crate::state::key_holders::Holder;
 use crate::state::row::{Row, RowKey};
-use crate::suspension::SuspensionRecord;
 use crate::suspension::link::Linked;
 use crate::transition::{TargetState, Transition};
 
@@ -114,18 +111,16 @@ impl Transition<'_> {
         self.keys_changed(&gained);
         self.link_keys(&spec.id, &lost);
         self.note_removed_keys(&spec.id, &lost);
-        let suspended = self.inherit_suspension(&former, &next.terms.owners);
         let joined = missing(&next.terms.owners, &former.terms.owners);
         let left = missing(&former.terms.owners, &next.terms.owners);
         self.put_agent(next);
 
         let is_suspended = |it: &OwnerName| self.state.is_suspended(&Subject::Owner(it.clone()));
-        if self.has_effects() && joined.iter().chain(&left).any(is_suspended) {
+        if joined.iter().chain(&left).any(is_suspended) {
             self.drop_enrolments_of(&spec.id);
         }
         // Existing tokens do not name the new owners, so link them to those owners or revoke them.
-        let revokes = suspended
-            || narrowed && !keep_tokens
+        let revokes = narrowed && !keep_tokens
             || !(joined.into_iter()).all(|owner| self.link_tokens(Subject::Owner(owner), &spec.id));
         if revokes {
             self.revoke_tokens_of(Subject::Agent(spec.id.clone()));
@@ -141,14 +136,11 @@ impl Transition<'_> {
 
     pub(crate) fn remove_agent(&mut self, id: &SpiffeId) -> Result<Answer, Rejection> {
         let former = self.known_agent(id)?;
-        self.inherit_suspension(&former, &[]);
         self.note_removed_keys(id, &former.keys);
-        if self.has_limits() {
-            let (actor, now_ms) = (self.actor, self.now.calendar_ms());
-            self.link_limits(&former, |state, it| {
-                state.binding_limit(actor, it, now_ms).is_some()
-            });
-        }
+        let (actor, now_ms) = (self.actor, self.now.calendar_ms());
+        self.link_limits(&former, |state, it| {
+            state.binding_limit(actor, it, now_ms).is_some()
+        });
         self.drop_agent(&former, true);
         self.revoke_tokens_of(Subject::Agent(id.clone()));
         self.emit(Event::AuthorizationLost);
@@ -171,35 +163,6 @@ impl Transition<'_> {
         for secret in self.state.tables.enrolments_of(agent).collect::<Vec<_>>() {
             self.erase(RowKey::Enrolment(secret));
         }
-    }
-
-    /// Suspends an agent that leaves a suspended owner, unless a responder makes the change.
-    /// Applies only in cluster versions 2 to 11; later versions use `bypass`. Returns `true` if it
-    /// suspended the agent, whose tokens the caller must then revoke.
-    fn inherit_suspension(&mut self, agent: &AgentRecord, owners: &[OwnerName]) -> bool {
-        let by_responder = match self.actor {
-            Actor::Operator(name) => (self.state.operator(name))
-                .is_some_and(|operator| operator.roles.contains(Role::Responder)),
-            _ => false,
-        };
-        if self.state.version() < 2 || self.has_effects() || by_responder {
-            return false;
-        }
-        let left = (agent.terms.owners.iter()).filter(|owner| !owners.contains(owner));
-        let suspension = left
-            .filter_map(|owner| self.state.suspension(&Subject::Owner(owner.clone())))
-            .max_by_key(|record| record.asked_ms)
-            .cloned();
-        let subject = Subject::Agent(agent.id.clone());
-        let Some(record) = suspension.filter(|_| !self.state.is_suspended(&subject)) else {
-            return false;
-        };
-        let since = self.revision;
-        self.put(Row::Suspension(
-            subject,
-            SuspensionRecord { since, ..record },
-        ));
-        true
     }
 
     fn known_agent(&self, id: &SpiffeId) -> Result<Arc<AgentRecord>, Rejection> {

@@ -11,27 +11,19 @@ use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::validate::{Broken, ensure};
 
-/// The first cluster version with per-audience settings and ES256 signing keys.
-pub const ALGORITHMS_SINCE: u32 = 4;
-/// The first cluster version in which tokens can be in status lists.
-pub const STATUS_LISTS_SINCE: u32 = 8;
-
 /// An audience's settings: how its tokens are minted, and which agent may introspect them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AudienceRecord {
     /// The primary key: the `aud` of its tokens.
     pub audience: Audience,
-    /// The signature algorithm of the audience's tokens. `None` lets each mint request choose, and
-    /// requires cluster version 24.
+    /// The signature algorithm of the audience's tokens. `None` lets each mint request choose.
     pub algorithm: Option<Algorithm>,
     /// Whether each token names a status list, for verifiers that know nothing but the JWKS.
     pub status_list: bool,
     /// The agent that may introspect the audience's tokens. Read it with
-    /// [`State::agent_of_audience`], which checks that the agent is still registered. Requires
-    /// cluster version 24.
+    /// [`State::agent_of_audience`], which checks that the agent is still registered.
     pub agent: Option<AudienceAgent>,
-    /// What nodes enforce when the audience's agent introspects a token. Requires cluster version
-    /// 24.
+    /// What nodes enforce when the audience's agent introspects a token.
     pub introspection: Introspection,
     /// Its custom claims, onward rules and default lifetime.
     pub token_rules: TokenRules,

@@ -13,7 +13,7 @@ const MAX_CLAIMS_BYTES: usize = 2_048;
 const MAX_ONWARD_RULES: usize = 16;
 
 /// An audience's custom claims, onward delegation rules and default token lifetime. In an update, a
-/// field that is `None` keeps its current value. Requires cluster version 25.
+/// field that is `None` keeps its current value.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TokenRules {
     /// The custom claims, in order.
@@ -132,8 +132,8 @@ impl TokenRules {
         }
     }
 
-    /// Adds the rules to the state's digest. Writes nothing if no rule is set, so that the digest
-    /// matches that of older builds.
+    /// Adds the rules to the state's digest. Writes nothing if no rule is set, so that stored rows
+    /// keep their digest.
     pub(super) fn encode(&self, out: &mut Canonical) {
         if !self.is_empty() {
             out.u8(3);

@@ -26,8 +26,6 @@ pub use period::BudgetPeriod;
 pub use price::{ModelPrice, PriceList, PriceRate, RateDetails};
 pub use scope::{BudgetScope, Requirements};
 
-/// The cluster version from which budgets have a [`ReservationRule`], and prices have details.
-pub const RESERVATION_RULES_SINCE: u32 = 19;
 /// Maximum number of budgets in a cluster.
 pub const MAX_BUDGETS: usize = 50_000;
 /// The highest limit of a budget of calls or tokens.
@@ -255,7 +253,7 @@ impl BudgetRecord {
                 out.u64(number);
             }
         });
-        // Rows of cluster versions before 15 keep their digest.
+        // Omitted when absent, so that stored rows keep their digest.
         if let Some(amount) = refused {
             out.u64(*amount);
         }

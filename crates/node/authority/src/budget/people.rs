@@ -78,9 +78,7 @@ impl State {
         let BudgetSubject::Agent(person) = &own.key.subject else {
             return None;
         };
-        let default = self
-            .default_for(&own.key)
-            .filter(|_| self.has_person_accounts())?;
+        let default = self.default_for(&own.key)?;
         let (mut record, usage) = (
             self.person_budget(default, person),
             own.ledger.usage(now_ms),

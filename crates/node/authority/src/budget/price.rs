@@ -123,8 +123,8 @@ impl PriceRate {
     }
 }
 
-/// A price for an approver. The text is replicated state, so a rate without details keeps the form of
-/// cluster version 15, in which a fee is that of a million uses.
+/// A price for an approver. The text is replicated state, and must not change: for a rate without
+/// details, a fee is that of a million uses.
 fn text_of(item: &str, price: u64, has_details: bool) -> String {
     match (has_details, item) {
         (false, _) => Dollars(price).to_string(),
@@ -237,7 +237,7 @@ impl ModelPrice {
 }
 
 impl PriceList {
-    /// Whether it has anything that needs [`RESERVATION_RULES_SINCE`](super::RESERVATION_RULES_SINCE).
+    /// Whether it has a date, a model's maximum output or speed, or a rate with details.
     pub(crate) fn has_details(&self) -> bool {
         self.as_of.is_some()
             || self.models.iter().any(|model| {
@@ -374,7 +374,7 @@ impl PriceList {
                 out.list(&rate.prices, |out, price| out.u64(*price));
             });
         });
-        // Rows of cluster versions before 19 keep their digest.
+        // Omitted when absent, so that stored rows keep their digest.
         if !self.has_details() {
             return;
         }

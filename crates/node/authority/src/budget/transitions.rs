@@ -5,11 +5,9 @@ use std::sync::Arc;
 
 use chancery_credential::{ApiKind, ConnectionName, Subject};
 
-use crate::bounds::CAPABILITIES_SINCE;
 use crate::budget::{
     BUDGET_SIGNAL, BudgetKey, BudgetLedger, BudgetRecord, BudgetSubject, BudgetUnit,
-    MAX_BUDGET_FINDINGS, MAX_BUDGETS, MAX_SLICE_REPORTS, RESERVATION_RULES_SINCE, ReservationRule,
-    SliceReport,
+    MAX_BUDGET_FINDINGS, MAX_BUDGETS, MAX_SLICE_REPORTS, ReservationRule, SliceReport,
 };
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -34,8 +32,7 @@ impl Transition<'_> {
             let why = "only a budget of tokens or money has a rule for reservations";
             return refuse(Reason::BudgetInvalid, why);
         }
-        let is_incremental =
-            key.unit != BudgetUnit::Calls && self.state.version() >= RESERVATION_RULES_SINCE;
+        let is_incremental = key.unit != BudgetUnit::Calls;
         let (max_limit, in_words) = key.unit.max_limit();
         if limit > max_limit {
             return refuse(
@@ -73,9 +70,7 @@ impl Transition<'_> {
                         // This budget overrides the default per-person budget for one person. It
                         // changes only the limit, so keep the default's rule for how much each call
                         // reserves.
-                        Some(default) if self.state.has_person_accounts() => {
-                            default.ledger.reservation
-                        }
+                        Some(default) => default.ledger.reservation,
                         _ if is_incremental => ReservationRule::Incremental,
                         _ => ReservationRule::Requested,
                     },
@@ -102,7 +97,7 @@ impl Transition<'_> {
             BudgetSubject::Owner(name) => Some(Subject::Owner(name.clone())),
             BudgetSubject::EachPerson => None,
         };
-        if let Some(subject) = subject.filter(|_| self.has_limits()) {
+        if let Some(subject) = subject {
             self.revoke_kept_tokens(&subject);
         }
         self.emit(Event::ConnectionsChanged);
@@ -150,8 +145,7 @@ impl Transition<'_> {
             record.ledger.report(report, gateways, now_ms);
             let was_warned = former.warned && former.ledger.resets_ms == record.ledger.resets_ms;
             record.warned = was_warned || is_nearly_spent(&record.ledger, now_ms);
-            let is_newly_blocking = self.state.version() >= CAPABILITIES_SINCE
-                && track_refusals(&mut record, former, report, now_ms);
+            let is_newly_blocking = track_refusals(&mut record, former, report, now_ms);
             if record == **former {
                 continue;
             }
@@ -197,7 +191,7 @@ impl Transition<'_> {
             };
         self.put(Row::Finding(Arc::new(FindingRecord {
             number: self.revision,
-            what: describe(budgets, agent.is_none(), now_ms, self.state.version()).into(),
+            what: describe(budgets, agent.is_none(), now_ms).into(),
             agent,
             signal: BUDGET_SIGNAL.into(),
             is_alert: false,
@@ -250,12 +244,7 @@ fn stored_bytes(record: &BudgetRecord) -> usize {
 }
 
 /// The text of a finding about budgets that are 80 % spent: their count, and as many as fit.
-fn describe(
-    budgets: &[Arc<BudgetRecord>],
-    with_subjects: bool,
-    now_ms: u64,
-    version: u32,
-) -> String {
+fn describe(budgets: &[Arc<BudgetRecord>], with_subjects: bool, now_ms: u64) -> String {
     let is_blocking = budgets.iter().any(|budget| !budget.warned);
     let mut text = match budgets.len() {
         1 if is_blocking => "is blocked by a budget".to_owned(),
@@ -272,10 +261,7 @@ fn describe(
             period,
         } = &budget.key;
         // The text is replicated state, so it changes only with the cluster version.
-        let amount = |amount| match version >= RESERVATION_RULES_SINCE {
-            true => unit.rounded(amount),
-            false => unit.amount(amount),
-        };
+        let amount = |amount| unit.rounded(amount);
         let [spent, limit] = [budget.ledger.usage(now_ms).spent, budget.ledger.limit].map(amount);
         let measure = match spent.starts_with('$') {
             true => format!("/{period}"),

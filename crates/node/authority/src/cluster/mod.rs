@@ -25,7 +25,7 @@ pub struct MetaRecord {
     /// The last revision that changed the revocation view, other than its time. Never after the
     /// applied revision.
     pub view_revision: Revision,
-    /// The last revision under this cluster ID that removed a gateway. From cluster version 13 on.
+    /// The last revision under this cluster ID that removed a gateway.
     pub gateway_removed_at: Option<Revision>,
 }
 
@@ -33,13 +33,13 @@ pub struct MetaRecord {
 /// is 1.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
 pub struct VersionRecord {
-    /// The cluster version, from 2 to [`CLUSTER_VERSION`](crate::CLUSTER_VERSION).
+    /// The cluster version, at most [`CLUSTER_VERSION`](crate::CLUSTER_VERSION).
     pub number: u32,
-    /// The revision that raised the version. Never after the applied revision.
+    /// The revision that set the version. Never after the applied revision.
     pub raised_at: Revision,
 }
 
-/// The offset between log time and the cluster wall clock. There is one from cluster version 2 on.
+/// The offset between log time and the cluster wall clock.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CalendarRecord {
     /// Log time minus the cluster wall clock, in milliseconds.

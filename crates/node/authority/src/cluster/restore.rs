@@ -12,7 +12,7 @@ use chancery_credential::{
 };
 
 use crate::access::role::Role;
-use crate::bounds::{EFFECTS_SINCE, MAX_NODES};
+use crate::bounds::MAX_NODES;
 
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
@@ -170,8 +170,7 @@ impl State {
     /// Makes `key` the admin's only key, and gives the admin the responder role. Call this after
     /// [`succeed`](Self::succeed). Returns the change for the audit log.
     ///
-    /// The change takes a revision of its own. It needs no approval, and writes a row that every
-    /// cluster version can read.
+    /// The change takes a revision of its own. It needs no approval.
     ///
     /// # Errors
     /// The name is not one of [`replaceable_admins`](Self::replaceable_admins), or another principal
@@ -206,13 +205,13 @@ impl State {
     }
 
     /// After [`succeed`](Self::succeed), lets only the operator with this key resume the cluster:
-    /// any other may have been removed since the backup. Returns that operator. Has no effect before
-    /// cluster version 12, or unless the operator may resume everything and has no expiry date.
+    /// any other may have been removed since the backup. Returns that operator. Has no effect
+    /// unless the operator may resume everything and has no expiry date.
     pub fn reserve_resumption(&mut self, key: &KeyThumbprint) -> Option<PrincipalName> {
         let Some(Holder::Operator(name)) = self.holder(key) else {
             return None;
         };
-        if self.version() < EFFECTS_SINCE || !self.can_resume_cluster(&name) {
+        if !self.can_resume_cluster(&name) {
             return None;
         }
         let (subject, to) = (Subject::Everything, Linked::Restorer(name.clone()));

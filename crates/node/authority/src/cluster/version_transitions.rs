@@ -2,12 +2,10 @@
 
 use std::sync::Arc;
 
-use crate::audience::ALGORITHMS_SINCE;
 use crate::bounds::CLUSTER_VERSION;
 use crate::cluster::{CalendarRecord, VersionRecord};
 use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
-use crate::person::PERSON_ACCOUNTS_SINCE;
 use crate::state::row::Row;
 use crate::transition::Transition;
 
@@ -33,10 +31,10 @@ impl Transition<'_> {
                 let calendar = CalendarRecord::beginning(self.now.log_ms, self.stamped_ms);
                 self.put(Row::Calendar(Arc::new(calendar)));
             }
-            if former < ALGORITHMS_SINCE && number >= ALGORITHMS_SINCE {
+            if former < 4 && number >= 4 {
                 self.open_epoch_for_new_keys();
             }
-            if former < PERSON_ACCOUNTS_SINCE && number >= PERSON_ACCOUNTS_SINCE {
+            if former < 22 && number >= 22 {
                 self.bind_existing_names();
                 self.expose_existing_logins();
             }

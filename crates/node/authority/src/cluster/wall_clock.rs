@@ -1,7 +1,6 @@
-//! Log time and the cluster wall clock (the calendar). Log time never goes back. In cluster version
-//! 1 it is also the wall clock. From version 2 it only measures elapsed time. The wall clock is the
-//! time that most nodes' clocks show, and is stored as an offset from log time that can change in
-//! either direction:
+//! Log time and the cluster wall clock (the calendar). Log time never goes back, and only measures
+//! elapsed time. The wall clock is the time that most nodes' clocks show, and is stored as an
+//! offset from log time that can change in either direction:
 //!
 //! ```text
 //!  log time ──────────────────────────────────────────────►  requests, epochs, history

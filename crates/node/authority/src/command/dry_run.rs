@@ -155,18 +155,12 @@ impl DryRun {
                 stamp,
             };
             let command = &stamped.command;
-            if state.version() < command.needs_version() {
-                return Err(Rejection::new(
-                    Reason::VersionTooLow,
-                    command.needs_version(),
-                ));
-            }
+            state.check_version(command)?;
             if command.check_permission(&meta.actor, roles).is_err() {
                 return Transition::begin(&mut state, revision, &stamped)
                     .dispatch(command)
                     .map(drop);
             }
-            state.check_before_upgrade(&meta.actor, command)?;
             state.authorize(revision, &stamped, state.calendar_ms())?;
             Transition::begin(&mut state, revision, &stamped)
                 .carry_out(command)

@@ -23,32 +23,27 @@ use chancery_credential::{
     Algorithm, Audience, ConnectionName, Ed25519PublicKey, EpochNumber, Grant, GrantSetName,
     InstanceNumber, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, OwnerName, P256PublicKey,
     PeerPublicKey, PrincipalName, Revision, SecretHash, SpiffeId, Subject, TokenId, TrustDomain,
-    are_extended_rules,
 };
 
-use crate::agent::{AgentSpec, CONDITIONS_SINCE, have_conditions};
-use crate::audience::{ALGORITHMS_SINCE, STATUS_LISTS_SINCE};
-use crate::bounds::{CAPABILITIES_SINCE, PERSISTENT_KEYS_SINCE};
-use crate::budget::{BudgetKey, BudgetScope, BudgetSubject, BudgetUnit, PriceList, SliceReport};
+use crate::agent::AgentSpec;
+use crate::budget::{BudgetKey, PriceList, SliceReport};
 use crate::connection::Connection;
-use crate::connection::account::{ACCOUNTS_SINCE, AccountStep, AccountUpdate};
-use crate::connection::gateway::{GATEWAYS_SINCE, GatewaySpec};
-use crate::finding::{FINDINGS_SINCE, FindingSpec, IDLE_SUSPENSIONS_SINCE, Slowing};
+use crate::connection::account::{AccountStep, AccountUpdate};
+use crate::connection::gateway::GatewaySpec;
+use crate::finding::{FindingSpec, Slowing};
 use crate::held_call::{CallAnswer, CallSpec};
-use crate::identity_provider::{PEOPLE_SINCE, PLATFORMS_SINCE, PlatformEnrolment, PlatformSpec};
-use crate::instance::{EXCLUSIVE_RUNS_SINCE, EnrolmentSpec, INSTANCES_SINCE, RUNS_SINCE};
+use crate::identity_provider::{PlatformEnrolment, PlatformSpec};
+use crate::instance::EnrolmentSpec;
 use crate::node::NodeSpec;
-use crate::node::issuance_log_head::{ISSUANCE_LOG_HEADS_SINCE, RecordsHead};
-use crate::pending_change::APPROVALS_SINCE;
-use crate::person::{LogIn, Naming, PERSON_ACCOUNTS_SINCE, Person, RUNS_FOR_PEOPLE_SINCE};
-use crate::pool::{POOLS_SINCE, PoolChange, PoolJoin};
+use crate::node::issuance_log_head::RecordsHead;
+use crate::person::{LogIn, Naming, Person};
+use crate::pool::{PoolChange, PoolJoin};
 use crate::principal::operator::{OperatorChange, OperatorSpec};
 use crate::principal::service::{ServiceChange, ServiceSpec};
-use crate::public_key::PUBLIC_KEYS_SINCE;
 use crate::settings::{Settings, SettingsChange};
-use crate::sso::{SIGN_INS_SINCE, SignIn};
-use crate::trust_domain::{BundleRenewal, TRUST_DOMAINS_SINCE, TrustDomainSpec};
-use crate::workload_ca::{CERTIFICATES_SINCE, WorkloadCertification};
+use crate::sso::SignIn;
+use crate::trust_domain::{BundleRenewal, TrustDomainSpec};
+use crate::workload_ca::WorkloadCertification;
 
 /// A log entry that changes the state. [`TABLE`](crate::TABLE) says which callers may send which
 /// command.
@@ -101,7 +96,7 @@ pub enum Command {
         name: OwnerName,
         /// A human-readable description.
         description: String,
-        /// Whether the owner is a tenant. From cluster version 25 on.
+        /// Whether the owner is a tenant.
         is_tenant: bool,
     },
     /// Adds a grant set or replaces its grants. If that takes anything away, the tokens minted
@@ -234,8 +229,8 @@ pub enum Command {
         number: u64,
         /// The IP address from which the process called.
         from: IpAddr,
-        /// The hash of a secret that comes with each call of this run, if nobody else may use the key.
-        /// From cluster version 5 on.
+        /// The hash of a secret that comes with each call of this run, if nobody else may use the
+        /// key.
         exclusive: Option<SecretHash>,
     },
     /// Drops a bounded number of expired instances, enrolment secrets, identity provider tokens and
@@ -247,17 +242,15 @@ pub enum Command {
     PutAudience {
         /// The `aud` of the tokens.
         audience: Audience,
-        /// The signature algorithm. From cluster version 8 on, `None` keeps the current one, or
-        /// selects ES256 for a status list.
+        /// The signature algorithm. `None` keeps the current one, or selects ES256 for a status
+        /// list.
         algorithm: Option<Algorithm>,
-        /// Whether the audience's tokens name a status list, from cluster version 8 on. `None`
-        /// keeps the current setting.
+        /// Whether the audience's tokens name a status list. `None` keeps the current setting.
         status_list: Option<bool>,
         /// Sets the agent that may introspect the audience's tokens. `Some(None)` clears the
-        /// setting, and `None` keeps the current agent. From cluster version 24 on.
+        /// setting, and `None` keeps the current agent.
         agent: Option<Option<SpiffeId>>,
-        /// Changes to what nodes enforce when the audience's agent introspects a token. From
-        /// cluster version 24 on.
+        /// Changes to what nodes enforce when the audience's agent introspects a token.
         introspection: crate::Introspection,
         /// Changes to the audience's custom claims, onward delegation rules and default token
         /// lifetime.
@@ -479,187 +472,11 @@ impl Command {
         )
     }
 
-    /// Whether the command writes a grant whose rules need cluster version 15.
-    pub(crate) fn has_extended_rules(&self) -> bool {
-        let any = |grants: &[Grant]| {
-            grants
-                .iter()
-                .any(|it| are_extended_rules(&it.conditions().tool_calls))
-        };
-        match self {
-            Self::RegisterAgent(spec) | Self::UpdateAgent { spec, .. } => any(&spec.terms.grants),
-            Self::RegisterAgents(specs) => specs.iter().any(|spec| any(&spec.terms.grants)),
-            Self::PutGrantSet { grants, .. } => any(grants),
-            _ => false,
-        }
-    }
-
-    /// Whether the command uses a feature of cluster version 25: tenants, an audience's token
-    /// rules, or a provider's account claim.
-    pub(crate) fn needs_tenants(&self) -> bool {
-        match self {
-            Self::AddOwner { is_tenant, .. } => *is_tenant,
-            Self::RegisterAgent(spec) | Self::UpdateAgent { spec, .. } => {
-                spec.terms.limits.any_tenant
-            }
-            Self::RegisterAgents(specs) => specs.iter().any(|it| it.terms.limits.any_tenant),
-            Self::PutAudience { token_rules, .. } => !token_rules.is_empty(),
-            Self::PutPlatform(spec) => !spec.tenant.is_empty() || !spec.account_claim.is_empty(),
-            _ => false,
-        }
-    }
-
-    /// Whether the command needs cluster version 22.
-    const fn needs_person_accounts(&self) -> bool {
-        match self {
-            Self::ReportCall { .. }
-            | Self::NotePeople(_)
-            | Self::ReleaseNames { .. }
-            | Self::ExposeKey(_) => true,
-            Self::HoldCall(spec) => spec.headers.is_some(),
-            Self::SetSettings(change) => change.person_login_s.is_some(),
-            _ => false,
-        }
-    }
-
-    /// Whether the oldest cluster version that supports the command is 20, which added people's
-    /// runs and held calls.
-    pub(crate) fn is_about_people(&self) -> bool {
-        let of_grants = |grants: &[Grant]| grants.iter().any(Grant::needs_approval);
-        let of_agent = |it: &AgentSpec| it.terms.limits.people_only || of_grants(&it.terms.grants);
-        match self {
-            _ if self.needs_person_accounts() || self.needs_tenants() => false,
-            Self::LogIn(_)
-            | Self::ConfirmPeople(_)
-            | Self::HoldCall(_)
-            | Self::AnswerCall { .. }
-            | Self::ClaimCall { .. } => true,
-            Self::AddEnrolment(spec) => spec.run.is_some(),
-            Self::RegisterAgent(spec) | Self::UpdateAgent { spec, .. } => of_agent(spec),
-            Self::RegisterAgents(specs) => specs.iter().any(of_agent),
-            Self::PutGrantSet { grants, .. } => of_grants(grants),
-            Self::PutBudget { key, .. } | Self::RemoveBudget(key) => {
-                key.subject == BudgetSubject::EachPerson
-            }
-            Self::LeaseBudgets(reports) => reports.iter().any(|it| it.person.is_some()),
-            Self::SetSettings(change) => {
-                change.person_grace_s.is_some() || change.unisolated_self_approval.is_some()
-            }
-            _ => false,
-        }
-    }
-
     /// The first cluster version in which the command may enter the log. Builds that know only
     /// lower versions stop at it.
     #[must_use]
-    pub fn needs_version(&self) -> u32 {
-        match self {
-            _ if self.needs_tenants() => crate::TENANTS_SINCE,
-            Self::PutPool(_) | Self::RemovePool { .. } | Self::JoinPool(_) => POOLS_SINCE,
-            Self::PutAudience { agent: Some(_), .. } => crate::INTROSPECTION_SINCE,
-            Self::AddService(ServiceSpec { introspection, .. })
-            | Self::UpdateService(ServiceChange { introspection, .. })
-            | Self::PutAudience { introspection, .. }
-                if !introspection.is_empty() =>
-            {
-                crate::INTROSPECTION_SINCE
-            }
-            Self::SetSettings(change) if change.server_names.is_some() => crate::SERVER_NAMES_SINCE,
-            _ if self.needs_person_accounts() => PERSON_ACCOUNTS_SINCE,
-            _ if self.is_about_people() => RUNS_FOR_PEOPLE_SINCE,
-            Self::PutConnection { connection, .. } if connection.spec.api_kind.is_some() => {
-                crate::API_KINDS_SINCE
-            }
-            Self::PutBudget {
-                reservation: Some(_),
-                ..
-            } => crate::RESERVATION_RULES_SINCE,
-            Self::PutPrices(list) if list.has_details() => crate::RESERVATION_RULES_SINCE,
-            Self::LeaseBudgets(reports)
-                if reports
-                    .iter()
-                    .any(|it| it.overdraft != crate::OverdraftClaim::None) =>
-            {
-                crate::RESERVATION_RULES_SINCE
-            }
-            Self::UpdateAccount(_) => ACCOUNTS_SINCE,
-            Self::PutConnection { connection, .. } if connection.has_account() => ACCOUNTS_SINCE,
-            Self::PutProviderPolicy { .. } => crate::PROVIDER_POLICY_SINCE,
-            Self::PutRecording { .. } | Self::NoteCalls(_) => crate::RECORDING_SINCE,
-            Self::PutPrices(_) | Self::PutRoutes { .. } => CAPABILITIES_SINCE,
-            _ if self.has_extended_rules() => CAPABILITIES_SINCE,
-            Self::PutBudget { key, .. } | Self::RemoveBudget(key)
-                if key.unit == BudgetUnit::Nanodollars || key.connection == BudgetScope::All =>
-            {
-                CAPABILITIES_SINCE
-            }
-            Self::PutConnection { connection, .. }
-                if !connection.required_capabilities().is_empty() =>
-            {
-                CAPABILITIES_SINCE
-            }
-            Self::AddEnrolment(_)
-            | Self::Enrol { .. }
-            | Self::RenewInstances(_)
-            | Self::EndInstance(_)
-            | Self::ExpireInstances => INSTANCES_SINCE,
-            Self::PutAudience {
-                algorithm: Some(_),
-                status_list: None,
-                ..
-            }
-            | Self::RemoveAudience(_) => ALGORITHMS_SINCE,
-            Self::PutAudience { .. } => STATUS_LISTS_SINCE,
-            Self::ReleaseIssuer(_) => crate::SHARED_KEYS_SINCE,
-            Self::OpenIssuer(request) if request.shared => crate::SHARED_KEYS_SINCE,
-            Self::OpenIssuer(request) if request.lasting => PERSISTENT_KEYS_SINCE,
-            Self::OpenIssuer(request) if request.p256.is_some() => ALGORITHMS_SINCE,
-            Self::SignIn(_) | Self::SignOut | Self::ShareGrantSet { .. } => SIGN_INS_SINCE,
-            Self::PutPlatform(spec) if spec.has_operators() => SIGN_INS_SINCE,
-            Self::AddOperator(spec) if !spec.owners.is_empty() => SIGN_INS_SINCE,
-            Self::UpdateOperator(change) if change.owners.is_some() => SIGN_INS_SINCE,
-            Self::PutPlatform(spec) if spec.has_people() => PEOPLE_SINCE,
-            Self::PutPlatform(_) | Self::RemovePlatform(_) | Self::EnrolByPlatform(_) => {
-                PLATFORMS_SINCE
-            }
-            Self::BeginRun {
-                exclusive: Some(_), ..
-            } => EXCLUSIVE_RUNS_SINCE,
-            Self::BeginRun { .. } => RUNS_SINCE,
-            Self::RegisterAgent(spec) | Self::UpdateAgent { spec, .. }
-                if have_conditions(&spec.terms.grants) =>
-            {
-                CONDITIONS_SINCE
-            }
-            Self::RegisterAgents(specs)
-                if (specs.iter()).any(|spec| have_conditions(&spec.terms.grants)) =>
-            {
-                CONDITIONS_SINCE
-            }
-            Self::PutGrantSet { grants, .. } if have_conditions(grants) => CONDITIONS_SINCE,
-            Self::OfferIssuingCa { .. } | Self::CertifyIssuingCas(_) => CERTIFICATES_SINCE,
-            Self::KeepPublicKey(_) => PUBLIC_KEYS_SINCE,
-            Self::PutTrustDomain(_) | Self::RemoveTrustDomain(_) | Self::RenewTrustBundle(_) => {
-                TRUST_DOMAINS_SINCE
-            }
-            Self::NoteRecords(_) => ISSUANCE_LOG_HEADS_SINCE,
-            Self::RaiseFinding(spec) if spec.hold => IDLE_SUSPENSIONS_SINCE,
-            Self::RaiseFinding(_) | Self::CloseFinding { .. } | Self::SlowAgent { .. } => {
-                FINDINGS_SINCE
-            }
-            Self::SetSettings(change) if change.is_about_approval() => APPROVALS_SINCE,
-            Self::SetSettings(change) if change.hold_idle_days.is_some() => IDLE_SUSPENSIONS_SINCE,
-            Self::SetSettings(change) if change.slow_on_alert.is_some() => FINDINGS_SINCE,
-            Self::Approve(_) | Self::Decline(_) => APPROVALS_SINCE,
-            Self::PutGateway(_)
-            | Self::RemoveGateway(_)
-            | Self::PutConnection { .. }
-            | Self::RemoveConnection(_)
-            | Self::PutBudget { .. }
-            | Self::RemoveBudget(_)
-            | Self::LeaseBudgets(_) => GATEWAYS_SINCE,
-            _ => 1,
-        }
+    pub const fn needs_version(&self) -> u32 {
+        crate::MIN_CLUSTER_VERSION
     }
 
     /// Whether the command only suspends or revokes, and is therefore safe to repeat. Such a
@@ -760,13 +577,13 @@ pub struct OpenIssuer {
     pub peer_signature: Vec<u8>,
     /// Each new key's 64-byte signature over `open_issuer_message`, in the order of `keys`.
     pub key_signatures: Vec<Vec<u8>>,
-    /// The new public key for ES256. From cluster version 4 on.
+    /// The new public key for ES256.
     pub p256: Option<ProvedP256Key>,
     /// Whether the key is persistent, so that the node may still sign with it after a restart.
-    /// Requires `p256`. From cluster version 7 on.
+    /// Requires `p256`.
     pub lasting: bool,
     /// Whether the key is a standby for the cluster's shared key, and not a key of the node.
-    /// Requires `p256`. From cluster version 24 on.
+    /// Requires `p256`.
     pub shared: bool,
 }
 

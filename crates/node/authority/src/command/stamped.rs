@@ -96,7 +96,7 @@ pub struct Stamp {
     /// Log time, in milliseconds since the Unix epoch.
     pub time_ms: u64,
     /// The time that most nodes' clocks show, in milliseconds since the Unix epoch. Absent if the
-    /// leader does not know it, and in cluster version 1, where log time is the wall clock.
+    /// leader does not know it.
     pub calendar_ms: Option<u64>,
     /// Random bytes from the leader, identical on every node that applies the command.
     pub entropy: [u8; 32],

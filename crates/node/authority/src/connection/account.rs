@@ -15,8 +15,6 @@ use crate::command::details::Details;
 use crate::state::State;
 use crate::state::encoding::Canonical;
 
-/// The first cluster version with OAuth accounts.
-pub const ACCOUNTS_SINCE: u32 = 16;
 /// The kind of provider whose connections have an account.
 pub const ACCOUNT_PROVIDER: &str = "oauth-account";
 /// Sealed tokens begin with this, and then with the SHA-256 of a secret that is sealed with them and

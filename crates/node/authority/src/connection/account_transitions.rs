@@ -4,9 +4,7 @@ use std::sync::Arc;
 
 use chancery_credential::{ConnectionName, Revision};
 
-use super::account::{
-    ACCOUNTS_SINCE, Account, AccountPhase, AccountPosition, AccountStep, AccountUpdate,
-};
+use super::account::{Account, AccountPhase, AccountPosition, AccountStep, AccountUpdate};
 use super::{Connection, ConnectionRecord, SealedSecret, checks::check_secret};
 use crate::command::Command;
 use crate::command::event::{Answer, Event};
@@ -46,11 +44,10 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Refuses a secret that would only destroy an account's tokens, such as that of an earlier
-    /// release's `connection rotate`, or a copy of the current sign-in.
+    /// Refuses a secret that would only destroy an account's tokens, such as an API key, or a copy
+    /// of the current sign-in.
     pub(super) fn check_account_secret(&self, next: &Connection) -> Result<(), Rejection> {
-        let applies = self.state.version() >= ACCOUNTS_SINCE && next.has_account();
-        let Some(secret) = next.secret.as_ref().filter(|_| applies) else {
+        let Some(secret) = next.secret.as_ref().filter(|_| next.has_account()) else {
             return Ok(());
         };
         let record = self.state.connection(next.spec.name.as_str());
@@ -87,7 +84,7 @@ impl Transition<'_> {
             }
             return Some(account);
         };
-        if self.state.version() < ACCOUNTS_SINCE || !next.has_account() {
+        if !next.has_account() {
             return None;
         }
         let tokens = next.secret.take();
@@ -208,9 +205,6 @@ impl State {
     /// Deletes all tokens from a restored state, including sign-ins that await approval. The
     /// previous cluster may have spent them, or may still be using them.
     pub(crate) fn sign_out_accounts(&mut self, began: Revision) {
-        if self.version() < ACCOUNTS_SINCE {
-            return;
-        }
         let records: Vec<_> = self.accounts().cloned().collect();
         for mut record in records {
             if let Some(account) = &mut record.account {

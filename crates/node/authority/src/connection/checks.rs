@@ -7,16 +7,23 @@ use std::net::Ipv4Addr;
 use chancery_credential::ApiKind;
 
 use super::{
-    API_KINDS_SINCE, Connection, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_UPSTREAMS, Provider,
-    SealedSecret, Upstream, UpstreamCredential,
+    Connection, ConnectionSpec, MAX_CIPHERTEXT_BYTES, MAX_UPSTREAMS, Provider, SealedSecret,
+    Upstream, UpstreamCredential,
 };
-use crate::CAPABILITIES_SINCE;
 use crate::command::rejection::{Reason, Rejection};
 
 const MAX_KEY_VARIABLES: usize = 8;
 const MAX_PROVIDER_SETTINGS: usize = 16;
 const MAX_SETTING_BYTES: usize = 1_024;
-const ERROR_FORMATS: [&str; 6] = ["", "openai", "anthropic", "github", "slack", "aws"];
+const ERROR_FORMATS: [&str; 7] = [
+    "",
+    "openai",
+    "anthropic",
+    "gemini",
+    "github",
+    "slack",
+    "aws",
+];
 /// The suffixes allowed for key variable names, so that a placeholder key cannot replace a variable
 /// such as `PATH`.
 const KEY_SUFFIXES: [&str; 4] = ["_KEY", "_TOKEN", "_SECRET", "_PASSWORD"];
@@ -39,8 +46,8 @@ const PATH_RULE: &str = "must begin with one `/`, and have at most 256 letters, 
                          characters from `/-._~:@+=,`, without a `.` or `..` segment";
 
 impl Connection {
-    /// Checks every field by the rules of a cluster version. The first broken rule is the outcome.
-    pub(crate) fn check(&self, version: u32) -> Result<(), Rejection> {
+    /// Checks every field. The first broken rule is the outcome.
+    pub(crate) fn check(&self) -> Result<(), Rejection> {
         let Self {
             spec:
                 ConnectionSpec {
@@ -57,12 +64,8 @@ impl Connection {
                 },
             secret,
         } = self;
-        let is_extended = version >= CAPABILITIES_SINCE;
-        let since_15 = |text: &'static str| if is_extended { text } else { "" };
-        check_upstreams(upstreams, is_extended)?;
-        let split = mcp_path
-            .split_once('?')
-            .filter(|it| is_extended && !it.0.is_empty());
+        check_upstreams(upstreams)?;
+        let split = mcp_path.split_once('?').filter(|it| !it.0.is_empty());
         let path = split.map_or(mcp_path.as_str(), |it| it.0);
         require(is_path(path), format_args!("the MCP path {PATH_RULE}"))?;
         require(
@@ -71,21 +74,16 @@ impl Connection {
              `?/-._~:@+=,&%*`, and the query must not be empty",
         )?;
         require(
-            ERROR_FORMATS.contains(&error_format.as_str())
-                || is_extended && error_format == "gemini",
-            format_args!(
-                "the error format must be `openai`, `anthropic`, {}`github`, `slack`, `aws` or empty",
-                since_15("`gemini`, ")
-            ),
+            ERROR_FORMATS.contains(&error_format.as_str()),
+            "the error format must be `openai`, `anthropic`, `gemini`, `github`, `slack`, `aws` or empty",
         )?;
         require(
             key_variables.len() <= MAX_KEY_VARIABLES && are_distinct(key_variables.iter()),
             "it can have at most 8 key variables, all different",
         )?;
         require(
-            (key_variables.iter()).all(|it| {
-                is_variable(it, &KEY_SUFFIXES) || is_extended && it == BEDROCK_KEY_VARIABLE
-            }),
+            (key_variables.iter())
+                .all(|it| is_variable(it, &KEY_SUFFIXES) || it == BEDROCK_KEY_VARIABLE),
             "a key variable must have at most 64 letters, digits and underscores, end in `_KEY`, \
              `_TOKEN`, `_SECRET` or `_PASSWORD`, and begin with neither a digit nor `CHANCERY_`",
         )?;
@@ -94,23 +92,14 @@ impl Connection {
             "the placeholder prefix must have at most 32 letters, digits, hyphens and underscores",
         )?;
         require(
-            base_url_variable.is_empty()
-                || is_variable(base_url_variable, &["_URL"])
-                || is_extended && is_variable(base_url_variable, &["_ENDPOINT"]),
-            format_args!(
-                "the base URL variable must have at most 64 letters, digits and underscores, end in \
-                 `_URL`{}, and begin with neither a digit nor `CHANCERY_`",
-                since_15(" or `_ENDPOINT`")
-            ),
+            base_url_variable.is_empty() || is_variable(base_url_variable, &["_URL", "_ENDPOINT"]),
+            "the base URL variable must have at most 64 letters, digits and underscores, end in \
+             `_URL` or `_ENDPOINT`, and begin with neither a digit nor `CHANCERY_`",
         )?;
         let is_base_path = is_path(base_url_path) || base_url_path == mcp_path;
         require(is_base_path, format_args!("the base URL path {PATH_RULE}"))?;
         provider.iter().try_for_each(check_provider)?;
         if let Some(kind) = *api_kind {
-            require(
-                version >= API_KINDS_SINCE,
-                "an API kind needs cluster version 17",
-            )?;
             require(
                 mcp_path.is_empty() != (kind == ApiKind::Mcp),
                 "its API kind must be `mcp` if it has an MCP path, and only then",
@@ -130,10 +119,7 @@ impl Connection {
         let is_absent = |it: &Upstream| it.credential == UpstreamCredential::Absent;
         if upstreams.iter().any(is_absent) {
             return require(
-                is_extended
-                    && secret.is_none()
-                    && provider.is_none()
-                    && upstreams.iter().all(is_absent),
+                secret.is_none() && provider.is_none() && upstreams.iter().all(is_absent),
                 "every upstream must say where the credential goes, unless there is none",
             );
         }
@@ -186,13 +172,13 @@ fn require(holds: bool, rule: impl std::fmt::Display) -> Result<(), Rejection> {
     }
 }
 
-fn check_upstreams(upstreams: &[Upstream], is_extended: bool) -> Result<(), Rejection> {
+fn check_upstreams(upstreams: &[Upstream]) -> Result<(), Rejection> {
     require(
         (1..=MAX_UPSTREAMS).contains(&upstreams.len()),
         "it must have 1 to 16 upstreams",
     )?;
     for (number, upstream) in (1..).zip(upstreams) {
-        if let Some(rule) = broken_rule(upstream, is_extended) {
+        if let Some(rule) = broken_rule(upstream) {
             require(false, format_args!("in upstream {number}, {rule}"))?;
         }
     }
@@ -200,7 +186,7 @@ fn check_upstreams(upstreams: &[Upstream], is_extended: bool) -> Result<(), Reje
         for other in upstreams.iter().take(index) {
             require(
                 (one.host_name(), one.port) != (other.host_name(), other.port)
-                    || is_extended && one.host == other.host && are_different_headers(one, other),
+                    || one.host == other.host && are_different_headers(one, other),
                 "two upstreams have the same host and port",
             )?;
         }
@@ -221,18 +207,13 @@ pub(super) fn has_repeated_server(upstreams: &[Upstream]) -> bool {
     !are_distinct(upstreams.iter().map(|it| (&it.host, it.port)))
 }
 
-fn broken_rule(upstream: &Upstream, is_extended: bool) -> Option<&'static str> {
+fn broken_rule(upstream: &Upstream) -> Option<&'static str> {
     let Upstream {
-        host,
+        host: _,
         port,
         credential,
     } = upstream;
-    let name = if is_extended {
-        upstream.host_name()
-    } else {
-        host.as_str()
-    };
-    if !is_host(name) {
+    if !is_host(upstream.host_name()) {
         return Some(
             "the host must be an IPv4 address, or a DNS name in lower case without a wildcard or a \
              trailing dot",

@@ -9,8 +9,6 @@ use crate::command::details::Details;
 use crate::principal::service::ServiceRecord;
 use crate::state::State;
 
-/// The first cluster version with gateways and connections.
-pub const GATEWAYS_SINCE: u32 = 13;
 /// Maximum number of registered gateways. Any number of processes can share a registration.
 pub const MAX_GATEWAYS: usize = 64;
 /// Maximum number of addresses of a gateway.

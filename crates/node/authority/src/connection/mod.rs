@@ -24,8 +24,6 @@ use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::validate::{Broken, ensure};
 
-/// The cluster version from which a connection can state its kind.
-pub const API_KINDS_SINCE: u32 = 17;
 /// Maximum number of connections at a time. All of them fit into one gRPC message.
 pub const MAX_CONNECTIONS: usize = 256;
 /// Maximum number of connections ever created. A removed connection keeps a row, so that its name
@@ -382,8 +380,7 @@ impl ConnectionRecord {
     }
 
     pub(crate) fn validate(&self, state: &State) -> Result<(), Broken> {
-        let is_valid =
-            |it: &Connection| it.spec.name == self.name && it.check(state.version()).is_ok();
+        let is_valid = |it: &Connection| it.spec.name == self.name && it.check().is_ok();
         ensure(
             self.current.as_ref().is_none_or(is_valid)
                 && self.routes.len() <= routes::MAX_ROUTES_BYTES

@@ -7,10 +7,6 @@ use crate::command::rejection::Rejection;
 use crate::state::State;
 use crate::transition::Transition;
 
-/// The first cluster version in which a connection can require grants for provider operations, and
-/// in which no wildcard covers them.
-pub const PROVIDER_POLICY_SINCE: u32 = 18;
-
 impl State {
     pub(crate) fn requires_provider_grants(&self, name: &ConnectionName) -> bool {
         self.connection(name.as_str())

@@ -9,11 +9,7 @@ use crate::command::rejection::Rejection;
 use crate::state::State;
 use crate::transition::Transition;
 
-/// The first cluster version with recording settings, detailed records and heads of call logs.
-pub const RECORDING_SINCE: u32 = 16;
-
-/// A connection's recording settings. The default, which older connections keep, stores no path and
-/// no argument.
+/// A connection's recording settings. The default stores no path and no argument.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Recording {
     /// Whether the arguments that name resources are recorded.
@@ -49,7 +45,7 @@ impl State {
     /// A connection's recording settings, or those that it would be created with.
     pub(crate) fn recording(&self, name: &ConnectionName) -> Recording {
         let initial = Recording {
-            resources: self.version() >= RECORDING_SINCE,
+            resources: true,
             ..Recording::default()
         };
         self.connection(name.as_str())

@@ -31,16 +31,6 @@ impl Transition<'_> {
         routes: &str,
     ) -> Result<Answer, Rejection> {
         let record = self.known_connection(name)?;
-        // Before cluster version 22 (`has_person_accounts`), refuse a route file for an MCP server,
-        // because routes describe only HTTP APIs. Later versions accept the file for its
-        // `varying-headers` key, which lists the headers that may change when an approved call is
-        // retried.
-        if record.rule_kind() != RuleKind::Http && !self.state.has_person_accounts() {
-            return refuse(
-                Reason::RoutesInvalid,
-                "an MCP server has tools instead of routes",
-            );
-        }
         if routes.len() > MAX_ROUTES_BYTES {
             return refuse(Reason::RoutesInvalid, "it is larger than 32 KiB");
         }

@@ -8,8 +8,7 @@ use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::connection::gateway::{GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS};
 use crate::connection::{
-    API_KINDS_SINCE, Connection, ConnectionRecord, ConnectionSpec, MAX_CONNECTION_NAMES,
-    MAX_CONNECTIONS, Upstream,
+    Connection, ConnectionRecord, ConnectionSpec, MAX_CONNECTION_NAMES, MAX_CONNECTIONS, Upstream,
 };
 use crate::principal::service::{ServiceRecord, ServiceSpec};
 use crate::state::key_holders::Holder;
@@ -89,7 +88,7 @@ impl Transition<'_> {
         connection: &Connection,
         replaces: Option<Revision>,
     ) -> Result<Answer, Rejection> {
-        connection.check(self.state.version())?;
+        connection.check()?;
         self.check_account_secret(connection)?;
         let name = &connection.spec.name;
         let created_at = match (self.state.connection(name.as_str()), replaces) {
@@ -142,8 +141,7 @@ impl Transition<'_> {
         let [before, after] =
             [former, next].map(|spec| spec.mcp_path.split_once('?').map(|it| it.1));
         // Another kind gives a token's rules another meaning.
-        let has_other_kind =
-            self.state.version() >= API_KINDS_SINCE && former.kind() != next.kind();
+        let has_other_kind = former.kind() != next.kind();
         if !former.upstreams.iter().all(is_kept) || before != after || has_other_kind {
             self.revoke_tokens_of(Subject::GrantSet(next.name.set_name()));
         }

@@ -1,5 +1,4 @@
-//! Findings of anomaly detection, and the agents that are throttled because of them. Available from
-//! cluster version 9.
+//! Findings of anomaly detection, and the agents that are throttled because of them.
 
 mod transitions;
 
@@ -9,16 +8,11 @@ use std::sync::Arc;
 use arcstr::ArcStr;
 use chancery_credential::{Revision, SpiffeId};
 
-use crate::bounds::LIMITS_SINCE;
 use crate::command::rejection::{Reason, Rejection};
 use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::validate::{Broken, ensure};
 
-/// The first cluster version with findings.
-pub const FINDINGS_SINCE: u32 = 9;
-/// The first cluster version in which nodes can suspend idle agents.
-pub const IDLE_SUSPENSIONS_SINCE: u32 = 10;
 /// Maximum number of stored findings. The oldest are evicted, closed ones first.
 pub const MAX_FINDINGS: usize = 1_024;
 /// Maximum length of a finding's description, in bytes.
@@ -223,7 +217,7 @@ impl FindingRecord {
             out.u64(closed.at_ms);
             out.flag(closed.safe);
         }
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if let Some(held_ms) = held_ms {
             out.u64(*held_ms);
         }
@@ -252,8 +246,7 @@ impl State {
     /// The findings to drop: those past their retention period, or evicted to fit a new one.
     pub(crate) fn findings_to_evict(&self, now_ms: u64) -> Vec<Revision> {
         // Dropping a finding lifts its throttle.
-        let is_needed =
-            |it: &FindingRecord| self.version() >= LIMITS_SINCE && it.is_throttling(now_ms);
+        let is_needed = |it: &FindingRecord| it.is_throttling(now_ms);
         let over = self
             .findings()
             .filter(|finding| finding.is_past(now_ms) && !is_needed(finding));

@@ -180,7 +180,6 @@ impl Transition<'_> {
         };
         if let Some(agent) = &spec.agent
             && slow.is_some()
-            && self.has_limits()
         {
             self.revoke_kept_tokens(&Subject::Agent(agent.clone()));
         }

@@ -56,19 +56,17 @@ impl State {
     /// The person's account must have presented an ID token within the grace period, and must not
     /// be suspended. The login's name must not have been released from that account.
     ///
-    /// Always true if `key` is not a login key, or before cluster version 22.
+    /// Always true if `key` is not a login key.
     pub(super) fn is_confirmed(&self, key: Option<&KeyThumbprint>, now: Now) -> bool {
         let login = key.and_then(|key| self.login(key));
         let grace_s = self.settings().map_or(0, |it| it.person_grace_s);
-        login
-            .filter(|_| self.has_person_accounts())
-            .is_none_or(|login| {
-                let person = &login.person;
-                self.person_record(&person.account).is_some_and(|record| {
-                    record.names.iter().any(|it| it.id == person.id)
-                        && self.suspension_of(&person.account, &person.id).is_none()
-                        && now.calendar_ms() / 1_000 < record.confirmed_at.saturating_add(grace_s)
-                })
+        login.is_none_or(|login| {
+            let person = &login.person;
+            self.person_record(&person.account).is_some_and(|record| {
+                record.names.iter().any(|it| it.id == person.id)
+                    && self.suspension_of(&person.account, &person.id).is_none()
+                    && now.calendar_ms() / 1_000 < record.confirmed_at.saturating_add(grace_s)
             })
+        })
     }
 }

@@ -1,4 +1,4 @@
-//! Calls that gateways hold until a person approves them. Available from cluster version 20.
+//! Calls that gateways hold until a person approves them.
 //!
 //! ```text
 //! Pending ─► Approved ─► Claimed        at most one gateway may send the call
@@ -80,7 +80,7 @@ pub struct CallSpec {
     pub effect: String,
     /// Whether it supersedes the run's unclaimed requests with the same scope.
     pub supersedes: bool,
-    /// Hashes of the call's HTTP headers. From cluster version 22 on.
+    /// Hashes of the call's HTTP headers.
     pub headers: Option<CallHeaders>,
 }
 
@@ -133,7 +133,7 @@ pub struct HeldCallRecord {
     pub answered_by: Option<Actor>,
     /// The reason for that answer.
     pub reason: String,
-    /// The HTTP status with which the API answered. 0 if it is unknown. From cluster version 22 on.
+    /// The HTTP status with which the API answered. 0 if it is unknown.
     pub status: u16,
 }
 

@@ -54,10 +54,9 @@ impl State {
         let run = spec.run();
         let [agent, subject] = [spec.agent(), &spec.subject].map(|it| Subject::Agent(it.clone()));
         // One run of a service can act for many people, so apply the run's limit to each person
-        // separately (from cluster version 22 on).
-        let is_personal = self.has_person_accounts();
+        // separately.
         let of_run = open(&run)
-            .filter(|it| it.spec.run() == run && (!is_personal || it.spec.subject == spec.subject))
+            .filter(|it| it.spec.run() == run && it.spec.subject == spec.subject)
             .count();
         // Also limit the number of stored calls per person, including calls that are already
         // approved or declined. Those still count toward `MAX_HELD_CALLS`, so one person could
@@ -219,12 +218,10 @@ impl Transition<'_> {
 
     fn void_approvals(&mut self, is_affected: impl Fn(&State, &PrincipalName) -> bool) {
         let state = &*self.state;
-        if state.has_person_accounts() {
-            let calls = state.tables.held_calls.values().filter(
-                |it| matches!(&it.answered_by, Some(Actor::Operator(by)) if is_affected(state, by)),
-            );
-            self.void(calls.cloned().collect());
-        }
+        let calls = state.tables.held_calls.values().filter(
+            |it| matches!(&it.answered_by, Some(Actor::Operator(by)) if is_affected(state, by)),
+        );
+        self.void(calls.cloned().collect());
     }
 
     /// Drops the requests and approvals of calls whose token names `subject`. A claimed or declined

@@ -6,9 +6,7 @@ use chancery_credential::{InstanceNumber, SecretHash, SpiffeId, Subject};
 
 use crate::access::evidence::Evidence;
 use crate::agent::{AgentRecord, AgentSpec};
-use crate::bounds::{
-    MAX_ENROLMENT_CLAIMS, MAX_PLATFORM_CLAIMS, MAX_TEMPLATES, MAX_WORKLOAD_INSTANCES,
-};
+use crate::bounds::{MAX_ENROLMENT_CLAIMS, MAX_TEMPLATES, MAX_WORKLOAD_INSTANCES};
 use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
@@ -36,10 +34,7 @@ impl Transition<'_> {
         if platform.changed_at != enrolment.platform_changed_at {
             return Err(Rejection::new(Reason::PlatformChanged, name));
         }
-        enrolment.check(match self.has_effects() {
-            true => MAX_ENROLMENT_CLAIMS,
-            false => MAX_PLATFORM_CLAIMS,
-        })?;
+        enrolment.check(MAX_ENROLMENT_CLAIMS)?;
         check_description(&enrolment.description)?;
         let rule = platform
             .spec
@@ -51,9 +46,7 @@ impl Transition<'_> {
         self.check_holder(&enrolment.key, None)?;
         let registration = self.registration_for(&agent, rule)?;
         let templates = self.new_templates(&agent, rule)?;
-        let workload = platform
-            .spec
-            .workload_of(&enrolment.claims, self.state.version());
+        let workload = platform.spec.workload_of(&enrolment.claims);
         let source = (self.state.agent(&agent)).or_else(|| self.state.agent(rule.like.as_ref()?));
         self.check_not_suspended(&platform, &enrolment.claims, workload, source)?;
         if let Some(source) = source {
@@ -151,8 +144,8 @@ impl Transition<'_> {
         }
     }
 
-    /// The templates to record for an agent that the rule creates, or that it created before cluster
-    /// version 12. Empty for any other agent.
+    /// The templates to record for an agent that the rule creates, or that it created without
+    /// recording them. Empty for any other agent.
     fn new_templates(
         &self,
         id: &SpiffeId,
@@ -163,8 +156,7 @@ impl Transition<'_> {
             let agent = self.state.agent(id);
             agent.is_none_or(|agent| agent.templates.is_empty() && agent.is_copy_of(template))
         };
-        let Some(template) = template.filter(|template| self.has_effects() && is_new(template))
-        else {
+        let Some(template) = template.filter(is_new) else {
             return Ok(Box::default());
         };
         if self.state.is_agent_suspended(&template.id) {

@@ -1,5 +1,5 @@
 //! Identity providers (platforms), whose tokens enrol instances: a Kubernetes cluster, GitHub
-//! Actions, or any OIDC issuer that a registrar trusts. Available from cluster version 4.
+//! Actions, or any OIDC issuer that a registrar trusts.
 //!
 //! The node that receives a request checks the token's signature, audience and expiry. Everything
 //! else is decided here, when the command is applied: which rule the token's claims match, and
@@ -16,8 +16,8 @@ use chancery_credential::{
 };
 
 use crate::bounds::{
-    EFFECTS_SINCE, LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_KEYS_BYTES,
-    MAX_PLATFORM_RULES, MAX_PLATFORM_URL_BYTES, TENANTS_SINCE,
+    LONGEST_ENROLMENT_MS, MAX_CLAIM_BYTES, MAX_PLATFORM_KEYS_BYTES, MAX_PLATFORM_RULES,
+    MAX_PLATFORM_URL_BYTES,
 };
 use crate::command::details::{Details, hash_of};
 use crate::command::rejection::{Reason, Rejection};
@@ -27,34 +27,15 @@ use crate::state::encoding::Canonical;
 use crate::state::lists::is_ordered;
 use crate::state::validate::{Broken, ensure};
 
-/// The first cluster version with identity providers.
-pub(crate) const PLATFORMS_SINCE: u32 = 4;
-/// The first cluster version in which an identity provider's tokens can identify people.
-pub(crate) const PEOPLE_SINCE: u32 = 5;
-
-/// The first cluster version in which an identity provider can suspend the agents that its tokens
-/// enrol.
-pub const PROVIDER_SUSPENSIONS_SINCE: u32 = 8;
-
 /// The claims that identify a pod, job or machine, and are the same in all its tokens. In order,
-/// they are for Kubernetes, GitHub Actions, GitLab CI, EC2 and Compute Engine. Each is paired with
-/// the first cluster version that uses it.
-const WORKLOAD_CLAIMS: [(&str, u32); 5] = [
-    ("/kubernetes.io/pod/uid", EFFECTS_SINCE),
-    ("check_run_id", EFFECTS_SINCE),
-    ("job_id", EFFECTS_SINCE),
-    (
-        "/https:~1~1sts.amazonaws.com~1/ec2_source_instance_arn",
-        TENANTS_SINCE,
-    ),
-    ("/google/compute_engine/instance_id", TENANTS_SINCE),
+/// they are for Kubernetes, GitHub Actions, GitLab CI, EC2 and Compute Engine.
+pub(crate) const WORKLOAD_CLAIMS: [&str; 5] = [
+    "/kubernetes.io/pod/uid",
+    "check_run_id",
+    "job_id",
+    "/https:~1~1sts.amazonaws.com~1/ec2_source_instance_arn",
+    "/google/compute_engine/instance_id",
 ];
-
-/// The [`WORKLOAD_CLAIMS`] of a cluster version.
-pub(crate) fn workload_claims(version: u32) -> impl Iterator<Item = &'static str> {
-    let known = WORKLOAD_CLAIMS.into_iter();
-    known.filter_map(move |(name, since)| (version >= since).then_some(name))
-}
 
 /// An identity provider, and which of its tokens enrol an instance of which agent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -73,9 +54,9 @@ pub struct PlatformSpec {
     /// 1 to 64 rules. The first one that matches a token applies.
     pub rules: Vec<PlatformRule>,
     /// A pattern for the tenant of the people who sign in at this provider. `{name}` stands for the
-    /// value of the claim `name`. Empty means that they have no tenant. From cluster version 25 on.
+    /// value of the claim `name`. Empty means that they have no tenant.
     pub tenant: String,
-    /// The claim that identifies a person's account; empty for the default. From cluster version 25 on.
+    /// The claim that identifies a person's account; empty for the default.
     pub account_claim: String,
 }
 
@@ -163,9 +144,9 @@ impl PlatformSpec {
     }
 
     /// A hash that identifies the pod, CI job or machine named in these claims, if they name one.
-    pub(crate) fn workload_of(&self, claims: &[PlatformClaim], version: u32) -> Option<SecretHash> {
+    pub(crate) fn workload_of(&self, claims: &[PlatformClaim]) -> Option<SecretHash> {
         let claim = |name: &str| claims.iter().find(|claim| claim.name == name);
-        let claim = workload_claims(version).find_map(claim)?;
+        let claim = WORKLOAD_CLAIMS.into_iter().find_map(claim)?;
         Some(SecretHash::of_secret(&format!("{} {claim}", self.issuer)))
     }
 
@@ -305,7 +286,7 @@ impl PlatformSpec {
         }
         out.text(review_url);
         out.list(rules, |out, rule| rule.encode(out));
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if !tenant.is_empty() || !account_claim.is_empty() {
             out.text("people's settings");
             out.text(tenant);
@@ -420,7 +401,7 @@ impl State {
             return false;
         };
         let mut rules = platform.spec.rules.iter();
-        self.version() >= PROVIDER_SUSPENSIONS_SINCE && rules.any(|rule| rule.may_name(id))
+        rules.any(|rule| rule.may_name(id))
     }
 
     /// The templates of the rules that would register this agent if it did not exist.

@@ -37,8 +37,8 @@ pub struct PlatformRule {
     /// Set if the tokens identify people: what agents may do on their behalf. `agent` is then the
     /// pattern for the person's id, and the tokens enrol no instance.
     pub people: Option<Box<People>>,
-    /// If the tokens are those of people who sign in as operators, what they may do. `agent` then is the
-    /// operator's name. From cluster version 10 on.
+    /// If the tokens are those of people who sign in as operators, what they may do. `agent` then
+    /// is the operator's name.
     pub operators: Option<Box<Operators>>,
 }
 
@@ -299,7 +299,7 @@ impl PlatformRule {
         out.text(agent);
         out.text(like.as_ref().map_or("", SpiffeId::as_str));
         out.u64(*lifetime_ms);
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if let Some(People { grant_set, agents }) = people.as_deref() {
             out.text("people");
             out.text(grant_set.as_str());

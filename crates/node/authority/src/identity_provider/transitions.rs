@@ -98,7 +98,7 @@ impl Transition<'_> {
         }
         let next = next.filter(|it| it.issuer == before.issuer && it.tenant == before.tenant);
         let next = next.map(of_people).unwrap_or_default();
-        if !self.has_effects() || next.starts_with(&of_people(before)) {
+        if next.starts_with(&of_people(before)) {
             return;
         }
         for rule in &before.rules {

@@ -1,5 +1,5 @@
-//! Instances of agents, and their enrolment secrets. Both are available from cluster version 3.
-//! Both expire by log time, so a wrong wall clock neither shortens nor extends their lifetime.
+//! Instances of agents, and their enrolment secrets. Both expire by log time, so a wrong wall clock
+//! neither shortens nor extends their lifetime.
 
 mod transitions;
 
@@ -16,13 +16,6 @@ use crate::person::{Origin, RunStart};
 use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::validate::{Broken, ensure};
-
-/// The first cluster version with instances.
-pub(crate) const INSTANCES_SINCE: u32 = 3;
-/// The first cluster version that tracks the runs of instances, to detect copied keys.
-pub(crate) const RUNS_SINCE: u32 = 4;
-/// The first cluster version in which a run can keep others from using its key.
-pub(crate) const EXCLUSIVE_RUNS_SINCE: u32 = 5;
 
 /// An instance: one process of an agent, with a key of its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,15 +35,15 @@ pub struct InstanceRecord {
     pub ends_ms: u64,
     /// The hash of the identity provider token that enrolled the instance, if one did.
     pub platform_token: Option<Box<SecretHash>>,
-    /// A hash that identifies its pod or job, if that token names one. From cluster version 12 on.
+    /// A hash that identifies its pod or job, if that token names one.
     pub workload: Option<Box<SecretHash>>,
     /// The last run that started with the instance's key. `None` until the second run, and after a
     /// resumption. Boxed because few instances have one.
     pub run: Option<Box<Run>>,
-    /// Who started it, if it is an interactive run. From cluster version 20 on.
+    /// Who started it, if it is an interactive run.
     pub origin: Option<Box<Origin>>,
     /// Hashes that identify the people and operators whose private keys the instance's program can
-    /// read. The person that the instance acts for is not listed. From cluster version 22 on.
+    /// read. The person that the instance acts for is not listed.
     pub exposes: Box<[SecretHash]>,
 }
 
@@ -99,7 +92,7 @@ impl InstanceRecord {
         out.text(description);
         out.u64(*lifetime_ms);
         out.u64(*ends_ms);
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if let Some(token) = platform_token {
             out.fixed(token.as_bytes());
         }
@@ -198,7 +191,7 @@ pub struct EnrolmentSpec {
     /// How long the instance lasts after it was last renewed, in milliseconds: 5 minutes to 90
     /// days.
     pub lifetime_ms: u64,
-    /// Set if the sender runs the instance interactively. From cluster version 20 on.
+    /// Set if the sender runs the instance interactively.
     pub run: Option<Box<RunStart>>,
 }
 

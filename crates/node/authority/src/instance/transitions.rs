@@ -10,7 +10,7 @@ use crate::bounds::{MAX_EXPIRED_PER_COMMAND, MAX_RENEWED_AT_ONCE};
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::instance::{EnrolmentRecord, EnrolmentSpec, INSTANCES_SINCE, InstanceRecord, Run};
+use crate::instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
 use crate::state::key_holders::Holder;
 use crate::state::row::{Row, RowKey};
 use crate::suspension::link::Linked;
@@ -190,13 +190,12 @@ impl Transition<'_> {
         Answer::Expired(u32::try_from(ended.len()).unwrap_or(u32::MAX))
     }
 
-    /// Drops an expired instance. From cluster version 4 on, a suspended instance of a registered
-    /// agent is extended instead, so that its process cannot escape the suspension by enrolling
-    /// again.
+    /// Drops an expired instance. A suspended instance of a registered agent is extended instead,
+    /// so that its process cannot escape the suspension by enrolling again.
     fn expire_instance(&mut self, instance: &Arc<InstanceRecord>) {
         let is_present = self.state.current_instance(instance.number).is_some();
         let is_suspended = self.state.is_suspended(&instance.number.subject());
-        if is_present && is_suspended && self.state.version() > INSTANCES_SINCE {
+        if is_present && is_suspended {
             self.put(Row::Instance(Arc::new(InstanceRecord {
                 ends_ms: self.now.log_ms.saturating_add(instance.lifetime_ms),
                 ..InstanceRecord::clone(instance)
@@ -217,8 +216,8 @@ impl Transition<'_> {
         }
     }
 
-    /// Deletes an instance. From cluster version 12 on, its suspension remains, and blocks its key
-    /// and its pod or job from enrolling again until it is resumed.
+    /// Deletes an instance. Its suspension remains, and blocks its key and its pod or job from
+    /// enrolling again until it is resumed.
     fn drop_instance(&mut self, instance: &InstanceRecord) {
         let subject = instance.number.subject();
         if self.state.is_suspended(&subject) {
@@ -230,9 +229,6 @@ impl Transition<'_> {
             }
         }
         self.erase(RowKey::Instance(instance.number));
-        if !self.has_effects() {
-            self.erase(RowKey::Suspension(subject));
-        }
         self.instance_changed(instance.key, &instance.agent);
     }
 

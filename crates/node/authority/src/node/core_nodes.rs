@@ -6,8 +6,6 @@ use chancery_credential::NodeNumber;
 
 use crate::state::State;
 
-/// The first cluster version in which some members are not core nodes.
-pub const CORE_NODES_SINCE: u32 = 21;
 /// If the cluster has fewer voters than this, its oldest read replicas that mint also become core
 /// nodes, up to this total.
 const MIN_CORE_NODES: usize = 3;
@@ -17,13 +15,12 @@ impl State {
     #[must_use]
     pub fn core_nodes(&self) -> Vec<NodeNumber> {
         let members = || self.permanent_nodes().filter(|node| node.stands());
-        let is_everyone = self.version() < CORE_NODES_SINCE;
         let voters = members().filter(|node| node.votes).count();
         let replicas = members().filter(|node| !node.votes && !node.check_only);
         let replicas = replicas.take(MIN_CORE_NODES.saturating_sub(voters));
         let replicas = Vec::from_iter(replicas.map(|node| node.number));
         members()
-            .filter(|node| is_everyone || node.votes || replicas.contains(&node.number))
+            .filter(|node| node.votes || replicas.contains(&node.number))
             .map(|node| node.number)
             .collect()
     }
@@ -31,6 +28,6 @@ impl State {
     /// Whether `node` does the work of a core node.
     #[must_use]
     pub fn is_core(&self, node: NodeNumber) -> bool {
-        self.version() < CORE_NODES_SINCE || self.core_nodes().contains(&node)
+        self.core_nodes().contains(&node)
     }
 }

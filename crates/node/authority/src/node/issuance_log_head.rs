@@ -8,9 +8,6 @@ use crate::command::event::Answer;
 use crate::command::rejection::{Reason, Rejection};
 use crate::transition::Transition;
 
-/// The first cluster version in which nodes anchor the heads of their issuance logs.
-pub const ISSUANCE_LOG_HEADS_SINCE: u32 = 9;
-
 /// The end of the synced part of a node's issuance log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordsHead {

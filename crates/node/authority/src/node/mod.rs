@@ -160,7 +160,7 @@ impl NodeRecord {
         out.u64(admitted_at.0);
         out.flag(removed_at.is_some());
         out.u64(removed_at.map_or(0, |at| at.0));
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if let Some(Pooled { name, secret }) = pool {
             out.text(name.as_str());
             out.keys(&[*secret]);

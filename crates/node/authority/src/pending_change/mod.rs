@@ -1,5 +1,4 @@
-//! Two-person approval: commands that are pending until a second operator approves them. Available
-//! from cluster version 10.
+//! Two-person approval: commands that are pending until a second operator approves them.
 //!
 //! A cluster setting enables it. A command then needs approval because of the access that it adds
 //! (its gains), or because it removes or restricts another admin.
@@ -18,7 +17,6 @@ use chancery_credential::{Revision, Subject};
 
 use crate::access::gains::{Effect, Gain, Grantee};
 use crate::access::role::{Role, Roles};
-use crate::bounds::{EFFECTS_SINCE, LIMITS_SINCE, SUSPENSIONS_DROP_SINCE};
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::{Actor, Meta, Stamped};
@@ -28,8 +26,6 @@ use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::validate::{Broken, ensure};
 
-/// The first cluster version with two-person approval.
-pub const APPROVALS_SINCE: u32 = 10;
 /// Maximum number of commands that await approval.
 pub const MAX_PENDING: usize = 64;
 /// Once this many changes are pending, team-limited operators cannot add more, so that they cannot
@@ -143,8 +139,7 @@ impl State {
     }
 
     /// Whether the command removes or restricts another admin. That needs approval, or one stolen
-    /// key could remove everyone who can approve its removal. Before cluster version 12 only admins
-    /// with no expiry date are protected.
+    /// key could remove everyone who can approve its removal.
     fn changes_other_admin(&self, stamped: &Stamped, now_ms: u64) -> bool {
         let (actor, command) = (&stamped.meta.actor, &stamped.command);
         let named = match command {
@@ -157,7 +152,7 @@ impl State {
         };
         named.is_some_and(|operator| {
             operator.is_permanent_admin() && !actor.is_operator(&operator.name)
-        }) || self.version() >= EFFECTS_SINCE && self.targets(actor, command).iter().any(is_admin)
+        }) || self.targets(actor, command).iter().any(is_admin)
     }
 
     /// Rejects the approval of a command by the person who sent it, under any name.
@@ -191,25 +186,20 @@ impl State {
         }
         let roles = self.authenticated_roles(stamped, now_ms)?;
         self.check_may_send(&pending.command, &stamped.meta.actor, roles)?;
-        if self.version() >= LIMITS_SINCE {
-            self.check_limits(&stamped.meta.actor, &pending.command, now_ms)?;
-        }
-        let has_effects = self.version() >= EFFECTS_SINCE;
-        if has_effects {
-            self.check_other_person(&stamped.meta.actor, pending)?;
-            let operators = [&stamped.meta.actor, &pending.meta.actor];
-            self.check_no_obstruction(&operators, &pending.command)?;
-            (operators.iter())
-                .try_for_each(|operator| self.check_leaves_approvers(operator, pending))?;
-        }
+        self.check_limits(&stamped.meta.actor, &pending.command, now_ms)?;
+        self.check_other_person(&stamped.meta.actor, pending)?;
+        let operators = [&stamped.meta.actor, &pending.meta.actor];
+        self.check_no_obstruction(&operators, &pending.command)?;
+        (operators.iter())
+            .try_for_each(|operator| self.check_leaves_approvers(operator, pending))?;
         // The target of a removal could otherwise void it by revoking the node that it came through.
-        let is_removal = has_effects && self.is_removal(&pending.meta.actor, &pending.command);
+        let is_removal = self.is_removal(&pending.meta.actor, &pending.command);
         // Check that the node that received the change (`via`) has not been removed or quarantined.
         // Skip this if `via` is `NO_NODE`, which means that a pool replica received the change and
         // has since left.
         if !is_removal && pending.meta.via != crate::NO_NODE {
             self.check_entry_node(&pending.meta).map_err(|rejection| {
-                match has_effects && rejection.reason() == Reason::ViaUnknown {
+                match rejection.reason() == Reason::ViaUnknown {
                     true => Rejection::new(Reason::PendingNodeGone, number),
                     false => rejection,
                 }
@@ -242,7 +232,7 @@ impl State {
     }
 
     /// Rejects a command that declines or supersedes a pending change, or registers a key that the
-    /// change adds, unless `actor` may decline that change. From cluster version 14 on.
+    /// change adds, unless `actor` may decline that change.
     pub(crate) fn check_pending_kept(
         &self,
         actor: &Actor,
@@ -292,7 +282,7 @@ impl State {
     pub(crate) fn pending_capacity(&self, actor: &Actor) -> usize {
         let is_admin =
             (self.operator_of(actor)).is_some_and(|operator| operator.roles.contains(Role::Admin));
-        match self.version() >= LIMITS_SINCE && !is_admin && self.is_team(actor, Role::Registrar) {
+        match !is_admin && self.is_team(actor, Role::Registrar) {
             true => MAX_TEAM_PENDING,
             false => MAX_PENDING,
         }
@@ -309,9 +299,7 @@ impl State {
             own.iter().any(|one| changed.contains(one))
                 || match command {
                     Command::Suspend(subject) => self.bypasses_suspension(pending, subject),
-                    Command::RemoveOperator(name) if self.version() >= EFFECTS_SINCE => {
-                        pending.meta.actor.is_operator(name)
-                    }
+                    Command::RemoveOperator(name) => pending.meta.actor.is_operator(name),
                     _ => false,
                 }
         };
@@ -326,9 +314,7 @@ impl State {
         {
             (_, Gain::LeavesOwner(left), Subject::Owner(owner)) => left == owner,
             (_, Gain::LeavesGrantSet(left), Subject::GrantSet(set)) => left == set,
-            (Grantee::Agent { id, .. }, Gain::EnrolmentSecret, _) => {
-                self.version() >= EFFECTS_SINCE && self.stops(suspended, id)
-            }
+            (Grantee::Agent { id, .. }, Gain::EnrolmentSecret, _) => self.stops(suspended, id),
             _ => false,
         };
         // An enrolment secret is matched by the agent's id, because the agent may be unregistered
@@ -336,14 +322,13 @@ impl State {
         let is_own_secret = matches!((&earlier.command, suspended),
             (Command::AddEnrolment(spec), Subject::Agent(id)) if spec.agent == *id);
         let effects = self.gains(&earlier.meta.actor, &earlier.command);
-        self.version() >= SUSPENSIONS_DROP_SINCE
-            && (is_own_secret
-                || (effects.iter()).any(|effect| {
-                    effect
-                        .gains
-                        .iter()
-                        .any(|gain| bypasses_suspension(&effect.grantee, gain))
-                }))
+        is_own_secret
+            || (effects.iter()).any(|effect| {
+                effect
+                    .gains
+                    .iter()
+                    .any(|gain| bypasses_suspension(&effect.grantee, gain))
+            })
     }
 
     /// Admins with no expiry date.

@@ -8,7 +8,6 @@ use chancery_credential::{PrincipalName, Revision};
 use crate::access::gains::Gain;
 use crate::access::role::Roles;
 use crate::agent::unlimited_last;
-use crate::bounds::EFFECTS_SINCE;
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::{Actor, Stamped};
@@ -40,12 +39,9 @@ impl State {
     }
 
     /// Rejects a command that needs no approval if it obstructs its sender's pending removal, or
-    /// declines a removal that the sender could not approve. From cluster version 12 on.
+    /// declines a removal that the sender could not approve.
     pub(crate) fn check_unobstructive(&self, stamped: &Stamped) -> Result<(), Rejection> {
         let (actor, command) = (&stamped.meta.actor, &stamped.command);
-        if self.version() < EFFECTS_SINCE {
-            return Ok(());
-        }
         // Only somebody who could approve a removal may decline it.
         if let Command::Decline(number) = command
             && let Some(pending) = self.pending(*number)

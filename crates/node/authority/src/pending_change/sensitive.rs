@@ -9,14 +9,13 @@ use chancery_credential::{
 
 use crate::access::gains::{Gain, Grantee};
 use crate::agent::AgentTerms;
-use crate::bounds::EFFECTS_SINCE;
 use crate::command::Command;
 use crate::identity_provider::rule::PlatformRule;
 use crate::state::State;
 
-/// The state as two-person approval sees it. From cluster version 12 on, that is the current state
-/// together with every pending change: otherwise one operator could join a grant set while its
-/// sensitive grant waits, and gain it when somebody else approves.
+/// The state as two-person approval sees it. That is the current state together with every pending
+/// change: otherwise one operator could join a grant set while its sensitive grant waits, and gain
+/// it when somebody else approves.
 pub struct Sensitivity<'a> {
     state: &'a State,
     pending: Vec<&'a Command>,
@@ -31,7 +30,6 @@ impl State {
         let pending = self
             .all_pending()
             .filter(|pending| !pending.has_ended(now_ms));
-        let pending = pending.filter(|_| self.version() >= EFFECTS_SINCE);
         let pending: Vec<_> = pending.map(|pending| &pending.command).collect();
         let proposed = pending.iter().filter_map(|command| match command {
             Command::SetSettings(change) => change.sensitive.as_ref(),
@@ -50,9 +48,6 @@ impl<'a> Sensitivity<'a> {
     /// Whether a gain widens access to a sensitive audience.
     #[must_use]
     pub fn is_sensitive(&self, grantee: &Grantee, gain: &Gain) -> bool {
-        if self.state.version() < EFFECTS_SINCE {
-            return self.was_sensitive(grantee, gain);
-        }
         let overlaps = |audience: &AudiencePattern| {
             (self.sensitive.iter()).any(|sensitive| sensitive.may_overlap(audience))
         };
@@ -162,24 +157,6 @@ impl<'a> Sensitivity<'a> {
             | Gain::Audience(_)
             | Gain::Setting { .. } => Vec::new(),
         }
-    }
-
-    /// Whether a gain is sensitive under the rule of cluster versions 10 and 11. That rule
-    /// considers fewer kinds of gain, ignores a grant that the agent already has through another
-    /// grant set, and requires one audience pattern to cover the other.
-    fn was_sensitive(&self, grantee: &Grantee, gain: &Gain) -> bool {
-        let had = match (grantee, gain) {
-            (Grantee::Agent { before, .. }, Gain::Grant(_) | Gain::GrantSet(_)) => {
-                before.as_ref().map(|terms| self.grants_of(terms))
-            }
-            (_, Gain::Grant(_) | Gain::Key(_) | Gain::Expiry(_) | Gain::EnrolmentSecret) => None,
-            _ => return false,
-        };
-        let is_new = |grant: &&Grant| !had.iter().flatten().any(|old| old.covers(grant));
-        let mut new = self.reach(grantee, gain).into_iter().filter(is_new);
-        new.any(|Grant { audience, .. }| {
-            (self.sensitive.iter()).any(|it| it.covers(audience) || audience.covers(it))
-        })
     }
 
     /// Returns `first` and every audience that can be reached from it by following onward

@@ -60,9 +60,7 @@ impl Transition<'_> {
                 && !pending.has_ended(self.now.calendar_ms())
                 && self.state.is_removal(actor, &pending.command)
         });
-        self.has_effects()
-            && self.state.is_removal(actor, &stamped.command)
-            && own.count() < RESERVED_REMOVALS
+        self.state.is_removal(actor, &stamped.command) && own.count() < RESERVED_REMOVALS
     }
 
     /// Drops a pending command without executing it.

@@ -7,7 +7,6 @@
 use chancery_credential::SecretHash;
 
 use super::tenant::only_value;
-use crate::bounds::TENANTS_SINCE;
 use crate::command::rejection::{Reason, Rejection};
 use crate::identity_provider::PlatformSpec;
 use crate::identity_provider::rule::PlatformClaim;
@@ -60,8 +59,7 @@ impl State {
 
     /// The claims, besides `sub`, that can identify an account at this issuer.
     pub(crate) fn account_claims(&self, issuer: &str) -> impl Iterator<Item = &str> {
-        let all = self.account_claim(issuer).into_iter().chain(OKTA_CLAIMS);
-        all.filter(|_| self.version() >= TENANTS_SINCE)
+        self.account_claim(issuer).into_iter().chain(OKTA_CLAIMS)
     }
 
     /// The account of a token with these claims. Fails if the claim that identifies it is missing.
@@ -114,9 +112,7 @@ impl State {
     /// The user's ID, if these are the claims of an access token from Okta.
     fn okta_user<'a>(&self, claims: &'a [PlatformClaim]) -> Option<&'a str> {
         let [user, client] = OKTA_CLAIMS.map(|it| only_value(claims, it));
-        user.filter(|it| {
-            it.starts_with(OKTA_USER) && client.is_some() && self.version() >= TENANTS_SINCE
-        })
+        user.filter(|it| it.starts_with(OKTA_USER) && client.is_some())
     }
 
     /// Checks that a person's token has the claim that identifies accounts, if an operator has

@@ -5,8 +5,6 @@
 //! mark is stored on the login, so that it remains after the run's instance is erased. An operator
 //! keeps their key long-term, so its exposure is stored only on the instance, and ends with the
 //! run.
-//!
-//! Before cluster version 22, only the login that starts the run is marked.
 
 use std::sync::Arc;
 
@@ -85,10 +83,8 @@ impl State {
 
     /// Whether the account's login keys are readable by a current run without isolation.
     pub(super) fn has_unisolated_run(&self, account: &SecretHash) -> bool {
-        self.has_person_accounts()
-            && self.rows_of_owner(account).any(
-                |row| matches!(row, RowKey::Instance(it) if self.current_instance(*it).is_some()),
-            )
+        self.rows_of_owner(account)
+            .any(|row| matches!(row, RowKey::Instance(it) if self.current_instance(*it).is_some()))
     }
 }
 
@@ -111,7 +107,7 @@ impl Transition<'_> {
     /// it as exposed.
     pub(crate) fn expose_starter(&mut self, number: InstanceNumber) {
         let instance = self.state.current_instance(number).cloned();
-        if let Some(instance) = instance.filter(|_| self.state.has_person_accounts())
+        if let Some(instance) = instance
             && let Some(origin) = instance.origin.as_ref().filter(|it| !it.run.is_isolated)
         {
             self.expose(&instance, self.state.key_owner(&origin.actor, None));
@@ -119,7 +115,7 @@ impl Transition<'_> {
     }
 
     /// Marks the keys of everyone who has started a current run without isolation as exposed,
-    /// because the run's program can read them. Called when the cluster is upgraded to version 22.
+    /// because the run's program can read them. A step of the migration.
     pub(crate) fn expose_existing_logins(&mut self) {
         let rows = self.state.tables.actor_rows.values().flatten();
         for row in rows.cloned().collect::<Vec<_>>() {

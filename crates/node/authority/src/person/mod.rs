@@ -1,4 +1,4 @@
-//! People who log in and run agents. Available from cluster version 20.
+//! People who log in and run agents.
 //!
 //! People are not registered: an identity provider's rule for people is their permission. The node
 //! that receives an ID token turns it into a [`Person`], which is stored with a login key or with an
@@ -30,10 +30,8 @@ use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::row::RowKey;
 
-pub use names::{Naming, PERSON_ACCOUNTS_SINCE, PersonName, PersonRecord};
+pub use names::{Naming, PersonName, PersonRecord};
 
-/// The first cluster version with runs for people, their budgets, and the approval of calls.
-pub const RUNS_FOR_PEOPLE_SINCE: u32 = 20;
 /// Maximum number of login keys of a person.
 pub const MAX_LOGINS: usize = 8;
 /// Maximum number of instances and unused enrolment secrets of a person.
@@ -58,7 +56,7 @@ pub struct Person {
     pub rule: SecretHash,
     /// The rule's grant set.
     pub grant_set: GrantSetName,
-    /// The person's tenant. From cluster version 25 on.
+    /// The person's tenant.
     pub tenant: Option<OwnerName>,
     /// When the person's ID token was issued, in seconds since the Unix epoch. If the identity
     /// provider is known to backdate `iat`, that offset is added back.
@@ -179,7 +177,7 @@ impl Person {
         out.fixed(rule.as_bytes());
         out.text(grant_set.as_str());
         out.u64(*confirmed_at);
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if let Some(tenant) = tenant {
             out.text("tenant");
             out.text(tenant.as_str());
@@ -280,14 +278,10 @@ impl State {
         {
             return Err(Rejection::new(Reason::ActorSuspended, tenant));
         }
-        let is_taken = !self.has_person_accounts()
-            && (self.account_in_rows(&person.id)).is_some_and(|it| it != person.account);
-        if self.agent(&person.id).is_some() || is_taken {
+        if self.agent(&person.id).is_some() {
             return Err(Rejection::new(Reason::PersonNameTaken, &person.id));
         }
-        if self.has_person_accounts() {
-            self.check_name(person)?;
-        }
+        self.check_name(person)?;
         match agent.filter(|agent| !person.agents(platform).contains(agent)) {
             Some(agent) => Err(Rejection::new(Reason::AgentNotForPerson, agent)),
             None => Ok(()),
@@ -303,14 +297,6 @@ impl State {
             }
             _ => None,
         }
-    }
-
-    /// The account that the logins and runs under this name belong to; `None` if there are none.
-    /// They all belong to the same account.
-    fn account_in_rows(&self, name: &SpiffeId) -> Option<SecretHash> {
-        let actor = Actor::Person(name.clone());
-        let mut rows = self.tables.rows_of(&actor);
-        rows.find_map(|row| Some(self.person_in_row(row)?.account))
     }
 
     /// Checks that the person has logged in within the last `person_login_s` seconds, unless that

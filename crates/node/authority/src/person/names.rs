@@ -1,4 +1,4 @@
-//! Binds people's names to their accounts. Available from cluster version 22.
+//! Binds people's names to their accounts.
 //!
 //! Suspensions, budgets, runs and records refer to a person by name, but an identity provider can
 //! change a name or give it to someone else. So an account keeps the first name that a rule's pattern
@@ -19,8 +19,6 @@ use crate::state::encoding::Canonical;
 use crate::state::row::{Row, RowKey};
 use crate::transition::{Transition, refuse};
 
-/// The first cluster version that binds names to accounts, and tracks which runs can read a key.
-pub const PERSON_ACCOUNTS_SINCE: u32 = 22;
 /// Maximum number of accounts. Token exchanges stop adding accounts at half of this limit, so that
 /// they cannot block logins.
 const MAX_ACCOUNTS: usize = 200_000;
@@ -34,7 +32,7 @@ pub struct PersonRecord {
     pub account: SecretHash,
     /// A second lookup key for the account: the hash of a claim that is more stable than `sub`. It
     /// finds the account even after `sub` has changed. Set only if the primary key was derived from
-    /// `sub`. From cluster version 25 on.
+    /// `sub`.
     pub alias: Option<SecretHash>,
     /// The account's names. Each identity provider rule builds a name from a pattern. If several
     /// names here come from the same pattern, the account uses the first.
@@ -111,10 +109,6 @@ impl PersonRecord {
 }
 
 impl State {
-    pub(crate) fn has_person_accounts(&self) -> bool {
-        self.version() >= PERSON_ACCOUNTS_SINCE
-    }
-
     /// The record of an account.
     #[must_use]
     pub fn person_record(&self, account: &SecretHash) -> Option<&Arc<PersonRecord>> {
@@ -122,10 +116,10 @@ impl State {
     }
 
     /// The account and name that a token with these claims identifies. Returns `None` if the token
-    /// has no account claim or matches no rule that names a person, and before cluster version 22.
+    /// has no account claim or matches no rule that names a person.
     #[must_use]
     pub fn naming(&self, spec: &PlatformSpec, claims: &[PlatformClaim]) -> Option<Naming> {
-        let (rule, _) = (spec.people_rule_for(claims)).filter(|_| self.has_person_accounts())?;
+        let (rule, _) = spec.people_rule_for(claims)?;
         let (account, alias) = self.account_in(&spec.issuer, claims).ok()?;
         Some(Naming {
             account,
@@ -331,7 +325,7 @@ impl Transition<'_> {
         person: &Person,
         change: impl FnOnce(&mut PersonRecord),
     ) {
-        let naming = (self.state.naming_of(person)).filter(|_| self.state.has_person_accounts());
+        let naming = self.state.naming_of(person);
         if let Some(mut record) = naming.and_then(|it| self.state.with_name(&it, MAX_ACCOUNTS)) {
             change(&mut record);
             self.put_person(record);
@@ -422,8 +416,7 @@ impl Transition<'_> {
         Ok(Answer::Nothing)
     }
 
-    /// Binds the names in existing logins and runs to their accounts. Called when the cluster is
-    /// upgraded to version 22.
+    /// Binds the names in existing logins and runs to their accounts. A step of the migration.
     pub(crate) fn bind_existing_names(&mut self) {
         let state = &*self.state;
         let rows = state.tables.actor_rows.values().flatten();

@@ -6,7 +6,7 @@ use chancery_credential::{InstanceNumber, KeyThumbprint, SpiffeId, Subject};
 
 use super::{
     LogIn, LoginRecord, MAX_CONFIRMED_AT_ONCE, MAX_LOGINS, MAX_OPERATOR_RUNS, MAX_PERSON_RUNS,
-    Origin, Person, RUNS_FOR_PEOPLE_SINCE, RunStart,
+    Origin, Person, RunStart,
 };
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
@@ -103,7 +103,7 @@ impl Transition<'_> {
             (None, _) => MAX_OPERATOR_RUNS,
             (Some(person), Some(login)) if login.person.id == person.id => {
                 self.state.check_person(person, Some(agent))?;
-                if self.state.has_person_accounts() && login.person.account != person.account {
+                if login.person.account != person.account {
                     return refuse(Reason::OtherPerson, &person.id);
                 }
                 self.state.check_last_login(person)?;
@@ -192,9 +192,6 @@ impl Transition<'_> {
     /// Revokes the tokens of each rule for people that `next` removes, changes or takes an agent from.
     /// Its runs can no longer mint, and the tokens that they hold must not outlast that.
     pub(crate) fn revoke_disallowed_runs(&mut self, before: &PlatformSpec, next: &PlatformSpec) {
-        if self.state.version() < RUNS_FOR_PEOPLE_SINCE {
-            return;
-        }
         for (hash, people) in before.people_rules() {
             let kept = next.people_rules().find(|(other, _)| *other == hash);
             let agents = kept.map_or(&[][..], |(_, kept)| &kept.agents);

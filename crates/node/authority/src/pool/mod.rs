@@ -20,10 +20,6 @@ use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::transition::{refuse, shortened};
 
-/// The first cluster version that supports replica pools. From this version on, the leader also
-/// completes the removal of a node by itself.
-pub const POOLS_SINCE: u32 = 26;
-
 /// Maximum sum of the sizes of all pools.
 pub const MAX_POOLED_REPLICAS: u32 = 128;
 
@@ -294,15 +290,13 @@ impl State {
     /// after a pool replica has left.
     #[must_use]
     pub fn is_forgotten(&self, node: NodeNumber) -> bool {
-        self.version() >= POOLS_SINCE
-            && (1..self.next_node()).contains(&node.0)
-            && self.node(node).is_none()
+        (1..self.next_node()).contains(&node.0) && self.node(node).is_none()
     }
 
     /// Whether any node [`is_forgotten`](Self::is_forgotten).
     #[must_use]
     pub fn has_forgotten_nodes(&self) -> bool {
-        self.version() >= POOLS_SINCE && self.tables.nodes.len() as u64 + 1 < self.next_node()
+        self.tables.nodes.len() as u64 + 1 < self.next_node()
     }
 
     /// How long a pool replica may be silent before the leader removes it, in seconds.

@@ -48,7 +48,7 @@ impl Transition<'_> {
             let now_ms = self.now.calendar_ms();
             self.link_limits(agent, |state, it| state.is_limited(it, now_ms));
         }
-        // The agent's tokens have expired, but its streams at older gateways end only by a revocation.
+        // The agent's tokens have expired, and a revocation ends its open streams at once.
         if self.state.has_gateways() {
             self.revoke_tokens_of(Subject::Agent(agent.id.clone()));
         }
@@ -60,9 +60,7 @@ impl Transition<'_> {
         match holder {
             Holder::Agent(id) => {
                 if let Some(agent) = self.state.agent(id).map(Arc::clone) {
-                    if self.has_limits() {
-                        self.note_expiry(&agent);
-                    }
+                    self.note_expiry(&agent);
                     self.drop_agent(&agent, !self.is_renewable(&agent));
                 }
             }

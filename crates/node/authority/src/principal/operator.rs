@@ -28,8 +28,7 @@ pub struct OperatorSpec {
     pub keys: Vec<KeyThumbprint>,
     /// When the registration expires, in seconds since the Unix epoch; 0: never.
     pub expires_at: u64,
-    /// The only owners whose agents it manages; empty: all. At most 64, none for an admin. From cluster
-    /// version 10 on.
+    /// The only owners whose agents it manages; empty: all. At most 64, none for an admin.
     pub owners: Vec<OwnerName>,
 }
 
@@ -44,7 +43,7 @@ pub struct OperatorChange {
     pub keys: KeyChange,
     /// When the registration expires, in seconds since the Unix epoch; 0: never.
     pub expires_at: Option<u64>,
-    /// All owners whose agents it manages afterwards; empty: no limit. From cluster version 10 on.
+    /// All owners whose agents it manages afterwards; empty: no limit.
     pub owners: Option<Vec<OwnerName>>,
 }
 
@@ -169,7 +168,7 @@ impl OperatorRecord {
         out.u64(*expires_at);
         out.u64(added_at.0);
         out.u64(*asked_ms);
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if !owners.is_empty() {
             out.text("owners");
             out.list(owners, |out, owner| out.text(owner.as_str()));

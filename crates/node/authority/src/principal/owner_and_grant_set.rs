@@ -27,6 +27,6 @@ pub struct GrantSetRecord {
     /// Requests made before this time do not change the record, in milliseconds since the Unix
     /// epoch.
     pub asked_ms: u64,
-    /// The owners whose teams may assign this set to their agents. From cluster version 10 on.
+    /// The owners whose teams may assign this set to their agents.
     pub shared_with: Box<[OwnerName]>,
 }

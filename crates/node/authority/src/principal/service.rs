@@ -23,7 +23,7 @@ pub struct ServiceSpec {
     pub audiences: Vec<Audience>,
     /// The service's 1 to 8 keys. No other principal or node may have them.
     pub keys: Vec<KeyThumbprint>,
-    /// What nodes enforce when it introspects a token. From cluster version 24 on.
+    /// What nodes enforce when it introspects a token.
     pub introspection: Introspection,
 }
 
@@ -36,7 +36,7 @@ pub struct ServiceChange {
     pub audiences: Option<Vec<Audience>>,
     /// Keys to add and to remove.
     pub keys: KeyChange,
-    /// The introspection settings to change. From cluster version 24 on.
+    /// The introspection settings to change.
     pub introspection: Introspection,
 }
 
@@ -50,7 +50,7 @@ pub struct ServiceRecord {
     /// Requests made before this time do not change the record, in milliseconds since the Unix
     /// epoch.
     pub asked_ms: u64,
-    /// Set for a gateway, which has no audiences. From cluster version 13 on.
+    /// Set for a gateway, which has no audiences.
     pub gateway: Option<GatewayTerms>,
 }
 
@@ -129,7 +129,7 @@ impl ServiceRecord {
         out.keys(keys);
         out.u64(added_at.0);
         out.u64(*asked_ms);
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if let Some(GatewayTerms { addresses }) = gateway {
             out.list(addresses, |out, address| out.text(address));
         }

@@ -10,7 +10,6 @@ use crate::command::Command;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
-use crate::instance::INSTANCES_SINCE;
 use crate::principal::operator::{OperatorChange, OperatorRecord, OperatorSpec};
 use crate::principal::owner_and_grant_set::{GrantSetRecord, OwnerRecord};
 use crate::principal::service::{ServiceChange, ServiceRecord, ServiceSpec};
@@ -48,8 +47,8 @@ impl Transition<'_> {
         grants: &[Grant],
         keep_tokens: bool,
     ) -> Result<Answer, Rejection> {
-        check_grants(grants, self.state.version())?;
-        if name.is_reserved() && self.state.version() >= INSTANCES_SINCE {
+        check_grants(grants)?;
+        if name.is_reserved() {
             return Err(Rejection::new(Reason::NameReserved, name));
         }
         if (name.connection_name()).is_some_and(|it| self.state.connection(it).is_some()) {
@@ -138,8 +137,7 @@ impl Transition<'_> {
         let unknown = || Rejection::new(Reason::OperatorUnknown, name);
         let former = self.state.operator(name).cloned().ok_or_else(unknown)?;
         // The operator could otherwise block its own restriction with future-dated requests.
-        let is_protected = self.has_effects()
-            && self.state.has_two_person_approval()
+        let is_protected = self.state.has_two_person_approval()
             && (self.state).is_removal(self.actor, &Command::UpdateOperator(change.clone()));
         if !is_protected {
             self.check_not_outdated(former.asked_ms, format_args!("operator {name}"))?;
@@ -188,8 +186,7 @@ impl Transition<'_> {
         let actor = Actor::Operator(name.clone());
         let Some(record) = self.state.operator(name).cloned() else {
             let mut calls = self.state.tables.held_calls.values();
-            let has_answered = self.state.has_person_accounts()
-                && calls.any(|it| it.answered_by.as_ref() == Some(&actor));
+            let has_answered = calls.any(|it| it.answered_by.as_ref() == Some(&actor));
             if !has_answered && self.state.tables.rows_of(&actor).next().is_none() {
                 return Err(Rejection::new(Reason::OperatorUnknown, name));
             }

@@ -13,8 +13,6 @@ use crate::state::encoding::Canonical;
 use crate::state::key_holders::Holder;
 use crate::state::validate::{Broken, ensure};
 
-/// The first cluster version with public keys.
-pub(crate) const PUBLIC_KEYS_SINCE: u32 = 6;
 /// The largest public key, bytes of its SubjectPublicKeyInfo.
 pub(crate) const MAX_PUBLIC_KEY: usize = 1024;
 

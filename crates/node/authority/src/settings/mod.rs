@@ -72,29 +72,29 @@ macro_rules! define {
             /// the mint, or `drop` the record and log a gap.
             pub records_when_behind: WhenBehind,
             /// Whether nodes throttle an agent to its usual rate when anomaly detection raises an
-            /// alert about its mint rate. Needs cluster version 9.
+            /// alert about its mint rate.
             pub slow_on_alert: bool,
             /// Whether two-person approval is enabled: changes to operators, identity providers and
-            /// settings wait until a second operator approves them. Needs cluster version 10.
+            /// settings wait until a second operator approves them.
             pub second_person: bool,
             /// The sensitive audiences, as at most 64 patterns. With two-person approval enabled,
             /// granting an agent access to one of them needs a second operator's approval.
             pub sensitive: Vec<AudiencePattern>,
             /// The number of days without a mint after which an agent is suspended automatically,
-            /// until an operator resumes it. 0 disables this. Needs cluster version 10.
+            /// until an operator resumes it. 0 disables this.
             pub hold_idle_days: u64,
             /// How long after a person's last ID token was issued their runs stop, in seconds. It
             /// bounds both the time to offboard a person, and the outage of their identity provider
-            /// that runs survive. Needs cluster version 20.
+            /// that runs survive.
             pub person_grace_s: u64,
             /// How long a person's ID tokens are accepted after their last `chancery login`, in
-            /// seconds. 0 means no limit. Needs cluster version 22.
+            /// seconds. 0 means no limit.
             pub person_login_s: u64,
             /// Whether people and operators may approve the calls of their own runs that are not
-            /// isolated, although such an agent can read their key. Needs cluster version 20.
+            /// isolated, although such an agent can read their key.
             pub unisolated_self_approval: bool,
             /// The DNS names and IP addresses that every node's server certificate needs besides
-            /// the issuer URL's host, such as a load balancer's. Needs cluster version 23.
+            /// the issuer URL's host, such as a load balancer's.
             pub server_names: Vec<String>,
             /// Longer durations from previous settings that may still be in use. No command sets
             /// them directly.

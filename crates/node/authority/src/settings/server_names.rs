@@ -4,8 +4,6 @@ use std::net::IpAddr;
 
 use crate::settings::Settings;
 
-/// The cluster version from which [`Settings::server_names`] can be set.
-pub const SERVER_NAMES_SINCE: u32 = 23;
 /// The most entries in [`Settings::server_names`].
 pub(super) const MAX_SERVER_NAMES: usize = 32;
 

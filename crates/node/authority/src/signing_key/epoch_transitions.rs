@@ -30,8 +30,8 @@ impl Transition<'_> {
         Ok(Answer::Epoch(number))
     }
 
-    /// Starts an epoch if the limit allows, so that nodes register the new cluster version's key
-    /// types without waiting for the next scheduled rotation.
+    /// Starts an epoch if the limit allows, so that nodes register new keys without waiting for the
+    /// next scheduled rotation. A step of the migration.
     pub(crate) fn open_epoch_for_new_keys(&mut self) {
         let lack_keys = self
             .state

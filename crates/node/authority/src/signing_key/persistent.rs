@@ -5,7 +5,6 @@ use std::sync::Arc;
 use chancery_credential::NodeNumber;
 
 use crate::bounds::PERSISTENT_KEY_LIFETIME_MS;
-use crate::node::core_nodes::CORE_NODES_SINCE;
 use crate::signing_key::{IssuerRecord, SigningKeyStatus};
 use crate::state::State;
 
@@ -50,9 +49,7 @@ impl State {
     /// nodes that the JWKS could exceed `MAX_ES256_KEYS`.
     #[must_use]
     pub fn omits_in_memory_es256(&self) -> bool {
-        !self.has_per_node_es256()
-            || self.version() >= CORE_NODES_SINCE
-                && self.minting_nodes() > MAX_NODES_WITH_IN_MEMORY_ES256
+        !self.has_per_node_es256() || self.minting_nodes() > MAX_NODES_WITH_IN_MEMORY_ES256
     }
 
     /// A node's active persistent signing keys, in order.

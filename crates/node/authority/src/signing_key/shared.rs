@@ -20,8 +20,6 @@ use crate::state::State;
 use crate::state::row::Row;
 use crate::transition::Transition;
 
-/// The first cluster version with shared signing keys.
-pub const SHARED_KEYS_SINCE: u32 = 24;
 /// A placeholder node number that no real node has. The record of a shared key uses it, because
 /// that key belongs to no node.
 pub const NO_NODE: NodeNumber = NodeNumber(0);
@@ -88,9 +86,9 @@ impl State {
         (self.issuers_of(NO_NODE)).filter(|key| key.standing == SigningKeyStatus::Open)
     }
 
-    /// Whether each node still signs ES256 tokens with its own keys instead of a shared key. From
-    /// cluster version 24 on, this is false once a shared key has been handed out for signing, or
-    /// if no node has an active ES256 key of its own.
+    /// Whether each node still signs ES256 tokens with its own keys instead of a shared key. This
+    /// is false once a shared key has been handed out for signing, or if no node has an active
+    /// ES256 key of its own.
     #[must_use]
     pub fn has_per_node_es256(&self) -> bool {
         let signs_es256 = |key: &Arc<IssuerRecord>| {
@@ -98,8 +96,7 @@ impl State {
                 && key.keys.p256.is_some()
                 && key.standing == SigningKeyStatus::Open
         };
-        self.version() < SHARED_KEYS_SINCE
-            || self.issuers().all(|key| key.release().is_none()) && self.issuers().any(signs_es256)
+        self.issuers().all(|key| key.release().is_none()) && self.issuers().any(signs_es256)
     }
 
     /// The nodes that register and hold standby keys: the voters that mint, or, if there are none,

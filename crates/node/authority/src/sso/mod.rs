@@ -1,5 +1,5 @@
 //! Single sign-on (SSO) for operators: an identity provider's rules give them roles for a limited
-//! time. Available from cluster version 10.
+//! time.
 
 mod transitions;
 
@@ -19,8 +19,6 @@ use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::lists::sorted;
 
-/// The first cluster version in which operators sign in, and can be limited to owners.
-pub const SIGN_INS_SINCE: u32 = 10;
 /// The shortest SSO session, in milliseconds.
 pub const SHORTEST_SIGN_IN_MS: u64 = 60_000;
 /// The longest SSO session: 12 hours, in milliseconds.
@@ -79,7 +77,7 @@ pub struct SignInTerms {
     pub name: PrincipalName,
     /// The union of the roles that the matching rules give.
     pub roles: Roles,
-    /// The owners of all rules; empty: no limit. From cluster version 12 on each role has its own limit
+    /// The owners of all rules; empty: no limit. Each role has its own limit
     /// ([`State::owner_limit`]).
     pub owners: Vec<OwnerName>,
     /// The shortest session lifetime among the matching rules, in milliseconds.

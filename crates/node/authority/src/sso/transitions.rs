@@ -50,8 +50,7 @@ impl Transition<'_> {
         if let Some(former) = &former {
             let is_same = former.signed_in.as_ref().is_some_and(|signed_in| {
                 signed_in.platform == *platform
-                    && (!self.has_effects()
-                        || may_be_one_account(&signed_in.claims, &sign_in.claims))
+                    && may_be_one_account(&signed_in.claims, &sign_in.claims)
             });
             if !is_same && !self.is_replaceable(&own) {
                 return Err(Rejection::new(Reason::SignInNameTaken, name));

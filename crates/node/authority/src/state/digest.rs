@@ -57,8 +57,8 @@ fn hash(row: &Row) -> [u64; 4] {
     limbs
 }
 
-/// One hash over the sums of several tables. An empty table of a later cluster version is left out,
-/// so that builds that do not know the table compute the same hash.
+/// One hash over the sums of several tables. An empty table is left out unless it
+/// [`is_first`](Table::is_first), so that adding a table changes no digest.
 pub(crate) fn combined<'a>(sums: impl IntoIterator<Item = (Table, &'a RowSetHash)>) -> [u8; 32] {
     let mut hasher = Sha256::new();
     hasher.update(b"chancery state v1\0");

@@ -52,8 +52,8 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
             out.text(owner.name.as_str());
             out.text(&owner.description);
             out.u64(owner.added_at.0);
-            // Write nothing for an owner that is not a tenant, so that the state's digest matches
-            // that of older builds.
+            // Write nothing for an owner that is not a tenant, so that stored rows keep their
+            // digest.
             if owner.is_tenant {
                 out.text("tenant");
             }
@@ -67,7 +67,7 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
             out.subject(subject);
             out.u64(record.since.0);
             out.u64(record.asked_ms);
-            // Omitted when absent, so that the digest matches older builds.
+            // Omitted when absent, so that stored rows keep their digest.
             for SuspendedBy { actor, reason } in &record.by {
                 out.display(actor);
                 out.text(reason);
@@ -230,7 +230,7 @@ impl Canonical {
         ] {
             self.u64(number);
         }
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if settings.slow_on_alert {
             self.flag(true);
         }
@@ -264,7 +264,7 @@ impl Canonical {
             out.list(&grant.scopes, |out, scope| out.display(scope));
             out.u32(grant.max_ttl_seconds);
             out.flag(grant.bearer);
-            // Omitted when absent, so that the digest matches older builds.
+            // Omitted when absent, so that stored rows keep their digest.
             if let Some(conditions) = &grant.limited {
                 out.conditions(conditions);
             }
@@ -317,7 +317,7 @@ impl Canonical {
         self.grants(&set.grants);
         self.u64(set.changed_at.0);
         self.u64(set.asked_ms);
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if !set.shared_with.is_empty() {
             self.list(&set.shared_with, |out, owner| out.text(owner.as_str()));
         }
@@ -338,7 +338,7 @@ impl Canonical {
         };
         self.u8(standing);
         self.u64(since);
-        // Omitted when absent, so that the digest matches older builds.
+        // Omitted when absent, so that stored rows keep their digest.
         if let Some(key) = &issuer.keys.p256 {
             self.fixed(key.as_bytes());
         }

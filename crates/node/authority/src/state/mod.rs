@@ -19,6 +19,9 @@ use std::collections::BTreeSet;
 use std::ops::Bound;
 use std::sync::Arc;
 
+use crate::bounds::MIN_CLUSTER_VERSION;
+use crate::command::Command;
+use crate::command::rejection::{Reason, Rejection};
 use chancery_credential::{
     GrantSetName, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, OwnerName, PrincipalName,
     Revision, SpiffeId, Subject, TokenId,
@@ -177,6 +180,25 @@ impl State {
         self.tables.version.map_or(1, |version| version.number)
     }
 
+    /// Checks that the cluster version is high enough for a command.
+    ///
+    /// # Errors
+    /// The command needs a higher version.
+    pub fn check_version(&self, command: &Command) -> Result<(), Rejection> {
+        let needed = command.needs_version();
+        // A state without a version is being created, and accepts what every node knows.
+        match needed <= self.version().max(MIN_CLUSTER_VERSION) {
+            true => Ok(()),
+            false => Err(Rejection::new(Reason::VersionTooLow, needed)),
+        }
+    }
+
+    /// Whether the cluster wall clock has started. Until then, log time is the wall clock.
+    #[must_use]
+    pub const fn has_wall_clock(&self) -> bool {
+        self.tables.calendar.is_some()
+    }
+
     /// The wall clock time, in milliseconds since the Unix epoch.
     #[must_use]
     pub fn calendar_ms(&self) -> u64 {
@@ -243,18 +265,17 @@ impl State {
     }
 
     /// Whether a registration stays although it has expired: that of an agent with a suspended
-    /// owner, which could otherwise be registered again under another owner. From version 2 on.
+    /// owner, which could otherwise be registered again under another owner.
     fn is_retained(&self, holder: &Holder) -> bool {
         let Holder::Agent(id) = holder else {
             return false;
         };
         let suspended = |owner: &OwnerName| self.is_suspended(&Subject::Owner(owner.clone()));
-        self.version() > 1
-            && (self.agent(id)).is_some_and(|agent| agent.terms.owners.iter().any(suspended))
+        (self.agent(id)).is_some_and(|agent| agent.terms.owners.iter().any(suspended))
     }
 
     /// Whether `holder` is an expired registration or a stale instance whose name or keys may be
-    /// reused. Always `false` in cluster version 1, and for an agent with a suspended owner.
+    /// reused. Always `false` for an agent with a suspended owner.
     pub(crate) fn is_replaceable(&self, holder: &Holder, now_ms: u64) -> bool {
         let expires_at = match holder {
             Holder::Agent(id) => self.agent(id).map(|agent| agent.expires_at),
@@ -264,16 +285,11 @@ impl State {
             // An instance of a previous registration.
             Holder::Instance(number) => return self.current_instance(*number).is_none(),
         };
-        self.version() > 1
-            && expires_at.is_some_and(|at| has_ended(at, now_ms / 1_000))
-            && !self.is_retained(holder)
+        expires_at.is_some_and(|at| has_ended(at, now_ms / 1_000)) && !self.is_retained(holder)
     }
 
     /// The other principals and nodes that have keys of a row which is about to be written.
     pub(crate) fn other_holders(&self, row: &Row) -> Vec<Holder> {
-        if self.version() < 2 {
-            return Vec::new();
-        }
         let keys = held_keys(row).into_iter();
         let others =
             keys.filter_map(|(key, own)| self.holder(&key).filter(|holder| *holder != own));

@@ -54,7 +54,7 @@ pub enum Table {
     GrantSet = 7,
     /// Operators.
     Operator = 8,
-    /// Services and, from cluster version 13 on, gateways.
+    /// Services and gateways.
     Service = 9,
     /// Nodes.
     Node = 10,
@@ -68,51 +68,51 @@ pub enum Table {
     RevokedToken = 14,
     /// Requests and their outcomes.
     Request = 15,
-    /// One row, once the cluster version was raised: the version.
+    /// One row: the cluster version.
     Version = 16,
-    /// One row, from cluster version 2 on: the offset of the cluster wall clock.
+    /// One row: the offset of the cluster wall clock.
     Calendar = 17,
-    /// Instances of agents, from cluster version 3 on.
+    /// Instances of agents.
     Instance = 18,
-    /// Enrolment secrets that were not used yet, from cluster version 3 on.
+    /// Enrolment secrets that were not used yet.
     Enrolment = 19,
-    /// Audiences that do not have the defaults, from cluster version 4 on.
+    /// Audiences that do not have the defaults.
     Audience = 20,
-    /// Identity providers for workloads, people and operators, from cluster version 4 on.
+    /// Identity providers for workloads, people and operators.
     Platform = 21,
-    /// Identity provider tokens that were used to enrol or sign in, from cluster version 4 on.
+    /// Identity provider tokens that were used to enrol or sign in.
     PlatformToken = 22,
-    /// The CAs of the nodes that certify workloads, from cluster version 4 on.
+    /// The CAs of the nodes that certify workloads.
     IssuingCa = 23,
     /// One row, once an admin has created it: the root of the nodes' issuing CAs.
     WorkloadRoot = 24,
     /// [`PublicKeyRecord`], by [`KeyThumbprint`].
     PublicKey = 25,
-    /// Other trust domains, from cluster version 8 on.
+    /// Other trust domains.
     TrustDomain = 26,
-    /// Findings, from cluster version 9 on.
+    /// Findings.
     Finding = 27,
-    /// Commands that await approval, from cluster version 10 on.
+    /// Commands that await approval.
     Pending = 28,
-    /// Links that keep suspensions attached to removed agents and keys, from cluster version 12 on.
+    /// Links that keep suspensions attached to removed agents and keys.
     Link = 29,
-    /// Providers' rules that were replaced during a suspension, from cluster version 12 on.
+    /// Providers' rules that were replaced during a suspension.
     FormerPlatform = 30,
-    /// Connections, including removed ones, from cluster version 13 on.
+    /// Connections, including removed ones.
     Connection = 31,
-    /// Budgets, from cluster version 13 on.
+    /// Budgets.
     Budget = 32,
-    /// Price lists, from cluster version 15 on.
+    /// Price lists.
     Prices = 33,
-    /// People's login keys, from cluster version 20 on.
+    /// People's login keys.
     Login = 34,
-    /// People's usage of the budgets for each person, from cluster version 20 on.
+    /// People's usage of the budgets for each person.
     PersonBudget = 35,
-    /// Calls that need approval, from cluster version 20 on.
+    /// Calls that need approval.
     HeldCall = 36,
-    /// People's accounts, from cluster version 22 on.
+    /// People's accounts.
     Person = 37,
-    /// Replica pools, from cluster version 26 on.
+    /// Replica pools.
     Pool = 38,
 }
 
@@ -159,8 +159,7 @@ impl Table {
         Self::Pool,
     ];
 
-    /// Whether builds of cluster version 1 know the table. The others are empty until the version
-    /// is raised, and an empty one of them does not enter the digest.
+    /// Whether the table is one of the first, which enter the digest even if they are empty.
     pub(crate) const fn is_first(self) -> bool {
         (self as u8) <= Self::Request as u8
     }

@@ -146,17 +146,9 @@ impl State {
     }
 
     fn validate_clock(&self, meta: &MetaRecord) -> Result<(), Broken> {
-        let clock = self.clock();
-        // From cluster version 2 on, the wall clock may have stepped back after it was announced.
-        let told = self.version() > 1 || clock.announced_time_s <= clock.log_time_ms / 1_000;
         ensure(
-            told,
-            "the time that was announced to verifiers is later than the time in the Raft log",
-        )?;
-        ensure(
-            self.tables.calendar.is_some() == (self.version() > 1),
-            "the state must have a cluster wall clock exactly when the cluster version is 2 or \
-             later",
+            self.has_wall_clock() == self.tables.version.is_some(),
+            "the state must have a cluster wall clock exactly when it has a cluster version",
         )?;
         ensure(
             meta.floor <= meta.view_revision,
@@ -489,14 +481,8 @@ impl State {
             )?;
         }
         for (subject, record) in &tables.suspensions {
-            // Owners are never removed. The suspension of an agent or a grant set outlives it. From
-            // version 2 on, a name can be suspended before it is registered.
-            let known = match subject {
-                Subject::Owner(name) => self.version() > 1 || self.owner(name).is_some(),
-                Subject::Agent(_) | Subject::GrantSet(_) | Subject::Everything => true,
-            };
             ensure(
-                known && self.past(record.since),
+                self.past(record.since),
                 format!("the stored suspension of {subject} is invalid"),
             )?;
             let revoked = tables

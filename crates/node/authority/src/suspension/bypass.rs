@@ -12,12 +12,10 @@ use chancery_credential::{
 use crate::access::gains::{Effect, Gain, Grantee};
 use crate::access::role::Role;
 use crate::agent::AgentTerms;
-use crate::bounds::LIMITS_SINCE;
 use crate::command::Command;
 use crate::command::rejection::{Reason, Rejection};
 use crate::command::stamped::Actor;
 use crate::identity_provider::rule::PlatformRule;
-use crate::instance::INSTANCES_SINCE;
 use crate::principal::operator::OperatorRecord;
 use crate::state::State;
 use crate::state::key_holders::Holder;
@@ -156,7 +154,7 @@ impl State {
     ) -> Vec<SuspensionBypass> {
         let (id, before, after) = match grantee {
             Grantee::Agent { id, before, after } => (id, before, after),
-            Grantee::GrantSet(set) if self.version() >= LIMITS_SINCE => {
+            Grantee::GrantSet(set) => {
                 return self.bypasses_by_widening(set, gains);
             }
             // The effect of a provider's rules is checked when a token is presented (`previous_rules`).
@@ -339,9 +337,7 @@ impl State {
     /// The instance that a subject stands for.
     pub(crate) fn instance_of(&self, subject: &Subject) -> Option<InstanceNumber> {
         match subject {
-            Subject::GrantSet(name) if self.version() >= INSTANCES_SINCE => {
-                InstanceNumber::from_set_name(name)
-            }
+            Subject::GrantSet(name) => InstanceNumber::from_set_name(name),
             _ => None,
         }
     }

@@ -1,5 +1,5 @@
 //! Links, which keep a suspension attached to something that the registry no longer connects to the
-//! suspended subject. Available from cluster version 12.
+//! suspended subject.
 
 use std::fmt;
 
@@ -40,17 +40,16 @@ pub enum Linked {
     /// The operator who restored the cluster, and who alone may resume it.
     Restorer(PrincipalName),
     /// An agent that came under the subject and kept tokens that do not name the subject. The link
-    /// lasts until those tokens have expired and, from cluster version 14 on, their streams have
-    /// ended.
+    /// lasts until those tokens have expired and their streams have ended.
     Tokens(SpiffeId),
     /// A key that an operator took from the subject, an agent, during a suspension. It may be stolen.
     /// The link lasts until an agent gets that key again.
     RemovedKey(KeyThumbprint),
-    /// An expired agent of the subject, an owner, by the hash of its id. The link lasts as long as the
-    /// agent's streams can. From cluster version 14 on.
+    /// An expired agent of the subject, an owner, by the hash of its id. The link lasts as long as
+    /// the agent's streams can.
     Expired(SecretHash),
-    /// An agent that was removed while a budget or a throttle of the subject covered it, by the hash
-    /// of its id. The link outlasts the longest budget period. From cluster version 14 on.
+    /// An agent that was removed while a budget or a throttle of the subject covered it, by the
+    /// hash of its id. The link outlasts the longest budget period.
     Limited(SecretHash),
 }
 

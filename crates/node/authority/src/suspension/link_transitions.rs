@@ -1,5 +1,4 @@
 //! Keeps a suspension attached to entries that are removed from the registry during the suspension.
-//! Has no effect before cluster version 12.
 
 use std::sync::Arc;
 
@@ -19,9 +18,7 @@ const LONGEST_LIMIT_MS: u64 = 31 * 24 * 3_600_000;
 
 impl Transition<'_> {
     pub(crate) fn link(&mut self, subject: Subject, to: Linked) {
-        if self.has_effects() {
-            self.put(Row::Link(Box::new(Link { subject, to }), 0));
-        }
+        self.put(Row::Link(Box::new(Link { subject, to }), 0));
     }
 
     pub(crate) fn unlink(&mut self, subject: Subject, to: Linked) {
@@ -86,13 +83,9 @@ impl Transition<'_> {
     /// Makes a later suspension of `subject` revoke the tokens that an agent has now. Returns
     /// `false` if that is not possible, and the tokens have to be revoked at once.
     pub(crate) fn link_tokens(&mut self, subject: Subject, agent: &SpiffeId) -> bool {
-        if !self.has_effects() {
-            return true;
-        }
         let is_full = self.state.links_from(&subject).count() >= MAX_KEPT_TOKEN_LINKS;
         // Tokens that do not name the subject would not count against its limits.
-        let is_limited =
-            self.has_limits() && self.state.is_limited(&subject, self.now.calendar_ms());
+        let is_limited = self.state.is_limited(&subject, self.now.calendar_ms());
         if is_full || is_limited || self.state.is_suspended(&subject) {
             return false;
         }
@@ -118,12 +111,9 @@ impl Transition<'_> {
 
     /// How long a token that exists now, or a stream that it opens, can be in use.
     fn longest_use_ms(&self) -> u64 {
-        let stream_ms = if self.has_limits() {
-            LONGEST_STREAM_MS
-        } else {
-            0
-        };
-        self.state.longest_expiry_ms().saturating_add(stream_ms)
+        self.state
+            .longest_expiry_ms()
+            .saturating_add(LONGEST_STREAM_MS)
     }
 
     fn link_for(&mut self, subject: Subject, to: Linked, duration_ms: u64) {
@@ -195,7 +185,7 @@ impl Transition<'_> {
     /// Keeps a provider's rules that are replaced by `next` or removed, if a suspension depends on
     /// the names that they give. Drops the previous rules on which none depends any more.
     pub(crate) fn keep_rules(&mut self, before: &PlatformSpec, next: Option<&PlatformSpec>) {
-        if !self.has_effects() || next.is_some_and(|next| next.extends(before)) {
+        if next.is_some_and(|next| next.extends(before)) {
             return;
         }
         let state = &*self.state;

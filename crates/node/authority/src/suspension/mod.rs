@@ -23,8 +23,7 @@ pub struct SuspensionRecord {
     /// Requests to resume the subject that were made before this time do not lift the suspension,
     /// in milliseconds since the Unix epoch. Set by the last suspension.
     pub asked_ms: u64,
-    /// Who suspended the subject and why: the last 8 senders, oldest first. From cluster version 12
-    /// on.
+    /// Who suspended the subject and why: the last 8 senders, oldest first.
     pub by: Vec<SuspendedBy>,
 }
 

@@ -1,14 +1,13 @@
 //! An identity provider's rules decide the name of a person or a workload, and suspensions apply to
 //! names. Changing the rules must not lift a suspension, so a token is also checked against the
-//! names that earlier rules gave it during the suspension. Available from cluster version 12.
+//! names that earlier rules gave it during the suspension.
 
 use std::collections::BTreeSet;
 
 use chancery_credential::{Audience, GrantSetName, Revision, SpiffeId, Subject};
 
-use crate::bounds::EFFECTS_SINCE;
 use crate::identity_provider::rule::{PlatformClaim, PlatformRule, placeholders};
-use crate::identity_provider::{PlatformRecord, PlatformSpec, workload_claims};
+use crate::identity_provider::{PlatformRecord, PlatformSpec, WORKLOAD_CLAIMS};
 use crate::sso::ACCOUNT;
 use crate::state::State;
 
@@ -24,15 +23,11 @@ impl State {
         let names = self.other_rules(platform).flat_map(|(spec, _)| {
             (spec.rules.iter().flat_map(PlatformRule::names)).chain(placeholders(&spec.tenant))
         });
-        let names = names.filter(|_| self.version() >= EFFECTS_SINCE);
-        let has_accounts =
-            platform.spec.has_people() && self.version() >= crate::RUNS_FOR_PEOPLE_SINCE;
+        let has_accounts = platform.spec.has_people();
         let names = names
             .chain(account.filter(|_| has_accounts))
             .map(str::to_owned);
-        names
-            .chain(workload_claims(self.version()).map(str::to_owned))
-            .collect()
+        names.chain(WORKLOAD_CLAIMS.map(str::to_owned)).collect()
     }
 
     /// Whether no agent may act for a person at an audience: a suspension covers the person's
@@ -83,7 +78,7 @@ impl State {
         claims: &[PlatformClaim],
         source: Option<&SpiffeId>,
     ) -> Vec<Subject> {
-        if self.tables.suspensions.is_empty() || self.version() < EFFECTS_SINCE {
+        if self.tables.suspensions.is_empty() {
             return Vec::new();
         }
         let of_rules = |(spec, until)| {

@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 
 use chancery_credential::{GrantSetName, Revision, Subject};
 
-use crate::bounds::{MAX_SUSPENDED_BY, SUSPENSIONS_DROP_SINCE};
+use crate::bounds::MAX_SUSPENDED_BY;
 use crate::command::event::{Answer, Event};
 use crate::command::rejection::{Reason, Rejection};
-use crate::instance::INSTANCES_SINCE;
 use crate::state::row::{Row, RowKey};
 use crate::suspension::{SuspendedBy, SuspensionRecord};
 use crate::transition::Transition;
@@ -17,12 +16,10 @@ impl Transition<'_> {
     /// revoked again and the first suspension's revision is kept.
     ///
     /// A name that is not registered can be suspended too, since its registration may be on its
-    /// way; what is registered under it is then suspended. Cluster version 1 rejects that.
+    /// way; what is registered under it is then suspended.
     pub(crate) fn suspend(&mut self, subject: &Subject) -> Result<Answer, Rejection> {
-        match subject {
-            Subject::Agent(id) if self.state.version() > 1 => self.check_domain(id)?,
-            _ if self.state.version() > 1 => {}
-            _ => self.check_subject(subject)?,
+        if let Subject::Agent(id) = subject {
+            self.check_domain(id)?;
         }
         if let Some(number) = self.state.instance_of(subject)
             && self.state.instance(number).is_none()
@@ -53,16 +50,14 @@ impl Transition<'_> {
             by: Vec::new(),
         });
         record.asked_ms = record.asked_ms.max(self.asked_ms_to_record());
-        if self.has_effects() {
-            record.by.retain(|by| by.actor != *self.actor);
-            record.by.push(SuspendedBy {
-                actor: self.actor.clone(),
-                reason: self.reason.to_owned(),
-            });
-            record
-                .by
-                .drain(..record.by.len().saturating_sub(MAX_SUSPENDED_BY));
-        }
+        record.by.retain(|by| by.actor != *self.actor);
+        record.by.push(SuspendedBy {
+            actor: self.actor.clone(),
+            reason: self.reason.to_owned(),
+        });
+        record
+            .by
+            .drain(..record.by.len().saturating_sub(MAX_SUSPENDED_BY));
         self.put(Row::Suspension(subject.clone(), record));
         if former_since.is_none() {
             self.subject_changed(subject);
@@ -125,18 +120,15 @@ impl Transition<'_> {
 
     /// Drops enrolment secrets of the agents that a subject covers: an attacker who copied one
     /// could otherwise use it after the resumption. The secrets from before a suspension stay until
-    /// then, so that their processes are told of the suspension. In cluster version 11 only the
-    /// suspension of the agent itself does this.
+    /// then, so that their processes are told of the suspension.
     fn drop_enrolments(&mut self, subject: &Subject, is_void: impl Fn(Revision) -> bool) {
         let (state, tables) = (&*self.state, &self.state.tables);
         let covered: Vec<_> = match subject {
-            _ if state.version() < SUSPENSIONS_DROP_SINCE => return,
             Subject::Agent(id) if state.derived_from(id) == 0 => {
                 let own = tables.enrolments_of(id);
                 own.filter_map(|secret| state.enrolment(&secret)).collect()
             }
             Subject::GrantSet(_) => return,
-            _ if !self.has_effects() => return,
             _ => (tables
                 .enrolments
                 .values()
@@ -161,18 +153,14 @@ impl Transition<'_> {
                 .suspension(subject)
                 .map(|suspension| suspension.asked_ms)
         };
-        let checked = match suspended.iter().filter_map(suspension).max() {
+        match suspended.iter().filter_map(suspension).max() {
             Some(asked_ms) => self.check_not_outdated(asked_ms, subject),
             None => self.check_subject(subject),
-        };
-        // Before cluster version 12, even a rejected resumption ends a throttle.
-        if let Subject::Agent(id) = subject
-            && (checked.is_ok() || !self.has_effects())
-        {
+        }?;
+        if let Subject::Agent(id) = subject {
             self.lift_throttles(id);
             self.exempt_from_idle_suspension(id);
         }
-        checked?;
         for subject in &suspended {
             let since = self.state.suspended_since(subject).unwrap_or_default();
             self.drop_enrolments(subject, |made_at| made_at < since);
@@ -239,7 +227,7 @@ impl Transition<'_> {
         let Subject::GrantSet(name) = subject else {
             return false;
         };
-        self.state.version() > INSTANCES_SINCE && self.state.grant_set(name).is_some()
+        self.state.grant_set(name).is_some()
     }
 
     /// Whether neither the subject nor anything that covers it is suspended.

@@ -3,9 +3,7 @@
 use std::fmt::{self, Write as _};
 use std::sync::Arc;
 
-use chancery_credential::{
-    Grant, KeyThumbprint, NodeNumber, SpiffeId, ToolCalls, are_extended_rules,
-};
+use chancery_credential::{Grant, KeyThumbprint, NodeNumber, SpiffeId, ToolCalls};
 
 use super::Transition;
 use crate::bounds::{
@@ -110,7 +108,7 @@ pub(crate) fn check_description(description: &str) -> Result<(), Rejection> {
     Ok(())
 }
 
-pub(crate) fn check_grants(grants: &[Grant], version: u32) -> Result<(), Rejection> {
+pub(crate) fn check_grants(grants: &[Grant]) -> Result<(), Rejection> {
     if grants.len() > MAX_GRANTS {
         return refuse(Reason::GrantsCount, grants.len());
     }
@@ -120,9 +118,7 @@ pub(crate) fn check_grants(grants: &[Grant], version: u32) -> Result<(), Rejecti
             return refuse(Reason::ScopesCount, grant.scopes.len());
         }
         let conditions = grant.conditions();
-        let is_too_new =
-            version < crate::CAPABILITIES_SINCE && are_extended_rules(&conditions.tool_calls);
-        if is_too_new || !conditions.are_sound() {
+        if !conditions.are_sound() {
             return refuse(Reason::GrantInvalid, &grant.audience);
         }
         let rules = &conditions.tool_calls;

@@ -12,7 +12,7 @@ use chancery_credential::{KeyThumbprint, Revision, Subject};
 use chancery_revocation::Change;
 
 use crate::access::evidence::Evidence;
-use crate::bounds::{EFFECTS_SINCE, LIMITS_SINCE, MAX_CLIENT_CLOCK_LAG_MS};
+use crate::bounds::MAX_CLIENT_CLOCK_LAG_MS;
 use crate::cluster::MetaRecord;
 use crate::cluster::wall_clock::Now;
 use crate::command::Command;
@@ -98,18 +98,9 @@ impl<'a> Transition<'a> {
     }
 
     pub(crate) fn carry_out(&mut self, command: &Command) -> Result<Answer, Rejection> {
-        let needed = match command {
-            _ if command.needs_tenants() => crate::TENANTS_SINCE,
-            _ if command.is_about_people() => crate::RUNS_FOR_PEOPLE_SINCE,
-            // Earlier builds log a newer kind of connection and reject it as invalid. Its own checks
-            // give the same outcome here.
-            Command::PutConnection { .. } => crate::GATEWAYS_SINCE,
-            // The same holds for a grant with more than eight rules.
-            _ if command.has_extended_rules() => crate::agent::CONDITIONS_SINCE,
-            _ => command.needs_version(),
-        };
-        if self.state.version() < needed {
-            return Err(Rejection::new(Reason::VersionTooLow, needed));
+        // The first command sets the cluster version.
+        if !matches!(command, Command::Bootstrap(_)) {
+            self.state.check_version(command)?;
         }
         let escapes = self.allowed_bypasses(command)?;
         let inherited = self.state.inherited_sets(self.actor, command);
@@ -123,22 +114,9 @@ impl<'a> Transition<'a> {
         Ok(answer)
     }
 
-    /// Whether the cluster version is 12 or later.
-    pub(crate) fn has_effects(&self) -> bool {
-        self.state.version() >= EFFECTS_SINCE
-    }
-
-    /// Whether the cluster version is 14 or later.
-    pub(crate) fn has_limits(&self) -> bool {
-        self.state.version() >= LIMITS_SINCE
-    }
-
     /// The suspensions that a command lifts for an agent. That counts as a resumption: the actor must
     /// be allowed to resume them, and a delayed request does not undo a later suspension.
     fn allowed_bypasses(&self, command: &Command) -> Result<Vec<SuspensionBypass>, Rejection> {
-        if !self.has_effects() {
-            return Ok(Vec::new());
-        }
         let escapes = self.state.check_bypasses(self.actor, command)?;
         for SuspensionBypass { suspension, .. } in &escapes {
             let asked_ms = self

@@ -1,5 +1,5 @@
 //! Federated trust domains (SPIFFE Federation), whose workloads this cluster's workloads can
-//! verify. Available from cluster version 8.
+//! verify.
 //!
 //! An admin configures the URL of each trust domain's bundle. The leader fetches the bundle and
 //! replicates it through the Raft log, so all nodes have the same one, including restarted and new
@@ -22,12 +22,8 @@ use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::validate::{Broken, ensure};
 
-/// The first cluster version with federated trust domains.
-pub const TRUST_DOMAINS_SINCE: u32 = 8;
-
-/// The path of the SPIFFE ID by which nodes prove themselves when they serve this trust domain's bundle
-/// (profile `https_spiffe`). No agent is certified under it, and from cluster version 8 on none is
-/// registered.
+/// The path of the SPIFFE ID by which nodes prove themselves when they serve this trust domain's
+/// bundle (profile `https_spiffe`). No agent is certified or registered under it.
 pub const BUNDLE_ENDPOINT: &str = "/chancery/bundle-endpoint";
 
 /// Another trust domain, and where its bundle is published.

@@ -1,6 +1,5 @@
 //! The certificate authorities that issue workload certificates: the operator's root CA, and below
-//! it one issuing CA per node. Available from cluster version 4. Only their public parts are stored
-//! here.
+//! it one issuing CA per node. Only their public parts are stored here.
 
 mod transitions;
 
@@ -13,9 +12,6 @@ use crate::command::rejection::{Reason, Rejection};
 use crate::state::State;
 use crate::state::encoding::Canonical;
 use crate::state::validate::{Broken, ensure};
-
-/// The first cluster version in which nodes certify workloads.
-pub const CERTIFICATES_SINCE: u32 = 4;
 
 /// The issuing CA of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -3,8 +3,7 @@
 //! that this build does not know, is never skipped: it is an error that ends the process and tells
 //! the operator to upgrade.
 //!
-//! The same code reads data from earlier builds, because fields are only ever added. Where `apply`
-//! must treat such data differently, it checks `State::version`.
+//! The same code reads data from earlier builds, because fields are only ever added.
 
 mod account;
 mod agent;

@@ -108,8 +108,8 @@ pub(crate) fn page(
     Ok(page)
 }
 
-/// By how much the timestamp of an earlier entry can exceed this entry's. It is zero in cluster
-/// version 1.
+/// By how much the timestamp of an earlier entry can exceed this entry's. It is zero if log time
+/// equals the wall clock.
 const fn slack_ms(entry: &HistoryEntry) -> u64 {
     const DAY_MS: u64 = 24 * 3_600 * 1_000;
     if entry.ahead_ms == 0 { 0 } else { DAY_MS }

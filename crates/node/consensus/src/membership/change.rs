@@ -225,8 +225,7 @@ impl Members {
         span: Duration,
     ) -> BTreeSet<NodeNumber> {
         let now = self.clocks.boot();
-        // Earlier releases answer heartbeats only once the disk has finished earlier writes. They
-        // ask for read leases meanwhile.
+        // A request for a read lease also shows that a node is running.
         let heard = |node: &NodeNumber| {
             *node == self.own
                 || last_heard_from(metrics, *node).is_some_and(|ago| ago <= span)

@@ -142,12 +142,9 @@ impl Members {
     /// Picks the next leader: the first candidate that has working connections to and from a
     /// majority of the voters. Each candidate tests its own connections, because it may reach
     /// voters that this node cannot.
-    pub(super) async fn successor(&self, cause: Unfit, metrics: &Metrics) -> Option<NodeNumber> {
+    pub(super) async fn successor(&self, metrics: &Metrics) -> Option<NodeNumber> {
         let ask = async |node| {
-            let answer = self.connections.ask_if_reaches_majority(node).await;
-            // A voter on an older release cannot run this test. Assume that it passes, unless this
-            // leader is handing over because of connection failures.
-            let reaches_majority = answer.unwrap_or(cause != Unfit::Unreachable);
+            let reaches_majority = self.connections.ask_if_reaches_majority(node).await;
             reaches_majority.then_some(node)
         };
         let mut answers = FuturesOrdered::from_iter(self.candidates(metrics).into_iter().map(ask));

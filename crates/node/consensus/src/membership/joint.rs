@@ -2,7 +2,7 @@
 //!
 //! A change of several voters takes two log entries. After the first, each decision needs a
 //! majority of both the old and the new voters (joint consensus). The second leaves only the new
-//! voters. Leaders that run 0.10.1 or earlier use two entries even for a single voter.
+//! voters.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 

@@ -134,7 +134,7 @@ impl Members {
         cause: Unfit,
         metrics: &Metrics,
     ) -> Result<(), ChangeError> {
-        let Some(next) = self.successor(cause, metrics).await else {
+        let Some(next) = self.successor(metrics).await else {
             let why = "no other voter is both fit to lead and connected with a majority";
             return Err(ChangeError::Refused(why.to_owned()));
         };

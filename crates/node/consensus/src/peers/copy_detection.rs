@@ -79,7 +79,6 @@ pub(crate) async fn has_run_elsewhere(
     let recall = async |(peer, record): (NodeNumber, PeerRecord)| {
         let mut client = dialer.client(peer, &record, Lane::Control).ok()?;
         let request = pb::RecallRequest { from: node.0 };
-        // Peers of earlier releases do not implement `Recall`.
         let recalled = client.recall(request).await.ok()?.into_inner();
         let known = recalled.process.map(Process::from);
         // A node that was admitted again began with an empty directory.

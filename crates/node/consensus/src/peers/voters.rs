@@ -9,7 +9,6 @@ use chancery_credential::NodeNumber;
 use chancery_wire::peer as pb;
 use futures::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use tokio::time::timeout;
-use tonic::Code;
 
 use super::{
     book::PeerBook,
@@ -80,29 +79,23 @@ impl VoterConnections {
         true
     }
 
-    /// Returns `voter` if it answers and can call this node back. A voter on an older release,
-    /// which does not support calling back, only has to answer.
+    /// Returns `voter` if it answers and can call this node back.
     async fn is_called_back(&self, voter: NodeNumber) -> Option<NodeNumber> {
         let mut client = self.client(voter, Lane::Control)?;
         let calling = client.call_back(pb::CallBackRequest { from: self.own.0 });
-        match timeout(CALL_BACK_LIMIT, calling).await.ok()? {
-            Ok(_) => Some(voter),
-            Err(status) => (status.code() == Code::Unimplemented).then_some(voter),
-        }
+        matches!(timeout(CALL_BACK_LIMIT, calling).await, Ok(Ok(_))).then_some(voter)
     }
 
-    /// Asks `voter` whether it [reaches a majority](Self::reaches_majority). Returns `Some(false)`
-    /// if it does not answer, and `None` if it runs an older release that does not support the
-    /// request.
-    pub(crate) async fn ask_if_reaches_majority(&self, voter: NodeNumber) -> Option<bool> {
+    /// Asks `voter` whether it [reaches a majority](Self::reaches_majority). Returns `false` if it
+    /// does not answer.
+    pub(crate) async fn ask_if_reaches_majority(&self, voter: NodeNumber) -> bool {
         let Some(mut client) = self.client(voter, Lane::Control) else {
-            return Some(false);
+            return false;
         };
         let asking = client.probe_voters(pb::ProbeVotersRequest { from: self.own.0 });
         match timeout(PROBE_LIMIT, asking).await {
-            Ok(Ok(response)) => Some(response.into_inner().reaches_majority),
-            Ok(Err(status)) if status.code() == Code::Unimplemented => None,
-            _ => Some(false),
+            Ok(Ok(response)) => response.into_inner().reaches_majority,
+            _ => false,
         }
     }
 

@@ -15,8 +15,6 @@ use crate::{
     peers::{dialer::PeerClient, limits::MAX_GROUP_COMMANDS},
 };
 
-/// The cluster version from which on every leader knows `ProposeGroup`.
-pub(super) const GROUPS_SINCE: u32 = 11;
 /// The longest that a batch of commands waits for the previous batch's RPC to finish.
 const LONGEST_WAIT: Duration = Duration::from_millis(1);
 /// How long to wait for the gRPC trailers after the last response to a forwarded batch.

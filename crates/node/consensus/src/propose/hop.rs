@@ -5,10 +5,7 @@ use std::time::Duration;
 use chancery_credential::NodeNumber;
 use chancery_wire::peer as pb;
 
-use super::{
-    AttemptError, FORWARDING, Proposer, RequestFlags, forwarder::GROUPS_SINCE, request::Encoded,
-    unknown,
-};
+use super::{AttemptError, FORWARDING, Proposer, RequestFlags, request::Encoded, unknown};
 use crate::{
     codec,
     outcome::{Outcome, ProposeError},
@@ -54,8 +51,7 @@ impl Proposer {
         // A trace is passed on in the metadata of a call, so a traced command needs its own.
         let joins_a_group = lane == Lane::Changes
             && command.proposal.len() <= MAX_GROUPED_BYTES
-            && !spans::is_traced()
-            && self.published.state.read().version() >= GROUPS_SINCE;
+            && !spans::is_traced();
         if joins_a_group {
             let response = self.forwarder.forward(leader, client, command).await?;
             return read_response(leader, response);

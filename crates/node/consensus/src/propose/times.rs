@@ -1,7 +1,6 @@
 //! The times in request ids, and those with which a leader stamps its entries. They depend on log
-//! time and on the clocks of most voters, so that no single clock decides. In cluster version 1,
-//! log time is what these clocks show. From version 2 on, the leader advances it by its
-//! CLOCK_BOOTTIME.
+//! time and on the clocks of most voters, so that no single clock decides. Log time starts at what
+//! these clocks show, and the leader advances it by its CLOCK_BOOTTIME.
 
 use chancery_authority::{Command, RequestId, Stamp};
 use chancery_revocation::BootTime;
@@ -59,11 +58,11 @@ impl Proposer {
     /// The log time of an entry that this node appends now, as the leader. `clocks_ms` is the
     /// median of the voters' clocks.
     fn log_time_ms(&self, clocks_ms: Option<u64>) -> Option<u64> {
-        let (version, applied_ms) = {
+        let (has_wall_clock, applied_ms) = {
             let state = self.published.state.read();
-            (state.version(), state.log_time_ms())
+            (state.has_wall_clock(), state.log_time_ms())
         };
-        if version < 2 {
+        if !has_wall_clock {
             return clocks_ms;
         }
         let term = self.raft.metrics().borrow_watched().current_term;
@@ -129,9 +128,8 @@ impl Proposer {
             return Err(AttemptError::Retry(reason.into()));
         }
         let time_ms = self.log_time_ms(clocks_ms);
-        // In version 1, log time does not advance while the clocks are unknown.
         let time_ms = time_ms.unwrap_or_else(|| self.published.state.read().log_time_ms());
-        let calendar_ms = clocks_ms.filter(|_| self.published.state.read().version() > 1);
+        let calendar_ms = clocks_ms.filter(|_| self.published.state.read().has_wall_clock());
         let entropy = self
             .entropy
             .draw()

@@ -62,21 +62,21 @@ impl Proposer {
     /// Returns a `VersionTooLow` rejection if the command needs a higher cluster version than the
     /// current one, and otherwise `None`.
     pub(super) async fn version_missing_for(&self, command: &Command) -> Option<Outcome> {
-        let needed = command.needs_version();
-        let is_too_low = || self.published.state.read().version() < needed;
-        if !is_too_low() {
+        // The first command sets the cluster version.
+        if matches!(command, Command::Bootstrap(_)) {
             return None;
         }
+        let rejection = || self.published.state.read().check_version(command).err();
+        rejection()?;
         // The version may have been raised just now. Without a lease the answer stays the same.
         let _ = self
             .precheck
             .read_leases()
             .next_read_lease(LEASE_WAIT)
             .await;
-        is_too_low().then(|| Outcome {
-            revision: self.published.state.read().revision(),
-            verdict: Err(Rejection::new(Reason::VersionTooLow, needed)),
-        })
+        let verdict = Err(rejection()?);
+        let revision = self.published.state.read().revision();
+        Some(Outcome { revision, verdict })
     }
 
     /// Rejects a `RaiseVersion` command on a follower if the leader's build is known not to support

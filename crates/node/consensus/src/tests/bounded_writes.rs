@@ -4,13 +4,13 @@ use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
     Actor, AgentSpec, AgentTerms, Answer, Bootstrap, BudgetKey, BudgetLedger, BudgetPeriod,
-    BudgetRecord, BudgetScope, BudgetSubject, BudgetUnit, CLUSTER_VERSION, Command, Connection,
-    ConnectionSpec, Event, GatewaySpec, IssuerRecord, Limits, MAX_AGENT_GRANT_SETS,
-    MAX_AGENT_OWNERS, MAX_BUDGETS, MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS,
-    MAX_NODE_ISSUERS, MAX_NODES, MAX_SLICE_REPORTS, MAX_SLICES, MAX_UPSTREAMS, Meta, NodeRecord,
-    NodeSpec, OperatorSpec, Reason, Rejection, RequestId, RequestKey, RequestRecord, Role, Roles,
-    Row, SWEPT_ROWS, SealedSecret, Settings, SigningKeyStatus, Slice, SliceReport, Stamp, Stamped,
-    State, Upstream, UpstreamCredential,
+    BudgetRecord, BudgetScope, BudgetSubject, BudgetUnit, Command, Connection, ConnectionSpec,
+    Event, GatewaySpec, IssuerRecord, Limits, MAX_AGENT_GRANT_SETS, MAX_AGENT_OWNERS, MAX_BUDGETS,
+    MAX_CIPHERTEXT_BYTES, MAX_DESCRIPTION_BYTES, MAX_KEYS, MAX_NODE_ISSUERS, MAX_NODES,
+    MAX_SLICE_REPORTS, MAX_SLICES, MAX_UPSTREAMS, Meta, NodeRecord, NodeSpec, OperatorSpec, Reason,
+    Rejection, RequestId, RequestKey, RequestRecord, Role, Roles, Row, SWEPT_ROWS, SealedSecret,
+    Settings, SigningKeyStatus, Slice, SliceReport, Stamp, Stamped, State, Upstream,
+    UpstreamCredential,
 };
 use chancery_credential::{
     ConnectionName, EpochNumber, Grant, IssuerNumber, KeyThumbprint, NodeNumber, Revision,
@@ -331,7 +331,6 @@ fn the_largest_registration_writes_a_bounded_number_of_bytes() {
 #[test]
 fn the_largest_connection_and_budget_commands_write_a_bounded_number_of_bytes() {
     let mut world = World::bootstrapped();
-    world.by_root(Command::RaiseVersion(CLUSTER_VERSION));
     let upstream = |number: usize| Upstream {
         host: format!("{0}.{0}.{0}.h{number:0>60}", "a".repeat(63)),
         port: u16::MAX,

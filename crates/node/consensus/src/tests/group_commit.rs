@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Answer, CLUSTER_VERSION, Command};
+use chancery_authority::{Answer, Command};
 use futures::future::join_all;
 
 use super::{
@@ -50,8 +50,6 @@ async fn proposals_that_are_made_at_once_share_their_syncs() {
 /// Starts a two-node cluster in which node 2 forwards commands to the leader in batches.
 async fn forwarding_in_groups() -> Cluster {
     let mut cluster = Cluster::bootstrapped().await;
-    let raised = cluster.command(1, Command::RaiseVersion(CLUSTER_VERSION));
-    assert!(raised.await.unwrap().verdict.is_ok());
     cluster.join(2).await;
     cluster.add_owner(2, "taken").await;
     cluster

@@ -2,7 +2,7 @@
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
-use chancery_authority::{ISSUANCE_LOG_HEADS_SINCE, State};
+use chancery_authority::State;
 use chancery_credential::{NodeNumber, TokenId};
 use chancery_records::{InheritedLog, Recorder};
 use chancery_server_listener::caller::{Refusal, refuse};
@@ -179,16 +179,6 @@ impl Proofs {
     ) -> Result<api::ProveMintResponse, Status> {
         let token: TokenId = parse::field("token_id", token_id)?;
         self.replica.read(|| ())?;
-        if self.replica.consensus.read_state(State::version) < ISSUANCE_LOG_HEADS_SINCE {
-            return Err(refuse(
-                Code::FailedPrecondition,
-                "VERSION_TOO_LOW",
-                format!(
-                    "proofs of issuance require cluster version {ISSUANCE_LOG_HEADS_SINCE} or later"
-                ),
-                "upgrade every node, then raise the version with `chancery cluster upgrade`",
-            ));
-        }
         let _permit = self.one_at_a_time.try_acquire().map_err(|_| {
             Status::from(
                 Refusal::new(

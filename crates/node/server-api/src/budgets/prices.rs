@@ -2,9 +2,7 @@
 
 use std::sync::Arc;
 
-use chancery_authority::{
-    Command, ModelPrice, PriceList, PriceRate, RESERVATION_RULES_SINCE, RateDetails, State,
-};
+use chancery_authority::{Command, ModelPrice, PriceList, PriceRate, RateDetails, State};
 use chancery_budget::prices::{Prices, Rate};
 use chancery_credential::{ConnectionName, Revision};
 use chancery_server_listener::caller::QuotaKey;
@@ -46,9 +44,9 @@ impl PriceService for Budgets {
         let (caller, message) = split(request)?;
         let name: ConnectionName = parse::field("connection", &message.connection)?;
         let replica = &self.replica;
-        let ((list, version), revision) = replica
+        let (list, revision) = replica
             .read_after(&message.min_revision, |state: &State| {
-                (state.prices(&name).cloned(), state.version())
+                state.prices(&name).cloned()
             })
             .await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
@@ -57,7 +55,7 @@ impl PriceService for Budgets {
         let response = api::GetPricesResponse {
             consistency_token: replica.token_for(revision),
             prices: Some(prices),
-            supports_details: Some(version >= RESERVATION_RULES_SINCE),
+            supports_details: Some(true),
         };
         Ok(Response::new(response))
     }

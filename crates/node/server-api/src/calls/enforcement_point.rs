@@ -219,7 +219,7 @@ impl Calls {
         // records, and `!process` for suspended agents' attempts.
         (report.process, report.sequence) = (self.local.process ^ 1, reporter.sequence);
         report.time_ms = SystemClock::wall_ms();
-        report.is_open = is_open && self.has_details();
+        report.is_open = is_open;
         let (_, batch) = Batch::encode_report(self.own_name(), &report);
         (report, batch)
     }

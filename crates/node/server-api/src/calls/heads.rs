@@ -25,7 +25,7 @@ impl Calls {
             &self.replica.consensus,
             self.local.opened.get()?.log.head()?,
         );
-        if Some(head) == last || !self.has_details() || consensus.status().leader.is_none() {
+        if Some(head) == last || consensus.status().leader.is_none() {
             return None;
         }
         let command = Command::NoteCalls(CallLogHead {

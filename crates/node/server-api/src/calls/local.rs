@@ -39,8 +39,7 @@ pub struct LocalCalls {
     /// This process's random ID.
     pub(super) process: u64,
     pub(super) opened: OnceLock<Arc<Opened>>,
-    /// The spending totals. Set only on a core node, once the cluster version supports the ledger's
-    /// files.
+    /// The spending totals. Set only on a core node.
     pub(super) ledger: Mutex<Option<Arc<Ledger>>>,
     searches: Arc<Semaphore>,
     /// Set while the node is being removed: later batches would miss the handover.

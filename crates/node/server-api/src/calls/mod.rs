@@ -19,7 +19,7 @@ mod validation;
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use chancery_authority::{RECORDING_SINCE, State};
+use chancery_authority::State;
 use chancery_credential::NodeNumber;
 use chancery_server_listener::{caller::refuse, scheduler::FairScheduler};
 use chancery_server_replica::{Replica, parse};
@@ -119,25 +119,6 @@ impl Calls {
         self.local.close().await;
         self.commit_head(None).await;
     }
-
-    /// Whether every member understands details, and none can be rolled back to a build that does not.
-    fn has_details(&self) -> bool {
-        self.replica.consensus.read_state(State::version) >= RECORDING_SINCE
-    }
-
-    fn require_details(&self) -> Result<(), Status> {
-        if self.has_details() {
-            return Ok(());
-        }
-        // A node that is merely behind sends the caller to another.
-        self.replica.read(|| ())?;
-        Err(refuse(
-            Code::FailedPrecondition,
-            "VERSION_TOO_LOW",
-            format!("this call needs cluster version {RECORDING_SINCE}"),
-            "upgrade every node, and then run `chancery cluster upgrade`",
-        ))
-    }
 }
 
 async fn repeat<F: Future<Output = ()>>(work: impl Fn() -> F) {
@@ -180,7 +161,6 @@ impl CallService for Calls {
         request: Request<api::RecordCallsRequest>,
     ) -> Result<Response<api::RecordCallsResponse>, Status> {
         let (caller, request) = split(request)?;
-        self.require_details()?;
         self.report(&caller, request).await.map(Response::new)
     }
 

@@ -58,7 +58,6 @@ impl Calls {
         request: &api::ReadCallLogsRequest,
         timeout: Duration,
     ) -> Result<api::ReadCallLogsResponse, Status> {
-        self.require_details()?;
         self.replica.read(|| ())?;
         let (now_ms, members) = (SystemClock::wall_ms(), self.peers.members());
         let message = peer::ReadCallsRequest {

@@ -28,7 +28,7 @@ impl Calls {
         let is_reporter = matches!(caller.identity, Identity::Service { .. })
             || caller.identity.has_role(Role::Admin);
         let copies = match calls.saturating_add(report.dropped) {
-            0 if !(is_reporter && report.tokens.is_empty() && self.has_details()) => 0,
+            0 if !(is_reporter && report.tokens.is_empty()) => 0,
             0 => self.accept(&caller.identity, report, 0).await?,
             _ => {
                 let is_complete = report.dropped == 0;

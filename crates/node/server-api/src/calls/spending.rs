@@ -130,7 +130,7 @@ impl Calls {
 
     /// Returns whether there is more to read.
     async fn update_ledger(&self, save_at: &mut Instant) -> io::Result<bool> {
-        if !self.has_details() || self.replica.read(|| ()).is_err() {
+        if self.replica.read(|| ()).is_err() {
             return Ok(false);
         }
         let is_due = Instant::now() >= *save_at;
@@ -260,7 +260,6 @@ impl Calls {
                 "expected day, owner, agent, person, connection or model, each at most once",
             ));
         }
-        self.require_details()?;
         if self.local.ledger.lock().is_none() && !self.is_core() {
             let call = Call::ListSpending(request.encode_to_vec().into());
             return ask_core(&self.replica, call).await;

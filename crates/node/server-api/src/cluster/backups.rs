@@ -2,7 +2,6 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use chancery_authority::RECORDING_SINCE;
 use chancery_calls::Ledger;
 use chancery_consensus::{Export, ExportHead, Row};
 use chancery_server_listener::caller::{Refusal, refuse};
@@ -11,7 +10,6 @@ use chancery_wire::{
     api::{self, backup_part::Part, backup_service_server::BackupService},
     reasons,
 };
-use futures::future::OptionFuture;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Request, Response, Status};
@@ -82,12 +80,7 @@ impl BackupService for Backups {
                 "this node cannot export its state from disk: {error}"
             ))
         })?;
-        // Include the spending ledger only if the cluster version is at least `RECORDING_SINCE`. An
-        // older cluster can still be rolled back to a release that cannot restore a backup with a
-        // ledger.
-        let has_ledger = export.head().version >= RECORDING_SINCE;
-        let ledger = OptionFuture::from(has_ledger.then(|| self.calls.ledger())).await;
-        let ledger = ledger.transpose().map_err(|error| {
+        let ledger = self.calls.ledger().await.map_err(|error| {
             unreadable(format!(
                 "this node cannot read the spending totals: {error}"
             ))
@@ -95,7 +88,7 @@ impl BackupService for Backups {
         let (parts, receiver) = mpsc::channel(PARTS_AHEAD);
         tokio::task::spawn_blocking(move || {
             let _permit = turn;
-            if let Err(error) = send(export, ledger.as_deref(), &parts) {
+            if let Err(error) = send(export, &ledger, &parts) {
                 let status = unreadable(format!("this node's disk cannot be read: {error}"));
                 // Sending fails only if the caller has disconnected.
                 let _ = parts.blocking_send(Err(status));
@@ -113,7 +106,7 @@ fn unreadable(message: String) -> Status {
 /// Streams the export until it ends or the caller disconnects.
 fn send(
     mut export: Export,
-    ledger: Option<&Ledger>,
+    ledger: &Ledger,
     parts: &mpsc::Sender<Result<api::BackupPart, Status>>,
 ) -> io::Result<()> {
     let send = |part| {
@@ -133,15 +126,13 @@ fn send(
             return Ok(());
         }
     }
-    if let Some(ledger) = ledger {
-        for file in ledger.backup() {
-            let (number, bytes) = file?;
-            for part in export.spending_rows(number, &bytes) {
-                if !send(Part::Rows(api::BackupRows {
-                    rows: vec![row(part)],
-                })) {
-                    return Ok(());
-                }
+    for file in ledger.backup() {
+        let (number, bytes) = file?;
+        for part in export.spending_rows(number, &bytes) {
+            if !send(Part::Rows(api::BackupRows {
+                rows: vec![row(part)],
+            })) {
+                return Ok(());
             }
         }
     }

@@ -151,11 +151,6 @@ pub(crate) async fn forward<T: Message + Default>(
         {
             return Err(status);
         }
-        Err(SendError::Status(status)) if status.code() == Code::Unimplemented => (
-            reasons::FORWARDING_UNSUPPORTED,
-            "that node runs an older release".to_owned(),
-            "upgrade that node, or call it directly with --endpoint",
-        ),
         Err(error) => (
             "MEMBER_UNREACHABLE",
             error.to_string(),

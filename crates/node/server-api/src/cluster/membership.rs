@@ -226,8 +226,7 @@ impl Membership {
     }
 
     /// Asks a node to move its OAuth clients to other nodes, and returns how much longer that will
-    /// take. Returns `None` if there is nothing to wait for: the node has finished, is down, or
-    /// runs an older release.
+    /// take. Returns `None` if there is nothing to wait for: the node has finished, or is down.
     async fn drain_oauth(&self, node: NodeNumber) -> Option<Duration> {
         let request = ForwardRequest {
             from: 0,

@@ -141,8 +141,7 @@ impl Platforms {
         };
         let rules = platform.rules.into_iter().map(rule);
         let name = parse::field("platform.name", &platform.name)?;
-        // Older clients omit `tenant` and `account_claim` when they edit a provider, so keep the
-        // stored value of an omitted field.
+        // `tenant` and `account_claim` are optional, so keep the stored value of an omitted field.
         let stored = |state: &State| {
             state
                 .platform(&name)

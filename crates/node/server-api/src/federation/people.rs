@@ -4,9 +4,8 @@
 use std::{fmt::Display, sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, Command, Evidence, InstanceRecord, LONGEST_SIGN_IN_MS, LogIn, Naming,
-    PERSON_ACCOUNTS_SINCE, Person, PlatformRecord, Principal, RUNS_FOR_PEOPLE_SINCE, Reason,
-    Rejection, State,
+    Actor, Command, Evidence, InstanceRecord, LONGEST_SIGN_IN_MS, LogIn, Naming, Person,
+    PlatformRecord, Principal, Reason, Rejection, State,
 };
 use chancery_credential::{KeyThumbprint, SpiffeId};
 use chancery_oauth::providers;
@@ -30,12 +29,6 @@ impl ProviderTokens {
         &self,
         token: &str,
     ) -> Result<(Person, ProviderToken, Option<Naming>), Status> {
-        if self.replica.read_state(State::version).await?.0 < RUNS_FOR_PEOPLE_SINCE {
-            return Err(rejected(&Rejection::new(
-                Reason::VersionTooLow,
-                RUNS_FOR_PEOPLE_SINCE,
-            )));
-        }
         let (platform, shown) = self.shown(token.trim(), Purpose::Login).await?;
         let issued_at = shown.issued_at.ok_or_else(|| {
             refuse(
@@ -163,8 +156,7 @@ impl ProviderTokens {
     ) -> Result<api::ConfirmPersonResponse, Status> {
         let (person, _, naming) = self.named_person(token).await?;
         let refused = |reason, about: &dyn Display| rejected(&Rejection::new(reason, about));
-        let naming =
-            naming.ok_or_else(|| refused(Reason::VersionTooLow, &PERSON_ACCOUNTS_SINCE))?;
+        let naming = naming.ok_or_else(|| refused(Reason::OtherPerson, &person.id))?;
         let naming = Naming {
             confirmed_at: person.confirmed_at,
             ..naming

@@ -4,8 +4,8 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, Command, Evidence, Holder, LONGEST_SIGN_IN_MS, PlatformRecord, RUNS_FOR_PEOPLE_SINCE,
-    Reason, Rejection, SignIn, State,
+    Actor, Command, Evidence, Holder, LONGEST_SIGN_IN_MS, PlatformRecord, Reason, Rejection,
+    SignIn, State,
 };
 use chancery_server_federation::identity_providers::{Purpose, roots_of};
 use chancery_server_listener::caller::{Caller, refuse};
@@ -33,7 +33,7 @@ impl ProviderTokens {
                     .platforms()
                     .filter(move |it| purpose.rules(&it.spec).next().is_some())
             };
-            let people = with(Purpose::Login).filter(|_| state.version() >= RUNS_FOR_PEOPLE_SINCE);
+            let people = with(Purpose::Login);
             api::ListSignInsResponse {
                 places: with(Purpose::SignIn).map(place).collect(),
                 people: people.map(place).collect(),

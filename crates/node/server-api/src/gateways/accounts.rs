@@ -1,8 +1,8 @@
 //! `ListAccounts` and `UpdateAccount`, and the accounts that gateways receive.
 
 use chancery_authority::{
-    ACCOUNTS_SINCE, AccountPhase, AccountPosition, AccountStep, AccountUpdate, Command,
-    ConnectionRecord, MAX_CONNECTIONS, SealedSecret, State,
+    AccountPhase, AccountPosition, AccountStep, AccountUpdate, Command, ConnectionRecord,
+    MAX_CONNECTIONS, SealedSecret, State,
 };
 use chancery_server_listener::caller::Caller;
 use chancery_server_replica::parse;
@@ -23,9 +23,9 @@ impl Gateways {
                 None if request.connection.is_empty() => state.connections().cloned().collect(),
                 None => Vec::from_iter(state.connection(&request.connection).cloned()),
             };
-            (records, state.calendar_ms(), state.version())
+            (records, state.calendar_ms())
         };
-        let ((mut records, now_ms, version), revision) =
+        let ((mut records, now_ms), revision) =
             self.replica.read_after(&request.min_revision, read).await?;
         records.retain(|it| match request.connection.as_str() {
             "" => it.current.is_some(),
@@ -33,7 +33,7 @@ impl Gateways {
         });
         let response = api::ListAccountsResponse {
             consistency_token: self.replica.token_for(revision),
-            is_supported: version >= ACCOUNTS_SINCE,
+            is_supported: true,
             accounts: records
                 .iter()
                 .filter_map(|it| message(it, now_ms))

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use chancery_authority::{API_KINDS_SINCE, ConnectionRecord, State};
+use chancery_authority::{ConnectionRecord, State};
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, QuotaKey};
 use chancery_wire::api;
@@ -27,10 +27,9 @@ impl Gateways {
                 None => state.connections().cloned().collect(),
             };
             let gateways: Vec<_> = state.gateways().cloned().collect();
-            (connections, gateways, trust_domain(state), state.version())
+            (connections, gateways, trust_domain(state))
         };
-        let ((connections, gateways, trust_domain, version), revision) =
-            replica.read_state(find).await?;
+        let ((connections, gateways, trust_domain), revision) = replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         Ok(api::ListConnectionsResponse {
             consistency_token: replica.token_for(revision),
@@ -39,7 +38,7 @@ impl Gateways {
                 .collect(),
             gateways: gateways.iter().map(|it| gateway_message(it)).collect(),
             trust_domain,
-            supports_api_kind: Some(version >= API_KINDS_SINCE),
+            supports_api_kind: Some(true),
         })
     }
 }

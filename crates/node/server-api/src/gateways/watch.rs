@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chancery_authority::{CAPABILITIES_SINCE, Connections, Holder, State};
+use chancery_authority::{Connections, Holder, State};
 use chancery_server_listener::{caller::Caller, spawn_abort_on_drop::spawn_abort_on_drop};
 use chancery_server_replica::Replica;
 use chancery_wire::api;
@@ -42,8 +42,6 @@ struct Watcher {
     latest: Arc<Latest>,
     caller: Caller,
     capabilities: Vec<String>,
-    /// The cluster version of the first snapshot that was sent.
-    first_version: Option<u32>,
     /// The connections of the last snapshot that was sent.
     seen: Option<Arc<Connections>>,
 }
@@ -63,7 +61,6 @@ pub(super) async fn configuration(
         latest: service.latest.clone(),
         caller,
         capabilities,
-        first_version: None,
         seen: None,
     };
     // Authorize first, so that a service that is not a gateway cannot trigger a snapshot.
@@ -166,16 +163,6 @@ impl Watcher {
         // Authorize the caller against a state at least as new as the one that the secrets came
         // from.
         self.check_caller().await?;
-        // While some nodes were older, a gateway may have fallen back to `WatchConnections`.
-        let first_version = *self.first_version.get_or_insert(snapshot.cluster_version);
-        if self.capabilities.is_empty()
-            && first_version < CAPABILITIES_SINCE
-            && snapshot.cluster_version >= CAPABILITIES_SINCE
-        {
-            return Err(Status::unavailable(
-                "the cluster version was raised: open a new stream",
-            ));
-        }
         let mut message = snapshot.message.clone();
         withhold(&mut message, &self.capabilities);
         Ok(message)

@@ -230,13 +230,7 @@ impl Handover {
         while let Some((voter, status)) = answers.next().await {
             let Ok(status) = status else { continue };
             answered += 1;
-            held.extend(
-                status
-                    .unwrap_or_default()
-                    .receipts
-                    .into_iter()
-                    .map(|it| (voter, it)),
-            );
+            held.extend(status.receipts.into_iter().map(|it| (voter, it)));
             if answered * 2 > voters.len()
                 && node.is_none_or(|node| held.iter().any(|(_, it)| it.node == node.0))
             {

@@ -139,7 +139,7 @@ impl Handover {
             return;
         }
         let (node, mut receipt) = (record.number, receipt_for(record, false));
-        // An earlier release may have removed the node long ago.
+        // The node may have been removed long ago.
         receipt.time_ms = self.removed_ms(record).await.unwrap_or(receipt.time_ms);
         match self
             .on_disk(move |store| store.add_receipt(node, receipt))

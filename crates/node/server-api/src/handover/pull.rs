@@ -165,8 +165,7 @@ impl Handover {
         let mut answered = Vec::new();
         for member in &others {
             match self.copy_from(member.number).await {
-                Ok(true) => answered.push(Some(member)),
-                Ok(false) => answered.push(None),
+                Ok(()) => answered.push(member),
                 Err(error) => log_failure(member, &error),
             }
         }
@@ -185,12 +184,9 @@ impl Handover {
         is_done
     }
 
-    /// Copies the missing logs for which `source` has handover receipts. Returns `false` if
-    /// `source` runs a release without handover.
-    async fn copy_from(&self, source: NodeNumber) -> io::Result<bool> {
-        let Some(mut status) = self.status_of(source, None).await? else {
-            return Ok(false);
-        };
+    /// Copies the missing logs for which `source` has handover receipts.
+    async fn copy_from(&self, source: NodeNumber) -> io::Result<()> {
+        let mut status = self.status_of(source, None).await?;
         // Copy the source's own logs last. Their receipt lets it leave, so the logs that it
         // inherited must be copied first.
         status
@@ -218,7 +214,7 @@ impl Handover {
                 info!(%node, %source, "copied the logs of a removed node");
             }
         }
-        Ok(true)
+        Ok(())
     }
 
     fn needs(&self, source: NodeNumber, offered: &peer::HandoverReceipt) -> bool {
@@ -353,29 +349,21 @@ impl Handover {
     }
 
     /// Asks `member` which departed nodes' logs it has copied. The response has the receipt for
-    /// `node` if given, and otherwise all receipts. Returns `None` if the member runs an older
-    /// release that does not copy such logs.
+    /// `node` if given, and otherwise all receipts.
     pub(super) async fn status_of(
         &self,
         member: NodeNumber,
         node: Option<NodeNumber>,
-    ) -> io::Result<Option<peer::GetHandoversResponse>> {
+    ) -> io::Result<peer::GetHandoversResponse> {
         if member == self.store.own {
-            return Ok(Some(self.status(node)));
+            return Ok(self.status(node));
         }
         let request = peer::GetHandoversRequest {
             from: 0,
             node: node.map(|it| it.0),
         };
-        match self
-            .replica
-            .consensus
-            .send(member, request, STATUS_TIMEOUT)
-            .await
-        {
-            Err(SendError::Status(status)) if status.code() == Code::Unimplemented => Ok(None),
-            status => status.map(Some).map_err(io::Error::other),
-        }
+        let status = self.replica.consensus.send(member, request, STATUS_TIMEOUT);
+        status.await.map_err(io::Error::other)
     }
 }
 

@@ -14,7 +14,6 @@ pub(super) enum Voter {
     Copying,
     Unreachable,
     Failed(String),
-    OlderRelease,
 }
 
 impl Handovers for Handover {
@@ -29,7 +28,7 @@ impl Handovers for Handover {
 
 impl Handover {
     /// Whether a departing node may leave: enough voters have copied its logs, or they cannot be
-    /// copied because it is revoked, is no longer a member, or runs an older release.
+    /// copied because it is revoked or is no longer a member.
     ///
     /// # Errors
     /// Why too few voters can store a copy.
@@ -40,12 +39,7 @@ impl Handover {
             .members
             .iter()
             .any(|member| member.number == record.number);
-        if !is_source
-            || matches!(
-                self.status_of(record.number, Some(record.number)).await,
-                Ok(None)
-            )
-        {
+        if !is_source {
             return Ok(true);
         }
         let key = key_of(record);
@@ -67,14 +61,13 @@ impl Handover {
         );
         let statuses = join_all(asking).await.into_iter().zip(&nodes.voters);
         let voters = statuses.map(|(status, voter)| match status {
-            Ok(Some(it)) if it.receipts.iter().any(is_copy) => Voter::Done,
+            Ok(it) if it.receipts.iter().any(is_copy) => Voter::Done,
             // A pool replica's removal needs only a majority of the voters to have copied its logs.
             // Removals do not wait for unreachable voters, so count a voter that is still copying
             // as unreachable. It later gets the logs from the other voters.
-            Ok(Some(it)) if it.failure.is_empty() && record.is_pooled() => Voter::Unreachable,
-            Ok(Some(it)) if it.failure.is_empty() => Voter::Copying,
-            Ok(Some(it)) => Voter::Failed(format!("node {voter}: {}", it.failure)),
-            Ok(None) => Voter::OlderRelease,
+            Ok(it) if it.failure.is_empty() && record.is_pooled() => Voter::Unreachable,
+            Ok(it) if it.failure.is_empty() => Voter::Copying,
+            Ok(it) => Voter::Failed(format!("node {voter}: {}", it.failure)),
             Err(_) => Voter::Unreachable,
         });
         has_enough_copies(&Vec::from_iter(voters))
@@ -93,7 +86,7 @@ impl Handover {
                 .map(|voter| self.status_of(*voter, Some(record.number))),
         );
         let statuses = join_all(asking).await;
-        let has_receipt = (statuses.iter().flatten().flatten()).any(|status| {
+        let has_receipt = (statuses.iter().flatten()).any(|status| {
             status
                 .receipts
                 .iter()
@@ -106,11 +99,10 @@ impl Handover {
 }
 
 /// Whether enough voters have copied a departing node's logs: none is still copying, and a majority
-/// has finished. If fewer than a majority support handover, all of those must have finished.
+/// has finished.
 pub(super) fn has_enough_copies(voters: &[Voter]) -> Result<bool, String> {
     let count = |state: Voter| voters.iter().filter(|it| **it == state).count();
-    let capable = voters.len() - count(Voter::OlderRelease);
-    let needed = capable.min(voters.len() / 2 + 1);
+    let needed = voters.len() / 2 + 1;
     let failures = Vec::from_iter(voters.iter().filter_map(|voter| match voter {
         Voter::Failed(why) => Some(why.as_str()),
         _ => None,

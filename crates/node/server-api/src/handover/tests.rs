@@ -39,7 +39,7 @@ fn install(store: &LogStore, file: LogFile) {
 
 #[test]
 fn a_node_leaves_when_the_working_voters_and_a_majority_have_its_logs() {
-    use Voter::{Copying, Done, Failed, OlderRelease, Unreachable};
+    use Voter::{Copying, Done, Failed, Unreachable};
     let full = || Failed("full".to_owned());
     for (voters, expected) in [
         ([Done, Done, Copying], Ok(false)),
@@ -47,8 +47,6 @@ fn a_node_leaves_when_the_working_voters_and_a_majority_have_its_logs() {
         ([Done, Done, full()], Ok(true)),
         ([Done, Unreachable, Unreachable], Ok(false)),
         ([Done, Unreachable, full()], Err("full".to_owned())),
-        ([Done, OlderRelease, OlderRelease], Ok(true)),
-        ([Unreachable, OlderRelease, OlderRelease], Ok(false)),
     ] {
         assert_eq!(has_enough_copies(&voters), expected, "{voters:?}");
     }

@@ -5,8 +5,8 @@ mod previews;
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, CallAnswer, CallHeaders, CallSpec, CallState, Command, HeldCallRecord,
-    PERSON_ACCOUNTS_SINCE, Reason, Rejection, State,
+    Actor, CallAnswer, CallHeaders, CallSpec, CallState, Command, HeldCallRecord, Reason,
+    Rejection, State,
 };
 use chancery_credential::{Revision, Subject, UnverifiedToken};
 use chancery_server_listener::caller::Caller;
@@ -109,7 +109,7 @@ impl HeldCallService for HeldCalls {
     ) -> Result<Response<api::HoldCallResponse>, Status> {
         let (caller, message) = split(request)?;
         gateway_key(&self.replica, &caller)?;
-        let spec = read_spec(&message, self.has_person_accounts())?;
+        let spec = read_spec(&message)?;
         let twins = message.twin_digests.iter().take(MAX_TWINS);
         let twins: Vec<[u8; 32]> = twins.filter_map(|it| it[..].try_into().ok()).collect();
         let find = |state: &State| {
@@ -181,9 +181,6 @@ impl HeldCallService for HeldCalls {
                 holder,
                 release,
             },
-            Some(_) if !self.has_person_accounts() => {
-                return Ok(Response::new(api::ClaimHeldCallResponse {}));
-            }
             Some(Ok(status @ 100..=999)) => Command::ReportCall {
                 number,
                 holder,
@@ -197,10 +194,6 @@ impl HeldCallService for HeldCalls {
 }
 
 impl HeldCalls {
-    fn has_person_accounts(&self) -> bool {
-        self.replica.consensus.read_state(State::version) >= PERSON_ACCOUNTS_SINCE
-    }
-
     /// One call, with its preview if the caller may answer it.
     async fn get(
         &self,
@@ -288,7 +281,7 @@ fn with_earlier(state: &State, call: &HeldCallRecord, message: api::HeldCall) ->
 }
 
 /// The call in a request. The gateway has verified its token.
-fn read_spec(message: &api::HoldCallRequest, keeps_headers: bool) -> Result<CallSpec, Status> {
+fn read_spec(message: &api::HoldCallRequest) -> Result<CallSpec, Status> {
     let token =
         UnverifiedToken::parse(&message.token).map_err(|why| parse::invalid("token", why))?;
     let token = token.claims();
@@ -312,7 +305,7 @@ fn read_spec(message: &api::HoldCallRequest, keeps_headers: bool) -> Result<Call
         .clone()
         .into_iter()
         .filter(|it| is_name(&it.0));
-    let headers = (message.content_hash.filter(|_| keeps_headers)).map(|rest| CallHeaders {
+    let headers = message.content_hash.map(|rest| CallHeaders {
         rest,
         hashes: hashes.collect(),
     });

@@ -17,8 +17,6 @@ pub(super) const MAX_PREVIEW_BYTES: usize = 960 << 10;
 /// allows 8 KiB for each held call that a cluster can have. While the total exceeds the limit, the
 /// longest preview is dropped.
 const MAX_TOTAL_BYTES: usize = MAX_HELD_CALLS * (8 << 10);
-/// Gateways before 0.11.0 truncate a preview at this length, and send no `PreviewState` to say so.
-const RELEASED_CUT_BYTES: usize = (16 << 10) - 64;
 const PEER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The text of a held call's request that is shown to an approver.
@@ -31,7 +29,6 @@ pub(super) struct Preview {
 impl Preview {
     pub(super) fn new(state: PreviewState, text: String) -> Self {
         let state = match state {
-            PreviewState::Unspecified if text.len() >= RELEASED_CUT_BYTES => PreviewState::Cut,
             PreviewState::Unspecified if text.contains(char::REPLACEMENT_CHARACTER) => {
                 PreviewState::Unreadable
             }

@@ -4,7 +4,7 @@
 use std::{path::Path, sync::Arc};
 
 use base64::{Engine, prelude::BASE64_URL_SAFE_NO_PAD};
-use chancery_authority::{INTROSPECTION_SINCE, PublicKeyRecord, State};
+use chancery_authority::{PublicKeyRecord, State};
 use chancery_credential::KeyThumbprint;
 use chancery_machine::SystemClock;
 use chancery_server_federation::identity_providers::issuer_of;
@@ -36,8 +36,6 @@ pub(crate) struct Assertions {
     /// Many clients use the URL that they call.
     pub(crate) for_endpoints: bool,
     used: UsedAssertions,
-    /// When this process started, in Unix seconds.
-    began_s: u64,
 }
 
 impl Assertions {
@@ -45,7 +43,6 @@ impl Assertions {
         Self {
             for_endpoints,
             used: UsedAssertions::open(&chancery_admission::data_directory(node_directory)),
-            began_s: SystemClock::wall_ms() / 1_000,
         }
     }
 }
@@ -124,7 +121,7 @@ impl OauthContext {
         })?;
         let now_s = self.replica.now_s();
         self.check_addressed(&said)?;
-        self.check_remembered(check_times(&said, now_s)?)?;
+        check_times(&said, now_s)?;
         self.take_once(&first_key, assertion)?;
         Ok(key)
     }
@@ -175,23 +172,6 @@ impl OauthContext {
         )))
     }
 
-    /// Refuses a client assertion that was signed before this process started, if the previous
-    /// process may have run 0.11.0 or earlier. Those releases do not store the assertions that they
-    /// accept, so a replay could not be detected.
-    fn check_remembered(&self, issued_s: u64) -> Result<(), Status> {
-        let version = || self.replica.consensus.read_state(State::version);
-        if issued_s > self.assertions.began_s || version() >= INTROSPECTION_SINCE {
-            return Ok(());
-        }
-        Err(refuse(
-            Code::Unavailable,
-            "JUST_STARTED",
-            "the client assertion was signed before this node started, so the node cannot tell \
-             whether it was already used",
-            "sign a new assertion, or try another node",
-        ))
-    }
-
     /// Records the assertion in the replay cache, and refuses it if it was already used or the
     /// client's share of the cache is full. `key` must be the client's first key, so that all of a
     /// client's keys use one share.
@@ -211,7 +191,7 @@ impl OauthContext {
 }
 
 /// Validates the assertion's times. Returns when it was signed, in Unix seconds.
-fn check_times(said: &Value, now_s: u64) -> Result<u64, Status> {
+fn check_times(said: &Value, now_s: u64) -> Result<(), Status> {
     let time = |claim: &str| said.get(claim).and_then(Value::as_f64).map(|at| at as u64);
     let expires =
         time("exp").ok_or_else(|| refused("the `exp` claim is missing or is not a number"))?;
@@ -226,7 +206,7 @@ fn check_times(said: &Value, now_s: u64) -> Result<u64, Status> {
     } else if begins > now_s.saturating_add(MAX_AGE) {
         "`iat` or `nbf` is in the future"
     } else {
-        return Ok(issued);
+        return Ok(());
     };
     Err(invalid_client(
         format!("invalid client assertion: {wrong}, according to this node's clock ({now_s})"),

@@ -16,7 +16,7 @@ pub(crate) fn spec(name: &str, message: Option<api::AgentSpec>) -> Result<AgentS
 }
 
 /// Parses the agent in an update request. If `people_only` or `any_tenant` is absent, the stored
-/// value is kept, because older clients omit these fields.
+/// value is kept.
 pub(super) fn updated_spec(
     replica: &Replica,
     message: api::AgentSpec,

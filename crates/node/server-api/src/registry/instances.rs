@@ -3,8 +3,8 @@
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
 use chancery_authority::{
-    Actor, Answer, Command, EnrolmentSpec, Evidence, Holder, InstanceRecord, RUNS_FOR_PEOPLE_SINCE,
-    Reason, Rejection, RunStart, State,
+    Actor, Answer, Command, EnrolmentSpec, Evidence, Holder, InstanceRecord, Reason, Rejection,
+    RunStart, State,
 };
 use chancery_credential::{InstanceNumber, KeyThumbprint, SecretHash, SpiffeId};
 use chancery_server_listener::{
@@ -328,9 +328,7 @@ impl Instances {
             }
             (None, None) => None,
         };
-        let is_supported =
-            self.replica.consensus.read_state(State::version) >= RUNS_FOR_PEOPLE_SINCE;
-        let is_interactive = person.is_some() || message.run.is_some() && is_supported;
+        let is_interactive = person.is_some() || message.run.is_some();
         let is_isolated = message.run.is_some_and(|it| it.is_isolated);
         Ok(is_interactive.then(|| {
             Box::new(RunStart {

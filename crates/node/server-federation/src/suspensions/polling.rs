@@ -10,8 +10,7 @@ use std::{
 };
 
 use chancery_authority::{
-    Actor, Command, Evidence, PROVIDER_SUSPENSIONS_SINCE, PlatformKeys as Source, PlatformRecord,
-    PlatformSpec, State,
+    Actor, Command, Evidence, PlatformKeys as Source, PlatformRecord, PlatformSpec, State,
 };
 use chancery_consensus::{Consensus, EnforcementState, Proposal, Wait};
 use chancery_credential::{
@@ -86,9 +85,6 @@ impl Node {
             return Vec::new();
         }
         self.consensus.read_state(|state| {
-            if state.version() < PROVIDER_SUSPENSIONS_SINCE {
-                return Vec::new();
-            }
             let platforms = state
                 .platforms()
                 .filter(|it| !federated_agents(&it.spec).is_empty());

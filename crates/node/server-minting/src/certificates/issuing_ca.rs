@@ -8,7 +8,7 @@ use std::{
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use chancery_admission::{AdmissionError, IssuingCaKey};
-use chancery_authority::{CERTIFICATES_SINCE, Command, IssuingCaRecord, State, WorkloadRootRecord};
+use chancery_authority::{Command, IssuingCaRecord, State, WorkloadRootRecord};
 use chancery_consensus::Consensus;
 use chancery_credential::{CertificateStatement, PeerPublicKey};
 use chancery_keystore::CertificateKey;
@@ -129,15 +129,13 @@ impl IssuingCa {
             let read = |state: &State| {
                 let ca = state.issuing_ca(node).cloned();
                 let root = state.workload_root().cloned();
-                (state.version(), ca, root)
+                (ca, root)
             };
-            let (version, ca, root) = consensus.read_state(read);
+            let (ca, root) = consensus.read_state(read);
             let key = self.key.load_full();
             let own = ca.filter(|ca| ca.key == *key.public());
             match (own, root) {
-                (None, _) if version >= CERTIFICATES_SINCE => {
-                    offer(&consensus, key.public()).await;
-                }
+                (None, _) => offer(&consensus, key.public()).await,
                 (Some(ca), _) if ca.is_void => self.renew_key(),
                 (Some(ca), Some(root)) if !ca.certificate.is_empty() => self.follow(ca, root),
                 (_, root) => {

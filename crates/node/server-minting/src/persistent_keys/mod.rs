@@ -23,9 +23,7 @@ mod protocol;
 
 use std::{sync::Arc, time::Duration};
 
-use chancery_authority::{
-    EpochRecord, IssuerRecord, MAX_REVOKED_TOKENS, PERSISTENT_KEYS_SINCE, State,
-};
+use chancery_authority::{EpochRecord, IssuerRecord, MAX_REVOKED_TOKENS, State};
 use chancery_credential::{IssuerNumber, KeyBytes, NodeNumber, SigningKey};
 use chancery_machine::SystemClock;
 use chancery_revocation::BootTime;

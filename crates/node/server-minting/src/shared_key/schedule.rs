@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use chancery_authority::{
     IssuerRecord, MAX_SHARED_KEY_REVOKED_TOKENS, MAX_STANDBYS, PERSISTENT_KEY_LIFETIME_MS,
-    SHARED_KEYS_SINCE, SigningKeyStatus, State,
+    SigningKeyStatus, State,
 };
 use chancery_credential::IssuerNumber;
 
@@ -106,8 +106,7 @@ impl Keys {
 impl KeySchedule {
     /// The command that is due in `state`, if any.
     pub(super) fn due(&self, state: &State) -> Option<Action> {
-        let is_supported = state.version() >= SHARED_KEYS_SINCE;
-        is_supported.then(|| self.next(&Keys::read(state)))?
+        self.next(&Keys::read(state))
     }
 
     fn next(&self, keys: &Keys) -> Option<Action> {

@@ -3,7 +3,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use chancery_authority::{ALGORITHMS_SINCE, Event, NodeRecord, SigningKeyStatus, State};
+use chancery_authority::{Event, NodeRecord, SigningKeyStatus, State};
 use chancery_consensus::{Events, Missed, Step};
 use chancery_credential::{EpochNumber, IssuerNumber, NoKey, P256SigningKey, SigningKey};
 use chancery_machine::SystemClock;
@@ -287,9 +287,6 @@ impl IssuerManager {
     /// shared or persistent key signs in its place.
     fn make_keys(&self) -> io::Result<(SigningKey, Option<P256SigningKey>)> {
         let ed25519 = SigningKey::draw(Box::new(key_page()?), |seed| (self.draw_seed)(seed))?;
-        if self.commands.consensus.read_state(State::version) < ALGORITHMS_SINCE {
-            return Ok((ed25519, None));
-        }
         if (self.commands.consensus).read_state(State::omits_in_memory_es256) {
             self.signer.omit_in_memory_es256();
             return Ok((ed25519, None));

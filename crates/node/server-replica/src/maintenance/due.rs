@@ -93,9 +93,9 @@ fn issuers_due(
     }
 }
 
-/// How long a retired signing key is kept after its tokens have expired. Gateways of earlier releases
-/// do not authorize open streams again, so revoking the key, its node or one of its tokens must still
-/// reach them. Rotations and restarts come first if the keys near their limits.
+/// How long a retired signing key is kept after its tokens have expired. A stream outlives its
+/// token, so revoking the key, its node or one of its tokens must still reach the gateways.
+/// Rotations and restarts come first if the keys near their limits.
 fn stream_grace(issuer: &IssuerRecord, state: &State) -> Duration {
     let is_kept = state.has_gateways()
         && matches!(issuer.standing, SigningKeyStatus::Retired(_))

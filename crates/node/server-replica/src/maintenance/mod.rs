@@ -114,8 +114,7 @@ async fn run_once(
 
 /// Sends a command, and returns whether it was accepted.
 async fn send(consensus: &Consensus, command: Command) -> bool {
-    // Use "keeper" as the reason in the audit log, because earlier releases write that value and
-    // programs may search for it.
+    // Programs search the audit log for the reason "keeper".
     let Ok(proposal) = consensus.own_proposal(command.clone(), "keeper") else {
         return false;
     };

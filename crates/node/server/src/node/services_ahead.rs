@@ -8,9 +8,8 @@ use chancery_files::{durable::if_present, managed::replace_public};
 use chancery_server_replica::feed::ahead::ServicesAhead;
 use tracing::error;
 
-/// The name of the file that lists the refused revisions. It is in the data directory, so
-/// `chancery recover` discards it when it replaces that directory. Earlier releases ignore the
-/// file.
+/// The name of the file that lists the refused revisions. It is in the data directory, so `chancery
+/// recover` discards it when it replaces that directory.
 const FILE: &str = "SERVICES_AHEAD";
 
 /// Loads the refused revisions from the file into `ahead`, and rewrites the file after each change.

@@ -7,7 +7,7 @@ mod certifier;
 
 use std::{sync::Arc, time::Duration};
 
-use chancery_authority::{CLUSTER_VERSION, Command};
+use chancery_authority::Command;
 use chancery_credential::{
     Algorithm, CertificateThumbprint, Claims, KeyThumbprint, P256SigningKey, Restrictions,
     SpiffeId, Transaction, UnverifiedToken, Verified,
@@ -49,7 +49,6 @@ pub struct MinterFixture {
 impl Default for MinterFixture {
     fn default() -> Self {
         let mut fixture = StateFixture::bootstrapped();
-        fixture.order(Command::RaiseVersion(CLUSTER_VERSION));
         fixture.order(Command::PutAudience {
             audience: ES256_AUDIENCE.parse().unwrap(),
             algorithm: Some(Algorithm::Es256),

@@ -311,7 +311,6 @@ fn a_new_leader_may_run_maintenance_late_but_never_early() {
 fn with_gateways_a_retired_key_outlasts_its_streams_unless_that_would_block_rotation() {
     let mut fixture = StateFixture::bootstrapped();
     let (retired, _) = fixture.open_issuer();
-    fixture.order(Command::RaiseVersion(chancery_authority::GATEWAYS_SINCE));
     fixture.order(Command::PutGateway(chancery_authority::GatewaySpec {
         name: "east".parse().unwrap(),
         keys: vec![crate::test_support::key("east")],
