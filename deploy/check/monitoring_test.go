@@ -22,7 +22,6 @@ import (
 // shared signing key yet.
 var absentWhenHealthy = map[string]bool{
 	"chancery_leader_unfit":                    true,
-	"chancery_sealing_key_keepers":             true,
 	"chancery_server_certificate_missing_name": true,
 	"chancery_service_ahead":                   true,
 }

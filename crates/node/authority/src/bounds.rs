@@ -92,7 +92,6 @@ pub const MAX_CRL_BYTES: usize = 1_024 * 1_024;
 /// Maximum number of serial numbers that are kept of an issuing CA's certificates.
 pub const MAX_CA_SERIALS: usize = 64;
 /// The longest that a persistent signing key stays active, in milliseconds of log time: two days.
-/// Its node replaces it after one day.
 pub const PERSISTENT_KEY_LIFETIME_MS: u64 = 2 * 24 * 3_600 * 1_000;
 
 /// How long a stream may outlive its token at a gateway that does not authorize it again, in

@@ -160,7 +160,7 @@ pub use settings::server_names::required_names;
 pub use settings::{
     DEFAULT_PERSON_GRACE_S, FormerSpans, ParseWhenBehindError, Settings, SettingsChange, WhenBehind,
 };
-pub use signing_key::persistent::{MAX_ES256_KEYS, MAX_MINTING_NODES};
+pub use signing_key::persistent::MAX_ES256_KEYS;
 pub use signing_key::registration_transitions::open_issuer_message;
 pub use signing_key::shared::{KeyRelease, MAX_STANDBYS, NO_NODE, SharedKey};
 pub use signing_key::{EpochRecord, IssuerRecord, SigningKeyStatus};

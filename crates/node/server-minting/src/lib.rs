@@ -3,7 +3,6 @@
 //! - [`tokens`]: authorizes and signs one mint, exchange or certificate.
 //! - [`signing_keys`]: keys that exist only in the memory of this process.
 //! - [`shared_key`]: the ES256 key that all nodes sign with, and its standbys.
-//! - [`persistent_keys`]: each node's own ES256 keys, until an upgraded cluster has a shared key.
 //! - [`certificates`]: the node's issuing CA and its revocation list.
 //! - [`status_lists`]: token status lists.
 //! - [`log_heads`], [`checkpoint_key`]: commit the issuance log to the Raft log, and sign
@@ -19,7 +18,6 @@ pub mod checkpoint_key;
 pub mod fuzz_targets;
 mod issued;
 pub mod log_heads;
-pub mod persistent_keys;
 pub mod shared_key;
 pub mod signing_keys;
 pub mod status_lists;

@@ -6,14 +6,14 @@
 use std::sync::Arc;
 
 use chancery_authority::{
-    Actor, AgentSpec, Answer, Bootstrap, Command, Directory, EnrolmentSpec, Event, Evidence, LogIn,
-    Meta, NodeSpec, OpenIssuer, OperatorSpec, People, PlatformClaim, PlatformKeys, PlatformRule,
-    PlatformSpec, RequestId, Role, Roles, RunStart, Settings, Stamp, Stamped, State,
-    open_issuer_message,
+    Actor, AgentSpec, Answer, Bootstrap, Command, Directory, EnrolmentSpec, Event, Evidence,
+    IssuerRecord, LogIn, Meta, NodeSpec, OpenIssuer, OperatorSpec, People, PlatformClaim,
+    PlatformKeys, PlatformRule, PlatformSpec, ProvedP256Key, RequestId, Role, Roles, RunStart,
+    Settings, Stamp, Stamped, State, open_issuer_message,
 };
 use chancery_credential::{
-    Grant, GrantSetName, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, PeerSigningKey,
-    Revision, SecretHash, SigningKey, SpiffeId, Subject,
+    Grant, GrantSetName, IssuerNumber, KeyThumbprint, Lineage, NodeNumber, P256SigningKey,
+    PeerSigningKey, Revision, SecretHash, SigningKey, SpiffeId, Subject,
 };
 use chancery_revocation::{Change, View};
 
@@ -249,6 +249,20 @@ impl StateFixture {
 
     /// As [`open_issuer`](Self::open_issuer), and returns the events of the command too.
     pub(crate) fn open_issuer_with_events(&mut self) -> ((IssuerNumber, SigningKey), Vec<Event>) {
+        self.register_key(None)
+    }
+
+    /// Makes `key` the cluster's shared ES256 key, and returns its record.
+    pub fn share_key(&mut self, key: &P256SigningKey) -> Arc<IssuerRecord> {
+        let ((number, _), _) = self.register_key(Some(key));
+        self.node(Command::ReleaseIssuer(number));
+        self.state.issuer(number).unwrap().clone()
+    }
+
+    fn register_key(
+        &mut self,
+        shared: Option<&P256SigningKey>,
+    ) -> ((IssuerNumber, SigningKey), Vec<Event>) {
         self.requests += 1;
         let seed = [u8::try_from(self.requests).unwrap(); 32];
         let signing = SigningKey::from_seed(&seed);
@@ -263,13 +277,19 @@ impl StateFixture {
             keys,
             peer_signature: Vec::new(),
             key_signatures: Vec::new(),
-            p256: None,
+            p256: shared.map(|key| ProvedP256Key {
+                key: *key.public(),
+                signature: Vec::new(),
+            }),
             lasting: false,
-            shared: false,
+            shared: shared.is_some(),
         };
         let message = open_issuer_message(LINEAGE, &request);
         request.peer_signature = self.peer.sign(&message);
         request.key_signatures = vec![signing.sign(&message).to_vec()];
+        if let Some((proved, key)) = request.p256.as_mut().zip(shared) {
+            proved.signature = key.sign(&message).to_vec();
+        }
         let events = self.node(Command::OpenIssuer(request));
         match events.last() {
             Some(Event::Answer {

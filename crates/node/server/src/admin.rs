@@ -65,10 +65,7 @@ async fn ready(State(admin): State<Admin>) -> Response {
         ),
         (
             health.refuses_es256,
-            match admin.status.signer.uses_shared_key() {
-                true => "refusing ES256 tokens: no peer has supplied the shared signing key yet",
-                false => "refusing ES256 tokens: a new persistent signing key is published for 30 minutes before it signs",
-            },
+            "refusing ES256 tokens: no peer has supplied the shared signing key yet",
         ),
         (
             health.records_behind,

@@ -6,7 +6,6 @@ use chancery_outbound::fetch::Fetcher;
 use chancery_provision::discovery::{
     DISCOVERY_PATH, Destination, Issuer, JWKS_PATH, NOT_PUBLIC_REMEDY, is_private,
 };
-use chancery_server::MAX_ES256_KEYS;
 use serde::Deserialize;
 
 use crate::finding::Finding;
@@ -29,29 +28,6 @@ struct Jwks {
 struct Jwk {
     #[serde(default)]
     kid: String,
-}
-
-/// Checks that the JWKS has room for all ES256 keys.
-pub(crate) async fn check_key_count(client: &Client) -> Option<Finding> {
-    let keys = client.send(api::ListKeysRequest::default()).await.ok()?;
-    too_many(&keys.issuers)
-}
-
-fn too_many(keys: &[api::Issuer]) -> Option<Finding> {
-    let is_needed = |key: &&api::Issuer| !key.p256.is_empty() && key.state() != State::Revoked;
-    let count = keys.iter().filter(is_needed).count();
-    (count > MAX_ES256_KEYS).then(|| {
-        Finding::warning(
-            None,
-            format!(
-                "the cluster has {count} ES256 keys, but some verifiers accept only \
-                 {MAX_ES256_KEYS}, so the JWKS leaves out the oldest in-memory ones, which sign \
-                 mostly single-use tokens"
-            ),
-            "run `chancery cluster upgrade`, three hours after which all nodes share one key; \
-             the keys of earlier processes expire by themselves",
-        )
-    })
 }
 
 /// Checks the published discovery document and JWKS against the cluster's keys. Reads them from
@@ -136,20 +112,6 @@ mod tests {
         super::finding::Severity::{Fault, Warning},
         *,
     };
-
-    #[test]
-    fn es256_keys_beyond_the_jwks_limit_are_reported() {
-        let key = |p256: &[u8], state: State| api::Issuer {
-            p256: p256.to_vec(),
-            state: state.into(),
-            ..api::Issuer::default()
-        };
-        let mut keys = vec![key(b"key", State::Open); MAX_ES256_KEYS];
-        keys.extend([key(b"", State::Open), key(b"key", State::Revoked)]);
-        assert!(too_many(&keys).is_none());
-        keys.push(key(b"key", State::Retired));
-        assert!(too_many(&keys).unwrap().what.contains("101 ES256 keys"));
-    }
 
     #[test]
     fn a_jwks_without_a_current_key_is_a_fault_and_without_the_next_key_a_warning() {

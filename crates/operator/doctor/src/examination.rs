@@ -101,7 +101,6 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
         findings.extend(super::unfit_leader::finding(node));
         findings.extend(super::connections::findings(node));
         findings.extend(super::serving::findings(node));
-        check_persistent_key(node, status, &mut findings);
         let listed = node.providers.iter().cloned();
         findings.extend(listed.filter_map(|it| providers::finding(node.name(), it)));
     }
@@ -323,31 +322,6 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
                 name,
                 "the cluster settings violate a constraint of this node's release",
                 "run `chancery settings explain` to see which constraint is violated",
-            )
-            .needing_quorum(),
-        );
-    }
-}
-
-/// Reports a node that would lose its persistent signing key in a restart. Verifiers that rarely
-/// refresh the JWKS depend on that key.
-fn check_persistent_key(
-    node: &NodeReport,
-    status: &api::StatusResponse,
-    findings: &mut Vec<Finding>,
-) {
-    let minting = (status.nodes.iter())
-        .filter(|it| matches!(it.standing(), Standing::Voter | Standing::Learner))
-        .filter(|it| !it.check_only);
-    let keepers = node.metrics.get("chancery_sealing_key_keepers");
-    let uses_shared_key = node.metrics.get(super::shared_key::SEALED).is_some();
-    if minting.count() > 1 && keepers == Some(0.0) && !uses_shared_key {
-        findings.push(
-            Finding::warning(
-                Some(node.name()),
-                "no peer holds this node's key-encryption key, so a restart would lose its \
-             persistent signing key",
-                "do not restart this node until it and a peer have both been running for a minute",
             )
             .needing_quorum(),
         );

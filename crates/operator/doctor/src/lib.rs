@@ -114,7 +114,6 @@ pub async fn diagnose(
         findings.extend(pools::check(client, !exporters.is_empty(), notes).await);
         findings.extend(exporters::check(exporters, &nodes));
         findings.extend(gateways::check(client, published, notes).await);
-        findings.extend(discovery::check_key_count(client).await);
         findings.extend(clients::check(client, &nodes, notes).await);
         findings.extend(introspection::check(client).await);
         let versions = nodes

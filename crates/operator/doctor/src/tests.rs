@@ -11,7 +11,7 @@ use crate::{
 const WELL: &str = "chancery_server_certificate_remaining_seconds 7000000\n\
     chancery_disk_bytes 100000000000\nchancery_disk_free_bytes 50000000000\n\
     chancery_log_sync_seconds_sum 2\nchancery_log_sync_seconds_count 1000\n\
-    chancery_sealing_key_keepers 2\nchancery_settings_broken 0\n";
+    chancery_settings_broken 0\n";
 
 /// Reports of three healthy nodes, of which the first is the leader.
 fn cluster() -> Vec<NodeReport> {
@@ -169,11 +169,6 @@ fn each_node_problem_yields_one_finding_with_a_severity_and_a_remedy() {
             Warning,
             "80 ms on average",
         ),
-        (
-            |node, _| node.metrics = with("chancery_sealing_key_keepers 0"),
-            Warning,
-            "no peer holds",
-        ),
     ];
     for (change, severity, what) in cases {
         let finding = found(change);
@@ -291,7 +286,7 @@ fn no_missing_leader_is_reported_while_a_follower_has_a_read_lease() {
 fn without_quorum(running: usize, leader: u64) -> Vec<NodeReport> {
     let mut nodes = cluster();
     for node in &mut nodes {
-        node.metrics = with("chancery_everything_suspended 1\nchancery_sealing_key_keepers 0");
+        node.metrics = with("chancery_everything_suspended 1");
         let status = node.status.as_mut().unwrap();
         (status.fresh, status.leader) = (false, leader);
     }

@@ -50,7 +50,7 @@ impl Service {
     pub fn observe_shared_keys(&mut self) {
         let view = self.consensus.view();
         let serves = view.begin().finish(&*self.clock).is_ok() && self.signer.active().is_some();
-        let lacks_key = serves && self.signer.uses_shared_key() && self.shared_key().is_none();
+        let lacks_key = serves && self.shared_key().is_none();
         let mut oracle = self.oracle.lock();
         for key in self.keyring.all() {
             (oracle.held_keys.0).insert((self.node, key.number), view.revision().0);

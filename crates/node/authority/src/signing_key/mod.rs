@@ -3,8 +3,7 @@
 //!
 //! Each minting process registers a key in each epoch. A key is active ("open") until it is retired
 //! or revoked, and expires once all its tokens have expired. ES256 tokens are signed with a key
-//! that all nodes share (module `shared`). Until the first shared key is handed out to the nodes,
-//! each node uses its own keys (module `persistent`).
+//! that all nodes share (module `shared`).
 
 mod epoch_transitions;
 pub(crate) mod persistent;

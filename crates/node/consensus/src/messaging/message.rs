@@ -48,7 +48,6 @@ macro_rules! peer_messages {
 }
 
 peer_messages! {
-    exchange_sealing_keys(ExchangeSealingKeysRequest) -> ExchangeSealingKeysResponse;
     fetch_shared_keys(FetchSharedKeysRequest) -> FetchSharedKeysResponse;
     find_calls(FindCallsRequest) -> FindCallsResponse;
     find_preview(FindPreviewRequest) -> FindPreviewResponse;

@@ -558,13 +558,6 @@ impl PeerService for Peers {
         self.dispatch(request).await
     }
 
-    async fn exchange_sealing_keys(
-        &self,
-        request: Request<pb::ExchangeSealingKeysRequest>,
-    ) -> Result<Response<pb::ExchangeSealingKeysResponse>, Status> {
-        self.dispatch(request).await
-    }
-
     async fn fetch_shared_keys(
         &self,
         request: Request<pb::FetchSharedKeysRequest>,

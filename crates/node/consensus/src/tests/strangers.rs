@@ -188,10 +188,6 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
             refusal::<pb::ReadLogFileRequest>(client, from).await,
         ),
         (
-            "ExchangeSealingKeys",
-            refusal::<pb::ExchangeSealingKeysRequest>(client, from).await,
-        ),
-        (
             "FetchSharedKeys",
             refusal::<pb::FetchSharedKeysRequest>(client, from).await,
         ),

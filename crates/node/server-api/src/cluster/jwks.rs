@@ -55,7 +55,7 @@ async fn serve(State(consensus): State<Consensus>, uri: Uri) -> Response {
 ///
 /// AWS refuses all ES256 tokens if the JWKS has more than [`MAX_ES256_KEYS`] ES256 keys. To stay
 /// within that limit, ES256 keys that are neither shared nor persistent are omitted, earliest
-/// retired first. `chancery doctor` reports when this happens.
+/// retired first. Only stored keys of single nodes can reach the limit.
 fn published(issuers: Vec<Issuer>, is_lasting: impl Fn(IssuerNumber) -> bool) -> Vec<TokenKey> {
     let mut issuers: Vec<_> = issuers.into_iter().filter(Issuer::verifies).collect();
     issuers.sort_by_key(|issuer| {

@@ -15,9 +15,7 @@ pub(crate) mod this_node;
 
 use std::sync::Arc;
 
-use chancery_authority::{
-    Answer, CLUSTER_VERSION, Command, MAX_MINTING_NODES, NodeRecord, NodeSpec, Seat, State,
-};
+use chancery_authority::{Answer, CLUSTER_VERSION, Command, NodeRecord, NodeSpec, Seat, State};
 use chancery_consensus::{
     Departure, Enforcement, EnforcementState, MembershipChange, Progress, Wait,
 };
@@ -284,20 +282,6 @@ impl Clusters {
         meta: Option<api::CommandMeta>,
         spec: NodeSpec,
     ) -> Result<NodeNumber, Status> {
-        let read = |state: &State| (state.minting_nodes(), state.has_per_node_es256());
-        let (minting, is_limited) = self.replica.consensus.read_state(read);
-        if is_limited && !spec.check_only && minting >= MAX_MINTING_NODES {
-            return Err(refuse(
-                Code::FailedPrecondition,
-                "MEMBERSHIP_REFUSED",
-                format!(
-                    "the cluster has {minting} nodes that mint, and the JWKS has room for the \
-                     signing keys of {MAX_MINTING_NODES}"
-                ),
-                "this limit ends three hours after `chancery cluster upgrade`; until then, remove a \
-                 node first, or add this one with --check-only",
-            ));
-        }
         let done = self
             .replica
             .command(caller, meta, Command::AdmitNode(spec))

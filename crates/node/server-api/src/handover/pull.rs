@@ -175,7 +175,7 @@ impl Handover {
                 self.record_gap(removed).await;
             }
         }
-        for member in answered.into_iter().flatten() {
+        for member in answered {
             if let Err(error) = self.restore_call_copies(member, nodes).await {
                 log_failure(member, &error);
                 is_done = false;

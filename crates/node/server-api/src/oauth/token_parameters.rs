@@ -166,9 +166,6 @@ impl TokenParameters {
             (None, Some(_)) => Bearer::AsGranted,
             (None, None) => Bearer::Yes,
         };
-        let signer = &context.minter.signer;
-        let has_p256 = (signer.active())
-            .is_some_and(|issuer| issuer.p256.is_some() || signer.is_es256_persistent(&issuer));
         Ok(TokenRequest {
             audience,
             scopes,
@@ -177,11 +174,7 @@ impl TokenParameters {
             tenant: self.tenant.clone(),
             bearer,
             // Prefer ES256, which more verifiers support.
-            algorithm: if has_p256 {
-                Algorithm::Es256
-            } else {
-                Algorithm::default()
-            },
+            algorithm: Algorithm::Es256,
             narrowed: Restrictions {
                 key: self.key,
                 may_act: self.may_act.clone(),

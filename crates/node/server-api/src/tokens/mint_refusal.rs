@@ -64,13 +64,6 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
             message,
             "try another node; this node mints again once it has registered a signing key",
         ),
-        MintError::NoKey(_) => refuse(
-            Code::Unavailable,
-            "NO_KEY_FOR_ALGORITHM",
-            message,
-            "try again in a minute: after an upgrade, each node creates a signing key for this \
-             algorithm",
-        ),
         MintError::RecordError(_) => refuse(
             Code::Unavailable,
             "AUDIT_BEHIND",

@@ -31,8 +31,8 @@ use tracing::{info, warn};
 pub use self::{keyring::Keyring, schedule::KeySchedule};
 use self::{keyring::SealedCopies, schedule::Action};
 use crate::signing_keys::{
-    IssuerCommands, KeyKind, PROPOSAL_WAIT, PersistentIssuer, Sealing, SeedSource, Signer,
-    draw_p256, sealed::KeyBinding,
+    IssuerCommands, PROPOSAL_WAIT, PersistentIssuer, Sealing, SeedSource, Signer, draw_p256,
+    sealed::KeyBinding,
 };
 
 /// The first delay before a failed step is retried. It doubles up to `POLL_INTERVAL`.
@@ -81,7 +81,6 @@ struct Snapshot {
     standby_holders: Vec<NodeNumber>,
     /// The other minting nodes that have ever run.
     peers: Vec<NodeNumber>,
-    has_per_node_keys: bool,
     epoch: Option<EpochNumber>,
     /// The command that is due to register, release or retire a shared key. Always `None` unless
     /// this node manages the keys, which normally means that it is a voter.
@@ -99,7 +98,6 @@ impl Snapshot {
                 .map(|peer| peer.number)
                 .collect(),
             standby_holders,
-            has_per_node_keys: state.has_per_node_es256(),
             epoch: state.epoch().map(|epoch| epoch.number),
             due: manages.then(|| schedule.due(state)).flatten(),
         }
@@ -167,7 +165,7 @@ impl Task {
         let wanted = self.follow_state(&snapshot).await;
         if wanted.is_empty() && snapshot.due.is_none() {
             self.due = None;
-            if snapshot.has_per_node_keys || !snapshot.keys.is_empty() {
+            if !snapshot.keys.is_empty() {
                 self.manager.signer.set_started();
             }
             return Next::Idle;
@@ -222,7 +220,6 @@ impl Task {
         keyring.set_missing(wanted.iter().map(|key| key.number).collect());
         let mut released = snapshot.keys.iter().rev().filter(|key| !key.is_standby());
         signer.set_shared(released.find_map(|key| keyring.get(key.number)));
-        signer.set_uses_shared_key(!snapshot.has_per_node_keys);
         (self.wanted_since).retain(|number, _| wanted.iter().any(|key| key.number == *number));
         if snapshot.due != Some(Action::Register) {
             self.proposed = None;
@@ -232,9 +229,7 @@ impl Task {
             Some(files) => files.store(&held, &snapshot.keys, binding).await,
             None => false,
         };
-        if !snapshot.has_per_node_keys {
-            metrics::gauge!("chancery_shared_keys_sealed").set(f64::from(is_sealed));
-        }
+        metrics::gauge!("chancery_shared_keys_sealed").set(f64::from(is_sealed));
         metrics::gauge!("chancery_es256_in_use").set(f64::from(signer.has_es256_clients()));
         wanted
     }
@@ -358,7 +353,7 @@ impl Task {
             return Next::Retry;
         };
         let key = self.proposed.insert(key);
-        let opening = (self.manager.commands).open(epoch, &ed25519, Some(key), KeyKind::Shared);
+        let opening = (self.manager.commands).open(epoch, &ed25519, Some(key));
         let Ok(opened) = opening.await else {
             return Next::Retry;
         };

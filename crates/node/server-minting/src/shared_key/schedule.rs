@@ -72,8 +72,6 @@ struct Keys {
     is_filling: bool,
     /// An older shared key, or a node's persistent key, that is still active.
     replaced: Option<IssuerNumber>,
-    /// Whether nodes still sign with keys of their own, after an upgrade.
-    has_per_node_keys: bool,
 }
 
 impl Keys {
@@ -98,7 +96,6 @@ impl Keys {
                 state.revoked_tokens(key.number) > MAX_SHARED_KEY_REVOKED_TOKENS / 2
             }),
             replaced: replaced.map(|key| key.number),
-            has_per_node_keys: state.has_per_node_es256(),
         }
     }
 }
@@ -113,10 +110,7 @@ impl KeySchedule {
         let Some(((oldest, _), younger)) = keys.standbys.split_first() else {
             return Some(Action::Register);
         };
-        let must_release = match keys.signing_for {
-            Some(time) => time >= LONGEST_USE,
-            None => !keys.has_per_node_keys,
-        };
+        let must_release = keys.signing_for.is_none_or(|time| time >= LONGEST_USE);
         // Keep a spare key that verifiers have cached, for an emergency rotation. So unless
         // `must_release` is set, start signing with the oldest standby only once another standby
         // has been in the JWKS for `lead`.
@@ -179,7 +173,7 @@ mod tests {
                     self.releases.push((self.minute, age));
                     self.keys.replaced = self.signing.replace(key);
                     self.keys.signing_for = Some(Duration::ZERO);
-                    (self.keys.has_per_node_keys, self.keys.is_filling) = (false, false);
+                    self.keys.is_filling = false;
                 }
                 Action::Retire(_) | Action::RetireLost(_) => {
                     assert_eq!(self.keys.signing_for, Some(MINUTE));
@@ -216,11 +210,11 @@ mod tests {
     }
 
     #[test]
-    fn an_upgraded_cluster_starts_signing_with_its_first_shared_key_after_three_hours() {
+    fn a_standby_signs_at_once_if_no_shared_key_signs() {
         let mut model = Model::default();
-        model.keys.has_per_node_keys = true;
-        model.run(12 * 60);
-        assert_eq!(model.releases, [(180, 3 * HOUR), (660, 11 * HOUR)]);
+        model.apply(Action::Register);
+        model.run(1);
+        assert_eq!(model.releases, [(0, Duration::ZERO)]);
     }
 
     #[test]

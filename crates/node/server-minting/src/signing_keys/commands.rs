@@ -20,17 +20,6 @@ pub struct IssuerCommands {
     pub process: u64,
 }
 
-/// Who signs with a key.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeyKind {
-    /// Only this process signs with it.
-    InMemory,
-    /// This node signs with it, also after a restart.
-    Persistent,
-    /// Every minting node signs with it, once it is no longer a standby.
-    Shared,
-}
-
 /// Why a signing key could not be registered.
 pub(crate) enum OpenError {
     /// Another epoch or signing key is newer: read the state again.
@@ -49,13 +38,13 @@ pub(crate) struct Opened {
 
 impl IssuerCommands {
     /// Registers a signing key ("opens an issuer") with the cluster, by proposing the public halves
-    /// of `ed25519` and `p256` to the Raft log.
+    /// of `ed25519` and `p256` to the Raft log. With `p256`, the key is a standby for the shared
+    /// key. Otherwise only this process signs with it.
     pub(crate) async fn open(
         &self,
         epoch: EpochNumber,
         ed25519: &SigningKey,
         p256: Option<&P256SigningKey>,
-        kind: KeyKind,
     ) -> Result<Opened, OpenError> {
         let node = self.consensus.node();
         let former = self
@@ -73,8 +62,8 @@ impl IssuerCommands {
                 key: *key.public(),
                 signature: Vec::new(),
             }),
-            lasting: kind == KeyKind::Persistent,
-            shared: kind == KeyKind::Shared,
+            lasting: false,
+            shared: p256.is_some(),
         };
         let message = open_issuer_message(self.consensus.view().lineage(), &command);
         command.peer_signature = self.peer_key.sign(&message);

@@ -3,7 +3,7 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use chancery_authority::{Event, NodeRecord, SigningKeyStatus, State};
+use chancery_authority::{Event, NodeRecord, SigningKeyStatus};
 use chancery_consensus::{Events, Missed, Step};
 use chancery_credential::{EpochNumber, IssuerNumber, NoKey, P256SigningKey, SigningKey};
 use chancery_machine::SystemClock;
@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::{
-    commands::{IssuerCommands, KeyKind, OpenError, PROPOSAL_WAIT},
+    commands::{IssuerCommands, OpenError, PROPOSAL_WAIT},
     locked_page::LockedPage,
     signer::{ActiveIssuer, Signer},
 };
@@ -263,15 +263,12 @@ impl IssuerManager {
     }
 
     async fn open(&self, epoch: EpochNumber) -> Result<ActiveIssuer, OpenError> {
-        let (ed25519, p256) = self.make_keys().map_err(|error| {
+        let ed25519 = self.make_key().map_err(|error| {
             warn!(%error, "could not get memory or entropy for a signing key from the operating \
                 system");
             OpenError::Unavailable
         })?;
-        let opened = self
-            .commands
-            .open(epoch, &ed25519, p256.as_ref(), KeyKind::InMemory)
-            .await?;
+        let opened = self.commands.open(epoch, &ed25519, None).await?;
         Ok(ActiveIssuer {
             number: opened.number,
             epoch,
@@ -279,19 +276,11 @@ impl IssuerManager {
             known_since: SystemClock.now().boot,
             follows_another: self.signer.has_signed(),
             ed25519,
-            p256,
         })
     }
 
-    /// Makes an Ed25519 key. Also makes a P-256 key if the cluster version supports ES256, and no
-    /// shared or persistent key signs in its place.
-    fn make_keys(&self) -> io::Result<(SigningKey, Option<P256SigningKey>)> {
-        let ed25519 = SigningKey::draw(Box::new(key_page()?), |seed| (self.draw_seed)(seed))?;
-        if (self.commands.consensus).read_state(State::omits_in_memory_es256) {
-            self.signer.omit_in_memory_es256();
-            return Ok((ed25519, None));
-        }
-        Ok((ed25519, Some(draw_p256(&*self.draw_seed)?)))
+    fn make_key(&self) -> io::Result<SigningKey> {
+        SigningKey::draw(Box::new(key_page()?), |seed| (self.draw_seed)(seed))
     }
 
     /// Signs with `issuer` from now on. The previous signing key is wiped, and then retired.
@@ -315,7 +304,7 @@ pub(crate) fn draw_p256(
 
 /// Allocates a locked memory page for one key. If a protection cannot be applied, it logs a warning
 /// and still returns the page.
-pub(crate) fn key_page() -> io::Result<LockedPage> {
+fn key_page() -> io::Result<LockedPage> {
     let (page, exposed) = LockedPage::new()?;
     for exposed in &exposed {
         warn!(error = %exposed.source, "a signing key's memory is not protected: {}", exposed.how);

@@ -8,7 +8,7 @@ use std::sync::{
 use arc_swap::ArcSwapOption;
 use chancery_authority::IssuerRecord;
 use chancery_credential::{
-    Algorithm, Claims, EpochNumber, ExtraClaims, IssuerNumber, Malformed, P256SigningKey, Revision,
+    Claims, EpochNumber, ExtraClaims, IssuerNumber, Malformed, P256SigningKey, Revision,
     SigningKey, StatusReference,
 };
 use chancery_machine::SystemClock;
@@ -30,26 +30,19 @@ pub struct ActiveIssuer {
     pub known_since: BootTime,
     /// Whether this process signed with another signing key before.
     pub follows_another: bool,
-    /// Signs by EdDSA.
+    /// Signs with EdDSA.
     pub ed25519: SigningKey,
-    /// The key for ES256 tokens. `None` before cluster version 4, in a cluster with more than ten
-    /// minting nodes, or once the cluster has a shared key.
-    pub p256: Option<P256SigningKey>,
 }
 
 impl ActiveIssuer {
-    /// A signed token; `None` if the issuer has no key for the algorithm.
+    /// A token that is signed with EdDSA.
     pub fn token(
         &self,
-        algorithm: Algorithm,
         claims: &Claims,
         status: Option<&StatusReference>,
         extra: &ExtraClaims,
-    ) -> Option<Result<String, Malformed>> {
-        match algorithm {
-            Algorithm::EdDsa => Some(self.ed25519.token_with(claims, status, extra)),
-            Algorithm::Es256 => Some(self.p256.as_ref()?.token_with(claims, status, extra)),
-        }
+    ) -> Result<String, Malformed> {
+        self.ed25519.token_with(claims, status, extra)
     }
 
     /// Whether the signing key is active in `view`: it may have been revoked or retired a moment
@@ -60,8 +53,7 @@ impl ActiveIssuer {
     }
 }
 
-/// A key that outlives this process: a shared key, or a persistent key of this node. It signs only
-/// with ES256.
+/// A shared key, which outlives this process. It signs only with ES256.
 #[derive(Debug)]
 pub struct PersistentIssuer {
     pub number: IssuerNumber,
@@ -102,20 +94,11 @@ pub struct Signer {
     /// The shared key that this process signs with: the newest one that it holds, excluding
     /// standbys.
     shared: ArcSwapOption<PersistentIssuer>,
-    /// Whether the cluster has switched from per-node ES256 keys to a shared key.
-    uses_shared_key: AtomicBool,
     /// Whether this process has finished its initial fetch of the shared keys. Once set, it stays
     /// set.
     has_started: AtomicBool,
-    lasting: ArcSwapOption<PersistentIssuer>,
-    /// The persistent key that will sign next. It is set only while no persistent key signs yet.
-    upcoming: ArcSwapOption<PersistentIssuer>,
-    awaits_persistent: AtomicBool,
-    /// Whether this process has ever registered an in-memory key without ES256.
-    omits_es256: AtomicBool,
     /// When this node was last asked for an ES256 token, in seconds since the Unix epoch.
     es256_requested_at: AtomicU64,
-    peers_have_es256_clients: AtomicBool,
     has_signed: AtomicBool,
 }
 
@@ -147,15 +130,6 @@ impl Signer {
         self.shared.store(key);
     }
 
-    /// Whether the cluster has switched from per-node ES256 keys to a shared key.
-    pub fn uses_shared_key(&self) -> bool {
-        self.uses_shared_key.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn set_uses_shared_key(&self, uses: bool) {
-        self.uses_shared_key.store(uses, Ordering::Release);
-    }
-
     /// Whether this process has finished its initial fetch of the shared keys. Once true, it stays
     /// true.
     pub fn has_started(&self) -> bool {
@@ -166,42 +140,9 @@ impl Signer {
         self.has_started.store(true, Ordering::Release);
     }
 
-    /// The persistent signing key that signs now.
-    pub fn lasting(&self) -> Option<Arc<PersistentIssuer>> {
-        self.lasting.load_full()
-    }
-
-    /// Signs a statement of this node with the ES256 key that verifiers are most likely to have.
-    /// `None` without a key.
+    /// Signs a statement of this node with the shared key. `None` without that key.
     pub fn statement(&self, sign: impl Fn(&P256SigningKey) -> String) -> Option<String> {
-        if let Some(lasting) = self.shared().or_else(|| self.lasting()) {
-            return Some(sign(&lasting.key));
-        }
-        match &self.active()?.p256 {
-            Some(key) => Some(sign(key)),
-            None => Some(sign(&self.upcoming()?.key)),
-        }
-    }
-
-    /// Returns the next persistent key, which normally signs only after verifiers have had time to
-    /// fetch it. It signs sooner if this node has no other key for ES256 tokens, not even an
-    /// in-memory one.
-    pub(crate) fn upcoming(&self) -> Option<Arc<PersistentIssuer>> {
-        self.upcoming.load_full()
-    }
-
-    pub(crate) fn set_upcoming(&self, issuer: Option<Arc<PersistentIssuer>>) {
-        self.upcoming.store(issuer);
-    }
-
-    pub(crate) fn omit_in_memory_es256(&self) {
-        self.omits_es256.store(true, Ordering::Release);
-    }
-
-    /// Whether `issuer` deliberately has no ES256 key, because shared or persistent keys sign all
-    /// ES256 tokens.
-    pub fn is_es256_persistent(&self, issuer: &ActiveIssuer) -> bool {
-        issuer.p256.is_none() && self.omits_es256.load(Ordering::Acquire)
+        self.shared().map(|shared| sign(&shared.key))
     }
 
     pub(crate) fn note_es256_request(&self, now_s: u64) {
@@ -217,38 +158,12 @@ impl Signer {
         requested_at.saturating_add(RECENT_S) > SystemClock::wall_ms() / 1_000
     }
 
-    pub(crate) fn set_peers_have_es256_clients(&self, have: bool) {
-        self.peers_have_es256_clients.store(have, Ordering::Release);
-    }
-
-    /// Whether load balancers should avoid this node because it has no key for ES256 tokens. A new
-    /// persistent key signs only after a wait of 30 minutes. During that wait, the node is avoided
-    /// only if it or its peers were recently asked for an ES256 token.
+    /// Whether load balancers should avoid this node because it has no key for ES256 tokens.
     pub fn refuses_es256(&self, view: &View) -> bool {
-        let mut keys = [self.shared(), self.lasting()].into_iter().flatten();
-        let is_needed =
-            || self.has_es256_clients() || self.peers_have_es256_clients.load(Ordering::Acquire);
-        !keys.any(|key| key.is_open_in(view))
-            && (self.uses_shared_key() || self.awaits_persistent() && is_needed())
+        !self.shared().is_some_and(|key| key.is_open_in(view))
     }
 
-    /// Signs with this persistent signing key from now on, or with none.
-    pub(crate) fn set_persistent(&self, issuer: Option<Arc<PersistentIssuer>>) {
-        self.lasting.store(issuer);
-        self.upcoming.store(None);
-    }
-
-    /// Whether falling back to the in-memory key is forbidden, because this node will soon have a
-    /// persistent key, or other nodes have one that verifiers know.
-    pub(crate) fn awaits_persistent(&self) -> bool {
-        self.awaits_persistent.load(Ordering::Acquire)
-    }
-
-    pub(crate) fn await_persistent(&self, awaits: bool) {
-        self.awaits_persistent.store(awaits, Ordering::Release);
-    }
-
-    /// Drops the active in-memory signing key, and returns its number. A persistent key stays.
+    /// Drops the active in-memory signing key, and returns its number. The shared key stays.
     pub fn clear(&self) -> Option<IssuerNumber> {
         self.active.swap(None).map(|former| former.number)
     }

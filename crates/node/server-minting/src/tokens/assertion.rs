@@ -8,8 +8,8 @@ use std::net::IpAddr;
 
 use chancery_authority::{ConnectionRecord, Settings};
 use chancery_credential::{
-    Algorithm, Audience, Claims, ExtraClaims, IssuerNumber, KeyId, KeyThumbprint, MAX_ANCESTORS,
-    Restrictions, Revision, Scopes,
+    Audience, Claims, ExtraClaims, IssuerNumber, KeyId, KeyThumbprint, MAX_ANCESTORS, Restrictions,
+    Revision, Scopes,
 };
 use chancery_records::Issued;
 use chancery_revocation::{Clock, Facts, Limits, Reason, Serving, Stale, Verdict, judge_facts};
@@ -75,21 +75,15 @@ impl<C: Clock + Clone> Minter<C> {
             let rev = serving.view_revision();
             let settings = self.directory.settings().ok_or(MintError::Stale)?;
             let audience = self.assertion_audience(request, &settings)?;
-            let issuer = self.issuer(rev)?;
+            // A node without an active key of its own may not mint.
+            self.issuer(rev)?;
             let now = self.clock.now().wall.max(serving.time());
-            // Sign with the shared key if there is one. Providers verify against a published copy
-            // of the JWKS, and each shared key is in that copy hours before it signs.
-            let lasting = self.es256_key(&issuer, rev, now)?;
-            let number = lasting
-                .as_ref()
-                .map_or(issuer.number, |issuer| issuer.number);
-            let claims = claims(request.token, audience, &settings, (number, rev), now)?;
-            let signed = match lasting {
-                Some(lasting) => Some(lasting.token(&claims, None, ExtraClaims::NONE)),
-                None => issuer.token(Algorithm::Es256, &claims, None, ExtraClaims::NONE),
-            };
-            let assertion = signed
-                .ok_or(MintError::NoKey(Algorithm::Es256))?
+            // Providers verify against a published copy of the JWKS, and each shared key is in that
+            // copy hours before it signs.
+            let key = self.es256_key(rev, now)?;
+            let claims = claims(request.token, audience, &settings, (key.number, rev), now)?;
+            let assertion = key
+                .token(&claims, None, ExtraClaims::NONE)
                 .map_err(|error| MintError::Encoding(error.to_string()))?;
             Ok::<_, AssertionError>((assertion, claims, settings.records_when_behind))
         };

@@ -74,9 +74,6 @@ pub enum MintError {
     /// This node has no usable signing key, or is waiting for its ES256 key.
     #[error("this node has no active signing key")]
     NoIssuer,
-    /// The current signing key predates the cluster version that added the algorithm.
-    #[error("the audience requires {0}, but this node has no signing key for that algorithm yet")]
-    NoKey(Algorithm),
     /// The system gave no entropy.
     #[error("could not get random numbers from the operating system: {0}")]
     Entropy(String),
@@ -400,14 +397,9 @@ impl<C: Clock + Clone> Minter<C> {
                 .unwrap_or(wanted.algorithm),
         };
         let is_single_use = is_single_use(&allowed.narrowed);
-        let has_own_key = issuing.issuer.p256.is_some() && !self.signer.uses_shared_key();
-        let lasting = match algorithm {
-            // Sign a single-use token with the in-memory key. Only the minting process knows
-            // whether the token was used, so the token cannot outlive that process, and a
-            // persistent key would not help.
-            Algorithm::Es256 if is_single_use && has_own_key => None,
-            Algorithm::Es256 => self.es256_key(&issuing.issuer, issuing.rev, *now)?,
-            _ => None,
+        let shared = match algorithm {
+            Algorithm::Es256 => Some(self.es256_key(issuing.rev, *now)?),
+            Algorithm::EdDsa => None,
         };
         let grant = GrantUsed {
             set: allowed.set.clone(),
@@ -421,8 +413,8 @@ impl<C: Clock + Clone> Minter<C> {
             allowed.set.into_iter().collect(),
             requester.certificate.filter(|_| is_bound_to_certificate),
         )?;
-        if let Some(lasting) = &lasting {
-            claims.jti = token_ids::draw(lasting.number)
+        if let Some(shared) = &shared {
+            claims.jti = token_ids::draw(shared.number)
                 .map_err(|error| MintError::Entropy(error.to_string()))?;
             if is_single_use {
                 claims.jti = token_ids::with_process_key(claims.jti, issuing.issuer.number);
@@ -470,15 +462,11 @@ impl<C: Clock + Clone> Minter<C> {
             uri: status_lists::uri(&claims.iss, &place.list),
             index: place.index,
         });
-        let token = match lasting {
-            Some(lasting) => Some(lasting.token(&claims, status.as_ref(), &extra)),
-            None => issuing
-                .issuer
-                .token(algorithm, &claims, status.as_ref(), &extra),
+        let token = match shared {
+            Some(shared) => shared.token(&claims, status.as_ref(), &extra),
+            None => issuing.issuer.token(&claims, status.as_ref(), &extra),
         };
-        let token = token
-            .ok_or(MintError::NoKey(algorithm))?
-            .map_err(|error| MintError::Encoding(error.to_string()))?;
+        let token = token.map_err(|error| MintError::Encoding(error.to_string()))?;
         Ok(Signed {
             token,
             claims,
@@ -607,29 +595,20 @@ impl<C: Clock + Clone> Minter<C> {
         }
     }
 
-    /// Returns the key for signing ES256 tokens: the shared key, or else this node's persistent
-    /// key. `None` means that the caller should sign with the in-memory key `active`. Fails with
-    /// `NoIssuer` if no key may sign.
+    /// Returns the shared key, which signs ES256 tokens. Fails with `NoIssuer` if this node does
+    /// not have an active one.
     pub(super) fn es256_key(
         &self,
-        active: &ActiveIssuer,
         rev: Revision,
         now_s: u64,
-    ) -> Result<Option<Arc<PersistentIssuer>>, MintError> {
+    ) -> Result<Arc<PersistentIssuer>, MintError> {
         self.signer.note_es256_request(now_s);
         let is_open =
             |key: &Arc<PersistentIssuer>| key.opened_at <= rev && key.is_open_in(&self.view);
-        let shared = self.signer.shared().filter(is_open);
-        match shared.or_else(|| self.signer.lasting().filter(is_open)) {
-            None if self.signer.uses_shared_key() || self.signer.awaits_persistent() => {
-                Err(MintError::NoIssuer)
-            }
-            None if self.signer.is_es256_persistent(active) => {
-                let upcoming = self.signer.upcoming().filter(is_open);
-                upcoming.map(Some).ok_or(MintError::NoIssuer)
-            }
-            lasting => Ok(lasting),
-        }
+        self.signer
+            .shared()
+            .filter(is_open)
+            .ok_or(MintError::NoIssuer)
     }
 
     /// The registration that the proved key belongs to *now*, after the revision was read. If

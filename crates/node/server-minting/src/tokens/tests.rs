@@ -289,24 +289,12 @@ fn a_token_cannot_outlive_the_credential_used_to_request_it() {
 }
 
 #[test]
-fn waiting_for_a_persistent_key_makes_a_node_unready_only_if_there_are_es256_clients() {
-    let node = MinterFixture::default();
-    let (signer, view) = (&node.minter.signer, &node.minter.view);
-    signer.await_persistent(true);
-    node.mint(&wanted_for(LEDGER)).unwrap();
-    assert!(!signer.refuses_es256(view));
-    signer.set_peers_have_es256_clients(true);
-    assert!(signer.refuses_es256(view));
-    signer.await_persistent(false);
-    assert!(!signer.refuses_es256(view));
-}
-
-#[test]
-fn a_node_without_the_shared_key_is_unready_and_does_not_fall_back_to_its_own_key() {
+fn a_node_without_the_shared_key_is_unready_and_refuses_only_es256_tokens() {
     let node = MinterFixture::default();
     let es256 = wanted_for("https://ledger.example/es256");
     node.mint(&es256).unwrap();
-    node.minter.signer.set_uses_shared_key(true);
+    assert!(!node.minter.signer.refuses_es256(&node.minter.view));
+    node.minter.signer.set_shared(None);
     assert!(node.minter.signer.refuses_es256(&node.minter.view));
     assert!(matches!(node.mint(&es256), Err(MintError::NoIssuer)));
     node.mint(&wanted_for(LEDGER)).unwrap();

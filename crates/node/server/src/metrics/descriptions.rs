@@ -490,15 +490,8 @@ const KEYS: &[Metric] = &[
     .by("state", &[]),
     metric(
         Gauge,
-        "chancery_sealing_key_keepers",
-        "Number of peers that hold the key-encryption key that this node needs to recover its \
-         persistent signing key after a restart. Unused once the cluster has a shared key.",
-    ),
-    metric(
-        Gauge,
         "chancery_shared_keys_sealed",
-        "1 if the node has stored the shared signing keys under its `sealing_key`, otherwise 0. \
-         Absent until an upgraded cluster uses a shared key.",
+        "1 if the node has stored the shared signing keys under its `sealing_key`, otherwise 0.",
     ),
     metric(
         Gauge,

@@ -22,7 +22,7 @@ use chancery_authority::MAX_NODES;
 use chancery_machine::SystemClock;
 use chancery_server_api::LocalCalls;
 use chancery_server_minting::{
-    persistent_keys::Escrow, signing_keys::SeedSource, status_lists::StatusLists, tokens::SingleUse,
+    signing_keys::SeedSource, status_lists::StatusLists, tokens::SingleUse,
 };
 use chancery_server_replica::feed::recent::Recent;
 use tokio::runtime::{Builder, Runtime};
@@ -149,7 +149,6 @@ async fn run(
         recent,
         subscriptions: Arc::default(),
         single_use: Arc::new(SingleUse::new(SystemClock)),
-        escrow: Arc::new(Escrow::new(SystemClock)),
         keyring: Arc::default(),
         forwarded: Arc::default(),
         handover_requests: Arc::default(),

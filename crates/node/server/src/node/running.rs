@@ -33,7 +33,6 @@ use chancery_server_minting::{
     certificates::Certificates,
     checkpoint_key::CheckpointKey,
     log_heads::{LogHeads, Urgency},
-    persistent_keys::PersistentIssuers,
     shared_key::{KeySchedule, SharedKeyManager},
     signing_keys::{IssuerCommands, IssuerManager, Sealing, SeedSource, Signer},
     tokens::{Minter, SingleUse, throttle::Throttles},
@@ -334,8 +333,8 @@ impl Running {
         signer: Arc<Signer>,
         draw_seed: SeedSource,
     ) -> Result<(), ServeError> {
-        let (config, escrow) = (startup.config, startup.followers.escrow.clone());
-        let Threads { raft, api, .. } = startup.threads;
+        let config = startup.config;
+        let Threads { raft, .. } = startup.threads;
         let commands = || -> Result<_, AdmissionError> {
             Ok(IssuerCommands {
                 consensus: self.consensus.clone(),
@@ -352,15 +351,11 @@ impl Running {
             signer: signer.clone(),
             keyring: startup.followers.keyring.clone(),
             draw_seed: draw_seed.clone(),
-            sealing: Some(sealing.clone()),
+            sealing: Some(sealing),
             schedule: KeySchedule::default(),
         };
         let shared = self.guarded(shared.run(self.stop_issuer.clone()));
         self.issuer.spawn_on(shared, raft.handle());
-        let seeds = draw_seed.clone();
-        let lasting = PersistentIssuers::new(commands()?, signer.clone(), escrow, seeds, sealing);
-        let lasting = self.guarded(lasting.run(self.stop_issuer.clone()));
-        self.issuer.spawn_on(lasting, api.handle());
         let manager = IssuerManager {
             commands: commands()?,
             signer,

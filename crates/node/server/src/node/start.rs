@@ -13,8 +13,7 @@ use chancery_machine::SystemClock;
 use chancery_server_activity::AgentsActivity;
 use chancery_server_api::{ForwardedRequests, HandoverRequests, LocalCalls, Previews};
 use chancery_server_minting::{
-    persistent_keys::Escrow, shared_key::Keyring, signing_keys::SeedSource,
-    status_lists::StatusLists, tokens::SingleUse,
+    shared_key::Keyring, signing_keys::SeedSource, status_lists::StatusLists, tokens::SingleUse,
 };
 use chancery_server_replica::feed::{recent::Recent, subscriptions::Subscriptions};
 use chancery_wire::peer::{
@@ -69,8 +68,6 @@ pub(crate) struct Followers {
     /// The status lists of this node's tokens, which peers also fetch.
     pub(crate) status_lists: Arc<StatusLists>,
     pub(crate) activity: Arc<AgentsActivity>,
-    /// The sealing keys that peers have deposited.
-    pub(crate) escrow: Arc<Escrow<SystemClock>>,
     /// The shared signing keys, which peers also fetch here.
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) forwarded: Arc<ForwardedRequests>,
@@ -152,7 +149,6 @@ async fn options(
         handlers: PeerHandlers::default()
             .with(followers.single_use.clone())
             .with(followers.status_lists.clone())
-            .with(followers.escrow.clone())
             .with(followers.keyring.clone())
             .with(followers.forwarded.clone())
             .with(followers.previews.clone())

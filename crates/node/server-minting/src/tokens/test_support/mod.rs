@@ -23,7 +23,7 @@ use super::{
     throttle::Throttles,
 };
 use crate::{
-    signing_keys::{ActiveIssuer, Signer},
+    signing_keys::{ActiveIssuer, PersistentIssuer, Signer},
     status_lists::StatusLists,
 };
 
@@ -66,8 +66,10 @@ impl Default for MinterFixture {
             known_since: NOW.boot,
             follows_another: false,
             ed25519: key,
-            p256: Some(P256SigningKey::from_seed(&[7; 32]).unwrap()),
         });
+        let shared = P256SigningKey::from_seed(&[7; 32]).unwrap();
+        let record = fixture.share_key(&shared);
+        signer.set_shared(Some(Arc::new(PersistentIssuer::new(&record, shared))));
         let spec = agent(
             "billing",
             vec![
