@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use crate::command::properties::OnRetry;
 use chancery_credential::Revision;
 use chancery_revocation::Change;
 
@@ -53,7 +54,7 @@ impl State {
     /// Answers a retry with the recorded outcome. Carries out any other command, and records its
     /// outcome.
     fn apply_once(&mut self, revision: Revision, stamped: &Stamped) -> Result<Outcome, Rejection> {
-        if !stamped.command.is_remembered() {
+        if stamped.command.properties().on_retry == OnRetry::Repeat {
             if !matches!(stamped.command, Command::Tick) {
                 self.check_entry_node(&stamped.meta)?;
             }

@@ -104,6 +104,9 @@ pub use command::dry_run::DryRun;
 pub use command::event::{Answer, Event};
 pub use command::idempotency::{RequestKey, RequestRecord};
 pub use command::precheck::Prechecked;
+pub use command::properties::{
+    Class, DefaultWait, OnFullDisk, OnLongReason, OnRetry, Priority, Properties,
+};
 pub use command::rejection::{Kind, Reason, Rejection};
 pub use command::stamped::{Actor, Meta, RequestId, Stamp, Stamped};
 pub use command::{Bootstrap, Command, OpenIssuer, ProvedP256Key, Seat};

@@ -4,20 +4,17 @@
 
 use std::sync::Arc;
 
-use chancery_authority::{Actor, Command};
+use chancery_authority::{Actor, Command, Priority};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The in-flight limit for non-urgent commands: enough to keep disks and links busy, but small
 /// enough to drain quickly over a slow link.
 const BUDGET_KIB: u32 = 256;
 
-/// Whether a command bypasses the queue: a suspension, a revocation, a cluster version upgrade, the
-/// bootstrap command or a node's own command.
+/// Whether a command bypasses the queue: an urgent command, the bootstrap command or a node's own
+/// command.
 pub(crate) const fn is_urgent(command: &Command, actor: &Actor) -> bool {
-    // `RaiseVersion` must not queue, because the check that all nodes support the version happens
-    // just before.
-    command.is_stop()
-        || matches!(command, Command::RaiseVersion(_))
+    matches!(command.properties().priority, Priority::Urgent)
         || matches!(actor, Actor::Node(_) | Actor::Bootstrap)
 }
 

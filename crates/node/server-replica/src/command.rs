@@ -73,7 +73,7 @@ impl Replica {
         let within = wait_at_most(&meta)?.min(answered_within(caller));
         let wait = enforcement::wait_of(meta.wait, &command)?;
         let request = match &meta.request_id {
-            Some(id) if command.is_stop() => request_id(id, u64::MAX)?,
+            Some(id) if command.properties().is_stop() => request_id(id, u64::MAX)?,
             Some(id) => request_id(id, self.latest_time_ms())?,
             None => self.new_request()?,
         };

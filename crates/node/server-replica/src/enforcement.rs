@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use chancery_authority::{CallAnswer, Command};
+use chancery_authority::{Command, DefaultWait};
 use chancery_consensus::{Enforcement, EnforcementState, Wait};
 use chancery_credential::{PrincipalName, Revision};
 use chancery_machine::SystemClock;
@@ -65,11 +65,11 @@ impl Replica {
 
 /// The enforcement stage that a command waits for: the requested one, or the command's default.
 pub(crate) fn wait_of(wire: i32, command: &Command) -> Result<Wait, Status> {
-    Ok(match read_wait(wire)? {
-        Some(wait) => wait,
-        None if changes_existing(command) => Wait::Nodes,
-        None => Wait::Committed,
-    })
+    let default = match command.properties().default_wait {
+        DefaultWait::Enforced => Wait::Nodes,
+        DefaultWait::Committed => Wait::Committed,
+    };
+    Ok(read_wait(wire)?.unwrap_or(default))
 }
 
 /// Parses the enforcement stage that a caller asks to wait for; `None` if it is unspecified.
@@ -83,107 +83,6 @@ pub fn read_wait(wire: i32) -> Result<Option<Wait>, Status> {
             "wait",
             format!("this node does not recognize the `Wait` value {wire}"),
         )),
-    }
-}
-
-/// Whether the command changes or ends something that exists: its caller expects it to be enforced
-/// everywhere. What a command only adds is available on the node that answered, and soon on the
-/// others.
-const fn changes_existing(command: &Command) -> bool {
-    match command {
-        Command::UpdateAgent { .. }
-        | Command::RemoveAgent(_)
-        | Command::Suspend(_)
-        | Command::Resume(_)
-        | Command::RevokeTokens(_)
-        | Command::RevokeToken { .. }
-        | Command::PutGrantSet { .. }
-        | Command::RemoveGrantSet(_)
-        | Command::UpdateOperator(_)
-        | Command::UpdateService(_)
-        | Command::RemoveOperator(_)
-        | Command::RemoveService(_)
-        | Command::RevokeIssuer(_)
-        | Command::RevokeEpoch(_)
-        | Command::RevokeNode(_)
-        | Command::RetireNode(_)
-        | Command::RemoveNode { .. }
-        | Command::PutPool(_)
-        | Command::RemovePool { .. }
-        | Command::EndInstance(_)
-        | Command::PutAudience { .. }
-        | Command::RemoveAudience(_)
-        | Command::PutPlatform(_)
-        | Command::SignIn(_)
-        | Command::SignOut
-        | Command::LogIn(_)
-        | Command::AnswerCall {
-            answer: CallAnswer::No,
-            ..
-        }
-        | Command::ShareGrantSet { .. }
-        | Command::RemovePlatform(_)
-        | Command::ReleaseNames { .. }
-        | Command::CertifyIssuingCas(_)
-        | Command::PutTrustDomain(_)
-        | Command::RemoveTrustDomain(_)
-        | Command::PutGateway(_)
-        | Command::RemoveGateway(_)
-        | Command::PutConnection { .. }
-        | Command::RemoveConnection(_)
-        | Command::PutRoutes { .. }
-        | Command::PutRecording { .. }
-        | Command::PutProviderPolicy { .. }
-        | Command::PutBudget { .. }
-        | Command::RemoveBudget(_)
-        | Command::PutPrices(_)
-        | Command::SetSettings(_)
-        | Command::Approve(_) => true,
-        Command::Bootstrap(_)
-        | Command::Tick
-        | Command::RegisterAgent(_)
-        | Command::RegisterAgents(_)
-        | Command::AddOwner { .. }
-        | Command::AddOperator(_)
-        | Command::AddService(_)
-        | Command::OpenEpoch { .. }
-        | Command::OpenIssuer(_)
-        | Command::ReleaseIssuer(_)
-        | Command::RetireIssuer(_)
-        | Command::ExpireIssuer(_)
-        | Command::AdmitNode(_)
-        | Command::JoinPool(_)
-        | Command::ReadmitNode { .. }
-        | Command::ExpireRegistrations
-        | Command::SeatNode { .. }
-        | Command::RaiseFloor(_)
-        | Command::ForgetFormer(_)
-        | Command::CompareState { .. }
-        | Command::RaiseVersion(_)
-        | Command::AddEnrolment(_)
-        | Command::Enrol { .. }
-        | Command::RenewInstances(_)
-        | Command::ExpireInstances
-        | Command::BeginRun { .. }
-        | Command::EnrolByPlatform(_)
-        | Command::OfferIssuingCa { .. }
-        | Command::KeepPublicKey(_)
-        | Command::RenewTrustBundle(_)
-        | Command::NoteRecords(_)
-        | Command::NoteCalls(_)
-        | Command::RaiseFinding(_)
-        | Command::CloseFinding { .. }
-        | Command::SlowAgent { .. }
-        | Command::LeaseBudgets(_)
-        | Command::UpdateAccount(_)
-        | Command::ConfirmPeople(_)
-        | Command::HoldCall(_)
-        | Command::AnswerCall { .. }
-        | Command::ClaimCall { .. }
-        | Command::ReportCall { .. }
-        | Command::NotePeople(_)
-        | Command::ExposeKey(_)
-        | Command::Decline(_) => false,
     }
 }
 

@@ -1,6 +1,6 @@
 //! The free-text reason that the audit log records with a command.
 
-use chancery_authority::Command;
+use chancery_authority::{Command, OnLongReason};
 use tonic::Status;
 
 use crate::parse;
@@ -15,7 +15,7 @@ const CUT_HERE: char = '…';
 /// # Errors
 /// `INVALID_FIELD` when the reason of another command is too long.
 pub fn recorded(reason: String, command: &Command) -> Result<(String, bool), Status> {
-    if reason.len() <= LONGEST || takes_any_reason(command) {
+    if reason.len() <= LONGEST || command.properties().on_long_reason == OnLongReason::Truncate {
         return Ok(cut(reason));
     }
     let why = format!(
@@ -34,21 +34,6 @@ pub fn cut(mut reason: String) -> (String, bool) {
     reason.truncate(reason.floor_char_boundary(room));
     reason.push(CUT_HERE);
     (reason, true)
-}
-
-const fn takes_any_reason(command: &Command) -> bool {
-    command.is_stop()
-        || matches!(
-            command,
-            Command::Resume(_)
-                | Command::RemoveAgent(_)
-                | Command::RemoveGrantSet(_)
-                | Command::RemoveOperator(_)
-                | Command::RemoveService(_)
-                | Command::RetireNode(_)
-                | Command::RemovePool { .. }
-                | Command::RemoveNode { .. }
-        )
 }
 
 #[cfg(test)]

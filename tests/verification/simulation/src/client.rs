@@ -70,7 +70,7 @@ impl Client {
     /// near the cluster wall clock.
     fn asked_ms(&self, command: &Command) -> u64 {
         let wall_ms = SystemClock::wall_ms();
-        if command.is_stop() {
+        if command.properties().is_stop() {
             return wall_ms;
         }
         let calendar_ms = self.oracle.lock().truth.calendar_ms;
@@ -143,7 +143,7 @@ impl Client {
                 rejection.reason(),
                 Reason::RequestTooOld | Reason::RequestAhead
             )
-            && command.is_stop()
+            && command.properties().is_stop()
         {
             let what = format!("{command:?} is refused: {rejection}");
             self.oracle.lock().violated(what);
@@ -160,7 +160,7 @@ impl Client {
     ) -> Option<Result<Answer, Rejection>> {
         let asked_us = self.oracle.lock().true_us;
         let what = format!("{command:?}");
-        let is_stop = command.is_stop();
+        let is_stop = command.properties().is_stop();
         let raises = matches!(command, Command::RaiseVersion(_));
         let outcome = self.write(command, attempts).await;
         let short: String = what.chars().take(60).collect();

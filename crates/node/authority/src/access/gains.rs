@@ -142,6 +142,7 @@ impl State {
     /// What `command`, sent by `actor`, would give to whom in this state. It does not check
     /// whether the command is valid or allowed.
     #[must_use]
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn gains(&self, actor: &Actor, command: &Command) -> Vec<Effect> {
         let one = |grantee, gains| Some(Effect { grantee, gains });
         let effect = match command {

@@ -29,6 +29,7 @@ pub use who::Who;
 impl Command {
     /// The operation in the table that the command belongs to.
     #[must_use]
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub fn operation(&self) -> Operation {
         match self {
             Self::Bootstrap(_) => Operation::Bootstrap,

@@ -1,4 +1,4 @@
-//! The name, subjects and details of a command, as the audit log shows and searches them.
+//! The subjects and details of a command, as the audit log shows and searches them.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -13,117 +13,7 @@ use crate::command::details::Details;
 use crate::held_call::CallAnswer;
 use crate::node::issuance_log_head::RecordsHead;
 
-/// Defines [`Command::name`] and [`Command::NAMES`] from one list.
-macro_rules! names {
-    ($($command:pat => $name:literal,)*) => {
-        /// Every [`name`](Self::name).
-        pub const NAMES: [&str; [$($name),*].len()] = [$($name),*];
-
-        /// The command's stable `UPPER_SNAKE` name in the audit log.
-        #[must_use]
-        pub const fn name(&self) -> &'static str {
-            match self {
-                $($command => $name,)*
-            }
-        }
-    };
-}
-
 impl Command {
-    names! {
-        Self::SignIn(_) => "SIGN_IN",
-        Self::SignOut => "SIGN_OUT",
-        Self::ShareGrantSet { .. } => "SHARE_GRANT_SET",
-        Self::KeepPublicKey(_) => "KEEP_PUBLIC_KEY",
-        Self::Bootstrap(_) => "BIRTH",
-        Self::Tick => "TICK",
-        Self::RegisterAgent(_) => "REGISTER_AGENT",
-        Self::RegisterAgents(_) => "REGISTER_AGENTS",
-        Self::UpdateAgent { .. } => "UPDATE_AGENT",
-        Self::RemoveAgent(_) => "REMOVE_AGENT",
-        Self::Suspend(_) => "SUSPEND",
-        Self::Resume(_) => "RESUME",
-        Self::RevokeTokens(_) => "REVOKE_HELD",
-        Self::RevokeToken { .. } => "REVOKE_TOKEN",
-        Self::AddOwner { .. } => "ADD_OWNER",
-        Self::PutGrantSet { .. } => "PUT_GRANT_SET",
-        Self::RemoveGrantSet(_) => "REMOVE_GRANT_SET",
-        Self::AddOperator(_) => "ADD_OPERATOR",
-        Self::AddService(_) => "ADD_SERVICE",
-        Self::UpdateOperator(_) => "UPDATE_OPERATOR",
-        Self::UpdateService(_) => "UPDATE_SERVICE",
-        Self::RemoveOperator(_) => "REMOVE_OPERATOR",
-        Self::RemoveService(_) => "REMOVE_SERVICE",
-        Self::OpenEpoch { .. } => "OPEN_EPOCH",
-        Self::OpenIssuer(_) => "OPEN_ISSUER",
-        Self::ReleaseIssuer(_) => "RELEASE_ISSUER",
-        Self::RetireIssuer(_) => "RETIRE_ISSUER",
-        Self::ExpireIssuer(_) => "EXPIRE_ISSUER",
-        Self::RevokeIssuer(_) => "REVOKE_ISSUER",
-        Self::RevokeEpoch(_) => "REVOKE_EPOCH",
-        Self::RevokeNode(_) => "REVOKE_NODE",
-        Self::AdmitNode(_) => "ADMIT_NODE",
-        Self::RetireNode(_) => "RETIRE_NODE",
-        Self::ReadmitNode { .. } => "READMIT_NODE",
-        Self::SeatNode { .. } => "SEAT_NODE",
-        Self::RemoveNode { .. } => "REMOVE_NODE",
-        Self::ExpireRegistrations => "EXPIRE_REGISTRATIONS",
-        Self::RaiseFloor(_) => "RAISE_FLOOR",
-        Self::SetSettings(_) => "SET_SETTINGS",
-        Self::ForgetFormer(_) => "FORGET_FORMER",
-        Self::CompareState { .. } => "COMPARE_STATE",
-        Self::RaiseVersion(_) => "RAISE_VERSION",
-        Self::AddEnrolment(_) => "ADD_ENROLMENT",
-        Self::Enrol { .. } => "ENROL",
-        Self::RenewInstances(_) => "RENEW_INSTANCES",
-        Self::EndInstance(_) => "END_INSTANCE",
-        Self::ExpireInstances => "EXPIRE_INSTANCES",
-        Self::BeginRun { .. } => "BEGIN_RUN",
-        Self::PutAudience { .. } => "PUT_AUDIENCE",
-        Self::RemoveAudience(_) => "REMOVE_AUDIENCE",
-        Self::PutPlatform(_) => "PUT_PLATFORM",
-        Self::RemovePlatform(_) => "REMOVE_PLATFORM",
-        Self::EnrolByPlatform(_) => "ENROL_BY_PLATFORM",
-        Self::OfferIssuingCa { .. } => "OFFER_ISSUING_CA",
-        Self::CertifyIssuingCas(_) => "CERTIFY_ISSUING_CAS",
-        Self::PutTrustDomain(_) => "PUT_TRUST_DOMAIN",
-        Self::RemoveTrustDomain(_) => "REMOVE_TRUST_DOMAIN",
-        Self::RenewTrustBundle(_) => "RENEW_TRUST_BUNDLE",
-        Self::NoteRecords(_) => "NOTE_RECORDS",
-        Self::RaiseFinding(_) => "RAISE_FINDING",
-        Self::CloseFinding { .. } => "CLOSE_FINDING",
-        Self::SlowAgent { .. } => "SLOW_AGENT",
-        Self::Approve(_) => "APPROVE",
-        Self::Decline(_) => "DECLINE",
-        Self::PutGateway(_) => "PUT_GATEWAY",
-        Self::RemoveGateway(_) => "REMOVE_GATEWAY",
-        Self::PutConnection { .. } => "PUT_CONNECTION",
-        Self::RemoveConnection(_) => "REMOVE_CONNECTION",
-        Self::PutBudget { .. } => "PUT_BUDGET",
-        Self::RemoveBudget(_) => "REMOVE_BUDGET",
-        Self::LeaseBudgets(_) => "LEASE_BUDGETS",
-        Self::PutPrices(_) => "PUT_PRICES",
-        Self::PutRoutes { .. } => "PUT_ROUTES",
-        Self::UpdateAccount(_) => "UPDATE_ACCOUNT",
-        Self::PutRecording { .. } => "PUT_RECORDING",
-        Self::NoteCalls(_) => "NOTE_CALLS",
-        Self::PutProviderPolicy { .. } => "PUT_PROVIDER_POLICY",
-        Self::LogIn(_) => "LOG_IN",
-        Self::ConfirmPeople(_) => "CONFIRM_PEOPLE",
-        Self::HoldCall(_) => "HOLD_CALL",
-        Self::AnswerCall { answer: CallAnswer::Once | CallAnswer::For(_), .. } => "APPROVE_CALL",
-        Self::AnswerCall { answer: CallAnswer::No, .. } => "DECLINE_CALL",
-        Self::ClaimCall { release: false, .. } => "CLAIM_CALL",
-        Self::ClaimCall { .. } => "RELEASE_CALL",
-        Self::ReportCall { .. } => "REPORT_CALL",
-        Self::NotePeople(_) => "NOTE_PEOPLE",
-        Self::ReleaseNames { .. } => "RELEASE_NAMES",
-        Self::ExposeKey(_) => "EXPOSE_KEY",
-        Self::PutPool(_) => "PUT_POOL",
-        Self::RemovePool { .. } => "REMOVE_POOL",
-        Self::JoinPool(_) => "JOIN_POOL",
-    }
-
     /// The subjects of the command: `everything`, or `kind:name` with an [`AboutKind`].
     #[must_use]
     pub fn about(&self) -> Vec<String> {

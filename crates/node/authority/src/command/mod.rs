@@ -1,9 +1,10 @@
 //! The commands of the Raft log. They must never contain a private key, a token or a secret that a
 //! node can read.
 //!
-//! `stamped` adds the sender and the time. A command results in an `event` list or a `rejection`,
-//! which `idempotency` records for retries. `precheck` and `dry_run` predict the outcome. `audit`
-//! and `details` describe a command for the audit log.
+//! `properties` declares how nodes treat each command. `stamped` adds the sender and the time. A
+//! command results in an `event` list or a `rejection`, which `idempotency` records for retries.
+//! `precheck` and `dry_run` predict the outcome. `audit` and `details` describe a command for the
+//! audit log.
 
 pub(crate) mod about_kind;
 mod audit;
@@ -12,6 +13,7 @@ pub(crate) mod dry_run;
 pub(crate) mod event;
 pub(crate) mod idempotency;
 pub(crate) mod precheck;
+pub(crate) mod properties;
 pub(crate) mod rejection;
 pub(crate) mod stamped;
 
@@ -458,64 +460,6 @@ impl Command {
             tokens.ciphertext = Arc::default();
         }
         self
-    }
-
-    /// Whether the outcome is recorded under the request id, so that a retry gets the same answer.
-    /// Ticks are not recorded: they are idempotent, and must work when the request table is full,
-    /// because they free space in it. Raising the version is idempotent too, and must work when log
-    /// time is so far ahead that every request id is rejected. Budget leases and updates of
-    /// accounts have their own sequence numbers.
-    pub(crate) const fn is_remembered(&self) -> bool {
-        !matches!(
-            self,
-            Self::Tick | Self::RaiseVersion(_) | Self::LeaseBudgets(_) | Self::UpdateAccount(_)
-        )
-    }
-
-    /// The first cluster version in which the command may enter the log. Builds that know only
-    /// lower versions stop at it.
-    #[must_use]
-    pub const fn needs_version(&self) -> u32 {
-        crate::MIN_CLUSTER_VERSION
-    }
-
-    /// Whether the command only suspends or revokes, and is therefore safe to repeat. Such a
-    /// command is never rejected for the time in its request id, has priority over others, and is
-    /// retried until it is applied.
-    #[must_use]
-    pub const fn is_stop(&self) -> bool {
-        matches!(
-            self,
-            Self::Suspend(_)
-                | Self::RevokeTokens(_)
-                | Self::RevokeToken { .. }
-                | Self::RevokeIssuer(_)
-                | Self::RevokeEpoch(_)
-                | Self::RevokeNode(_)
-                | Self::EndInstance(_)
-        )
-    }
-
-    /// Whether the command adds rows and can be refused while the disk is nearly full.
-    /// Registrations fill disks; suspensions do not.
-    #[must_use]
-    pub const fn needs_disk_space(&self) -> bool {
-        matches!(
-            self,
-            Self::RegisterAgent(_)
-                | Self::RegisterAgents(_)
-                | Self::AddOwner { .. }
-                | Self::AddService(_)
-                | Self::AddEnrolment(_)
-                | Self::PutAudience { .. }
-                | Self::PutPlatform(_)
-                | Self::HoldCall(_)
-                | Self::EnrolByPlatform(_)
-                | Self::KeepPublicKey(_)
-                | Self::PutTrustDomain(_)
-                | Self::RenewTrustBundle(_)
-                | Self::PutConnection { replaces: None, .. }
-        )
     }
 }
 

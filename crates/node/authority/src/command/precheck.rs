@@ -2,6 +2,7 @@
 //! commands that can only be rejected. `apply` makes the decision; this module predicts it,
 //! assuming that the command is the next log entry.
 
+use crate::command::properties::OnRetry;
 use chancery_credential::Revision;
 
 use crate::cluster::wall_clock::Now;
@@ -42,8 +43,8 @@ impl State {
     /// know that no later entry was committed when the request came in.
     #[must_use]
     pub fn precheck(&self, stamped: &Stamped) -> Prechecked {
-        let is_predictable =
-            stamped.command.is_remembered() && !matches!(stamped.command, Command::Bootstrap(_));
+        let is_predictable = stamped.command.properties().on_retry == OnRetry::Recall
+            && !matches!(stamped.command, Command::Bootstrap(_));
         if !is_predictable || !self.is_bootstrapped() {
             return Prechecked::Open;
         }

@@ -185,7 +185,7 @@ impl State {
     /// # Errors
     /// The command needs a higher version.
     pub fn check_version(&self, command: &Command) -> Result<(), Rejection> {
-        let needed = command.needs_version();
+        let needed = command.properties().first_version;
         // A state without a version is being created, and accepts what every node knows.
         match needed <= self.version().max(MIN_CLUSTER_VERSION) {
             true => Ok(()),

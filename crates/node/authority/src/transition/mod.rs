@@ -129,6 +129,7 @@ impl<'a> Transition<'a> {
     }
 
     /// Carries out a command without asking whether its actor may bypass a suspension.
+    #[deny(clippy::wildcard_enum_match_arm)]
     pub(crate) fn dispatch(&mut self, command: &Command) -> Result<Answer, Rejection> {
         match command {
             Command::Bootstrap(bootstrap) => self.bootstrap(bootstrap),

@@ -72,6 +72,7 @@ pub(crate) fn command_digest(what: &Command) -> [u8; 32] {
     digest_of(&command(what))
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn command(command: &Command) -> pb::Command {
     use pb::command::Kind;
     let kind = match command {
@@ -306,6 +307,7 @@ pub(super) fn command(command: &Command) -> pb::Command {
     pb::Command { kind: Some(kind) }
 }
 
+#[deny(clippy::wildcard_enum_match_arm)]
 pub(super) fn read_command(command: Option<&pb::Command>) -> Result<Command, Undecodable> {
     use pb::command::Kind;
     let command = required(command, "command")?;

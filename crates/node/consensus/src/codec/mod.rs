@@ -31,6 +31,8 @@ mod principal;
 pub(crate) mod raft;
 mod record;
 mod records_head;
+#[cfg(test)]
+mod release_tests;
 mod row;
 #[cfg(test)]
 pub(crate) mod samples;

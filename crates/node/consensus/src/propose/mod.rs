@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::{Meta, Stamped};
+use chancery_authority::{Meta, OnFullDisk, Stamped};
 use chancery_credential::NodeNumber;
 use chancery_revocation::BootTime;
 use request::{Encoded, was_refused_for_its_time};
@@ -237,7 +237,8 @@ impl Proposer {
         if let Some(why) = self.leadership.stalled() {
             return Err(AttemptError::Retry(why.to_string()));
         }
-        if encoded.command.needs_disk_space() && self.room.is_short(self.own, voters_of(&self.raft))
+        if encoded.command.properties().on_full_disk == OnFullDisk::Refuse
+            && self.room.is_short(self.own, voters_of(&self.raft))
         {
             return Err(AttemptError::Failed(ProposeError::NoRoom));
         }

@@ -46,7 +46,7 @@ impl Encoded {
     /// Whether the request may be resent with a different time in its id. That is safe for
     /// suspensions and revocations, which are idempotent, and for a node's own commands.
     pub(super) fn is_renewable(&self) -> bool {
-        self.command.is_stop() || matches!(self.meta.actor, Actor::Node(_))
+        self.command.properties().is_stop() || matches!(self.meta.actor, Actor::Node(_))
     }
 
     /// The same request with another time in its id.

@@ -117,13 +117,13 @@ impl Proposer {
     pub(super) async fn stamp(&self, command: &Command) -> Result<Stamp, AttemptError> {
         let mut clocks_ms = self.median_clock_ms();
         for _ in 0..CLOCK_PAUSES {
-            if clocks_ms.is_some() || !command.is_stop() {
+            if clocks_ms.is_some() || !command.properties().is_stop() {
                 break;
             }
             tokio::time::sleep(PAUSE).await;
             clocks_ms = self.median_clock_ms();
         }
-        if clocks_ms.is_none() && !command.is_stop() {
+        if clocks_ms.is_none() && !command.properties().is_stop() {
             let reason = "the leader has not yet received clock readings from a majority of voters";
             return Err(AttemptError::Retry(reason.into()));
         }
