@@ -277,12 +277,7 @@ async fn a_mint_stream_ends_when_its_agent_is_suspended() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_stream_ends_when_its_service_is_removed() {
     let cluster = Cluster::of(1).await;
-    let of_others = [
-        "MintStream",
-        "BackupService/Create",
-        "WatchConnections",
-        "WatchConfiguration",
-    ];
+    let of_others = ["MintStream", "BackupService/Create", "WatchConfiguration"];
     let streams: Vec<Method> = method::public()
         .into_iter()
         .filter(|method| method.streams && !of_others.iter().any(|it| method.path.ends_with(it)))

@@ -3,10 +3,12 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_revocation::BootTime;
+use chancery_wire::cluster_version;
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
 use tonic::transport::{Channel, Endpoint};
+use zeroize::Zeroizing;
 
 use crate::{
     clock::SystemClock, endpoints::InvalidEndpoint, identity::SharedIdentity, roots::Roots,
@@ -45,13 +47,19 @@ pub(crate) fn channel(
     let name = ServerName::try_from(host.clone())
         .map_err(|_| invalid("the endpoint has no host name or address"))?;
     let origin = format!("https://{authority}");
-    let mut endpoint = Endpoint::from_shared(format!("http://{authority}"))
+    let endpoint = Endpoint::from_shared(format!("http://{authority}"))
         .map_err(|error| invalid(&error.to_string()))?;
-    if let Some(name) = identity.as_ref().and_then(|identity| identity.user_agent()) {
-        endpoint =
-            (endpoint.user_agent(name.as_str())).map_err(|error| invalid(&error.to_string()))?;
+    let mut products = Zeroizing::new(format!(
+        "{}{}",
+        cluster_version::PRODUCT,
+        cluster_version::KNOWN
+    ));
+    if let Some(run) = identity.as_ref().and_then(|identity| identity.user_agent()) {
+        products = Zeroizing::new(format!("{} {}", *run, *products));
     }
     let endpoint = endpoint
+        .user_agent(products.as_str())
+        .map_err(|error| invalid(&error.to_string()))?
         .origin(
             origin
                 .parse()

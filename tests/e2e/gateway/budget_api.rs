@@ -71,13 +71,13 @@ fn limits(budgets: &[v1::Budget]) -> Vec<u64> {
 async fn budgets_are_listed_by_filter_and_caller_and_streamed_to_gateways() {
     let (cluster, triage, edge) = deploy().await;
     let (admin, other) = (cluster.operator(), agent(&cluster, "other", GITHUB).await);
-    let mut watch = edge.watch_connections(Default::default()).await.unwrap();
+    let mut watch = super::registry::Watch::open(&edge).await.unwrap();
     let own = Subject::Agent(triage.id.clone());
     put(&admin, &own, 1).await.unwrap();
     put(&admin, &Subject::Agent(other.id), 2).await.unwrap();
     let last = put(&admin, &Subject::Owner(OWNER.to_owned()), 3).await;
     let watched = loop {
-        let message = watch.message().await.unwrap().unwrap();
+        let message = watch.next().await;
         if message.budgets.len() == 3 {
             break message;
         }
@@ -111,7 +111,7 @@ async fn budgets_are_listed_by_filter_and_caller_and_streamed_to_gateways() {
         key: key(own),
     };
     admin.remove_budget(remove).await.unwrap();
-    let watched = watch.message().await.unwrap().unwrap();
+    let watched = watch.next().await;
     assert_eq!(limits(&watched.budgets), [2, 3]);
 }
 

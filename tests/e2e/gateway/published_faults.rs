@@ -316,7 +316,7 @@ async fn a_gateways_agent_port_serves_no_metrics_or_management_api() {
             "/metrics",
             "/api/",
             "/v1/connections/api",
-            "/chancery.v1.GatewayService/WatchConnections",
+            "/chancery.v1.GatewayService/WatchConfiguration",
         ] {
             for answer in [caller.get(path).await, caller.post(path, "").await] {
                 assert!(answer.status.is_client_error(), "{path}: {answer:?}");
@@ -330,6 +330,7 @@ async fn a_gateways_agent_port_serves_no_metrics_or_management_api() {
             fields,
             [
                 "capabilities",
+                "cluster_version",
                 "key_ids",
                 "ready",
                 "revision",

@@ -1,6 +1,6 @@
 //! Gateways and connections in the registry, through the SDK. No gateway process runs here.
 
-use chancery_client::{Client, Error, Identity, v1};
+use chancery_client::{Client, Error, Identity, api, v1};
 use chancery_connection::{Authority, SealingKey};
 use chancery_credential::UnverifiedToken;
 use chancery_tests::{
@@ -131,10 +131,26 @@ pub(super) fn assert_refused<T>(outcome: Result<T, Error>, reason: &str) -> Erro
     error
 }
 
+/// A gateway's stream of connections and budgets.
+pub(super) struct Watch(tonic::Streaming<api::WatchConfigurationResponse>);
+
+impl Watch {
+    pub(super) async fn open(client: &Client) -> Result<Self, Error> {
+        client
+            .send(api::WatchConfigurationRequest::default())
+            .await
+            .map(Self)
+    }
+
+    pub(super) async fn next(&mut self) -> api::WatchConnectionsResponse {
+        self.0.message().await.unwrap().unwrap().registry.unwrap()
+    }
+}
+
 /// Checks that the connection's secret decrypts, and that a gateway would accept the token's
 /// revision.
 #[track_caller]
-fn assert_usable(message: &v1::WatchConnectionsResponse, key: &SealingKey, token: &str) {
+fn assert_usable(message: &api::WatchConnectionsResponse, key: &SealingKey, token: &str) {
     let [connection] = &message.connections[..] else {
         panic!("{message:?}");
     };
@@ -142,7 +158,7 @@ fn assert_usable(message: &v1::WatchConnectionsResponse, key: &SealingKey, token
         connection.spec.clone().unwrap(),
         connection.secret.clone().unwrap(),
     );
-    let opened = key.open(&message.trust_domain, &spec.into(), &secret.into());
+    let opened = key.open(&message.trust_domain, &spec, &secret);
     assert_eq!(*opened.unwrap(), SECRET);
     let revision = UnverifiedToken::parse(token).unwrap().claims().rev;
     assert!(revision.0 >= connection.created_revision);
@@ -184,19 +200,11 @@ async fn only_admins_edit_connections_only_gateways_get_secrets_and_only_exact_g
     assert_eq!(principals.principals.len(), 3, "{principals:?}");
 
     let edge = client_of(&cluster, 0, &edge);
-    let mut watch = edge.watch_connections(Default::default()).await.unwrap();
-    assert!(
-        watch
-            .message()
-            .await
-            .unwrap()
-            .unwrap()
-            .connections
-            .is_empty()
-    );
+    let mut watch = Watch::open(&edge).await.unwrap();
+    assert!(watch.next().await.connections.is_empty());
     let under_wildcard = mint(&wild).await.unwrap();
     admin.put_connection(create.clone()).await.unwrap();
-    let created = watch.message().await.unwrap().unwrap();
+    let created = watch.next().await;
 
     // A wildcard grant gives no access to the connection.
     let refused = assert_refused(mint(&wild).await, "NOT_GRANTED");
@@ -213,10 +221,10 @@ async fn only_admins_edit_connections_only_gateways_get_secrets_and_only_exact_g
     assert_usable(&created, &key, &token);
 
     // The ciphertext goes to gateways only.
-    let by_service = service.watch_connections(Default::default()).await;
+    let by_service = Watch::open(&service).await;
     assert_refused(by_service, "NOT_A_GATEWAY");
     for other in [&admin, &triage] {
-        assert_refused(other.watch_connections(Default::default()).await, denied);
+        assert_refused(Watch::open(other).await, denied);
         let listed = list(other).await;
         assert_eq!(listed.connections[0].spec, create.spec);
         assert!(
@@ -256,21 +264,16 @@ async fn only_admins_edit_connections_only_gateways_get_secrets_and_only_exact_g
         ..sealed(&key, spec("github"))
     };
     admin.put_connection(rotate.clone()).await.unwrap();
-    let rotated = watch.message().await.unwrap().unwrap();
-    assert_eq!(rotated.connections[0].secret, rotate.secret);
+    let rotated = watch.next().await;
+    assert_eq!(
+        rotated.connections[0].secret,
+        rotate.secret.clone().map(Into::into)
+    );
     assert_usable(&rotated, &key, &token);
     assert_refused(admin.put_connection(rotate).await, "CONNECTION_CHANGED");
     assert_eq!(verify(&edge, &token, GITHUB).await.unwrap(), "");
     admin.remove_connection(removal("github")).await.unwrap();
-    assert!(
-        watch
-            .message()
-            .await
-            .unwrap()
-            .unwrap()
-            .connections
-            .is_empty()
-    );
+    assert!(watch.next().await.connections.is_empty());
     assert_eq!(
         verify(&edge, &token, GITHUB).await.unwrap(),
         "GRANT_SET_REVOKED"
@@ -335,42 +338,9 @@ async fn a_restored_cluster_has_its_gateways_connections_and_removed_names() {
     let triage = triage.at(&cluster, &[position]);
     let token = until("the agent got a token", async || mint(&triage).await.ok()).await;
     let edge = client_of(&cluster, position, &edge);
-    let mut watch = edge.watch_connections(Default::default()).await.unwrap();
-    assert_usable(&watch.message().await.unwrap().unwrap(), &key, &token);
+    let mut watch = Watch::open(&edge).await.unwrap();
+    assert_usable(&watch.next().await, &key, &token);
     let admin = client_of(&cluster, position, &cluster.operator_identity());
     let reuse = admin.put_connection(sealed(&key, spec("old"))).await;
     assert_refused(reuse, "CONNECTION_REMOVED");
-}
-
-mod upgrades {
-    use chancery_tests::{chancery::Build, network::Network, released::Release};
-
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "needs a released binary: make test-extended"]
-    async fn gateways_and_connections_wait_for_cluster_version_13() {
-        let Some(released) = Release::BEFORE_GATEWAYS.build() else {
-            return;
-        };
-        let mut cluster = Cluster::create_with(released, Network::loopback(), &[], |_| {}).await;
-        assert_eq!(cluster.nodes[0].stop(), Some(0));
-        cluster.nodes[0].build = Build::this();
-        cluster.start(0).await;
-
-        let admin = cluster.operator();
-        let register = gateway(&Identity::generate().unwrap());
-        let create = sealed(&SealingKey::generate().unwrap(), spec("github"));
-        assert_refused(admin.put_gateway(register.clone()).await, "VERSION_TOO_LOW");
-        assert_refused(
-            admin.put_connection(create.clone()).await,
-            "VERSION_TOO_LOW",
-        );
-        assert!(list(&admin).await.connections.is_empty());
-        let budgets = admin.list_budgets(Default::default()).await.unwrap();
-        assert!(budgets.budgets.is_empty());
-        cluster.raise_version(0).await.unwrap();
-        admin.put_gateway(register).await.unwrap();
-        admin.put_connection(create).await.unwrap();
-    }
 }

@@ -1,6 +1,7 @@
 #!/bin/sh
 # check.sh DIR: lints the protos, compares them with each released API, and checks that the committed stubs
-# are current. The tools are installed into DIR.
+# are current. The tools are installed into DIR. accepted-breaks.txt has the messages of `buf breaking` for the
+# deliberate breaks since the last release.
 set -eu
 # shellcheck source=tests/repository/protos/tools.sh
 . "$(dirname "$0")/tools.sh"
@@ -16,8 +17,13 @@ protoc --include_imports --descriptor_set_out="$work/imports.binpb" \
 "$bin/buf" build --output "$work/current.binpb"
 for api in tests/releases/*/api.binpb; do
     cat "$work/imports.binpb" "$api" >"$work/released.binpb"
-    "$bin/buf" breaking "$work/current.binpb" --against "$work/released.binpb" --config buf.yaml --path chancery/v1 ||
+    status=0
+    "$bin/buf" breaking "$work/current.binpb" --against "$work/released.binpb" --config buf.yaml --path chancery/v1 >"$work/breaks" || status=$?
+    # buf exits with 100 if it has found breaking changes.
+    [ "$status" = 0 ] || [ "$status" = 100 ] || fail "buf could not compare the protos with $api"
+    if cut -d : -f 4- "$work/breaks" | grep --invert-match --line-regexp --fixed-strings --file tests/repository/protos/accepted-breaks.txt; then
         fail "this change breaks programs that were generated from $api"
+    fi
 done
 
 mkdir -p "$work/go" "$work/python/src"

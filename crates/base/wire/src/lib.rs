@@ -15,6 +15,8 @@
 mod call_details;
 #[doc(hidden)]
 pub mod cause;
+#[doc(hidden)]
+pub mod cluster_version;
 mod conversions;
 pub mod headers;
 pub mod reasons;

@@ -76,7 +76,7 @@ pub async fn run(cluster: &ClusterArgs, output: Output) -> Result<(), Failure> {
     let is_gateway = who.principal.starts_with("service:")
         && (cluster
             .client()?
-            .send(api::WatchConnectionsRequest::default()))
+            .send(chancery_connection::configuration_request()))
         .await
         .is_ok();
     let operator = who.operator.unwrap_or_default();

@@ -48,22 +48,8 @@ impl Client {
             .await
     }
 
-    /// Streams all connections with their sealed secrets, and all budgets: once at the start, and
-    /// again whenever one changes. Only a gateway may call it.
-    ///
-    /// RPC: `GatewayService/WatchConnections`.
-    ///
-    /// # Errors
-    /// As [`Self::call`]. If the stream breaks off, open a new one.
-    pub async fn watch_connections(
-        &self,
-        request: v1::WatchConnectionsRequest,
-    ) -> Result<Streaming<v1::WatchConnectionsResponse>, Error> {
-        self.open_stream("/chancery.v1.GatewayService/WatchConnections", request)
-            .await
-    }
-
-    /// As [`Self::watch_connections`], with prices, for a gateway that declares its capabilities.
+    /// Streams all connections with their sealed secrets, budgets, prices and accounts: once at the
+    /// start, and again whenever one changes. Only a gateway may call it.
     ///
     /// RPC: `GatewayService/WatchConfiguration`.
     ///

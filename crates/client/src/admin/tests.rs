@@ -26,10 +26,6 @@ const CALLED_ELSEWHERE: [(&str, &str); 17] = [
         "GatewayService/WatchConfiguration",
         "Client::watch_configuration",
     ),
-    (
-        "GatewayService/WatchConnections",
-        "Client::watch_connections",
-    ),
     ("InstanceService/BeginRun", "Client::begin_run"),
     ("InstanceService/Enrol", "Client::enrol"),
     (

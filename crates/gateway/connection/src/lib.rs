@@ -45,7 +45,9 @@ pub use spec::{
     PLAIN_HTTP_PREFIX, api_kind, has_credential, is_plain_http, secret_count, secret_indexes,
     set_api_kind,
 };
-pub use status::{CallError, ConnectionTest, GatewayCaller, GatewayStatus, error_message};
+pub use status::{
+    CallError, ConnectionTest, GatewayCaller, GatewayStatus, configuration_request, error_message,
+};
 pub use suggestion::{advice, advice_for_person, delegated_advice, exact_grant};
 pub use target::{Authority, InvalidTarget, MAX_TARGET_BYTES, Route, Target};
 pub use transport::{Received, enable_keepalive, is_unprocessed};

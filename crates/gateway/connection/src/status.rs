@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use chancery_client::{Identity, api};
+use chancery_wire::cluster_version;
 use http::{Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
@@ -34,7 +35,9 @@ pub struct GatewayStatus {
     /// The `changed_revision` of each connection whose secret it cannot open. Callers are not
     /// authenticated, so connections are not named.
     pub unusable_revisions: Vec<u64>,
-    /// What it declares to nodes. They withhold the connections that need anything else.
+    /// The newest cluster version that it knows. Read it with [`Self::known_version`].
+    pub cluster_version: Option<u32>,
+    /// What a gateway of release 0.12.0 reports instead of a version.
     pub capabilities: Vec<String>,
 }
 
@@ -50,6 +53,23 @@ pub struct ConnectionTest {
 }
 
 impl GatewayStatus {
+    /// The status of a gateway of this build that has received nothing yet.
+    #[must_use]
+    pub fn of_this_build() -> Self {
+        Self {
+            cluster_version: Some(cluster_version::KNOWN),
+            capabilities: cluster_version::capabilities(),
+            ..Self::default()
+        }
+    }
+
+    /// The newest cluster version that the gateway knows. `None` if it is too old for every
+    /// supported cluster.
+    #[must_use]
+    pub fn known_version(&self) -> Option<u32> {
+        cluster_version::of_gateway(self.cluster_version, &self.capabilities)
+    }
+
     /// Asks the gateway at one of its addresses.
     ///
     /// # Errors
@@ -59,6 +79,14 @@ impl GatewayStatus {
         let response = send(gateway, address, None, request, TIMEOUT, MAX_BYTES).await?;
         serde_json::from_slice(response.body()).map_err(|error| error.to_string())
     }
+}
+
+/// A gateway's request for the connections, budgets and prices.
+#[must_use]
+pub fn configuration_request() -> api::WatchConfigurationRequest {
+    let mut request = api::WatchConfigurationRequest::default();
+    request.capabilities.extend(cluster_version::capabilities());
+    request
 }
 
 /// An agent's access to one address of a gateway.

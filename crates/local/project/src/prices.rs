@@ -57,10 +57,7 @@ pub(crate) async fn set_fallback(
             .send(client.send(request))
             .await?;
         let token = written.committed.unwrap_or_default().consistency_token;
-        delivery::report(
-            &delivery::wait_for_budget(client, connection, &token).await?,
-            notes,
-        )?;
+        delivery::report(&delivery::wait_for_budget(client, &token).await?, notes)?;
     }
     Ok(())
 }

@@ -114,7 +114,6 @@ pub use connection::account::{
     ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, Account, AccountPhase, AccountPosition, AccountStep,
     AccountUpdate,
 };
-pub use connection::capability::{MONEY_BUDGETS, PERSON_BUDGETS};
 pub use connection::gateway::{GatewaySpec, GatewayTerms, MAX_GATEWAY_ADDRESSES, MAX_GATEWAYS};
 pub use connection::recording::Recording;
 pub use connection::{

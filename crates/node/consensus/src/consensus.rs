@@ -236,8 +236,8 @@ impl Consensus {
         self.inner.proposer.leading_time_ms()
     }
 
-    /// The cluster version that the cluster can be upgraded to now. `None` unless this node leads
-    /// and every member has reported that it supports a newer version.
+    /// The cluster version that the cluster can be upgraded to now. `None` unless this node leads,
+    /// every member has reported that it supports a newer version, and no running gateway lacks it.
     ///
     /// Each replica pool also limits the result, to the version that its newest replica supports.
     /// Otherwise, further replicas from the same machine image could not join.
@@ -248,7 +248,7 @@ impl Consensus {
             let joined = state.pools().map(|pool| pool.joined_version);
             joined.filter(|version| *version != 0).fold(next, u32::min)
         });
-        (next > present).then_some(next)
+        (next > present && self.inner.proposer.gateways_below(next).is_empty()).then_some(next)
     }
 
     /// A new request id. Its time is that of this machine's clock, limited to what the log

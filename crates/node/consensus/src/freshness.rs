@@ -12,6 +12,7 @@
 mod ticks;
 
 use std::{
+    collections::BTreeSet,
     future::Future,
     sync::{
         Arc,
@@ -205,6 +206,13 @@ impl ReadLeases {
             .known_by(node, self.clocks.boot(), self.tick())
     }
 
+    /// The names of the gateways that are calling any node and do not know version `wanted`.
+    /// Complete only while this node leads.
+    pub(crate) fn gateways_below(&self, wanted: u32) -> BTreeSet<String> {
+        self.versions
+            .gateways_below(wanted, self.clocks.boot(), self.tick())
+    }
+
     fn tick(&self) -> Duration {
         let settings = self.published.directory.settings();
         settings
@@ -282,6 +290,7 @@ impl ReadLeases {
             state_digest: self.requested_digest(),
             disk_full: self.room.is_full(),
             knows_version: CLUSTER_VERSION,
+            outdated_gateways: self.versions.own_gateways.list(self.clocks.boot()),
             heartbeat_wait_ms: u32::try_from(heartbeat_wait.as_millis()).unwrap_or(0),
         };
         let response = client.prove_fresh(request).await.map_err(|status| {

@@ -49,6 +49,7 @@ mod freshness;
 #[doc(hidden)]
 #[allow(clippy::unwrap_used)]
 pub mod fuzz_targets;
+mod gateway_versions;
 mod heartbeats;
 mod history;
 mod leadership;
@@ -96,6 +97,7 @@ pub use error::{BootstrapError, Ended, Removed, StartError};
 pub use events::{Events, Missed, Step};
 pub use export::{Export, ExportHead};
 pub use freshness::Unproved;
+pub use gateway_versions::GatewayCall;
 pub use history::{ForwardPage, HistoryBounds, HistoryEntry, HistoryPage, HistoryQuery};
 pub use membership::{ChangeError, Departure, MembershipChange, Progress};
 pub use messaging::{PeerContext, PeerHandler, PeerHandlers, PeerMessage, SendError};

@@ -2,12 +2,18 @@
 //! reports it with each read lease request. No command of a newer version than all members know may
 //! enter the log, since a member that does not know it would stop there.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use chancery_authority::CLUSTER_VERSION;
+use chancery_authority::{CLUSTER_VERSION, MAX_GATEWAYS};
 use chancery_credential::NodeNumber;
 use chancery_revocation::BootTime;
+use chancery_wire::peer::OutdatedGateway;
 use parking_lot::Mutex;
+
+use crate::gateway_versions::OutdatedGateways;
 
 /// How long a member's reported version stays valid, unless two ticks are longer. After that the
 /// member may run another build.
@@ -17,6 +23,10 @@ const HEARD_WITHIN: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct Versions {
     reported: Mutex<BTreeMap<NodeNumber, ReportedVersion>>,
+    /// The outdated gateways that each peer has last reported, and when.
+    reported_gateways: Mutex<BTreeMap<NodeNumber, (Vec<OutdatedGateway>, BootTime)>>,
+    /// The outdated gateways that are calling this node.
+    pub(crate) own_gateways: OutdatedGateways,
 }
 
 #[derive(Clone, Copy)]
@@ -33,6 +43,32 @@ impl Versions {
             .insert(node, ReportedVersion { knows, at });
     }
 
+    /// Records the outdated gateways that are calling a peer.
+    pub(crate) fn record_gateways(
+        &self,
+        node: NodeNumber,
+        gateways: &[OutdatedGateway],
+        at: BootTime,
+    ) {
+        let gateways = gateways.iter().take(MAX_GATEWAYS).cloned().collect();
+        self.reported_gateways.lock().insert(node, (gateways, at));
+    }
+
+    /// The names of the gateways that are calling any node and do not know version `wanted`.
+    pub(crate) fn gateways_below(
+        &self,
+        wanted: u32,
+        now: BootTime,
+        tick: Duration,
+    ) -> BTreeSet<String> {
+        let mut gateways = self.own_gateways.list(now);
+        let mut reported = self.reported_gateways.lock();
+        reported.retain(|_, (_, at)| is_current(*at, now, tick));
+        gateways.extend(reported.values().flat_map(|(gateways, _)| gateways.clone()));
+        let below = gateways.into_iter().filter(|it| it.knows_version < wanted);
+        below.map(|it| it.name).collect()
+    }
+
     /// Keeps only the reports of nodes for which `keep` is true.
     pub(crate) fn retain(&self, keep: impl Fn(&NodeNumber) -> bool) {
         self.reported.lock().retain(|node, _| keep(node));
@@ -47,11 +83,13 @@ impl Versions {
     /// The newest version that a node's build knows; `None` if its current process has not reported
     /// it lately.
     pub(crate) fn known_by(&self, node: NodeNumber, now: BootTime, tick: Duration) -> Option<u32> {
-        let max_age = HEARD_WITHIN.max(tick * 2);
         let reported = self.reported.lock().get(&node).copied()?;
-        let ago = now.since(reported.at).unwrap_or_default();
-        (ago <= max_age).then_some(reported.knows)
+        is_current(reported.at, now, tick).then_some(reported.knows)
     }
+}
+
+fn is_current(reported_at: BootTime, now: BootTime, tick: Duration) -> bool {
+    now.since(reported_at).unwrap_or_default() <= HEARD_WITHIN.max(tick * 2)
 }
 
 /// The newest version that all members and this build know, if each member knows at least

@@ -26,7 +26,7 @@ pub use chancery_server_api::ReflectionError;
 
 pub use chancery_server_federation::identity_providers::escape_address;
 pub use chancery_server_listener::request_log::request_span;
-pub use chancery_server_minting::signing_keys::SeedSource;
+pub use chancery_server_minting::{shared_key::KeySchedule, signing_keys::SeedSource};
 pub use config::{Config, ConfigError, made_in};
 pub use metrics::{MetricsError, set_build_commit};
 pub use node::{serve, serve_error::ServeError, serve_with_seed_source};

@@ -3,9 +3,9 @@
 
 use std::{net::IpAddr, sync::Arc, time::Duration};
 
-use chancery_authority::{Actor, Command, Evidence, InstanceRecord, Principal};
+use chancery_authority::{Actor, Command, Evidence, InstanceRecord, Principal, State};
 use chancery_consensus::{Consensus, Missed, Proposal};
-use chancery_credential::{CertificateStatement, KeyThumbprint, Revision};
+use chancery_credential::{CertificateStatement, KeyThumbprint, PrincipalName, Revision};
 use chancery_machine::SystemClock;
 use chancery_revocation::{Limits, Verdict, judge_certificate};
 use chancery_server_activity::AgentsActivity;
@@ -67,6 +67,17 @@ impl Registry for Principals {
             expires_at,
             exclusive,
         })
+    }
+
+    fn version_required_of(&self, evidence: &Evidence) -> Option<u32> {
+        let principal = self.0.directory().principal(evidence.key()?)?;
+        principal
+            .is_gateway()
+            .then(|| self.0.read_state(State::version))
+    }
+
+    fn begin_gateway_call(&self, name: &PrincipalName, knows: u32) -> Option<Box<dyn Send + Sync>> {
+        Some(Box::new(self.0.begin_gateway_call(name, knows)?))
     }
 
     fn report_copy(&self, evidence: &Evidence, address: IpAddr) {

@@ -1,11 +1,11 @@
-//! Reports budgets that are exhausted or too small, old prices, and gateways that ignore a budget's rule.
+//! Reports budgets that are exhausted or too small, and old prices.
 
 use std::collections::BTreeSet;
 
 use chancery_admin::{
     Notes,
     budget::{list_budgets, syntax::describe},
-    connection::{Registry, delivery::Probe},
+    connection::Registry,
     price::{self, Stored},
     time::{instant, now},
 };
@@ -21,12 +21,7 @@ const MAX_NAMED: usize = 10;
 /// Imported prices are reported once they are this many days old.
 const MAX_PRICE_DAYS: u64 = 90;
 
-pub(crate) async fn check(
-    client: &Client,
-    registry: &Registry,
-    probes: &[Probe<'_>],
-    notes: Notes,
-) -> Vec<Finding> {
+pub(crate) async fn check(client: &Client, registry: &Registry, notes: Notes) -> Vec<Finding> {
     let budgets = match list_budgets(client, api::ListBudgetsRequest::default()).await {
         Ok(budgets) => budgets,
         Err(failure) => {
@@ -35,34 +30,8 @@ pub(crate) async fn check(
         }
     };
     let mut findings = exhausted(&budgets);
-    findings.extend(old_gateways(&budgets, probes));
     findings.extend(prices(client, registry, &budgets, notes).await);
     findings
-}
-
-/// Names the gateways that reserve by the rule `requested`, if a budget has another.
-fn old_gateways(budgets: &[api::BudgetStatus], probes: &[Probe<'_>]) -> Vec<Finding> {
-    let mut rules = budgets
-        .iter()
-        .flat_map(|it| &it.budget)
-        .map(api::Budget::reservation);
-    if rules.all(|rule| rule <= api::ReservationRule::Requested) {
-        return Vec::new();
-    }
-    let is_old = |probe: &&Probe<'_>| {
-        probe
-            .status
-            .as_ref()
-            .is_ok_and(|it| !it.capabilities.iter().any(|it| it == "reservation-rules"))
-    };
-    let finding = |probe: &Probe<'_>| {
-        let what = format!(
-            "gateway {} at {} ignores the budgets' rules for reservations, so it can refuse calls too early or overspend",
-            probe.gateway.name, probe.address
-        );
-        Finding::warning(None, what, "upgrade that gateway")
-    };
-    probes.iter().filter(is_old).map(finding).collect()
 }
 
 /// Reports missing and old prices at the connections that a money budget covers.
@@ -89,19 +58,16 @@ async fn prices(
             Ok(Stored { list, .. }) if list.models.is_empty() => {
                 format!("{name} has no prices, so money budgets refuse model calls there")
             }
-            Ok(Stored {
-                list,
-                supports_details,
-            }) => match list.as_of {
+            Ok(Stored { list, .. }) => match list.as_of {
                 Some(as_of) if now().saturating_sub(as_of) > MAX_PRICE_DAYS * 86_400 => {
                     format!(
                         "the prices of {name} are from {}, which is over {MAX_PRICE_DAYS} days ago",
                         price::date(as_of)
                     )
                 }
-                None if supports_details && list.models.iter().any(|it| !it.is_manual) => {
-                    // Print a note instead of a finding. Prices that an older release imported have
-                    // no date, and an upgrade must not make a healthy cluster fail `doctor`.
+                None if list.models.iter().any(|it| !it.is_manual) => {
+                    // Print a note instead of a finding. Stored prices may have no date, and an
+                    // upgrade must not make a healthy cluster fail `doctor`.
                     notes.note(&format!(
                         "the prices of {name} have no date: `chancery price import` renews them"
                     ));

@@ -18,7 +18,7 @@ pub(crate) async fn check(client: &Client, nodes: &[NodeReport], notes: Notes) -
     let lists = join_all(answered.keys().map(|node| Dependents::of(client, *node))).await;
     let mut findings = Vec::new();
     for ((node, name), dependents) in answered.into_iter().zip(lists) {
-        // Other checks report unreachable nodes, and nodes of older releases.
+        // Other checks report unreachable nodes.
         let Ok(dependents) = dependents else { continue };
         if let Some(stranded) = dependents.stranded() {
             let what = format!("losing or removing this node would strand {stranded}");

@@ -47,7 +47,6 @@ impl NodeReport {
         };
         let mut providers = Vec::new();
         if status.fresh {
-            // An older release has no identity providers.
             let listed = client.send(api::ListPlatformsRequest::default());
             providers = listed.await.unwrap_or_default().platforms;
         }

@@ -25,7 +25,7 @@ const KEEP_MORE: &str = "raise `calls.keep_bytes` or `calls.keep_seconds` in the
 pub(crate) async fn list(clients: impl Iterator<Item = &Client>) -> Vec<api::ExporterStatus> {
     let request = api::ListExportersRequest::default;
     let lists = join_all(clients.map(|it| it.send(request()).into_future())).await;
-    // A node of an older release does not have the method.
+    // Other checks report unreachable nodes.
     lists
         .into_iter()
         .flatten()

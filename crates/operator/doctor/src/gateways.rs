@@ -19,11 +19,12 @@ use crate::{accounts, budgets, discovery, finding::Finding, upgrades};
 /// and the published documents, if connections depend on them.
 pub(crate) async fn check(
     client: &Client,
+    cluster_version: u32,
     published: Option<&Destination>,
     notes: Notes,
 ) -> Vec<Finding> {
-    let registry = match Registry::read_if_supported(client, String::new()).await {
-        Ok(registry) => registry.unwrap_or_default(),
+    let registry = match Registry::read(client, String::new()).await {
+        Ok(registry) => registry,
         Err(failure) => {
             let what = format!("the gateways were not checked: {}", failure.message);
             return vec![Finding::warning(None, what, failure.next)];
@@ -31,11 +32,11 @@ pub(crate) async fn check(
     };
     let probes = delivery::probe(&registry.gateways).await;
     let mut found = findings(&registry, &probes);
-    found.extend(upgrades::check(client, &registry, &probes).await);
-    found.extend(route_files(&registry, &probes));
+    found.extend(upgrades::gateways(&probes, cluster_version, notes));
+    found.extend(route_files(&registry));
     found.extend(registry.accounts.iter().filter_map(accounts::finding));
     if !registry.connections.is_empty() {
-        found.extend(budgets::check(client, &registry, &probes, notes).await);
+        found.extend(budgets::check(client, &registry, notes).await);
     }
     if published.is_some() || registry.specs().any(uses_assertions) {
         found.extend(discovery::check(client, published).await);
@@ -44,12 +45,12 @@ pub(crate) async fn check(
 }
 
 /// An upgrade can make an entry of a route file ineffective.
-fn route_files(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
+fn route_files(registry: &Registry) -> Vec<Finding> {
     let mut findings = Vec::new();
     for spec in registry.specs() {
         let (name, routes) = (&spec.name, registry.routes(&spec.name));
         let problems = match (!routes.is_empty()).then(|| check_routes(spec, routes)) {
-            Some(Ok(api)) => warnings(name, &api, probes),
+            Some(Ok(api)) => warnings(name, &api),
             Some(Err(failure)) => vec![failure.message],
             None => continue,
         };
@@ -99,10 +100,6 @@ fn findings(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
         if !status.ready {
             let next = "read the gateway's log, and check that it can reach the nodes";
             add(is_needed, "is not ready, and refuses requests", next);
-        }
-        let names: Vec<_> = registry.connections.iter().map(name_of).collect();
-        if let Some(what) = registry.withheld(&names, status) {
-            add(true, &what, "upgrade the gateway");
         }
         for connection in &registry.connections {
             let (name, key_id) = (name_of(connection), key_id_of(connection));
@@ -184,7 +181,7 @@ mod tests {
                     state_revision: 7,
                     key_ids: vec![key.to_owned()],
                     unusable_revisions: vec![unusable],
-                    capabilities: Vec::new(),
+                    ..GatewayStatus::of_this_build()
                 }),
         });
         let found = findings(&registry, &probes.collect::<Vec<_>>());

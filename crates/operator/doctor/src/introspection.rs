@@ -10,7 +10,7 @@ use chancery_client::{Client, api};
 use crate::finding::Finding;
 
 pub(crate) async fn check(client: &Client) -> Option<Finding> {
-    // Other checks report unreachable nodes, and nodes of older releases.
+    // Other checks report unreachable nodes.
     let listed = coverage::list(client, api::subject::Subject::Everything(true))
         .await
         .ok()?;

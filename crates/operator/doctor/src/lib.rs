@@ -33,7 +33,6 @@ use chancery_admin::{
     ClusterAccess, Failure, Notes,
     membership::upgrade_note,
     other_clusters::{self, ProbedNode},
-    people,
     time::DurationArg,
 };
 use chancery_client::OTHER_CLUSTER;
@@ -96,7 +95,7 @@ pub async fn diagnose(
             .any(|it| it.endpoint == *endpoint && it.status.is_some())
     };
     let reachable = Vec::from_iter(clients.iter().filter(|it| answers(&it.0)).map(|it| &it.1));
-    let only_reachable_by_peers = members::complete(&mut nodes, &clients, notes).await;
+    let only_reachable_by_peers = members::complete(&mut nodes, &clients).await;
     nodes.retain(|node| !pools::is_replica(node));
     let mut findings = examine(&nodes);
     findings.extend(only_reachable_by_peers);
@@ -113,18 +112,12 @@ pub async fn diagnose(
         let exporters = exporters::list(reachable.into_iter()).await;
         findings.extend(pools::check(client, !exporters.is_empty(), notes).await);
         findings.extend(exporters::check(exporters, &nodes));
-        findings.extend(gateways::check(client, published, notes).await);
+        let versions = nodes.iter().flat_map(|it| &it.status);
+        let version = versions.map(|it| it.cluster_version).max().unwrap_or(0);
+        findings.extend(upgrades::nodes(client, version).await);
+        findings.extend(gateways::check(client, version, published, notes).await);
         findings.extend(clients::check(client, &nodes, notes).await);
         findings.extend(introspection::check(client).await);
-        let versions = nodes
-            .iter()
-            .flat_map(|it| &it.status)
-            .map(|it| it.cluster_version);
-        if let Some(warning) =
-            people::upgrade_warning(client, versions.max().unwrap_or(0), u32::MAX).await
-        {
-            notes.note_always(&warning);
-        }
         if let Some(note) = provider_operations::note(client).await {
             notes.note(&note);
         }

@@ -2,8 +2,8 @@
 //! a node that answers.
 
 use chancery_admin::{
-    Failure, Notes,
-    membership::{forwarder, is_from_older_release, is_member},
+    Failure,
+    membership::{forwarder, is_member},
 };
 use chancery_client::{Client, Metrics, api};
 use futures::future::join_all;
@@ -15,7 +15,6 @@ use crate::{examination::NodeReport, finding::Finding};
 pub(crate) async fn complete(
     nodes: &mut Vec<NodeReport>,
     clients: &[(String, Client)],
-    notes: Notes,
 ) -> Vec<Finding> {
     let answers = nodes
         .iter()
@@ -44,11 +43,6 @@ pub(crate) async fn complete(
             }
             (Some(_), Err(_)) => {}
             (None, Ok(report)) => nodes.push(report),
-            (None, Err(failure)) if is_from_older_release(&failure) => notes.note_always(&format!(
-                "{} was not checked, because not all nodes are upgraded; to check it \
-                     directly, add --endpoint {}",
-                member.name, member.api_address
-            )),
             (None, Err(failure)) => {
                 nodes.push(NodeReport::unreachable(
                     &member.api_address,

@@ -24,7 +24,7 @@ pub(crate) fn finding(node: &NodeReport, all: &[NodeReport]) -> Option<Finding> 
 }
 
 fn sync_seconds(node: &NodeReport) -> Option<f64> {
-    // Earlier releases report only the mean since their start.
+    // A node that has not written lately reports only the mean since its start.
     let recent = node.metrics.get("chancery_log_sync_recent_seconds");
     recent.or_else(|| node.metrics.mean("chancery_log_sync_seconds"))
 }

@@ -224,6 +224,6 @@ pub async fn confirm(client: &Client, last: Option<String>, notes: Notes) -> Res
     let Some(token) = last else {
         return Ok(());
     };
-    let gateways = delivery::wait_for_budget(client, ALL_CONNECTIONS, &token).await?;
+    let gateways = delivery::wait_for_budget(client, &token).await?;
     delivery::report(&gateways, notes)
 }

@@ -67,10 +67,9 @@ impl Operations {
     ) -> Result<(), Failure> {
         let written = || planned.iter().flat_map(Planned::grants);
         grants::check_against(&self.catalog, written(), notes)?;
-        grants::warn_of_old_gateways(&self.registry, written(), notes).await;
         for name in desired.routes.keys() {
             if let Some(api) = self.catalog.api(name)? {
-                warn(&self.registry, name, &api, notes).await;
+                warn(name, &api, notes);
             }
         }
         let changes = desired.routes.iter().filter_map(|(name, routes)| {

@@ -71,7 +71,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
     let gateway = args
         .cluster
         .client_as(read_identity(&args.directory.dir.join(IDENTITY_FILE))?, 0)?;
-    let (sealed, accounts) = fetch(args, &admin, &gateway).await?;
+    let (sealed, accounts) = fetch(args, &gateway).await?;
     if has_pending_changes(&admin).await? {
         output.note_always(
             "changes of connections are waiting for approval. They may be sealed to the previous \
@@ -203,17 +203,9 @@ async fn check_target(
 /// The connections and accounts with their ciphertexts, which only a gateway's identity can read.
 async fn fetch(
     args: &ResealArgs,
-    admin: &Client,
     gateway: &Client,
 ) -> Result<(api::WatchConnectionsResponse, Vec<api::Account>), Failure> {
-    // Resealing treats a description as opaque, so no connection needs to be withheld.
-    let requirements = Registry::read(admin, String::new()).await?.requirements;
-    let mut request = api::WatchConfigurationRequest::default();
-    request
-        .capabilities
-        .extend(requirements.into_iter().flat_map(|it| it.capabilities));
-    request.capabilities.sort_unstable();
-    request.capabilities.dedup();
+    let request = chancery_connection::configuration_request();
     let failure = |error: Error| {
         let failure = Failure::from(error);
         match failure.kind {
@@ -221,21 +213,8 @@ async fn fetch(
             _ => failure,
         }
     };
-    let mut stream = match gateway.send(request).await {
-        // Nodes of earlier releases have only this method.
-        Err(error) if error.is_unknown_method() => {
-            let stream = gateway.send(api::WatchConnectionsRequest::default());
-            stream
-                .await
-                .map_err(failure)?
-                .map(|it| Some((it.ok()?, Vec::new())))
-                .boxed()
-        }
-        stream => stream
-            .map_err(failure)?
-            .map(|it| it.ok().and_then(|it| Some((it.registry?, it.accounts))))
-            .boxed(),
-    };
+    let stream = gateway.send(request).await.map_err(failure)?;
+    let mut stream = stream.map(|it| it.ok().and_then(|it| Some((it.registry?, it.accounts))));
     match tokio::time::timeout(args.cluster.timeout().0, stream.next()).await {
         Ok(Some(Some(connections))) => Ok(connections),
         _ => Err(Error::StreamEnded("the node sent no connections".to_owned()).into()),
@@ -286,7 +265,7 @@ async fn reseal_account(
     target: &PublicSealingKey,
 ) -> Result<Option<String>, Failure> {
     for _ in 0..ACCOUNT_ATTEMPTS {
-        let (registry, accounts) = fetch(args, admin, gateway).await?;
+        let (registry, accounts) = fetch(args, gateway).await?;
         let Some(account) = accounts.iter().find(|it| it.connection == name) else {
             return Ok(None);
         };

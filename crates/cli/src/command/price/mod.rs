@@ -160,8 +160,7 @@ async fn store(
     };
     let committed = write.send(client.send(request)).await?.committed;
     let committed = write.committed(committed).await?;
-    view.gateways =
-        delivery::wait_for_budget(client, &view.connection, &committed.consistency_token).await?;
+    view.gateways = delivery::wait_for_budget(client, &committed.consistency_token).await?;
     let committed = delivery::qualify(committed, &view.gateways);
     view.state.clone_from(&committed.reached);
     view.committed = Some(committed);

@@ -133,15 +133,6 @@ impl Api {
         Ok(operations)
     }
 
-    /// Whether the route file adds to the built-in tables. Gateways before 0.7.0 ignore such a file.
-    #[must_use]
-    pub fn has_additions(&self) -> bool {
-        let added = &self.added;
-        !(added.routes.routes.is_empty() && added.endings.is_empty() && added.warnings.is_empty())
-            || added.graphql.is_some()
-            || added.forms.is_some()
-    }
-
     /// The routes that the route file adds to a built-in operation.
     #[must_use]
     pub fn added_routes(&self, operation: &str) -> &[String] {

@@ -46,10 +46,6 @@ fn an_added_route_has_the_limits_of_its_operation_and_reaches_no_other_route() {
     "#,
     );
     assert_eq!(github.warnings(), [""; 0]);
-    assert!(
-        github.has_additions()
-            && !api("github", "operations.own.routes = ['GET /a']").has_additions()
-    );
 }
 
 #[test]

@@ -1,14 +1,12 @@
 //! The cluster's connections, with their decrypted secrets and their budgets.
 
-mod capabilities;
 pub(crate) mod github_nodes;
-mod source;
 mod table;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use chancery_client::{Client, PolicyGate, api};
-use chancery_connection::{GatewayStatus, Refusal, SealingKey};
+use chancery_connection::{GatewayStatus, Refusal, SealingKey, configuration_request};
 use chancery_credential::Revision;
 use futures::TryStreamExt as _;
 use tokio::{
@@ -137,7 +135,7 @@ impl Connections {
         loop {
             // The first message is a full, current snapshot and may be large, so it gets more time.
             let mut stalled_after = FIRST_MESSAGE_TIMEOUT;
-            let problem = match source::open(client).await {
+            let problem = match client.send(configuration_request()).await {
                 Ok(mut stream) => loop {
                     let message = tokio::select! {
                         biased;
@@ -149,7 +147,7 @@ impl Connections {
                     match message {
                         Ok(Some(message)) => self.configure(message).await,
                         Ok(None) => break "the node ended the stream".to_owned(),
-                        Err(problem) => break problem,
+                        Err(status) => break status.message().to_owned(),
                     }
                     gate.set_applied(self.table.borrow().state);
                     (pause, stalled_after) = (MIN_PAUSE, STALLED_AFTER);
@@ -260,7 +258,11 @@ impl Connections {
 #[cfg(test)]
 impl Connections {
     pub(crate) async fn update(&self, message: api::WatchConnectionsResponse) {
-        self.configure(source::without_prices(message)).await;
+        self.configure(api::WatchConfigurationResponse {
+            registry: Some(message),
+            ..Default::default()
+        })
+        .await;
     }
 }
 

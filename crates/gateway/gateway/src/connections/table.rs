@@ -239,7 +239,7 @@ impl Table {
             state_revision: self.state.map_or(0, |it| it.revision.0),
             key_ids: self.key_ids.clone(),
             unusable_revisions,
-            capabilities: super::capabilities::declared(),
+            ..GatewayStatus::of_this_build()
         }
     }
 }

@@ -1,17 +1,12 @@
-//! Which connections a budget covers, and what that demands of gateways.
+//! Which connections a budget covers, and what else gateways apply to a connection.
 
-use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
 use chancery_credential::ConnectionName;
 
-use super::{BudgetSubject, BudgetUnit};
 use crate::connection::Connection;
-use crate::connection::capability::{
-    MONEY_BUDGETS, OPERATIONS, PERSON_BUDGETS, PROVIDER_GRANTS, REQUIRED_RECORDING,
-};
 use crate::state::State;
 
 /// The connections whose calls a budget counts. Its text is a connection's name, or `*`.
@@ -23,13 +18,11 @@ pub enum BudgetScope {
     Connection(ConnectionName),
 }
 
-/// What a connection demands of gateways.
+/// What gateways apply to a connection, besides its description and its budgets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Requirements {
     /// The connection.
     pub connection: ConnectionName,
-    /// A gateway that lacks one of these must not receive the connection.
-    pub capabilities: Vec<&'static str>,
     /// Whether [`BudgetScope::All`] covers it.
     pub is_model_api: bool,
     /// The route file, or empty.
@@ -85,45 +78,15 @@ impl State {
     /// The requirements of every connection, in order.
     #[must_use]
     pub fn requirements(&self) -> Vec<Requirements> {
-        let money = self
-            .tables
-            .budget_ids
-            .keys()
-            .filter(|key| key.unit == BudgetUnit::Nanodollars);
-        let scopes: BTreeSet<_> = money.map(|key| key.connection.name()).collect();
-        let keys = self.tables.budget_ids.keys();
-        let of_people = keys.filter(|key| key.subject == BudgetSubject::EachPerson);
-        let of_people: BTreeSet<_> = of_people.map(|key| key.connection.name()).collect();
-        let of = |connection: &Connection| {
-            let name = &connection.spec.name;
-            let is_model_api = self.is_model_api(name);
-            let mut capabilities = connection.required_capabilities();
-            for (scopes, capability) in [(&scopes, MONEY_BUDGETS), (&of_people, PERSON_BUDGETS)] {
-                if scopes.contains(&Some(name)) || is_model_api && scopes.contains(&None) {
-                    capabilities.push(capability);
-                }
-            }
-            let routes = self
-                .connection(name.as_str())
-                .map(|it| it.routes.clone())
-                .unwrap_or_default();
-            capabilities.extend((!routes.is_empty()).then_some(OPERATIONS));
-            let recording = self.recording(name);
-            capabilities.extend(recording.required.then_some(REQUIRED_RECORDING));
-            let requires_provider_grants = self.requires_provider_grants(name);
-            capabilities.extend(requires_provider_grants.then_some(PROVIDER_GRANTS));
-            Requirements {
-                requires_provider_grants,
-                routes,
-                recording,
-                connection: name.clone(),
-                capabilities,
-                is_model_api,
-            }
-        };
-        self.connections()
-            .flat_map(|it| &it.current)
-            .map(of)
+        let current = self.connections().filter(|it| it.current.is_some());
+        current
+            .map(|record| Requirements {
+                connection: record.name.clone(),
+                is_model_api: self.is_model_api(&record.name),
+                routes: record.routes.clone(),
+                recording: record.recording,
+                requires_provider_grants: record.requires_provider_grants,
+            })
             .collect()
     }
 }

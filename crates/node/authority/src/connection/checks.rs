@@ -28,7 +28,7 @@ const ERROR_FORMATS: [&str; 7] = [
 /// such as `PATH`.
 const KEY_SUFFIXES: [&str; 4] = ["_KEY", "_TOKEN", "_SECRET", "_PASSWORD"];
 /// The only key variable without one of the [`KEY_SUFFIXES`].
-pub(super) const BEDROCK_KEY_VARIABLE: &str = "AWS_BEARER_TOKEN_BEDROCK";
+const BEDROCK_KEY_VARIABLE: &str = "AWS_BEARER_TOKEN_BEDROCK";
 /// Headers that route or frame a request, or that apply to one hop (RFC 9110 §7.6.1).
 const RESERVED_HEADERS: [&str; 9] = [
     "connection",
@@ -203,7 +203,7 @@ fn are_different_headers(one: &Upstream, other: &Upstream) -> bool {
 }
 
 /// Whether a server has several entries, one for each secret header.
-pub(super) fn has_repeated_server(upstreams: &[Upstream]) -> bool {
+fn has_repeated_server(upstreams: &[Upstream]) -> bool {
     !are_distinct(upstreams.iter().map(|it| (&it.host, it.port)))
 }
 

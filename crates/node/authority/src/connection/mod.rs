@@ -5,7 +5,6 @@
 
 pub(crate) mod account;
 mod account_transitions;
-pub(crate) mod capability;
 mod checks;
 pub(crate) mod gateway;
 pub(crate) mod provider_policy;

@@ -104,7 +104,12 @@ impl<'a> Transition<'a> {
         }
         let escapes = self.allowed_bypasses(command)?;
         let inherited = self.state.inherited_sets(self.actor, command);
+        let version = self.state.version();
         let answer = self.dispatch(command)?;
+        if matches!(command, Command::RaiseVersion(_)) && self.state.version() > version {
+            // Gateways that know only the previous version are no longer served.
+            self.emit(Event::AuthorizationLost);
+        }
         for (suspension, agent) in inherited {
             self.link(suspension, Linked::Agent(agent));
         }

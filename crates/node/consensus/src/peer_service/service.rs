@@ -333,7 +333,9 @@ impl PeerService for Peers {
             request.get_ref().knows_version,
             self.read_leases.clocks.boot(),
         );
-        self.proposer.versions.record_report(from, knows, now);
+        let versions = &self.proposer.versions;
+        versions.record_gateways(from, &request.get_ref().outdated_gateways, now);
+        versions.record_report(from, knows, now);
         let known = (self.read_leases).adopt_refused(request.get_ref().refused.as_ref());
         let heartbeat_wait = Duration::from_millis(request.get_ref().heartbeat_wait_ms.into());
         let answer = self

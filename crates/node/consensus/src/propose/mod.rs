@@ -245,6 +245,10 @@ impl Proposer {
         if let Some(outcome) = self.version_outcome(&encoded.command) {
             return Ok(outcome);
         }
+        if self.awaits_gateways(&encoded.command) {
+            let why = "the leader has just started, and is waiting for the gateways to reconnect";
+            return Err(AttemptError::Retry(why.into()));
+        }
         if let Some(outcome) = self.version_missing_for(&encoded.command).await {
             return Ok(outcome);
         }

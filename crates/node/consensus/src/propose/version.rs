@@ -1,6 +1,7 @@
-//! Checks whether every member knows the next cluster version, before the version is raised.
+//! Checks whether every member and gateway knows the next cluster version, before the version is
+//! raised.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use chancery_authority::{Answer, CLUSTER_VERSION, Command, Reason, Rejection};
 use chancery_credential::NodeNumber;
@@ -38,8 +39,8 @@ impl Proposer {
     }
 
     /// Answers a `RaiseVersion` command without appending it: success if the version is already in
-    /// effect, and a rejection if a member may not support it. `None` for any other command, or if
-    /// the upgrade can proceed.
+    /// effect, and a rejection if a member or a gateway may not support it. `None` for any other
+    /// command, or if the upgrade can proceed.
     pub(super) fn version_outcome(&self, command: &Command) -> Option<Outcome> {
         let Command::RaiseVersion(wanted) = command else {
             return None;
@@ -55,8 +56,27 @@ impl Proposer {
             let verdict = Ok(Answer::Nothing);
             return Some(Outcome { revision, verdict });
         }
-        let (node, knows) = self.common_version(*wanted).err()?;
-        Some(self.unsupported_by(node, knows))
+        if let Err((node, knows)) = self.common_version(*wanted) {
+            return Some(self.unsupported_by(node, knows));
+        }
+        let outdated = Vec::from_iter(self.gateways_below(*wanted));
+        (!outdated.is_empty()).then(|| Outcome {
+            revision,
+            verdict: Err(Rejection::new(Reason::GatewayOutdated, outdated.join(", "))),
+        })
+    }
+
+    /// The names of the gateways that are calling any node and do not know version `wanted`.
+    pub(crate) fn gateways_below(&self, wanted: u32) -> BTreeSet<String> {
+        self.precheck.read_leases().gateways_below(wanted)
+    }
+
+    /// Whether the command raises the cluster version, and this node has started so recently that
+    /// gateways may not have reconnected yet.
+    pub(super) fn awaits_gateways(&self, command: &Command) -> bool {
+        matches!(command, Command::RaiseVersion(_))
+            && self.published.state.read().has_gateways()
+            && self.versions.own_gateways.is_new(self.clocks.boot())
     }
 
     /// Returns a `VersionTooLow` rejection if the command needs a higher cluster version than the

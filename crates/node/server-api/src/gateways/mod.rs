@@ -18,7 +18,7 @@ use chancery_server_listener::{
 };
 use chancery_server_replica::{Replica, feed::recent::Recent, parse};
 use chancery_wire::api::{self, gateway_service_server::GatewayService};
-use futures::{Stream, TryStreamExt as _};
+use futures::Stream;
 use tonic::{Code, Request, Response, Status};
 
 pub(crate) use self::list::named_by_grants;
@@ -86,7 +86,7 @@ impl Gateways {
                 format!(
                     "connection {name} has the API kind `{kind}`, which this request would remove"
                 ),
-                "use a client of 0.4.0 or later, or set `spec.api_kind` or `may_unset_api_kind`",
+                "set `spec.api_kind` or `may_unset_api_kind`",
             )),
         }
     }
@@ -96,8 +96,6 @@ impl Gateways {
 impl GatewayService for Gateways {
     type WatchConfigurationStream =
         Pin<Box<dyn Stream<Item = Result<api::WatchConfigurationResponse, Status>> + Send>>;
-    type WatchConnectionsStream =
-        Pin<Box<dyn Stream<Item = Result<api::WatchConnectionsResponse, Status>> + Send>>;
 
     async fn put_gateway(
         &self,
@@ -216,22 +214,12 @@ impl GatewayService for Gateways {
         self.list(&caller, &message).await.map(Response::new)
     }
 
-    async fn watch_connections(
-        &self,
-        request: Request<api::WatchConnectionsRequest>,
-    ) -> Result<Response<Self::WatchConnectionsStream>, Status> {
-        let (caller, _) = split(request)?;
-        let stream = watch::configuration(self, caller, Vec::new()).await?;
-        let stream = stream.map_ok(|message| message.registry.unwrap_or_default());
-        Ok(Response::new(Box::pin(stream)))
-    }
-
     async fn watch_configuration(
         &self,
         request: Request<api::WatchConfigurationRequest>,
     ) -> Result<Response<Self::WatchConfigurationStream>, Status> {
         let (caller, message) = split(request)?;
-        let stream = watch::configuration(self, caller, message.capabilities).await?;
+        let stream = watch::configuration(self, caller, &message.capabilities).await?;
         Ok(Response::new(Box::pin(stream)))
     }
 

@@ -1,7 +1,6 @@
-//! What connections demand of gateways, and what a gateway therefore receives.
+//! `ListRequirements`: what gateways apply to each connection.
 
-use chancery_authority::{MONEY_BUDGETS, PERSON_BUDGETS, Requirements, State};
-use chancery_budget::Unit;
+use chancery_authority::{Requirements, State};
 use chancery_server_listener::caller::Caller;
 use chancery_wire::api;
 use tonic::Status;
@@ -35,11 +34,6 @@ impl Gateways {
 pub(super) fn requirements_message(requirements: &Requirements) -> api::ConnectionRequirements {
     let mut message = api::ConnectionRequirements {
         connection: requirements.connection.to_string(),
-        capabilities: requirements
-            .capabilities
-            .iter()
-            .map(|&it| it.to_owned())
-            .collect(),
         is_model_api: requirements.is_model_api,
         routes: requirements.routes.to_string(),
         requires_provider_grants: Some(requirements.requires_provider_grants),
@@ -50,34 +44,4 @@ pub(super) fn requirements_message(requirements: &Requirements) -> api::Connecti
     recording.paths = requirements.recording.paths;
     recording.required = requirements.recording.required;
     message
-}
-
-/// Removes what a gateway with these capabilities cannot enforce.
-pub(super) fn withhold(message: &mut api::WatchConfigurationResponse, capabilities: &[String]) {
-    let is_met = |it: &api::ConnectionRequirements| {
-        it.capabilities.iter().all(|it| capabilities.contains(it))
-    };
-    let unmet = message.requirements.iter().filter(|it| !is_met(it));
-    let withheld: Vec<_> = unmet.map(|it| &it.connection).collect();
-    let Some(registry) = &mut message.registry else {
-        return;
-    };
-    registry.connections.retain(|it| {
-        it.spec
-            .as_ref()
-            .is_some_and(|spec| !withheld.contains(&&spec.name))
-    });
-    if !capabilities.iter().any(|it| it == PERSON_BUDGETS) {
-        let each_person = Some(api::budget_key::Subject::EachPerson(true));
-        registry.budgets.retain(|it| {
-            it.key
-                .as_ref()
-                .is_some_and(|key| key.subject != each_person)
-        });
-    }
-    if !capabilities.iter().any(|it| it == MONEY_BUDGETS) {
-        registry
-            .budgets
-            .retain(|it| it.key.as_ref().map(Unit::of) != Some(Unit::Nanodollars));
-    }
 }

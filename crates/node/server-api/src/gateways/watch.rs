@@ -1,11 +1,14 @@
-//! `WatchConfiguration` and `WatchConnections`: the only calls that return sealed secrets.
+//! `WatchConfiguration`: the only call that returns sealed secrets.
 
 use std::{sync::Arc, time::Duration};
 
 use chancery_authority::{Connections, Holder, State};
-use chancery_server_listener::{caller::Caller, spawn_abort_on_drop::spawn_abort_on_drop};
+use chancery_server_listener::{
+    caller::{Caller, gateway_too_old},
+    spawn_abort_on_drop::spawn_abort_on_drop,
+};
 use chancery_server_replica::Replica;
-use chancery_wire::api;
+use chancery_wire::{api, cluster_version};
 use futures::{Stream, StreamExt as _, stream};
 use tokio::{sync::Mutex, time::Instant};
 use tonic::Status;
@@ -14,7 +17,7 @@ use super::{
     Gateways, accounts,
     messages::{connection_with_ciphertext, trust_domain},
     not_a_gateway,
-    requirements::{requirements_message, withhold},
+    requirements::requirements_message,
 };
 use crate::budgets::{budget_message, price_list_message};
 
@@ -33,7 +36,6 @@ struct Snapshot {
     /// connection or a budget's definition changes, and the state is never behind the directory.
     seen: Arc<Connections>,
     taken_at: Instant,
-    cluster_version: u32,
     message: api::WatchConfigurationResponse,
 }
 
@@ -41,7 +43,6 @@ struct Watcher {
     replica: Replica,
     latest: Arc<Latest>,
     caller: Caller,
-    capabilities: Vec<String>,
     /// The connections of the last snapshot that was sent.
     seen: Option<Arc<Connections>>,
 }
@@ -52,7 +53,7 @@ struct Watcher {
 pub(super) async fn configuration(
     service: &Gateways,
     caller: Caller,
-    capabilities: Vec<String>,
+    capabilities: &[String],
 ) -> Result<impl Stream<Item = Result<api::WatchConfigurationResponse, Status>> + use<>, Status> {
     // A gateway that comes from another node must not go back to an older secret.
     service.replica.next_read_lease().await?;
@@ -60,11 +61,14 @@ pub(super) async fn configuration(
         replica: service.replica.clone(),
         latest: service.latest.clone(),
         caller,
-        capabilities,
         seen: None,
     };
     // Authorize first, so that a service that is not a gateway cannot trigger a snapshot.
     watcher.check_caller().await?;
+    if cluster_version::of_gateway(watcher.caller.knows_version(), capabilities).is_none() {
+        let needed = service.replica.consensus.read_state(State::version);
+        return Err(gateway_too_old(needed).into());
+    }
     let first = watcher.read().await?;
     let changes = stream::try_unfold(watcher, |mut watcher| async move {
         watcher.changed().await?;
@@ -102,11 +106,7 @@ impl Snapshot {
             let budgets: Vec<_> = state.budgets_after(None).cloned().collect();
             let prices = connections.iter().filter_map(|it| state.prices(&it.name));
             let prices: Vec<_> = prices.cloned().collect();
-            let cluster = (
-                trust_domain(state),
-                state.version(),
-                state.people_patterns(),
-            );
+            let cluster = (trust_domain(state), state.people_patterns());
             (
                 connections,
                 accounts::with_ciphertexts(state),
@@ -117,14 +117,7 @@ impl Snapshot {
             )
         };
         let (
-            (
-                connections,
-                accounts,
-                budgets,
-                prices,
-                requirements,
-                (trust_domain, cluster_version, people),
-            ),
+            (connections, accounts, budgets, prices, requirements, (trust_domain, people)),
             revision,
         ) = replica.read_state(read).await?;
         let registry = api::WatchConnectionsResponse {
@@ -144,7 +137,6 @@ impl Snapshot {
             ..Default::default()
         };
         Ok(Self {
-            cluster_version,
             seen,
             taken_at: Instant::now(),
             message,
@@ -163,9 +155,7 @@ impl Watcher {
         // Authorize the caller against a state at least as new as the one that the secrets came
         // from.
         self.check_caller().await?;
-        let mut message = snapshot.message.clone();
-        withhold(&mut message, &self.capabilities);
-        Ok(message)
+        Ok(snapshot.message.clone())
     }
 
     async fn changed(&self) -> Result<(), Status> {

@@ -9,7 +9,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use chancery_authority::Evidence;
-use chancery_credential::SecretHash;
 use futures::Stream;
 use parking_lot::Mutex;
 use tokio::time::Sleep;
@@ -21,10 +20,12 @@ use super::{
     bounds::{QuotaKey, QuotaSlots},
     callers::Shared,
     certified::CertifiedCaller,
+    gateway_version,
     identity::Identity,
     refusal::Refusal,
     route::{Route, Shape},
     rules::{KEY_COPIED, authorize},
+    user_agent::UserAgent,
 };
 
 /// The longest single sleep until an expiry: the wall clock may be set meanwhile.
@@ -40,8 +41,9 @@ pub(super) struct Authorization {
     evidence: Evidence,
     /// The X.509-SVID that the caller presented instead of its registered key.
     certified: Option<Arc<CertifiedCaller>>,
-    /// The hash of the run secret that the request carried, which identifies the calling process.
-    run: Option<SecretHash>,
+    user_agent: UserAgent,
+    /// For an outdated gateway: delays raising the cluster version until the request ends.
+    _gateway_call: Option<Box<dyn Send + Sync>>,
     identity: Identity,
     address: IpAddr,
     /// The quota key against which this caller's rejected requests are counted.
@@ -62,7 +64,7 @@ impl Authorization {
         shared: Arc<Shared>,
         route: &'static Route,
         connection: &Connection,
-        run: Option<SecretHash>,
+        user_agent: UserAgent,
     ) -> Result<Self, Refusal> {
         let evidence = connection.evidence(route);
         let certified = connection.certified_for(route).cloned();
@@ -71,7 +73,15 @@ impl Authorization {
         let by = certified.as_deref();
         let authorized = authorize(route, &evidence, by, &*shared.registry, shared.now())?;
         if !route.begins_run() {
-            authorized.check_run(run)?;
+            authorized.check_run(user_agent.run)?;
+        }
+        let mut gateway_call = None;
+        if let Identity::Service { name } = &authorized.identity
+            && let Some(needed) = shared.registry.version_required_of(&evidence)
+        {
+            gateway_version::check(user_agent.knows_version, needed)?;
+            let knows = gateway_version::known(user_agent.knows_version);
+            gateway_call = shared.registry.begin_gateway_call(name, knows);
         }
         let is_account = !route.who.is_anyone() && evidence.key() == connection.account().as_ref();
         let quota_key = if is_account {
@@ -84,7 +94,8 @@ impl Authorization {
             route,
             evidence,
             certified,
-            run,
+            user_agent,
+            _gateway_call: gateway_call,
             identity: authorized.identity,
             address: connection.remote.ip().to_canonical(),
             quota_key,
@@ -102,6 +113,10 @@ impl Authorization {
 
     pub(super) const fn route(&self) -> &'static Route {
         self.route
+    }
+
+    pub(super) const fn knows_version(&self) -> Option<u32> {
+        self.user_agent.knows_version
     }
 
     pub(super) fn identity(&self) -> &Identity {
@@ -174,7 +189,12 @@ impl Authorization {
             self.shared.now(),
         )?;
         if !self.route.begins_run() {
-            authorized.check_run(self.run)?;
+            authorized.check_run(self.user_agent.run)?;
+        }
+        if let Identity::Service { .. } = &authorized.identity
+            && let Some(needed) = self.shared.registry.version_required_of(&self.evidence)
+        {
+            gateway_version::check(self.user_agent.knows_version, needed)?;
         }
         if !authorized.identity.is_same_principal(&self.identity) {
             return Err(self.key_moved(&authorized.identity));

@@ -188,6 +188,12 @@ impl Caller {
         self.authorization.check().map_err(Status::from)
     }
 
+    /// The newest cluster version that the caller says it knows.
+    #[must_use]
+    pub fn knows_version(&self) -> Option<u32> {
+        self.authorization.knows_version()
+    }
+
     /// Refuses a message of a stream while too many of the caller's messages have been
     /// rejected.
     ///

@@ -7,7 +7,6 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use chancery_authority::{AccessDenial, Evidence};
-use chancery_credential::SecretHash;
 use chancery_machine::SystemClock;
 use http::{HeaderValue, Request, Response, StatusCode, Version, header};
 use tonic::body::Body;
@@ -31,11 +30,12 @@ use super::{
     route::{Route, Shape, route_of},
     rules::{KEY_COPIED, certificate_proves_nothing, registry_is_stale},
     trace::trace_id,
+    user_agent::UserAgent,
 };
 use super::{oauth_paths, oauth_refusal};
 use crate::request_log::{CURRENT, RequestLog};
 use crate::spans::{RequestSpan, note_caller};
-use chancery_wire::headers::{ATTEMPTED_CALL, RUN_PRODUCT, unindexed};
+use chancery_wire::headers::{ATTEMPTED_CALL, unindexed};
 
 /// Puts [`CallerService`] around a service.
 #[derive(Clone)]
@@ -230,11 +230,11 @@ pub(super) async fn authorize(
     shared: &Arc<Shared>,
     route: &'static Route,
     connection: &Connection,
-    run: Option<SecretHash>,
+    user_agent: UserAgent,
 ) -> Result<Authorization, Refusal> {
     let evidence = connection.evidence(route);
     let begin = || {
-        let begun = Authorization::begin(shared.clone(), route, connection, run);
+        let begun = Authorization::begin(shared.clone(), route, connection, user_agent);
         begun.map_err(|refusal| match &connection.certified {
             Some(certified) if refusal.reason == AccessDenial::Unknown.code() => {
                 certificate_proves_nothing(route, certified)
@@ -280,8 +280,8 @@ async fn admit(
     // Read before the look-up: the caller is authorized at this revision or a later one.
     let authorised_at = shared.registry.revision();
     super::admission::check_connection_quota(connection, route)?;
-    let run = run_of(request.headers());
-    let authorization = authorize(shared, route, connection, run)
+    let user_agent = UserAgent::of(request.headers());
+    let authorization = authorize(shared, route, connection, user_agent)
         .await
         .map_err(|refusal| counted(shared, route, connection, refusal))?;
     let authorization = Arc::new(authorization);
@@ -379,14 +379,6 @@ pub fn code_of(response: &Response<Body>) -> Code {
         None if response.status().is_client_error() => Code::InvalidArgument,
         None => Code::Ok,
     }
-}
-
-/// The hash of the run secret in the `user-agent` header, which identifies one run of a program.
-pub(super) fn run_of(headers: &http::HeaderMap) -> Option<SecretHash> {
-    let products = headers.get(header::USER_AGENT)?.to_str().ok()?;
-    let mut products = products.split(' ');
-    let secret = products.find_map(|product| product.strip_prefix(RUN_PRODUCT))?;
-    Some(SecretHash::of_secret(secret))
 }
 
 /// Why a request has no route.

@@ -30,6 +30,7 @@ mod deadline;
 mod durations;
 #[cfg(any(test, fuzzing))]
 pub mod fuzz_targets;
+mod gateway_version;
 mod http_refusal;
 mod identity;
 mod layer;
@@ -47,6 +48,7 @@ mod rules;
 mod shared_addresses;
 mod shedding;
 mod trace;
+mod user_agent;
 
 use std::sync::{Arc, atomic::AtomicBool};
 
@@ -60,6 +62,7 @@ pub use callers::Callers;
 pub use certified::CertifiedCaller;
 pub use connected::{ConnectedClient, MembershipReport};
 pub use durations::record_duration;
+pub use gateway_version::gateway_too_old;
 pub use http_refusal::http_refusal;
 pub(crate) use http_refusal::http_status;
 pub use identity::{Caller, Identity};

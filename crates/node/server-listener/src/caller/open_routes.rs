@@ -10,8 +10,9 @@ use tonic::Status;
 use super::{
     Connection,
     identity::{Caller, Identity},
-    layer::{authorize, not_in_table, reported, run_of},
+    layer::{authorize, not_in_table, reported},
     route::{Shape, route_of},
+    user_agent::UserAgent,
 };
 
 impl Caller {
@@ -30,7 +31,7 @@ impl Caller {
         self.check_rejections_of(connection)?;
         let shared = self.authorization.shared();
         let authorised_at = shared.registry.revision();
-        let authorization = authorize(shared, route, connection, run_of(headers))
+        let authorization = authorize(shared, route, connection, UserAgent::of(headers))
             .await
             .map_err(|refusal| reported(shared, route, connection, refusal))?;
         if connection.asserted.is_some() {

@@ -3,7 +3,9 @@
 use std::net::IpAddr;
 
 use chancery_authority::{AccessDenial, Evidence};
-use chancery_credential::{CertificateStatement, KeyThumbprint, Revision, SecretHash};
+use chancery_credential::{
+    CertificateStatement, KeyThumbprint, PrincipalName, Revision, SecretHash,
+};
 use chancery_revocation::Verdict;
 use futures::future::BoxFuture;
 
@@ -30,6 +32,13 @@ pub struct Registration {
 pub trait Registry: Send + Sync + 'static {
     /// The registration of the principal that `evidence` proves.
     fn look_up(&self, evidence: &Evidence) -> Option<Registration>;
+
+    /// The cluster version, if `evidence` proves a gateway. Other principals need not know it.
+    fn version_required_of(&self, evidence: &Evidence) -> Option<u32>;
+
+    /// Notes a call by a gateway that knows cluster versions up to `knows`. The cluster version is
+    /// not raised above that until the result is dropped.
+    fn begin_gateway_call(&self, name: &PrincipalName, knows: u32) -> Option<Box<dyn Send + Sync>>;
 
     /// Validates the certificate of an agent, for the key `certified`.
     fn judge_certificate(

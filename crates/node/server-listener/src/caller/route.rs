@@ -24,8 +24,8 @@ pub enum Shape {
     /// As `Streaming`, for the call policy. It has slots of its own, so that it
     /// does not halve the number of a service's replicas that can watch revocations.
     Policy,
-    /// As `Streaming`, for a gateway's `WatchConnections`. It has its own quota, because a gateway
-    /// also streams revocations and the call policy.
+    /// As `Streaming`, for a gateway's `WatchConfiguration`. It has its own quota, because a
+    /// gateway also streams revocations and the call policy.
     Connections,
     /// As `Streaming`, with messages of up to [`Limits::BATCH_BYTES`].
     ///
@@ -461,11 +461,6 @@ pub const ROUTES: &[Route] = &[
     ),
     route(
         "/chancery.v1.GatewayService/WatchConfiguration",
-        &[WatchConnections],
-        Connections,
-    ),
-    route(
-        "/chancery.v1.GatewayService/WatchConnections",
         &[WatchConnections],
         Connections,
     ),

@@ -1,7 +1,7 @@
 //! Authorization is checked on every request and on every message, and a stream ends when its
 //! caller loses it.
 
-use chancery_authority::{AccessDenial, Role, Roles};
+use chancery_authority::{AccessDenial, CLUSTER_VERSION, MIN_CLUSTER_VERSION, Role, Roles};
 use chancery_credential::{InstanceNumber, SecretHash};
 use chancery_server_listener::caller::{Identity, Registration};
 use tonic::Code;
@@ -11,6 +11,7 @@ use crate::support::{Answer, Credentials, Node, ServiceEvent, call, node::NOW, r
 const WATCH: &str = "/chancery.v1.RevocationService/Watch";
 const MINT: &str = "/chancery.v1.TokenService/Mint";
 const MINT_STREAM: &str = "/chancery.v1.TokenService/MintStream";
+const WHO_AM_I: &str = "/chancery.v1.PrincipalService/WhoAmI";
 const LIST: &str = "/chancery.v1.AgentService/List";
 
 /// An open stream of `credentials` that has answered its one message and is silent from then on.
@@ -32,6 +33,37 @@ async fn an_idle_stream_ends_immediately_when_its_key_is_removed() {
 
     assert_eq!(stream.refusal().await, "UNKNOWN_KEY");
     assert_eq!(node.next().await, ServiceEvent::Dropped);
+}
+
+#[tokio::test]
+async fn a_gateway_that_does_not_know_the_cluster_version_is_refused_on_every_call() {
+    let mut node = Node::start().await;
+    let gateway = node.registry.register_service("edge");
+    node.registry.raise_version(MIN_CLUSTER_VERSION);
+    // This client declares no version, like a gateway of the previous release.
+    let mut stream = idle_stream(&mut node, &gateway, "service:edge").await;
+    assert_eq!(
+        std::sync::Arc::strong_count(&node.registry.gateway_calls),
+        2
+    );
+
+    node.registry.raise_version(CLUSTER_VERSION);
+    node.callers.authorization_changed();
+    assert_eq!(stream.refusal().await, "GATEWAY_TOO_OLD");
+    let client = node.connect(&gateway).await;
+    let status = client.call(WHO_AM_I).await.status().await;
+    assert_eq!(call::reason(&status), "GATEWAY_TOO_OLD");
+
+    for (knows, expected) in [
+        (MIN_CLUSTER_VERSION, Code::FailedPrecondition),
+        (CLUSTER_VERSION, Code::Ok),
+    ] {
+        let request = http::Request::post(format!("https://localhost{WHO_AM_I}"))
+            .header("content-type", "application/grpc")
+            .header("user-agent", format!("chancery-cluster/{knows} tonic/0"));
+        let status = client.send(request).await.unwrap().status().await;
+        assert_eq!(status.code(), expected, "{knows}");
+    }
 }
 
 #[tokio::test]

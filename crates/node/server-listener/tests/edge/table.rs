@@ -224,7 +224,6 @@ fn auditors_are_read_only_and_agents_have_only_self_service_routes() {
             "GatewayService/MintAssertion",
             "GatewayService/UpdateAccount",
             "GatewayService/WatchConfiguration",
-            "GatewayService/WatchConnections",
             "HeldCallService/ClaimHeldCall",
             "HeldCallService/HoldCall",
             "HeldCallService/PollHeldCalls",

@@ -27,8 +27,8 @@ const RETRY_PAUSE: Duration = Duration::from_secs(2);
 /// How often the nodes' states are compared.
 const COMPARE_EVERY: Duration = Duration::from_secs(10);
 const PROPOSAL_WAIT: Duration = Duration::from_secs(5);
-/// How long every member has to support the next cluster version before the leader raises it by
-/// itself: until then an upgraded node can go back to its previous build.
+/// How long every member and gateway has to support the next cluster version before the leader
+/// raises it by itself: until then an upgraded node can go back to its previous build.
 const RAISE_AFTER: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Runs maintenance until the node stops.

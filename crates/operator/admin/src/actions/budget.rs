@@ -95,7 +95,7 @@ impl SetBudget {
             true => "",
             false => committed.consistency_token.as_str(),
         };
-        let gateways = delivery::wait_for_budget(client, &key.connection, awaited).await;
+        let gateways = delivery::wait_for_budget(client, awaited).await;
         let gateways = gateways.map_err(super::not_listed)?;
         Ok(BudgetSet {
             previous_limit,

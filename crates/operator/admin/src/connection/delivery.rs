@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use chancery_budget::ALL_CONNECTIONS;
 use chancery_client::{Client, api};
 use chancery_connection::GatewayStatus;
 use chancery_credential::ConsistencyToken;
@@ -90,7 +89,7 @@ pub enum State {
     Unreachable,
     #[serde(rename = "cannot open")]
     CannotOpen,
-    /// It lacks a capability, so nodes withhold the connection from it.
+    /// Its release is older than any that the nodes serve.
     #[serde(rename = "too old")]
     TooOld,
 }
@@ -105,7 +104,9 @@ impl Probe<'_> {
 
 fn state(status: &GatewayStatus, revisions: &[u64]) -> State {
     let mut revisions = revisions.iter();
-    if (revisions.clone()).any(|it| status.unusable_revisions.contains(it)) {
+    if status.known_version().is_none() {
+        State::TooOld
+    } else if (revisions.clone()).any(|it| status.unusable_revisions.contains(it)) {
         State::CannotOpen
     } else if !status.ready {
         State::NotReady
@@ -130,42 +131,29 @@ pub struct Delivery {
 pub async fn wait(registry: &Registry, names: &[&str]) -> Vec<Delivery> {
     let changed = names.iter().filter_map(|name| registry.find(name));
     let revisions: Vec<u64> = changed.map(|it| it.changed_revision).collect();
-    let latest = revisions.iter().copied().max().unwrap_or(0);
-    wait_until(registry, names, latest, |status| state(status, &revisions)).await
+    wait_until(registry, |status| state(status, &revisions)).await
 }
 
-/// Waits until the reachable gateways have the change of a budget or a price at `connection`
-/// that has this consistency token. With an empty token, it waits only until they are ready.
+/// Waits until the reachable gateways have the change of a budget or a price that has this
+/// consistency token. With an empty token, it waits only until they are ready.
 pub async fn wait_for_budget(
     client: &Client,
-    connection: &str,
     consistency_token: &str,
 ) -> Result<Vec<Delivery>, Failure> {
     let registry = Registry::read(client, consistency_token.to_owned()).await?;
-    let names = registry.specs().map(|it| it.name.as_str());
-    let names: Vec<_> = names
-        .filter(|&name| connection == name || connection == ALL_CONNECTIONS)
-        .collect();
     let revision = consistency_token.parse::<ConsistencyToken>();
     let revision = revision.map_or(0, |token| token.revision.0);
     let state_of = |status: &GatewayStatus| match state(status, &[]) {
         State::Ready if status.state_revision < revision => State::Behind,
         state => state,
     };
-    Ok(wait_until(&registry, &names, revision, state_of).await)
+    Ok(wait_until(&registry, state_of).await)
 }
 
 async fn wait_until(
     registry: &Registry,
-    names: &[&str],
-    revision: u64,
     state_of: impl Fn(&GatewayStatus) -> State,
 ) -> Vec<Delivery> {
-    // Until a gateway has received the change, it still serves a connection that is withheld.
-    let state_of = |status: &GatewayStatus| match registry.withheld(names, status) {
-        Some(_) if status.state_revision >= revision => State::TooOld,
-        _ => state_of(status),
-    };
     let is_final = |status: &GatewayStatus| {
         matches!(
             state_of(status),
@@ -175,21 +163,18 @@ async fn wait_until(
     let delivery = |probe: Probe<'_>| Delivery {
         name: probe.gateway.name.clone(),
         address: probe.address.to_owned(),
-        state: probe.status.as_ref().map_or(State::Unreachable, state_of),
-        error: probe
-            .status
-            .map_or_else(Some, |status| registry.withheld(names, &status)),
+        state: probe.status.as_ref().map_or(State::Unreachable, &state_of),
+        error: probe.status.err(),
     };
     let probes = probe_until(&registry.gateways, is_final).await;
     probes.into_iter().map(delivery).collect()
 }
 
-/// Downgrades the reported state to `committed` if a gateway still serves without the change. A
-/// gateway of an earlier release acknowledges budgets and connections that it has not received.
+/// Downgrades the reported state to `committed` if a gateway still serves without the change.
 pub fn qualify(mut committed: CommittedView, deliveries: &[Delivery]) -> CommittedView {
     if deliveries
         .iter()
-        .any(|it| matches!(it.state, State::Behind | State::CannotOpen))
+        .any(|it| matches!(it.state, State::Behind | State::CannotOpen | State::TooOld))
     {
         (committed.state, committed.at_most_ms) = ("committed", None);
         (committed.gateways, committed.verifiers) = (false, false);
@@ -213,10 +198,7 @@ pub fn report(deliveries: &[Delivery], notes: &dyn Reporter) -> Result<(), Failu
             (State::CannotOpen, _) => {
                 "cannot open the secret, or cannot use the provider".to_owned()
             }
-            (State::TooOld, why) => format!(
-                "{}, and refuses those calls until you upgrade it",
-                why.as_deref().unwrap_or_default()
-            ),
+            (State::TooOld, _) => "is too old for this cluster: upgrade it".to_owned(),
             (State::Behind, _) => "has not received the change yet".to_owned(),
             (State::NotReady, _) => "is not ready, and may not have the change yet".to_owned(),
             (State::Unreachable, error) => format!(
@@ -254,11 +236,12 @@ mod tests {
             state_revision: 9,
             key_ids: Vec::new(),
             unusable_revisions: vec![4],
-            capabilities: Vec::new(),
+            ..GatewayStatus::of_this_build()
         };
         assert_eq!(state(&status(true), &[3, 9]), State::Ready);
         assert_eq!(state(&status(true), &[3, 10]), State::Behind);
         assert_eq!(state(&status(true), &[4, 9]), State::CannotOpen);
         assert_eq!(state(&status(false), &[9]), State::NotReady);
+        assert_eq!(state(&GatewayStatus::default(), &[9]), State::TooOld);
     }
 }

@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use chancery_client::{Client, api};
 use chancery_connection::{AUDIENCE_PREFIX, ApiKind, Authority, api_kind, rule_from_message};
-use chancery_credential::{Alternatives, ToolCalls, are_extended_rules};
+use chancery_credential::{Alternatives, ToolCalls};
 
-use super::{Registry, bypassed_approvals, definition::hosts_of, delivery, operations::Catalog};
+use super::{Registry, bypassed_approvals, definition::hosts_of, operations::Catalog};
 use crate::{
     Failure, Reporter, Warning,
     actions::allow::warn_of_mistakes,
@@ -16,9 +16,6 @@ use crate::{
 
 /// How many agents, and how many grant sets, are searched for grants.
 const SEARCHED: u32 = 1_000;
-
-/// The capability of gateways that can hold calls for approval.
-pub const CALL_APPROVALS: &str = "call-approvals";
 
 /// The name of the connection that a grant is for.
 pub fn connection_of(grant: &api::Grant) -> Option<&str> {
@@ -39,8 +36,8 @@ pub async fn resolve(
 }
 
 /// Prepares grants for writing: expands their bundles, refuses those that cannot work with their
-/// connections, and warns about unknown connections and old gateways. It calls the cluster only if a
-/// grant names a connection.
+/// connections, and warns about unknown connections. It calls the cluster only if a grant names a
+/// connection.
 pub(crate) async fn expand(
     client: &Client,
     grants: &mut [api::Grant],
@@ -58,46 +55,7 @@ pub(crate) async fn expand(
         sort_arguments(grant);
     }
     bypassed_approvals::warn_within(grants, notes);
-    warn_of_old_gateways(&registry, grants.iter(), notes).await;
     Ok(())
-}
-
-/// Names the reachable gateways that would refuse the calls that these grants allow.
-pub async fn warn_of_old_gateways<'a>(
-    registry: &Registry,
-    grants: impl Iterator<Item = &'a api::Grant>,
-    notes: &dyn Reporter,
-) {
-    let grants = Vec::from_iter(grants);
-    let needs_operations = grants.iter().any(|grant| {
-        let rules: Vec<_> = grant
-            .tool_calls
-            .iter()
-            .filter_map(rule_from_message)
-            .collect();
-        let spec = connection_of(grant).and_then(|name| registry.spec(name).ok());
-        spec.is_some_and(|spec| {
-            are_extended_rules(&rules)
-                || api_kind(spec) != ApiKind::Mcp && rules.iter().any(ToolCalls::is_operation_rule)
-        })
-    });
-    let capability = match grants.iter().any(|it| needs_approval(it)) {
-        true => CALL_APPROVALS,
-        false if needs_operations => "operations",
-        false => return,
-    };
-    for probe in delivery::probe(&registry.gateways).await {
-        if probe
-            .status
-            .is_ok_and(|it| !it.capabilities.iter().any(|it| it == capability))
-        {
-            notes.warn(Warning::GatewayBehind, &format!(
-                "gateway {} at {} is too old for these rules, and refuses their calls until you \
-                 upgrade it",
-                probe.gateway.name, probe.address
-            ));
-        }
-    }
 }
 
 /// Refuses grants that cannot work with the connections of `catalog`, and warns about other ones.

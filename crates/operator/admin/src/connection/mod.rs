@@ -14,7 +14,7 @@ pub mod secret;
 use std::{net::IpAddr, num::NonZeroU16};
 
 use chancery_client::{Client, api};
-use chancery_connection::{GatewayStatus, account::has_account};
+use chancery_connection::account::has_account;
 
 use crate::Failure;
 
@@ -137,23 +137,6 @@ impl Registry {
 
     pub fn is_model_api(&self, name: &str) -> bool {
         self.model_apis().any(|it| it == name)
-    }
-
-    /// Says which of these connections nodes withhold from a gateway, and why.
-    pub fn withheld(&self, names: &[&str], gateway: &GatewayStatus) -> Option<String> {
-        let named = self
-            .requirements
-            .iter()
-            .filter(|it| names.contains(&it.connection.as_str()));
-        let withheld = named.filter_map(|it| {
-            let missing = it
-                .capabilities
-                .iter()
-                .find(|it| !gateway.capabilities.contains(it))?;
-            Some(format!("{} (needs {missing})", it.connection))
-        });
-        let withheld = withheld.collect::<Vec<_>>().join(", ");
-        (!withheld.is_empty()).then(|| format!("is too old to serve {withheld}"))
     }
 
     /// The connections that have a secret.

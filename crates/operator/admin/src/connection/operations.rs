@@ -6,11 +6,7 @@ use chancery_client::{api, current_rule_message};
 use chancery_connection::{ApiKind, api_kind, operations::Api, rule_from_message};
 use chancery_credential::{MAX_TOKEN_BYTES, MAX_TOOL_CALLS, ToolCalls, is_provider_operation};
 
-use super::{
-    Registry,
-    delivery::{self, Probe},
-    grants::connection_of,
-};
+use super::{Registry, grants::connection_of};
 use crate::{Failure, Notes, plain::plain};
 
 /// The largest route file that nodes store.
@@ -20,14 +16,6 @@ const MAX_ROUTES_BYTES: usize = 32 << 10;
 pub fn read_routes(path: &Path) -> Result<String, Failure> {
     chancery_files::read(path, MAX_ROUTES_BYTES).map_err(Failure::local)
 }
-
-/// The name of a gateway capability, added in release 0.11.0, that covers two features of
-/// approvals:
-///
-/// - A route file can list headers that may differ when an approved call is retried
-///   (`varying-headers`).
-/// - Approving a pull request's merge for a period allows merges only into the same base branch.
-pub const APPROVAL_DETAILS: &str = "approval-details";
 
 /// The built-in operations of an HTTP connection, together with those of a route file.
 pub fn api_of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
@@ -55,42 +43,15 @@ pub fn check_routes(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>
     })
 }
 
-/// One line for each entry of a connection's route file that has no effect, and for each gateway that
-/// cannot read the file.
-pub fn warnings(name: &str, api: &Api, probes: &[Probe<'_>]) -> Vec<String> {
-    let entries = api.warnings().into_iter();
-    let entries = entries.map(|it| format!("in the route file of connection {name}, {it}"));
-    let is_old = |probe: &&Probe<'_>| {
-        let lacks =
-            |needed| (probe.status.iter()).any(|it| it.capabilities.iter().all(|it| it != needed));
-        needed_capabilities(api).any(lacks)
-    };
-    let gateways = probes.iter().filter(is_old).map(|it| {
-        format!(
-            "gateway {} at {} is too old for the route file of connection {name}, and ignores all of \
-             it until you upgrade the gateway",
-            it.gateway.name, it.address
-        )
-    });
-    entries
-        .chain(gateways)
-        .map(|it| plain(&it).into_owned())
-        .collect()
-}
-
-fn needed_capabilities(api: &Api) -> impl Iterator<Item = &'static str> {
-    let additions = api.has_additions().then_some("route-additions");
-    let headers = (!api.varying_headers().is_empty()).then_some(APPROVAL_DETAILS);
-    additions.into_iter().chain(headers)
+/// One line for each entry of a connection's route file that has no effect.
+pub fn warnings(name: &str, api: &Api) -> Vec<String> {
+    let line = |it| plain(&format!("in the route file of connection {name}, {it}")).into_owned();
+    api.warnings().into_iter().map(line).collect()
 }
 
 /// Prints the [`warnings`].
-pub async fn warn(registry: &Registry, name: &str, api: &Api, notes: Notes) {
-    let probes = match needed_capabilities(api).next().is_some() {
-        true => delivery::probe(&registry.gateways).await,
-        false => Vec::new(),
-    };
-    for warning in warnings(name, api, &probes) {
+pub fn warn(name: &str, api: &Api, notes: Notes) {
+    for warning in warnings(name, api) {
         notes.note_always(&warning);
     }
 }

@@ -2,11 +2,12 @@
 
 use std::collections::HashMap;
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use chancery_authority::{AccessDenial, Evidence, Role, Roles};
-use chancery_credential::{CertificateStatement, KeyThumbprint, Revision};
+use chancery_credential::{CertificateStatement, KeyThumbprint, PrincipalName, Revision};
 use chancery_revocation::{BootTime, Clock, Now, Verdict};
 use chancery_server_listener::caller::{Identity, Registration, Registry};
 use futures::future::BoxFuture;
@@ -22,11 +23,23 @@ pub struct FakeRegistry {
     /// Registrations that other nodes have acknowledged, and this one has still to apply.
     not_applied: Mutex<Vec<(KeyThumbprint, Registration)>>,
     pub copy_reported: Notify,
+    /// The cluster version. If it is set, every service is a gateway.
+    cluster_version: Mutex<Option<u32>>,
+    /// Each open call of a gateway has a clone.
+    pub gateway_calls: Arc<()>,
 }
 
 impl Registry for FakeRegistry {
     fn look_up(&self, evidence: &Evidence) -> Option<Registration> {
         self.keys.lock().unwrap().get(evidence.key()?).cloned()
+    }
+
+    fn version_required_of(&self, _: &Evidence) -> Option<u32> {
+        *self.cluster_version.lock().unwrap()
+    }
+
+    fn begin_gateway_call(&self, _: &PrincipalName, _: u32) -> Option<Box<dyn Send + Sync>> {
+        Some(Box::new(self.gateway_calls.clone()))
     }
 
     fn judge_certificate(&self, _: &CertificateStatement, _: &KeyThumbprint) -> Verdict<()> {
@@ -88,6 +101,12 @@ pub fn operator(name: &str, roles: &[Role]) -> Identity {
 }
 
 impl FakeRegistry {
+    /// Raises the cluster version, which every service must know from then on.
+    pub fn raise_version(&self, version: u32) {
+        *self.cluster_version.lock().unwrap() = Some(version);
+        self.lose(|_| {});
+    }
+
     /// Simulates the loss of the read lease.
     pub fn go_stale(&self) {
         self.stale.store(true, Ordering::Release);
