@@ -12,7 +12,6 @@ use chancery_tests::{
     cluster::Cluster,
     https,
     oauth::{TOKEN_FORM, ask, body, token},
-    released::Release,
     service::Service,
     until::until,
 };
@@ -467,52 +466,4 @@ async fn apply_sets_the_listed_introspection_settings_and_keeps_the_others() {
         cluster.operator().send(request).await.unwrap_err().reason(),
         Some("INVALID_FIELD")
     );
-}
-
-mod upgrades {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "needs a released binary"]
-    async fn introspection_settings_need_a_cluster_upgrade_and_survive_edits_by_the_old_cli() {
-        let Some(released) = Release::LATEST.build() else {
-            return;
-        };
-        let mut cluster = Cluster::of_build(released.clone(), 1).await;
-        Service::register(&cluster, "ledger").await;
-        let agent = Agent::register(&cluster, "reports").await;
-        // The CLI must refuse this update, because the old node would ignore `--checks` and apply
-        // the rest.
-        let refusal = printed(&cluster, "service update ledger --audience x --checks none");
-        assert!(refusal.contains("cluster version 24"), "{refusal}");
-        assert_eq!(run(&cluster, "calls")["not_covered"][0]["kind"], "unknown");
-        cluster.nodes[0].build = Build::this();
-        cluster.restart(0).await;
-        run(&cluster, "cluster upgrade");
-        run(
-            &cluster,
-            "service update ledger --checks none --calls throttle",
-        );
-        run(
-            &cluster,
-            &format!("audience put {OTHER} --agent reports --checks tools"),
-        );
-
-        write_service(&cluster, "https://applied.example", "");
-        for line in [
-            "service update ledger --audience https://edited.example",
-            "apply -f services.toml",
-            "audience put https://reports.example --algorithm ES256",
-            "audience put https://reports.example --status-list",
-        ] {
-            let words = Vec::from_iter(line.split(' ').chain(["--profile", "profile"]));
-            released.succeed(&cluster.path(), &words);
-        }
-        assert_eq!(declared(&cluster), json!([["none"], "throttle"]));
-        let audience = &run(&cluster, "audience list")[0];
-        assert_eq!(
-            (&audience["agent"], &audience["checks"]),
-            (&json!(agent.id), &json!(["tools"]))
-        );
-    }
 }

@@ -10,7 +10,6 @@ use chancery_tests::{
     delegation::{exchange, signed_in, trust_people},
     network::Network,
     platform::IdentityProvider,
-    released::Release,
     until::until,
 };
 use serde_json::json;
@@ -208,33 +207,4 @@ async fn pages_show_states_and_past_calls_and_every_link_leads_to_a_page() {
     for part in ["retired", "people%2Fcarl", "calls?token=", "sort=-state"] {
         assert!(followed.iter().any(|it| it.contains(part)), "{part}");
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs Chromium: make test-extended"]
-async fn pages_work_with_a_release_that_has_no_call_log_and_no_gateways() {
-    let Some(released) = Release::BEFORE_GATEWAYS
-        .build()
-        .filter(|_| Browser::is_installed())
-    else {
-        return;
-    };
-    let cluster = Cluster::create_with(released, Network::loopback(), &[], |_| {}).await;
-    let billing = Agent::register(&cluster, "billing").await;
-    let console = Console::start(&cluster.path(), "profile");
-    let browser = Browser::start();
-    browser.open(&console.link);
-    let agent = format!("/agent?id={}", billing.id);
-    for (path, expected) in [("/", "No findings"), (&agent, "ledger:*")] {
-        browser.open(&console.page(path));
-        let page = sees(&browser, "runs a release without a call log").await;
-        assert!(page.contains(expected), "no `{expected}` in {page}");
-    }
-    press(&browser, "Connections");
-    sees(&browser, "runs a release without gateways").await;
-    press(&browser, "Budgets");
-    sees(&browser, "runs a release without budgets").await;
-    browser.open(&console.page(&format!("/order?action=suspend&agent={}", billing.id)));
-    browser.types(&format!("a test{ENTER}"));
-    sees(&browser, "No node accepts its tokens any more.").await;
 }

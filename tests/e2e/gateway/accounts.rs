@@ -375,30 +375,3 @@ async fn a_restored_cluster_neither_refreshes_nor_revokes() {
     let grant = provider.grant.lock();
     assert_eq!((grant.requests, grant.is_revoked), (0, false));
 }
-
-mod upgrades {
-    use chancery_tests::released::Release;
-
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "needs a released binary: make test-extended"]
-    async fn a_released_gateway_does_not_serve_an_account() {
-        let Some(released) = Release::BEFORE_OPERATIONS.build() else {
-            return;
-        };
-        let (mut d, provider, agent) = start(2).await;
-        let flags = d.flags();
-        assert_eq!(d.gateways[1].stop().await, Some(0));
-        d.gateways[1].build = released;
-        d.gateways[1].start(&flags).await;
-        provider.grant.lock().is_expired = true;
-        let callers = join_all([0, 1].map(|it| d.caller(it, &agent, "notes"))).await;
-        callers[1]
-            .get("/pages")
-            .await
-            .assert_refused(404, "UNKNOWN_CONNECTION");
-        callers[0].get("/pages").await.assert_ok();
-        assert_eq!(provider.grant.lock().requests, 1);
-    }
-}

@@ -468,28 +468,3 @@ async fn a_gateway_runs_from_a_mounted_kubernetes_secret() {
         "nothing was written"
     );
 }
-
-mod upgrades {
-    use chancery_tests::{chancery::run, network::Network, released::Release};
-
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "needs a released binary: make test-extended"]
-    async fn commands_work_against_a_release_without_gateways() {
-        let Some(released) = Release::BEFORE_GATEWAYS.build() else {
-            return;
-        };
-        let cluster = Cluster::create_with(released, Network::loopback(), &[], |_| {}).await;
-        let home = cluster.path();
-        let file =
-            "[grant-set.s]\ngrants = ['connection:x read']\n[complete]\nconnections = ['*']\n";
-        fs::write(home.join("all.toml"), file).unwrap();
-        let command = |line: &str| run(&home, &words(&format!("{line} --profile profile")));
-        let applied = command("apply -f all.toml");
-        assert!(applied.status.success(), "{}", text(&applied));
-        assert!(!text(&command("doctor")).contains("gateway"));
-        let listed = text(&command("connection list"));
-        assert!(listed.contains("upgrade every node"), "{listed}");
-    }
-}

@@ -7,7 +7,6 @@ use chancery_tests::{
     agent::Agent,
     cluster::Cluster,
     gateway::{Answer, Caller, Deployment, Program, Upstream, text_body},
-    released::Release,
 };
 use futures::{StreamExt, channel::mpsc};
 
@@ -123,25 +122,4 @@ async fn a_second_token_must_be_the_agents_own_and_stay_valid_throughout_the_cop
     copy("/work/b", &reads)
         .await
         .assert_refused(401, "TOKEN_REVOKED");
-}
-
-mod upgrades {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "needs a released binary: make test-extended"]
-    async fn a_copy_still_works_at_a_gateway_that_ignores_the_second_token() {
-        let Some(released) = Release::BEFORE_OPERATIONS.build() else {
-            return;
-        };
-        let (mut deployment, _) = start().await;
-        let flags = deployment.flags();
-        assert_eq!(deployment.gateways[0].stop().await, Some(0));
-        deployment.gateways[0].build = released;
-        deployment.gateways[0].start(&flags).await;
-        deployment.agent("mover", &GRANTS).await;
-        let program = Program::of_agent(&deployment, "mover");
-        let (s3, source) = (program.connect(S3).await, ("x-amz-copy-source", "inbox/a"));
-        put(&s3, "/work/b", &[source]).await.assert_ok();
-    }
 }

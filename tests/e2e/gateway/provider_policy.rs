@@ -5,7 +5,6 @@ use chancery_connection::SECOND_TOKEN_HEADER;
 use chancery_tests::{
     cluster::Cluster,
     gateway::{Caller, Deployment, text_body},
-    released::Release,
 };
 
 const PRESET: [&str; 2] = ["--preset=openai-compatible", "--host=api.test"];
@@ -79,36 +78,4 @@ async fn only_the_agents_own_grant_allows_a_host_once_grants_are_required() {
 
     apply(&deployment, "record");
     assert_ne!(call_mcp(&caller, None).await.0, 403);
-}
-
-/// `make test-extended` selects tests by this name.
-mod upgrades {
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "needs a released binary: make test-extended"]
-    async fn a_released_gateway_does_not_serve_a_connection_that_requires_grants() {
-        let Some(released) = Release::V0_2_0.build() else {
-            return;
-        };
-        let mut deployment = Deployment::on(Cluster::of(1).await, 2, &[]).await;
-        let flags = deployment.flags();
-        assert_eq!(deployment.gateways[0].stop().await, Some(0));
-        deployment
-            .add_connection("llm", "a made-up key", &PRESET)
-            .await;
-        deployment.succeed(&[
-            "connection",
-            "provider-operations",
-            "llm",
-            "--require-grants",
-        ]);
-        deployment.gateways[0].build = released;
-        deployment.gateways[0].start(&flags).await;
-        let agent = deployment.agent("a", &["connection:llm ANY /"]).await;
-        for (gateway, status) in [(0, 404), (1, 403)] {
-            let caller = deployment.caller(gateway, &agent, "llm").await;
-            assert_eq!(call_mcp(&caller, None).await.0, status);
-        }
-    }
 }

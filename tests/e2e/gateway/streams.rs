@@ -146,29 +146,3 @@ async fn a_stream_survives_key_rotation_and_the_removal_of_the_node_that_minted_
     stream.token_expired().await;
     assert!(stream.works().await);
 }
-
-mod upgrades {
-    use chancery_tests::{chancery::Build, released::Release};
-
-    use super::*;
-
-    #[tokio::test]
-    #[ignore = "needs a released binary: make test-extended"]
-    async fn with_an_older_node_a_stream_outlives_its_token_but_not_an_unrelated_grant_removal() {
-        let Some(released) = Release::BEFORE_OPERATIONS.build() else {
-            return;
-        };
-        let mut deployment = Deployment::on(Cluster::of_build(released, 1).await, 1, &[]).await;
-        let flags = deployment.flags();
-        let gateway = &mut deployment.gateways[0];
-        gateway.stop().await;
-        gateway.build = Build::this();
-        gateway.start(&flags).await;
-        let agent = deployment.agent("a", &[BRIEF, WIKI]).await;
-        let mut stream = Stream::open(&deployment, &[&agent]).await;
-        stream.token_expired().await;
-        assert!(stream.works().await);
-        update(&deployment, "a", &["--grant", BRIEF]);
-        assert!(!stream.works().await);
-    }
-}

@@ -10,8 +10,6 @@
 //! $ CHANCERY_CLOCK_SECONDS=3600 cargo test --workspace --test e2e wrong_clocks::no_ -- --ignored --nocapture
 //! ```
 
-mod upgrades;
-
 use std::time::{Duration, Instant};
 
 use chancery_client::{Client, Error, meta, v1};

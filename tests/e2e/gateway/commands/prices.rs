@@ -264,32 +264,3 @@ async fn no_edit_of_prices_lifts_a_budget_silently() {
     operator.put_prices(put).await.unwrap();
     assert_eq!(json(&d, "price list --model gpt-5"), before);
 }
-
-/// `make test-extended` selects tests by this name.
-mod upgrades {
-    use chancery_tests::released::Release;
-
-    use super::*;
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    #[ignore = "needs a released binary: make test-extended"]
-    async fn a_released_gateway_reserves_what_is_requested_and_doctor_names_it() {
-        let Some(released) = Release::V0_2_0.build() else {
-            return;
-        };
-        let mut d = deploy().await;
-        let flags = d.flags();
-        assert_eq!(d.gateways[0].stop().await, Some(0));
-        d.gateways[0].build = released;
-        d.gateways[0].start(&flags).await;
-        let agent = d.agent("a", &["connection:api POST /"]).await;
-        json(&d, "price set api big 0 10 --max-output 100");
-        json(&d, "budget set a 0.05 usd/month");
-        let caller = d.caller(0, &agent, "api").await;
-        ask(&caller, "big", 500).await.assert_ok();
-        ask(&caller, "big", 5_001)
-            .await
-            .assert_refused(429, "BUDGET_EXHAUSTED");
-        expect(&d, "doctor", UNWELL, "ignores the budgets' rules");
-    }
-}

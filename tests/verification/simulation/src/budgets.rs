@@ -18,8 +18,7 @@ pub const CONNECTION: &str = "api";
 /// How long a node tries to get a report into the log.
 const LEASING: Duration = Duration::from_secs(3);
 
-/// Registers the gateways, a connection and its budget, and starts to spend it. The cluster version
-/// must have been raised.
+/// Registers the gateways, a connection and its budget, and starts to spend it.
 pub async fn start(client: &mut Client) {
     for number in 0..GATEWAYS {
         let spec = GatewaySpec {

@@ -14,8 +14,7 @@ const AGENT: usize = 0;
 const LASTS_MS: u64 = 600_000;
 const RENEWAL: Duration = Duration::from_secs(2);
 
-/// Enrols, renews, runs and ends instances until the fault phase is over. Until the cluster version
-/// is raised there are none.
+/// Enrols, renews, runs and ends instances until the fault phase is over.
 pub async fn work(mut client: Client) {
     while client.board.phase() == Phase::Trial {
         client.rest(100..2_000).await;

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chancery_authority::{Command, POOLS_SINCE, Seat, State};
+use chancery_authority::{Command, Seat, State};
 use chancery_consensus::{Departure, MembershipChange, Progress};
 use chancery_credential::NodeNumber;
 
@@ -105,13 +105,6 @@ fn is_removed(client: &Client, number: u64) -> bool {
         })
 }
 
-/// Whether the cluster version is high enough for the leader to complete node removals by itself.
-fn leader_removes(client: &Client) -> bool {
-    let up = client.board.up().into_iter();
-    up.filter_map(|node| client.board.consensus(node))
-        .any(|consensus| consensus.read_state(State::version) >= POOLS_SINCE)
-}
-
 async fn seated(client: &mut Client, node: NodeNumber, seat: Seat) -> bool {
     let command = Command::SeatNode { node, seat };
     matches!(client.order(command, None, 4).await, Some(Ok(_)))
@@ -143,18 +136,12 @@ async fn remove(client: &mut Client, number: u64) -> bool {
     let retired = client
         .order(Command::RetireNode(node), None, UNTIL_DONE)
         .await;
-    if matches!(retired, Some(Ok(_))) && leader_removes(client) {
-        while !is_removed(client, number) {
-            client.rest(100..300).await;
-        }
-        return true;
-    }
-    if !matches!(retired, Some(Ok(_))) || !client.change(change, UNTIL_DONE).await {
+    if !matches!(retired, Some(Ok(_))) {
         return false;
     }
-    let key = peer_signer(number).public().thumbprint();
-    let removed = client
-        .order(Command::RemoveNode { node, key }, None, UNTIL_DONE)
-        .await;
-    matches!(removed, Some(Ok(_)))
+    // The leader completes the removal.
+    while !is_removed(client, number) {
+        client.rest(100..300).await;
+    }
+    true
 }

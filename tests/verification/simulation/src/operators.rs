@@ -113,7 +113,7 @@ pub async fn create(client: &mut Client, plan: &Plan) {
     membership::make(client, plan.voters).await;
 }
 
-/// Raises the cluster version at some moment. There are no gateways before that.
+/// Raises the cluster version at some moment, and then starts the gateways.
 async fn upgrade_later(mut client: Client) {
     client.rest(0..10_000).await;
     upgrade(&mut client).await;

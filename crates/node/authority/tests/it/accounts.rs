@@ -1,7 +1,7 @@
 //! OAuth accounts: no generation can be claimed twice, whatever is repeated, delayed or restored.
 
 use chancery_authority::{
-    ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, ACCOUNTS_SINCE, Account, AccountPhase,
+    ACCOUNT_PROVIDER, ACCOUNT_TOKENS_PREFIX, Account, AccountPhase,
     AccountStep::{self, Claim, Close, Commit, Release, Reseal, SignOut},
     Answer, Command, Connection, Provider, Reason, Role, SealedSecret, SettingsChange,
 };
@@ -46,9 +46,8 @@ fn put(world: &mut World, connection: Connection) -> Answer {
     world.must("root", gateway::put(connection, replaces))
 }
 
-fn signed_in(version: u32) -> World {
+fn signed_in() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(version));
     world.must("root", Command::PutGateway(gateway::gateway_spec("g")));
     put(&mut world, notes(Some(tokens(0))));
     world
@@ -71,7 +70,7 @@ fn accepts(world: &mut World, holder: u64, step: AccountStep) -> bool {
 
 #[test]
 fn a_claim_excludes_others_for_ever_and_its_holder_may_commit_late() {
-    let mut world = signed_in(ACCOUNTS_SINCE);
+    let mut world = signed_in();
     let claim = update_account(account(&world).position, 1, Claim);
     world.must("rita", Command::AddService(service_spec("s")));
     assert_eq!(
@@ -102,7 +101,7 @@ fn a_claim_excludes_others_for_ever_and_its_holder_may_commit_late() {
 #[test]
 fn a_release_a_reseal_and_a_sign_in_each_outdate_a_delayed_claim() {
     for step in [None, Some(Release(0)), Some(Reseal(tokens(9)))] {
-        let mut world = signed_in(ACCOUNTS_SINCE);
+        let mut world = signed_in();
         let claim = update_account(account(&world).position, 1, Claim);
         if let Some(step) = step {
             assert!(accepts(&mut world, 1, step));
@@ -116,7 +115,7 @@ fn a_release_a_reseal_and_a_sign_in_each_outdate_a_delayed_claim() {
 
 #[test]
 fn a_description_without_tokens_keeps_the_account_unless_it_differs() {
-    let mut world = signed_in(ACCOUNTS_SINCE);
+    let mut world = signed_in();
     let (before, mut changed) = (account(&world), notes(None));
     put(&mut world, notes(None));
     assert_eq!(account(&world), before);
@@ -130,7 +129,7 @@ fn a_description_without_tokens_keeps_the_account_unless_it_differs() {
 
 #[test]
 fn a_removal_during_a_refresh_leaves_the_new_tokens_for_revocation() {
-    let mut world = signed_in(ACCOUNTS_SINCE);
+    let mut world = signed_in();
     assert!(accepts(&mut world, 1, Claim));
     world.must("root", gateway::remove("notes"));
     assert!(!accepts(&mut world, 2, Close(true)));
@@ -144,7 +143,7 @@ fn a_removal_during_a_refresh_leaves_the_new_tokens_for_revocation() {
 }
 
 fn with_approvals() -> World {
-    let mut world = signed_in(ACCOUNTS_SINCE);
+    let mut world = signed_in();
     for admin in ["anna", "ben"] {
         world.must(
             "root",
@@ -195,16 +194,6 @@ fn a_pending_sign_in_survives_a_refresh_but_no_token_survives_a_restore() {
 }
 
 #[test]
-fn earlier_cluster_versions_store_the_connection_as_earlier_builds_do() {
-    let world = signed_in(ACCOUNTS_SINCE - 1);
-    let record = world.state.connection("notes").unwrap();
-    assert_eq!(
-        (&record.current, &record.account),
-        (&Some(notes(Some(tokens(0)))), &None)
-    );
-}
-
-#[test]
 fn a_gateway_changes_neither_the_sign_in_nor_the_key_without_approval() {
     let mut world = with_approvals();
     let resealed = sealed(NEW_KEY, &[0; 64]);
@@ -228,7 +217,7 @@ fn a_gateway_changes_neither_the_sign_in_nor_the_key_without_approval() {
 
 #[test]
 fn only_a_new_sign_in_replaces_the_tokens() {
-    let mut world = signed_in(ACCOUNTS_SINCE);
+    let mut world = signed_in();
     let replaces = world.state.connection("notes").map(|it| it.changed_at);
     let rotated = notes(gateway::connection("notes").secret);
     let mut disguised = notes(Some(sealed(NEW_KEY, &[])));
@@ -241,7 +230,7 @@ fn only_a_new_sign_in_replaces_the_tokens() {
 
 #[test]
 fn a_signed_out_generation_is_never_claimed_again() {
-    let mut world = signed_in(ACCOUNTS_SINCE);
+    let mut world = signed_in();
     assert!(accepts(&mut world, 1, Claim) && accepts(&mut world, 1, SignOut));
     assert!(accepts(&mut world, 1, Reseal(tokens(9))));
     assert!(!accepts(&mut world, 1, Release(0)) && !accepts(&mut world, 1, Claim));

@@ -5,8 +5,7 @@ use crate::support::{
     principal, set,
 };
 use chancery_authority::{
-    AgentSpec, Answer, CLUSTER_VERSION, Command, KeyChange, OperatorChange, Reason, Role, Roles,
-    SettingsChange,
+    AgentSpec, Answer, Command, KeyChange, OperatorChange, Reason, Role, Roles, SettingsChange,
 };
 use chancery_credential::{NodeNumber, Revision, Subject};
 
@@ -24,7 +23,6 @@ fn second_person(wanted: bool) -> Command {
 /// rita and ron.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     assert_eq!(
         world.refused("root", second_person(true)),
         Reason::TooFewAdmins

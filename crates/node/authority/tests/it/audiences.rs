@@ -1,10 +1,7 @@
 //! Per-audience signature algorithms, and the signing keys that support them.
 
 use crate::support::{LINEAGE, World, peer_key, signing_key};
-use chancery_authority::{
-    ALGORITHMS_SINCE, Command, ProvedP256Key, Reason, STATUS_LISTS_SINCE, TokenForm,
-    open_issuer_message,
-};
+use chancery_authority::{Command, ProvedP256Key, Reason, TokenForm, open_issuer_message};
 use chancery_credential::{Algorithm, Audience, EpochNumber, P256SigningKey, PeerSigningKey};
 
 fn audience() -> Audience {
@@ -34,8 +31,6 @@ fn form(world: &World) -> Option<TokenForm> {
 #[test]
 fn a_registrar_can_set_and_remove_an_audiences_signature_algorithm() {
     let mut world = World::with_owners_and_set();
-    assert_eq!(world.refused("rita", es256()), Reason::VersionTooLow);
-    world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
     let algorithm = |world: &World| form(world).and_then(|form| form.algorithm);
     assert_eq!(algorithm(&world), None);
     world.must("rita", es256());
@@ -58,9 +53,6 @@ fn toggling_the_status_list_keeps_the_audiences_algorithm() {
         introspection: Default::default(),
         token_rules: Default::default(),
     };
-    world.must("root", Command::RaiseVersion(STATUS_LISTS_SINCE - 1));
-    assert_eq!(world.refused("rita", listed(true)), Reason::VersionTooLow);
-    world.must("root", Command::RaiseVersion(STATUS_LISTS_SINCE));
     assert_eq!(
         world.refused("rita", listed(false)),
         Reason::AudienceUnknown
@@ -90,27 +82,8 @@ fn toggling_the_status_list_keeps_the_audiences_algorithm() {
 }
 
 #[test]
-fn raising_the_version_to_support_es256_rotates_signing_keys() {
-    let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE - 1));
-    world.open_issuer(1, 100);
-    let epoch = |world: &World| world.state.epoch().unwrap().number;
-    assert_eq!(epoch(&world), EpochNumber(1));
-    world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
-    assert_eq!(epoch(&world), EpochNumber(2));
-    world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
-    assert_eq!(epoch(&world), EpochNumber(2));
-
-    // A cluster without signing keys has none to replace.
-    let mut new = World::with_owners_and_set();
-    new.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
-    assert_eq!(epoch(&new), EpochNumber(1));
-}
-
-#[test]
 fn registering_a_p256_signing_key_needs_its_own_and_the_peer_keys_signature() {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(ALGORITHMS_SINCE));
     let peer: PeerSigningKey = peer_key(1);
     let second = P256SigningKey::from_seed(&[9; 32]).unwrap();
     let mut request = world.open_request(1, 100, &signing_key(1));

@@ -1,9 +1,8 @@
 //! Budgets: who may change and lease them, their findings, and what they survive.
 
 use chancery_authority::{
-    Answer, BudgetKey, BudgetUnit, BudgetUsage, Command, Event, GATEWAYS_SINCE,
-    MAX_BUDGET_FINDINGS, MAX_BUDGET_LIMIT, MAX_SLICE_REPORTS, OperatorSpec, Reason, Role, RowKey,
-    SliceReport,
+    Answer, BudgetKey, BudgetUnit, BudgetUsage, Command, Event, MAX_BUDGET_FINDINGS,
+    MAX_BUDGET_LIMIT, MAX_SLICE_REPORTS, OperatorSpec, Reason, Role, RowKey, SliceReport,
 };
 use chancery_credential::Lineage;
 
@@ -18,7 +17,6 @@ use crate::support::{
 /// budget of 100 calls a day at `pay`.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(GATEWAYS_SINCE));
     world.must("root", Command::PutGateway(gateway::gateway_spec("g")));
     world.must("root", gateway::create("pay"));
     world.must("root", gateway::create("chat"));

@@ -2,8 +2,8 @@
 
 use crate::support::{World, agent_id, agent_spec, finding::finding};
 use chancery_authority::{
-    CLUSTER_VERSION, Command, Directory, FindingRecord, FindingSpec, MAX_AUTO_THROTTLES_PER_HOUR,
-    Reason, SettingsChange, Slowing,
+    Command, Directory, FindingRecord, FindingSpec, MAX_AUTO_THROTTLES_PER_HOUR, Reason,
+    SettingsChange, Slowing,
 };
 use chancery_credential::Revision;
 
@@ -12,7 +12,6 @@ const HOUR_MS: u64 = 3_600_000;
 /// A cluster with automatic throttling enabled.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     let change = SettingsChange {
         slow_on_alert: Some(true),
         ..SettingsChange::default()

@@ -1,10 +1,9 @@
 //! Gateways and connections: their fields, their names, and how grants for them are compared.
 
 use chancery_authority::{
-    Answer, CAPABILITIES_SINCE, Command, Connection, ConnectionRecord, Directory, GATEWAYS_SINCE,
-    Gain, GatewaySpec, KeyChange, MAX_CONNECTION_NAMES, MAX_CONNECTIONS, MAX_GATEWAYS,
-    OperatorSpec, Reason, Role, Row, ServiceChange, ServiceSpec, SettingsChange, State,
-    UpstreamCredential,
+    Answer, Command, Connection, ConnectionRecord, Directory, Gain, GatewaySpec, KeyChange,
+    MAX_CONNECTION_NAMES, MAX_CONNECTIONS, MAX_GATEWAYS, OperatorSpec, Reason, Role, Row,
+    ServiceChange, ServiceSpec, SettingsChange, State, UpstreamCredential,
 };
 use chancery_credential::{Grant, Lineage, Revision, Subject};
 
@@ -16,14 +15,8 @@ use crate::support::{
 
 const GITHUB: &str = "connection:github";
 
-fn world_at(version: u32) -> World {
-    let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(version));
-    world
-}
-
 fn world() -> World {
-    world_at(GATEWAYS_SINCE)
+    World::with_owners_and_set()
 }
 
 fn update(grants: &[Grant]) -> Command {
@@ -158,27 +151,7 @@ fn add_header(connection: &mut Connection) {
 }
 
 #[test]
-fn an_account_with_a_newer_setting_needs_a_newer_gateway() {
-    for (name, value, is_newer) in [
-        ("rotation", "never", false),
-        ("rotation", "strict", true),
-        ("refresh-scope", "true", true),
-    ] {
-        let mut connection = changed(|_| {});
-        connection.spec.provider = Some(chancery_authority::Provider {
-            kind: "oauth-account".into(),
-            settings: vec![chancery_authority::ProviderSetting {
-                name: name.into(),
-                value: value.into(),
-            }],
-        });
-        let required = connection.required_capabilities();
-        assert_eq!(required.contains(&"oauth-providers"), is_newer, "{name}");
-    }
-}
-
-#[test]
-fn newer_kinds_of_connection_need_cluster_version_15_and_a_capability() {
+fn a_connection_may_have_a_query_several_headers_no_secret_or_plain_http() {
     let cases: [(&str, Change); 7] = [
         ("mcp-query", |it| it.spec.mcp_path = "/mcp?a=b&c".into()),
         ("model-formats", |it| it.spec.error_format = "gemini".into()),
@@ -197,21 +170,14 @@ fn newer_kinds_of_connection_need_cluster_version_15_and_a_capability() {
             it.spec.upstreams[0].host = "http://llm".into()
         }),
     ];
-    for (capability, change) in cases {
-        assert_eq!(changed(change).required_capabilities(), [capability]);
-        let command = put(changed(change), None);
-        assert_eq!(command.needs_version(), CAPABILITIES_SINCE);
-        // An earlier build may have logged the command, with this outcome.
-        assert_eq!(
-            world().refused("root", command.clone()),
-            Reason::ConnectionInvalid
-        );
-        world_at(CAPABILITIES_SINCE).must("root", command);
+    for (case, change) in cases {
+        let outcome = world().by("root", put(changed(change), None));
+        assert!(outcome.is_ok(), "{case}: {outcome:?}");
     }
 }
 
 #[test]
-fn inconsistent_uses_of_the_newer_fields_are_refused() {
+fn inconsistent_fields_are_refused() {
     let cases: [Change; 7] = [
         |it| it.secret = None,
         |it| it.spec.upstreams[0].credential = UpstreamCredential::Absent,
@@ -224,7 +190,7 @@ fn inconsistent_uses_of_the_newer_fields_are_refused() {
         |it| it.spec.mcp_path = "?a".into(),
         |it| it.spec.mcp_path = "/mcp?a#b".into(),
     ];
-    let mut world = world_at(CAPABILITIES_SINCE);
+    let mut world = world();
     for change in cases {
         assert_eq!(
             world.refused("root", put(changed(change), None)),
@@ -324,25 +290,16 @@ fn only_gateways_may_verify_tokens_for_a_connections_audience() {
 }
 
 #[test]
-fn from_version_13_a_wildcard_does_not_cover_a_grant_for_a_connection() {
+fn a_wildcard_does_not_cover_a_grant_for_a_connection() {
     let opening = grant_with_rules(GITHUB, &["/repos/acme/*"]);
-    for (version, wide, is_covered) in [
-        (GATEWAYS_SINCE - 1, grant_with_rules("*", &[]), true),
-        (GATEWAYS_SINCE, grant_with_rules("*", &[]), false),
-        (
-            GATEWAYS_SINCE,
-            grant_with_rules("connection:*", &["*"]),
-            false,
-        ),
-        (GATEWAYS_SINCE, grant_with_rules(GITHUB, &[]), false),
-        (
-            GATEWAYS_SINCE,
-            grant_with_rules(GITHUB, &["/repos/*"]),
-            true,
-        ),
+    for (wide, is_covered) in [
+        (grant_with_rules("*", &[]), false),
+        (grant_with_rules("connection:*", &["*"]), false),
+        (grant_with_rules(GITHUB, &[]), false),
+        (grant_with_rules(GITHUB, &["/repos/*"]), true),
     ] {
         let (one, both) = ([wide.clone()], [wide, opening.clone()]);
-        let mut world = world_at(version);
+        let mut world = world();
         world.must("rita", Command::RegisterAgent(agent_spec("a")));
         let tina = OperatorSpec {
             owners: vec![owner("alice")],
@@ -397,7 +354,7 @@ fn adding_or_changing_a_gateway_or_connection_needs_approval_but_removal_does_no
 
 #[test]
 fn the_approver_of_a_connection_is_shown_that_grants_for_it_exist_already() {
-    let mut world = world_at(GATEWAYS_SINCE - 1);
+    let mut world = world();
     let holders = |world: &World| {
         let effects = world
             .state
@@ -412,7 +369,6 @@ fn the_approver_of_a_connection_is_shown_that_grants_for_it_exist_already() {
     world.must("rita", Command::RegisterAgent(agent_spec("a")));
     world.must("rita", update(&[&wildcard[..], &opening].concat()));
     world.must("rita", put_set("base", &opening));
-    world.must("root", Command::RaiseVersion(GATEWAYS_SINCE));
     assert_eq!(holders(&world).as_deref(), Some("2"));
     world.must("rita", update(&wildcard));
     world.must("rita", Command::RemoveGrantSet(set("base")));

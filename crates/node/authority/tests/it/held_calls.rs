@@ -262,10 +262,6 @@ fn a_run_that_floods_its_queue_hinders_no_other_run_and_no_suspension() {
 fn an_approval_for_one_tenant_does_not_cover_another() {
     for answer in [Once, For(5 * MINUTE_MS)] {
         let (mut world, _, plain, _) = pending();
-        world.must(
-            "root",
-            Command::RaiseVersion(chancery_authority::TENANTS_SINCE),
-        );
         let [acme, globex] = ["acme", "globex"].map(|name| {
             let (name, mut spec) = (crate::support::owner(name), plain.clone());
             spec.owners.push(name.clone());

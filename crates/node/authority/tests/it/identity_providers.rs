@@ -5,9 +5,7 @@ use crate::support::{
     platform::{HOUR_MS, platform},
     principal,
 };
-use chancery_authority::{
-    Actor, Answer, CLUSTER_VERSION, Command, Event, Evidence, PlatformSpec, Reason, Table,
-};
+use chancery_authority::{Actor, Answer, Command, Event, Evidence, PlatformSpec, Reason, Table};
 use chancery_credential::{InstanceNumber, IssuerNumber, SecretHash, Subject};
 
 struct ProviderFixture {
@@ -18,7 +16,6 @@ struct ProviderFixture {
 impl ProviderFixture {
     fn new() -> Self {
         let mut world = World::with_owners_and_set();
-        world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
         for name in ["a", "b", "template"] {
             let mut spec = agent_spec(name);
             if name != "b" {

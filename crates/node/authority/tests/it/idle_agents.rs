@@ -1,13 +1,12 @@
 //! Automatic suspension of idle agents: its daily limit and its exemptions.
 
 use crate::support::{World, agent, agent_id, agent_spec, finding::finding, platform::platform};
-use chancery_authority::{CLUSTER_VERSION, Command, FindingSpec, IDLE, Reason, SettingsChange};
+use chancery_authority::{Command, FindingSpec, IDLE, Reason, SettingsChange};
 
 const DAY_MS: u64 = 24 * 3_600_000;
 
 fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     let change = SettingsChange {
         hold_idle_days: Some(90),
         ..SettingsChange::default()

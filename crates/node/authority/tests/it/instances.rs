@@ -11,7 +11,7 @@ use chancery_credential::{InstanceNumber, IssuerNumber, KeyThumbprint, SecretHas
 
 const MINUTE_MS: u64 = 60_000;
 
-/// A cluster at version 3 with agent `a`, which has no key of its own, and agent `b`.
+/// A cluster with agent `a`, which has no key of its own, and agent `b`.
 struct Fleet {
     world: World,
     issuer: IssuerNumber,
@@ -20,7 +20,6 @@ struct Fleet {
 impl Fleet {
     fn new() -> Self {
         let mut world = World::with_owners_and_set();
-        world.must("root", Command::RaiseVersion(3));
         let mut keyless = agent_spec("a");
         keyless.keys = [].into();
         world.must("rita", Command::RegisterAgent(keyless));
@@ -163,7 +162,6 @@ fn suspending_an_agent_blocks_its_instances_and_new_enrolments() {
 #[test]
 fn suspending_an_agent_invalidates_its_unused_enrolment_secrets() {
     let mut fleet = Fleet::new();
-    fleet.world.must("root", Command::RaiseVersion(11));
     fleet.add_secret("copied");
     fleet.world.add_secret("b", "of another");
     fleet.world.must("rob", Command::Suspend(agent("a")));
@@ -278,7 +276,6 @@ fn address(host: u8) -> IpAddr {
 #[test]
 fn a_copied_key_is_detected_and_only_its_instance_is_suspended() {
     let mut fleet = Fleet::new();
-    fleet.world.must("root", Command::RaiseVersion(4));
     let (copied, _) = (fleet.enrol("p1"), fleet.enrol("p2"));
     let token = fleet.token_of("p1");
     assert_eq!(fleet.begin_run("p1", copied, [0, 11], 5), None);
@@ -302,7 +299,6 @@ fn a_copied_key_is_detected_and_only_its_instance_is_suspended() {
 #[test]
 fn a_delayed_run_request_is_not_mistaken_for_a_copied_key() {
     let mut fleet = Fleet::new();
-    fleet.world.must("root", Command::RaiseVersion(4));
     let number = fleet.enrol("p1");
     let from = address(5);
     let begin = |former, run| Command::BeginRun {
@@ -325,7 +321,6 @@ fn a_delayed_run_request_is_not_mistaken_for_a_copied_key() {
 #[test]
 fn an_instance_cannot_start_a_run_for_another_instance() {
     let mut fleet = Fleet::new();
-    fleet.world.must("root", Command::RaiseVersion(4));
     let (_, other) = (fleet.enrol("p1"), fleet.enrol("p2"));
     let command = Command::BeginRun {
         instance: other,
@@ -364,7 +359,6 @@ fn an_unrenewed_instance_expires_and_leaves_no_rows() {
 #[test]
 fn a_suspended_instance_does_not_expire() {
     let mut fleet = Fleet::new();
-    fleet.world.must("root", Command::RaiseVersion(4));
     let asleep = fleet.enrol("p1");
     fleet.world.must("rob", Command::Suspend(asleep.subject()));
     for _ in 0..5 {
@@ -401,24 +395,4 @@ fn a_re_registered_agent_does_not_inherit_old_instances() {
     fleet.add_secret("new");
     fleet.try_enrol("new", "p1").unwrap();
     assert_eq!(fleet.world.judge(&fleet.token_of("p1")), "VALID");
-}
-
-#[test]
-fn cluster_version_2_does_not_support_instances() {
-    let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(2));
-    let mut keyless = agent_spec("a");
-    keyless.keys = [].into();
-    let refused = world.refused("rita", Command::RegisterAgent(keyless));
-    assert_eq!(refused, Reason::KeysCount);
-    world.must("rita", Command::RegisterAgent(agent_spec("a")));
-    let spec = EnrolmentSpec {
-        secret: SecretHash::of_secret("early"),
-        agent: agent_id("a"),
-        valid_ms: MINUTE_MS,
-        lifetime_ms: INSTANCE_LASTS_MS,
-        run: None,
-    };
-    let refused = world.refused("rita", Command::AddEnrolment(spec));
-    assert_eq!(refused, Reason::VersionTooLow);
 }

@@ -1,8 +1,8 @@
 //! Introspection settings, including which agent serves an audience and may introspect its tokens.
 
 use chancery_authority::{
-    AgentSpec, Answer, Checks, Command, INTROSPECTION_SINCE, IntrospectedCalls, Introspection,
-    KeyChange, OperatorSpec, Reason, Role, ServiceChange,
+    AgentSpec, Answer, Checks, Command, IntrospectedCalls, Introspection, KeyChange, OperatorSpec,
+    Reason, Role, ServiceChange,
 };
 
 use crate::support::{
@@ -16,7 +16,6 @@ const STRICT: Introspection = Introspection {
 
 fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(INTROSPECTION_SINCE));
     world.must("rita", Command::RegisterAgent(without_grants()));
     world
 }
@@ -62,16 +61,6 @@ fn is_named(world: &World) -> bool {
 
 fn waits(world: &mut World, command: Command) -> bool {
     matches!(world.must("rita", command), Answer::Pending(_))
-}
-
-#[test]
-fn introspection_settings_and_audience_agents_are_refused_at_an_older_cluster_version() {
-    let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(INTROSPECTION_SINCE - 1));
-    world.must("rita", Command::AddService(service_spec("s")));
-    for command in [declare(STRICT), name("files", Some("a"))] {
-        assert_eq!(world.refused("rita", command), Reason::VersionTooLow);
-    }
 }
 
 #[test]

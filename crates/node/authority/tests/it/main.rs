@@ -46,5 +46,6 @@ mod tenants;
 mod transcripts;
 mod trust_domains;
 mod versions;
+mod wall_clock;
 mod workload_ca;
 mod writes;

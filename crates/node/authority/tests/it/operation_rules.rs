@@ -1,17 +1,13 @@
-//! Rules on operations, and route files: cluster versions, approvals and teams.
+//! Rules on operations, and route files: approvals and teams.
 
-use chancery_authority::{
-    Answer, CAPABILITIES_SINCE, Command, OperatorSpec, PROVIDER_POLICY_SINCE, RECORDING_SINCE,
-    Reason, Role,
-};
+use chancery_authority::{Answer, Command, OperatorSpec, Reason, Role};
 use chancery_credential::{Alternative, ArgumentLimit, ArgumentValues, Grant};
 
 use crate::support::{World, agent_spec, gateway, operator_spec, owner};
 
 /// The HTTP API `pay` and the MCP server `docs`.
-fn world(version: u32) -> World {
+fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(version));
     world.must("root", gateway::create("pay"));
     let mut docs = gateway::connection("docs");
     docs.spec.mcp_path = "/mcp".to_owned();
@@ -59,7 +55,7 @@ const CHANGES: [(&str, &str, &str, bool); 10] = [
 #[test]
 fn only_a_wider_rule_needs_approval() {
     for (connection, before, after, is_gain) in CHANGES {
-        let mut world = world(CAPABILITIES_SINCE);
+        let mut world = world();
         world.must("rita", put_set(grant(connection, before)));
         world.require_approval("connection:*");
         let answer = world.must("rita", put_set(grant(connection, after)));
@@ -74,7 +70,7 @@ fn only_a_wider_rule_needs_approval() {
 #[test]
 fn a_team_cannot_widen_a_rule() {
     for (connection, before, after, is_gain) in CHANGES {
-        let mut world = world(CAPABILITIES_SINCE);
+        let mut world = world();
         let tina = OperatorSpec {
             owners: vec![owner("alice")],
             ..operator_spec("tina", &[Role::Registrar])
@@ -99,35 +95,9 @@ fn a_team_cannot_widen_a_rule() {
 }
 
 #[test]
-fn version_14_keeps_the_outcomes_of_its_release() {
-    let mut world = world(CAPABILITIES_SINCE - 1);
-    for grant in [
-        grant("pay", "push a/*"),
-        gateway::grant_with_rules("connection:pay", &["a"; 9]),
-    ] {
-        let command = put_set(grant);
-        assert_eq!(command.needs_version(), CAPABILITIES_SINCE);
-        assert_eq!(world.refused("rita", command), Reason::GrantInvalid);
-    }
-    assert_eq!(
-        world.refused("root", gateway::routes("pay", "a")),
-        Reason::VersionTooLow
-    );
-    world.must("rita", put_set(grant("pay", "/*")));
-    world.require_approval("connection:*");
-    assert!(
-        world
-            .must("rita", put_set(grant("pay", "push")))
-            .pending()
-            .is_some()
-    );
-}
-
-#[test]
 fn routes_outlive_a_rotation_and_every_edit_needs_approval() {
-    let mut world = world(CAPABILITIES_SINCE);
+    let mut world = world();
     for (name, bytes, reason) in [
-        ("docs", 1, Reason::RoutesInvalid),
         ("pay", 32 * 1024 + 1, Reason::RoutesInvalid),
         ("later", 1, Reason::ConnectionUnknown),
     ] {
@@ -155,14 +125,11 @@ fn routes_outlive_a_rotation_and_every_edit_needs_approval() {
         );
     }
     let pay = world.state.requirements().pop().unwrap();
-    assert_eq!(
-        (&*pay.routes, &*pay.capabilities),
-        ("a", &["operations"][..])
-    );
+    assert_eq!(&*pay.routes, "a");
 }
 
 #[test]
-fn only_new_connections_record_resources_and_a_change_needs_approval() {
+fn new_connections_record_resources_and_a_change_needs_approval() {
     let recording = |world: &World| world.state.connection("pay").unwrap().recording;
     let rotate = |world: &mut World| {
         let revision = world.state.connection("pay").unwrap().changed_at;
@@ -171,15 +138,8 @@ fn only_new_connections_record_resources_and_a_change_needs_approval() {
             gateway::put(gateway::connection("pay"), Some(revision)),
         );
     };
-    assert!(recording(&world(RECORDING_SINCE)).resources);
-    let mut world = world(CAPABILITIES_SINCE);
-    assert_eq!(
-        world.refused("root", gateway::recording("pay", true)),
-        Reason::VersionTooLow
-    );
-    world.must("root", Command::RaiseVersion(RECORDING_SINCE));
-    rotate(&mut world);
-    assert!(!recording(&world).resources);
+    let mut world = world();
+    assert!(recording(&world).resources);
     world.must("root", gateway::recording("pay", true));
     rotate(&mut world);
     assert!(recording(&world).required);
@@ -193,22 +153,18 @@ fn only_new_connections_record_resources_and_a_change_needs_approval() {
 }
 
 #[test]
-fn a_provider_rule_beside_a_wildcard_is_a_gain_from_version_18() {
-    for version in [PROVIDER_POLICY_SINCE - 1, PROVIDER_POLICY_SINCE] {
-        let mut world = world(version);
-        world.must("rita", put_set(grant("pay", "/*")));
-        world.require_approval("connection:*");
-        let answer = world.must("rita", put_set(grant("pay", "provider.fetch")));
-        assert_eq!(answer.pending().is_some(), version == PROVIDER_POLICY_SINCE);
-    }
+fn a_provider_rule_beside_a_wildcard_is_a_gain() {
+    let mut world = world();
+    world.must("rita", put_set(grant("pay", "/*")));
+    world.require_approval("connection:*");
+    let answer = world.must("rita", put_set(grant("pay", "provider.fetch")));
+    assert!(answer.pending().is_some());
 }
 
 #[test]
 fn requiring_provider_grants_survives_a_new_secret_and_only_ending_it_needs_approval() {
     let policy = |requires_grants| gateway::provider_policy("pay", requires_grants);
-    let mut world = world(PROVIDER_POLICY_SINCE - 1);
-    assert_eq!(world.refused("root", policy(true)), Reason::VersionTooLow);
-    world.must("root", Command::RaiseVersion(PROVIDER_POLICY_SINCE));
+    let mut world = world();
     world.must("root", policy(true));
     let revision = world.state.connection("pay").unwrap().changed_at;
     world.must(
@@ -216,7 +172,7 @@ fn requiring_provider_grants_survives_a_new_secret_and_only_ending_it_needs_appr
         gateway::put(gateway::connection("pay"), Some(revision)),
     );
     let requirements = world.state.requirements().pop().unwrap();
-    assert!(requirements.capabilities.contains(&"provider-grants"));
+    assert!(requirements.requires_provider_grants);
     world.require_approval("connection:*");
     assert!(
         world

@@ -1,6 +1,6 @@
 //! Runs for people: who may start and end them, how long they last, and each person's budget.
 
-use chancery_authority::{Command, MAX_LOGINS, RUNS_FOR_PEOPLE_SINCE, Reason, Role, SliceReport};
+use chancery_authority::{Command, MAX_LOGINS, Reason, Role, SliceReport};
 use chancery_credential::{InstanceNumber, Subject};
 
 use crate::support::{
@@ -246,17 +246,5 @@ fn a_persons_own_budget_above_the_default_needs_two_person_approval() {
     for (name, limit, waits) in [("users/ann", 50, false), ("users/bea", 500, true)] {
         let answer = world.must("rita", budget::put(name, "pay", limit));
         assert_eq!(answer.pending().is_some(), waits, "{name}");
-    }
-}
-
-#[test]
-fn an_earlier_cluster_version_stores_nothing_about_people() {
-    let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(RUNS_FOR_PEOPLE_SINCE - 1));
-    world.must("rita", Command::RegisterAgent(agent_spec("a")));
-    world.must("rita", Command::PutPlatform(staff(&["a"])));
-    let refused = world.log_in(world.person("ann"), "ann").unwrap_err();
-    for command in [start("a", "secret", None, true), each_person(1)] {
-        assert_eq!(world.refused("rita", command), refused.reason());
     }
 }

@@ -162,7 +162,10 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
             },
             nodes,
         ),
-        (Command::RaiseVersion(2), admins_and_nodes),
+        (
+            Command::RaiseVersion(chancery_authority::CLUSTER_VERSION),
+            admins_and_nodes,
+        ),
         (
             Command::AddEnrolment(EnrolmentSpec {
                 secret: SecretHash::of_secret("a secret"),
@@ -265,7 +268,7 @@ pub fn table(world: &World) -> Vec<(Command, &'static [&'static str])> {
         (budget::put("a", "pay", 100), registrars),
         (budget::remove("a", "pay"), registrars),
         (budget::prices("pay", 0, &[]), registrars),
-        // From cluster version 13 on, `apply` refuses services that are not gateways.
+        // `apply` refuses services that are not gateways.
         (Command::LeaseBudgets(Vec::new()), &["service:s"]),
         (
             gateway::update_account(

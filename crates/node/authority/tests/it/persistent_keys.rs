@@ -1,12 +1,12 @@
-//! Persistent signing keys, which survive a node's restart.
+//! Persistent signing keys of single nodes, which the log of a cluster at version 26 may register.
 
 use crate::support::{
     LINEAGE, World, node_spec, peer_key, signing_key,
     standing::{is_open, is_retired, is_revoked},
 };
 use chancery_authority::{
-    Answer, Command, MAX_LIVE_EPOCHS, PERSISTENT_KEY_LIFETIME_MS, PERSISTENT_KEYS_SINCE,
-    ProvedP256Key, Reason, open_issuer_message,
+    Answer, Command, MAX_LIVE_EPOCHS, PERSISTENT_KEY_LIFETIME_MS, ProvedP256Key, Reason,
+    open_issuer_message,
 };
 use chancery_credential::{EpochNumber, IssuerNumber, NodeNumber, P256SigningKey};
 
@@ -40,8 +40,6 @@ fn a_persistent_signing_key_survives_restarts_and_new_epochs() {
         request.lasting = true;
         Command::OpenIssuer(request)
     };
-    assert_eq!(early.needs_version(), PERSISTENT_KEYS_SINCE);
-    world.must("root", Command::RaiseVersion(PERSISTENT_KEYS_SINCE));
     let no_key = world.refused("node:1", early);
     assert_eq!(no_key, Reason::IssuerKeysCount, "it signs by ES256");
 
@@ -68,7 +66,6 @@ fn a_persistent_signing_key_survives_restarts_and_new_epochs() {
 #[test]
 fn other_nodes_can_retire_a_persistent_key_only_after_its_lifetime() {
     let mut world = World::bootstrapped();
-    world.must("root", Command::RaiseVersion(PERSISTENT_KEYS_SINCE));
     world.must("root", Command::AdmitNode(node_spec(2)));
     let lasting = register_persistent_key(&mut world, 100);
     world.must("root", Command::OpenEpoch { emergency: false });
@@ -87,7 +84,6 @@ fn an_emergency_rotation_retires_all_persistent_keys() {
         Command::RevokeEpoch(EpochNumber(2)),
     ] {
         let mut world = World::bootstrapped();
-        world.must("root", Command::RaiseVersion(PERSISTENT_KEYS_SINCE));
         let lasting = register_persistent_key(&mut world, 100);
         world.must("root", Command::OpenEpoch { emergency: false });
         assert!(is_open(&world, lasting));
@@ -106,7 +102,6 @@ fn a_revoked_or_removed_node_loses_its_persistent_keys() {
         (Command::RetireNode(NodeNumber(1)), is_retired),
     ] {
         let mut world = World::bootstrapped();
-        world.must("root", Command::RaiseVersion(PERSISTENT_KEYS_SINCE));
         let lasting = register_persistent_key(&mut world, 100);
         world.must("root", command);
         assert!(is_gone(&world, lasting));

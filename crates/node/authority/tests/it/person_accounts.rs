@@ -2,10 +2,9 @@
 //! approve calls.
 
 use chancery_authority::{
-    CLUSTER_VERSION,
     CallAnswer::{For, Once},
-    CallSpec, Command, MAX_HELD_CALLS_OF_RUN, OperatorChange, Person, RUNS_FOR_PEOPLE_SINCE,
-    Reason, ReservationRule, Role, Roles, SettingsChange, SliceReport,
+    CallSpec, Command, MAX_HELD_CALLS_OF_RUN, OperatorChange, Person, Reason, ReservationRule,
+    Role, Roles, SettingsChange, SliceReport,
 };
 use chancery_credential::{InstanceNumber, Revision, Subject};
 
@@ -140,22 +139,6 @@ fn a_name_passes_to_another_account_only_when_an_admin_releases_it() {
     world.log_in(new, "new").unwrap();
     assert!(world.state.instance(run).is_none() && world.state.login(&key("ann")).is_none());
     assert_eq!(token(&world, "ann", "ann"), Err(Reason::PersonNameTaken));
-}
-
-#[test]
-fn raising_the_version_binds_existing_names_and_marks_existing_logins_as_exposed() {
-    let mut world = World::with_people_at(RUNS_FOR_PEOPLE_SINCE);
-    world.run("person:ann", "run", false);
-    world.log_in(world.person("ann"), "second").unwrap();
-    world.must("rob", Command::Suspend(person("bea")));
-    token(&world, "other", "bea").unwrap();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
-    assert_eq!(token(&world, "other", "bea"), Err(Reason::ActorSuspended));
-    assert_eq!(token(&world, "smith", "ann").unwrap().id, person_id("ann"));
-    assert!(world.state.login(&key("second")).unwrap().is_exposed);
-    world.must("person:ann", Command::SignOut);
-    let again = world.log_in(world.person("ann"), "ann").unwrap_err();
-    assert_eq!(again.reason(), Reason::SignInTokenUsed);
 }
 
 #[test]

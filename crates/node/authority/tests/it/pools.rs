@@ -1,8 +1,7 @@
 //! Replica pools: who may join, what a replica may become, and what remains after it has left.
 
 use chancery_authority::{
-    Answer, Command, POOLS_SINCE, PoolChange, PoolJoin, PoolSecret, Pooled, Reason, Seat,
-    SecretChange, Table,
+    Answer, Command, PoolChange, PoolJoin, PoolSecret, Pooled, Reason, Seat, SecretChange, Table,
 };
 use chancery_credential::{IssuerNumber, NodeNumber, Subject};
 
@@ -60,7 +59,7 @@ pub fn joining(number: u64, secret: &str, ip: &str) -> Command {
         peer_address: std::net::SocketAddr::new(ip.parse().unwrap(), 7412),
         api_port: 7411,
         peer_key: peer_key(number).public().clone(),
-        version: POOLS_SINCE,
+        version: chancery_authority::CLUSTER_VERSION,
     }))
 }
 
@@ -73,7 +72,6 @@ pub fn removal(compromised: bool) -> Command {
 /// and the number of the standby key.
 fn with_pool() -> (World, u32, u32) {
     let (mut world, signing, standby) = with_keys();
-    world.must("root", Command::RaiseVersion(POOLS_SINCE));
     world.must("root", create());
     (world, signing, standby)
 }

@@ -1,8 +1,8 @@
-//! Prices and money budgets: who may change them, and what they demand of gateways.
+//! Prices and money budgets: who may change them, and which connections they cover.
 
 use chancery_authority::{
-    Answer, BudgetKey, BudgetUnit, CAPABILITIES_SINCE, Command, OperatorSpec,
-    RESERVATION_RULES_SINCE, Reason, ReservationRule, Role, SliceReport,
+    Answer, BudgetKey, BudgetUnit, Command, OperatorSpec, Reason, ReservationRule, Role,
+    SliceReport,
 };
 
 use crate::support::{
@@ -12,9 +12,8 @@ use crate::support::{
 };
 
 /// Connections pay and chat, which are not known as model APIs, and agent a of alice and bob.
-fn world(version: u32) -> World {
+fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(version));
     world.must("root", Command::PutGateway(gateway::gateway_spec("g")));
     world.must("root", gateway::create("pay"));
     world.must("root", gateway::create("chat"));
@@ -53,33 +52,21 @@ fn set_prices(world: &mut World, connection: &str, models: &[(&str, u64)]) -> An
 }
 
 #[test]
-fn money_needs_cluster_version_15() {
-    let mut world = world(CAPABILITIES_SINCE - 1);
-    for command in [
-        money("a", "pay", 1),
-        budget::put("a", "*", 1),
-        prices("pay", 0, &[]),
-    ] {
-        assert_eq!(world.refused("rita", command), Reason::VersionTooLow);
-    }
-}
-
-#[test]
 fn a_budget_across_connections_covers_those_with_prices_and_outlives_them() {
-    let mut world = world(CAPABILITIES_SINCE);
-    let demanding = |world: &World| {
+    let mut world = world();
+    let covered = |world: &World| {
         let all = world.state.requirements().into_iter();
         Vec::from_iter(
-            all.filter(|it| !it.capabilities.is_empty())
+            all.filter(|it| it.is_model_api)
                 .map(|it| it.connection.to_string()),
         )
     };
+    assert!(covered(&world).is_empty());
     set_prices(&mut world, "pay", &[("m", 5)]);
-    assert!(demanding(&world).is_empty());
     world.must("rita", money("a", "*", 1));
-    assert_eq!(demanding(&world), ["pay"]);
+    assert_eq!(covered(&world), ["pay"]);
     world.must("rita", money("a", "chat", 1));
-    assert_eq!(demanding(&world), ["chat", "pay"]);
+    assert_eq!(covered(&world), ["pay"]);
     for (command, reason) in [
         (budget::put("a", "*", 1), Reason::BudgetInvalid),
         (prices("pay", 0, &[("m", 6)]), Reason::PricesChanged),
@@ -98,7 +85,7 @@ fn a_budget_across_connections_covers_those_with_prices_and_outlives_them() {
 
 #[test]
 fn a_team_cannot_change_prices_or_leave_a_budget_across_connections() {
-    let mut world = world(CAPABILITIES_SINCE);
+    let mut world = world();
     let tina = OperatorSpec {
         owners: vec![owner("alice"), owner("bob")],
         ..operator_spec("tina", &[Role::Registrar])
@@ -118,7 +105,7 @@ fn a_team_cannot_change_prices_or_leave_a_budget_across_connections() {
 
 #[test]
 fn whatever_buys_more_at_a_sensitive_connection_needs_approval() {
-    let mut world = world(CAPABILITIES_SINCE);
+    let mut world = world();
     set_prices(&mut world, "pay", &[("m", 5), ("*", 1)]);
     world.require_approval("connection:pay");
     assert_eq!(set_prices(&mut world, "chat", &[("m", 0)]), Answer::Nothing);
@@ -150,36 +137,30 @@ fn whatever_buys_more_at_a_sensitive_connection_needs_approval() {
 
 #[test]
 fn a_budget_is_blocking_from_a_refusal_until_it_is_used_again() {
-    for version in [CAPABILITIES_SINCE - 1, CAPABILITIES_SINCE] {
-        let (mut world, key) = (world(version), calls("a", "pay"));
-        let is_tracked = version == CAPABILITIES_SINCE;
-        world.must("rita", budget::put("a", "pay", 100));
-        for (spent, refused, expected) in [
-            (40, 64, Some(64)),
-            (40, 0, Some(64)),
-            (41, 0, None),
-            (41, 70, Some(70)),
-        ] {
-            let report = SliceReport {
-                budget: world.state.budget(&key).unwrap().id,
-                slice: 1,
-                sequence: world.state.revision().0,
-                spent,
-                wanted: spent,
-                needed: spent + refused,
-                is_new: true,
-                overdraft: Default::default(),
-                person: None,
-            };
-            world.must("service:g", Command::LeaseBudgets(vec![report]));
-            let budget = world.state.budget(&key).unwrap();
-            assert_eq!(
-                budget.blocked_amount(world.now_ms),
-                expected.filter(|_| is_tracked)
-            );
-            assert_eq!(budget.blocked_amount(budget.ledger.resets_ms), None);
-            assert_eq!(world.state.findings().len(), usize::from(is_tracked));
-        }
+    let (mut world, key) = (world(), calls("a", "pay"));
+    world.must("rita", budget::put("a", "pay", 100));
+    for (spent, refused, expected) in [
+        (40, 64, Some(64)),
+        (40, 0, Some(64)),
+        (41, 0, None),
+        (41, 70, Some(70)),
+    ] {
+        let report = SliceReport {
+            budget: world.state.budget(&key).unwrap().id,
+            slice: 1,
+            sequence: world.state.revision().0,
+            spent,
+            wanted: spent,
+            needed: spent + refused,
+            is_new: true,
+            overdraft: Default::default(),
+            person: None,
+        };
+        world.must("service:g", Command::LeaseBudgets(vec![report]));
+        let budget = world.state.budget(&key).unwrap();
+        assert_eq!(budget.blocked_amount(world.now_ms), expected);
+        assert_eq!(budget.blocked_amount(budget.ledger.resets_ms), None);
+        assert_eq!(world.state.findings().len(), 1);
     }
 }
 
@@ -203,13 +184,8 @@ fn only_a_new_budget_is_incremental_and_only_the_worst_case_needs_no_approval() 
         limit: 5,
         reservation: Some(rule),
     };
-    let mut world = world(RESERVATION_RULES_SINCE - 1);
-    world.must("rita", money("a", "pay", 6));
-    assert_eq!(
-        world.refused("rita", change(WorstCase)),
-        Reason::VersionTooLow
-    );
-    world.must("root", Command::RaiseVersion(RESERVATION_RULES_SINCE));
+    let mut world = world();
+    world.must("rita", change(Requested));
     world.must("rita", money("a", "pay", 5));
     world.must("rita", money("b", "pay", 5));
     assert_eq!(

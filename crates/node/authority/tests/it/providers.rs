@@ -1,6 +1,6 @@
 //! Connections whose credentials come from a provider.
 
-use chancery_authority::{Command, Connection, GATEWAYS_SINCE, Provider, ProviderSetting, Reason};
+use chancery_authority::{Command, Connection, Provider, ProviderSetting, Reason};
 
 use crate::support::{
     World,
@@ -21,15 +21,9 @@ fn provided(kind: &str, settings: &[(&str, &str)]) -> Connection {
     provided
 }
 
-fn world() -> World {
-    let mut world = World::bootstrapped();
-    world.must("root", Command::RaiseVersion(GATEWAYS_SINCE));
-    world
-}
-
 #[test]
 fn a_connection_needs_a_secret_or_a_well_formed_provider() {
-    let mut world = world();
+    let mut world = World::bootstrapped();
     for invalid in [
         Connection {
             secret: None,
@@ -52,7 +46,7 @@ fn a_connection_needs_a_secret_or_a_well_formed_provider() {
 
 #[test]
 fn provider_settings_can_change_and_are_audited_but_its_kind_cannot_change() {
-    let mut world = world();
+    let mut world = World::bootstrapped();
     world.must("root", put(provided("aws", &[]), None));
     let at = Some(world.state.revision());
     for other in [provided("openai", &[]), connection("cloud")] {

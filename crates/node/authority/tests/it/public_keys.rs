@@ -1,7 +1,7 @@
 //! The public halves of registered keys.
 
 use crate::support::{World, agent_id, agent_spec, key};
-use chancery_authority::{CLUSTER_VERSION, Command, Reason};
+use chancery_authority::{Command, Reason};
 
 /// A command that stores a public key. These tests use a key's name as its bytes.
 fn keep(name: &str) -> Command {
@@ -12,8 +12,6 @@ fn keep(name: &str) -> Command {
 fn a_public_key_is_stored_only_while_its_thumbprint_is_registered() {
     let mut world = World::with_owners_and_set();
     world.must("rita", Command::RegisterAgent(agent_spec("a")));
-    assert_eq!(world.refused("rita", keep("a")), Reason::VersionTooLow);
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     for _ in 0..2 {
         world.must("rita", keep("a"));
     }

@@ -12,8 +12,8 @@ use crate::support::{
     trust_domain::{bundle, renewal, trust_domain},
 };
 use chancery_authority::{
-    CLUSTER_VERSION, CallAnswer, Command, Reason, Role, Row, SettingsChange, Stamped, State,
-    StateLoader, Table, ViewCursor,
+    CallAnswer, Command, Reason, Role, Row, SettingsChange, Stamped, State, StateLoader, Table,
+    ViewCursor,
 };
 use chancery_credential::{Algorithm, IssuerNumber, NodeNumber, Revision, Subject, TokenId};
 use chancery_revocation::{Change, View};
@@ -85,7 +85,6 @@ fn world_with_all_tables() -> World {
     world.must("rob", Command::Suspend(Subject::Everything));
     world.refused("ada", Command::Resume(Subject::Everything));
     world.must("rob", Command::Resume(Subject::Everything));
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     world.enrol("b", "pod");
     world.add_secret("b", "never used");
     world.must("rita", Command::RegisterAgent(agent_spec("template")));

@@ -4,8 +4,7 @@ use std::sync::Arc;
 
 use crate::support::{World, agent_spec, node_spec, peer_key};
 use chancery_authority::{
-    CLUSTER_VERSION, Command, InstanceRecord, Reason, Row, Run, SuspensionRecord, Table,
-    first_node_after,
+    Command, InstanceRecord, Reason, Row, Run, SuspensionRecord, Table, first_node_after,
 };
 use chancery_credential::{Lineage, NodeNumber, Subject};
 
@@ -17,7 +16,6 @@ const NEXT: Lineage = Lineage {
 /// A two-node cluster with the agent `billing` and the suspended agent `rogue`.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     world.must("root", Command::AdmitNode(node_spec(2)));
     for agent in ["billing", "rogue"] {
         world.must("rita", Command::RegisterAgent(agent_spec(agent)));

@@ -410,14 +410,14 @@ fn tokens_older_than_the_gc_horizon_are_refused() {
 }
 
 #[test]
-fn cluster_version_1_rejects_suspending_resuming_or_revoking_an_unknown_subject() {
+fn resuming_or_revoking_an_unknown_subject_is_rejected() {
     let mut fixture = Fixture::new();
     for (subject, reason) in [
         (agent("x"), Reason::AgentUnknown),
         (Subject::Owner(owner("x")), Reason::OwnerUnknown),
         (Subject::GrantSet(set("x")), Reason::GrantSetUnknown),
     ] {
-        for command in [Command::Suspend, Command::Resume, Command::RevokeTokens] {
+        for command in [Command::Resume, Command::RevokeTokens] {
             assert_eq!(
                 fixture.world.refused("rob", command(subject.clone())),
                 reason

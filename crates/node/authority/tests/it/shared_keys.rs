@@ -1,7 +1,7 @@
 //! The cluster's shared ES256 keys: who may hold them, and what a quarantine revokes.
 
 use chancery_authority::{
-    Answer, Command, NO_NODE, ProvedP256Key, Reason, SHARED_KEYS_SINCE, Seat, open_issuer_message,
+    Answer, Command, NO_NODE, ProvedP256Key, Reason, Seat, open_issuer_message,
 };
 use chancery_credential::{IssuerNumber, NodeNumber, P256SigningKey};
 
@@ -44,7 +44,6 @@ fn seat(world: &mut World, node: u64, seat: Seat) {
 /// Voters 1 and 2 and read replicas 3 and 4, all running.
 fn cluster() -> World {
     let mut world = World::bootstrapped();
-    world.must("root", Command::RaiseVersion(SHARED_KEYS_SINCE));
     for node in 2..=4 {
         world.must("root", Command::AdmitNode(node_spec(node)));
     }
@@ -84,7 +83,6 @@ fn a_new_cluster_signs_with_its_first_shared_key_at_once_and_only_voters_get_the
         Command::ReleaseIssuer(IssuerNumber(standby)),
     ];
     for command in by_replica {
-        assert_eq!(command.needs_version(), SHARED_KEYS_SINCE);
         assert_eq!(world.refused("node:3", command), Reason::SharedKeyRefused);
     }
     world.must("root", Command::OpenEpoch { emergency: false });

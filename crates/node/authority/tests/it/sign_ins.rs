@@ -7,8 +7,7 @@ use crate::support::{
     sign_in::{company, rule, sign_in},
 };
 use chancery_authority::{
-    CLUSTER_VERSION, Command, KeyChange, OperatorChange, OperatorRecord, PlatformRule, Reason,
-    Role, Roles,
+    Command, KeyChange, OperatorChange, OperatorRecord, PlatformRule, Reason, Role, Roles,
 };
 
 /// SSO rules: the payments group registers alice's agents, and the on-call group can suspend any
@@ -22,7 +21,6 @@ fn rules() -> Vec<PlatformRule> {
 
 fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     world.must("rita", Command::RegisterAgent(agent_spec("a")));
     world.must("root", Command::PutPlatform(company(rules())));
     world

@@ -1,9 +1,8 @@
-//! Examples of the laws that `laws` checks at random: the rejections that operators see, what stays
-//! allowed, and clusters before version 12.
+//! Examples of the laws that `laws` checks at random: the rejections that operators see, and what
+//! stays allowed.
 
 use chancery_authority::{
-    Actor, AgentSpec, CLUSTER_VERSION, Command, KeyChange, OperatorChange, People, Reason, Role,
-    SettingsChange,
+    Actor, AgentSpec, Command, KeyChange, OperatorChange, People, Reason, Role, SettingsChange,
 };
 use chancery_credential::{Lineage, NodeNumber, Revision, Subject};
 
@@ -15,9 +14,8 @@ use crate::support::{
 const JOB: [(&str, &str); 2] = [("owner_id", "7"), ("repository_id", "1")];
 
 /// A cluster with the agents `a` and `template`, an identity provider, and Anna, who has all roles.
-fn world(version: u32) -> World {
+fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(version));
     world.must(
         "root",
         Command::AddOperator(operator_spec("anna", &Role::ALL)),
@@ -33,7 +31,7 @@ fn world(version: u32) -> World {
 
 /// Like `world`, with a third admin, Ben, and two-person approval.
 fn with_approval() -> World {
-    let mut world = world(CLUSTER_VERSION);
+    let mut world = world();
     world.must(
         "root",
         Command::AddOperator(operator_spec("ben", &[Role::Admin])),
@@ -67,7 +65,7 @@ fn enrol_job(world: &mut World, token: &str) -> Result<(), Reason> {
 
 #[test]
 fn moving_a_suspended_agents_id_or_key_to_another_owner_needs_the_responder_role() {
-    let mut world = world(CLUSTER_VERSION);
+    let mut world = world();
     world.must("rob", Command::Suspend(Subject::Owner(owner("alice"))));
     let mut repaired = agent_spec("a");
     repaired.keys = [key("new")].into();
@@ -96,25 +94,8 @@ fn moving_a_suspended_agents_id_or_key_to_another_owner_needs_the_responder_role
 }
 
 #[test]
-fn before_version_12_a_suspension_bypass_fails_the_nodes_check_but_not_apply() {
-    let mut world = world(11);
-    world.must("rob", Command::Suspend(Subject::Owner(owner("alice"))));
-    let check = |name| {
-        let checked = world
-            .state
-            .check_before_upgrade(&Actor::Operator(principal(name)), &update(of_bob("a")));
-        checked.map_err(|rejection| rejection.reason())
-    };
-    assert_eq!(
-        (check("rita"), check("anna")),
-        (Err(Reason::AgentHeldDown), Ok(()))
-    );
-    world.must("rita", update(of_bob("a")));
-}
-
-#[test]
 fn a_templates_suspension_blocks_its_agent_ids_even_after_its_rule_is_removed() {
-    let mut world = world(CLUSTER_VERSION);
+    let mut world = world();
     world.must("rob", Command::Suspend(agent("template")));
     world.must("rita", Command::RemovePlatform(principal("ci")));
     let register = Command::RegisterAgent(agent_spec("repo-1"));
@@ -129,7 +110,7 @@ fn a_templates_suspension_blocks_its_agent_ids_even_after_its_rule_is_removed() 
 #[test]
 fn a_template_renews_an_expired_agent_unless_an_operator_had_narrowed_it() {
     for (is_narrowed, expected) in [(false, Ok(())), (true, Err(Reason::AgentRemoved))] {
-        let mut world = world(CLUSTER_VERSION);
+        let mut world = world();
         let mut spec = world
             .state
             .agent(&agent_id("template"))
@@ -154,7 +135,7 @@ fn a_template_renews_an_expired_agent_unless_an_operator_had_narrowed_it() {
 
 #[test]
 fn after_a_restore_operators_other_than_the_restorer_may_only_remove_access() {
-    let mut world = world(CLUSTER_VERSION);
+    let mut world = world();
     let lineage = Lineage {
         generation: 2,
         random: 9,
@@ -203,7 +184,7 @@ fn a_scope_that_imitates_grant_syntax_is_quoted_for_approvers() {
 
 #[test]
 fn a_second_provider_cannot_bypass_a_templates_suspension() {
-    let mut world = world(CLUSTER_VERSION);
+    let mut world = world();
     let mut first = platform();
     (first.name, first.issuer) = (principal("first"), "https://first.example".to_owned());
     let mut second = platform();
@@ -216,7 +197,7 @@ fn a_second_provider_cannot_bypass_a_templates_suspension() {
 
 #[test]
 fn remapping_a_workload_to_a_grantless_agent_does_not_bypass_a_grant_set_suspension() {
-    let mut world = world(CLUSTER_VERSION);
+    let mut world = world();
     let mut member = agent_spec("a");
     member.terms_mut().grant_sets = [set("base")].into();
     world.must("rita", update(member));
@@ -242,7 +223,7 @@ fn remapping_a_workload_to_a_grantless_agent_does_not_bypass_a_grant_set_suspens
 
 #[test]
 fn a_team_cannot_re_register_a_suspended_agent_under_its_own_owner() {
-    let mut world = world(CLUSTER_VERSION);
+    let mut world = world();
     let mut team = operator_spec("tina", &[Role::Registrar, Role::Responder]);
     team.owners = vec![owner("bob")];
     world.must("root", Command::AddOperator(team));
@@ -258,7 +239,7 @@ fn a_team_cannot_re_register_a_suspended_agent_under_its_own_owner() {
 
 #[test]
 fn renaming_people_revokes_the_tokens_that_have_their_former_names() {
-    let mut world = world(CLUSTER_VERSION);
+    let mut world = world();
     let mut revokes = |name: &str, namespace: &str| {
         let mut spec = platform();
         let rule = &mut spec.rules[0];
@@ -304,7 +285,7 @@ fn the_replacement_of_an_admins_key_is_not_blocked_by_that_key_or_by_a_registrar
 
 #[test]
 fn a_team_can_resume_its_instance_after_removing_it() {
-    let mut world = world(CLUSTER_VERSION);
+    let mut world = world();
     let mut team = operator_spec("tina", &[Role::Responder]);
     team.owners = vec![owner("alice")];
     world.must("root", Command::AddOperator(team));
@@ -317,7 +298,7 @@ fn a_team_can_resume_its_instance_after_removing_it() {
 
 #[test]
 fn an_instance_key_stays_suspended_after_being_reused_by_a_service() {
-    let mut world = world(CLUSTER_VERSION);
+    let mut world = world();
     world.enrol("a", "s");
     world.must("rob", Command::Suspend(agent("a")));
     world.must("rita", Command::RemoveAgent(agent_id("a")));

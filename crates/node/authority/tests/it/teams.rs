@@ -4,16 +4,13 @@ use crate::support::{
     World, agent, agent_id, agent_spec, finding::finding, grant, key, operator_spec, owner,
     platform::platform, service_spec, set,
 };
-use chancery_authority::{
-    AgentSpec, CLUSTER_VERSION, Command, EnrolmentSpec, OperatorSpec, Reason, Role,
-};
+use chancery_authority::{AgentSpec, Command, EnrolmentSpec, OperatorSpec, Reason, Role};
 use chancery_credential::{IssuerNumber, SecretHash, Subject, TokenId};
 
 /// Agent a belongs to alice, b to bob, and ab to both. Tina is a registrar and tom a responder for
 /// alice.
 fn world() -> World {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     for (name, owners) in [
         ("a", &["alice"][..]),
         ("b", &["bob"]),

@@ -1,8 +1,6 @@
 //! Who may change tenants, custom claims and onward rules.
 
-use chancery_authority::{
-    AgentSpec, Answer, CLUSTER_VERSION, Command, Reason, TENANTS_SINCE, TokenRules,
-};
+use chancery_authority::{AgentSpec, Answer, Command, Reason, TokenRules};
 
 use crate::{
     laws::cluster::{Cluster, Request},
@@ -95,7 +93,7 @@ fn changes(cluster: &Cluster) -> Vec<Command> {
 
 #[test]
 fn each_tenant_or_token_rule_change_that_gives_access_needs_two_person_approval() {
-    let mut cluster = Cluster::new(CLUSTER_VERSION, true);
+    let mut cluster = Cluster::new(true);
     let mut commands = changes(&cluster);
     commands.extend([
         agent(&cluster, "b", &["acme", "bob"], false),
@@ -115,7 +113,7 @@ fn each_tenant_or_token_rule_change_that_gives_access_needs_two_person_approval(
 
 #[test]
 fn a_team_cannot_let_its_agent_act_for_other_tenants() {
-    let mut cluster = Cluster::new(CLUSTER_VERSION, false);
+    let mut cluster = Cluster::new(false);
     let own = [
         agent(&cluster, "a", &["alice"], true),
         agent(&cluster, "a", &["acme", "alice"], false),
@@ -129,17 +127,6 @@ fn a_team_cannot_let_its_agent_act_for_other_tenants() {
                 Reason::OutsideTeam | Reason::RoleMissing | Reason::GrantNotShared
             ),
             "{request}: {refusal:?}"
-        );
-    }
-}
-
-#[test]
-fn an_older_cluster_version_refuses_tenant_and_token_rule_settings() {
-    let mut cluster = Cluster::new(TENANTS_SINCE - 1, false);
-    for command in changes(&cluster) {
-        assert_eq!(
-            cluster.send(&Request::by("anna", command)),
-            Err(Reason::VersionTooLow)
         );
     }
 }

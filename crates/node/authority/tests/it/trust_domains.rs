@@ -5,18 +5,12 @@ use crate::support::{
     trust_domain::{bundle, renewal, trust_domain},
 };
 use chancery_authority::{
-    BUNDLE_ENDPOINT, BundleProfile, CLUSTER_VERSION, Command, Reason, TRUST_DOMAINS_SINCE,
-    TrustBundle, TrustDomainRecord, TrustDomainSpec,
+    BUNDLE_ENDPOINT, BundleProfile, Command, Reason, TrustBundle, TrustDomainRecord,
+    TrustDomainSpec,
 };
 use chancery_credential::{NodeNumber, Revision};
 
 const OTHER: &str = "other.example";
-
-fn world() -> World {
-    let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
-    world
-}
 
 fn record(world: &World) -> &TrustDomainRecord {
     world.state.trust_domain(&OTHER.parse().unwrap()).unwrap()
@@ -40,7 +34,7 @@ fn by_spiffe(given: Option<TrustBundle>) -> TrustDomainSpec {
 
 #[test]
 fn the_last_fetched_bundle_is_kept_until_replaced() {
-    let mut world = world();
+    let mut world = World::with_owners_and_set();
     let put_at = put(&mut world, trust_domain(OTHER));
     assert_eq!(record(&world).bundle(), None);
     world.must("node:1", renewal(OTHER, put_at, Ok(bundle(1))));
@@ -70,7 +64,7 @@ fn the_last_fetched_bundle_is_kept_until_replaced() {
 
 #[test]
 fn a_bundle_fetched_under_an_outdated_configuration_is_rejected() {
-    let mut world = world();
+    let mut world = World::with_owners_and_set();
     let put_at = put(&mut world, trust_domain(OTHER));
     put(&mut world, trust_domain(OTHER));
     let late = renewal(OTHER, put_at, Ok(bundle(1)));
@@ -85,7 +79,7 @@ fn a_bundle_fetched_under_an_outdated_configuration_is_rejected() {
 
 #[test]
 fn revoking_a_node_drops_the_bundles_that_it_fetched() {
-    let mut world = world();
+    let mut world = World::with_owners_and_set();
     world.must("root", Command::AdmitNode(crate::support::node_spec(2)));
     let put_at = put(&mut world, by_spiffe(Some(bundle(1))));
     world.must("node:2", renewal(OTHER, put_at, Ok(bundle(66))));
@@ -97,10 +91,6 @@ fn revoking_a_node_drops_the_bundles_that_it_fetched() {
 #[test]
 fn an_invalid_trust_domain_is_rejected() {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(TRUST_DOMAINS_SINCE - 1));
-    let mut refused = |spec: TrustDomainSpec| world.refused("root", Command::PutTrustDomain(spec));
-    assert_eq!(refused(trust_domain(OTHER)), Reason::VersionTooLow);
-    world.must("root", Command::RaiseVersion(TRUST_DOMAINS_SINCE));
     let mut refused = |spec: TrustDomainSpec| world.refused("root", Command::PutTrustDomain(spec));
     let invalid = Reason::TrustDomainInvalid;
     assert_eq!(refused(trust_domain("example.org")), invalid, "its own");
@@ -124,6 +114,5 @@ fn the_bundle_endpoints_id_cannot_be_registered_as_an_agent() {
     let mut world = World::with_owners_and_set();
     let name = BUNDLE_ENDPOINT.trim_start_matches('/');
     let command = Command::RegisterAgent(agent_spec(name));
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     assert_eq!(world.refused("rita", command), Reason::AgentIdReserved);
 }

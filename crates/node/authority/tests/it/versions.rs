@@ -1,294 +1,79 @@
-//! What begins with cluster version 2: log time that only measures elapsed time, the cluster wall
-//! clock beside it, and suspensions that also apply to unregistered names and stay with an agent
-//! that changes its owner.
+//! The version at which a cluster starts, and raising it.
 
-use crate::support::{START_MS, World, agent, agent_id, agent_spec, owner};
-use chancery_authority::{CLUSTER_VERSION, Command, Event, Reason, Stamped, State};
-use chancery_credential::{Revision, Subject};
+use chancery_authority::{Bootstrap, CLUSTER_VERSION, Command, Event, MIN_CLUSTER_VERSION, Reason};
 
-const HOUR_MS: u64 = 3_600_000;
-const DAY_MS: u64 = 24 * HOUR_MS;
+use crate::support::{START_MS, World, bootstrap, owner};
 
-/// A cluster whose clients and nodes have the right time, whatever log time is.
-struct Upgraded {
-    world: World,
-    /// Log time, counted by the leader's monotonic clock.
-    counted_ms: u64,
-}
+/// The digests of the state in release 0.12.0 after each of the first three entries of its log.
+const RELEASED_DIGESTS: [&str; 3] = ["", "", ""];
 
-impl Upgraded {
-    /// A cluster in which most nodes' clocks were briefly `ahead_ms` ahead.
-    fn after_clocks_were_ahead(ahead_ms: u64) -> Self {
-        let mut world = World::with_owners_and_set();
-        world.pass_ms(ahead_ms);
-        world.must("node:1", Command::Tick);
-        world.now_ms -= ahead_ms;
-        Self {
-            world,
-            counted_ms: START_MS + ahead_ms,
-        }
-    }
-
-    fn raise(&mut self) {
-        self.world.must("root", Command::RaiseVersion(2));
-    }
-
-    fn pass_ms(&mut self, ms: u64) {
-        self.world.pass_ms(ms);
-        self.counted_ms += ms;
-    }
-
-    /// A client's request, stamped by a leader of version 2 while most nodes' clocks are `off_ms`
-    /// off.
-    fn asked(&mut self, name: &str, command: Command, off_ms: i64) -> Stamped {
-        let (actor, key) = World::actor(name);
-        let mut stamped = self.world.stamped(actor, key, command);
-        let now_ms = self.world.now_ms;
-        stamped.stamp.time_ms = self.counted_ms;
-        stamped.stamp.calendar_ms = Some(now_ms.saturating_add_signed(off_ms));
-        stamped
-    }
-
-    fn by(&mut self, name: &str, command: Command) -> Result<Vec<Event>, Reason> {
-        let stamped = self.asked(name, command, 0);
-        (self.world.apply(stamped)).map_err(|rejection| rejection.reason())
-    }
-
-    fn state(&self) -> &State {
-        &self.world.state
-    }
-}
-
-fn register(name: &str) -> Command {
-    Command::RegisterAgent(agent_spec(name))
+fn created_at(version: Option<u32>) -> Result<World, Reason> {
+    let mut world = World::before_bootstrap();
+    let outcome = world.bootstrap(Bootstrap {
+        version,
+        ..bootstrap()
+    });
+    outcome.map(|_| world).map_err(|it| it.reason())
 }
 
 #[test]
-fn raising_the_version_recovers_from_log_time_that_ran_two_days_ahead() {
-    let mut cluster = Upgraded::after_clocks_were_ahead(2 * DAY_MS);
-    let refused = cluster.world.refused("rita", register("a"));
-    assert_eq!(refused, Reason::RequestTooOld, "until log time is reached");
+fn a_new_cluster_starts_at_its_version_with_a_wall_clock() {
+    for version in [MIN_CLUSTER_VERSION, CLUSTER_VERSION] {
+        let state = created_at(Some(version)).unwrap().state;
+        assert_eq!(state.version(), version);
+        assert!(state.has_wall_clock());
+        assert_eq!(state.calendar_ms(), START_MS);
+    }
+    for version in [MIN_CLUSTER_VERSION - 1, CLUSTER_VERSION + 1] {
+        assert_eq!(
+            created_at(Some(version)).err(),
+            Some(Reason::VersionUnknown)
+        );
+    }
+}
 
-    let raised = cluster.world.by("root", Command::RaiseVersion(2)).unwrap();
-    assert!(raised.contains(&Event::TimeWentBack), "{raised:?}");
-    assert_eq!(cluster.state().calendar_ms(), cluster.world.now_ms);
-    let log_ms = cluster.state().log_time_ms();
-    assert_eq!(log_ms, START_MS + 2 * DAY_MS, "it never goes back");
-
-    cluster.pass_ms(1_500);
-    cluster.by("rita", register("a")).unwrap();
-    let issuer = cluster.world.open_issuer(1, 100);
-    let token = cluster.world.mint("a", issuer).unwrap();
-    assert_eq!(cluster.world.judge(&token), "VALID");
+#[test]
+fn the_log_of_a_cluster_that_the_previous_release_created_gives_that_releases_states() {
+    let mut world = created_at(None).unwrap();
+    let digest = |world: &World| -> String {
+        world.state.validate().unwrap();
+        world.state.digest().map(|it| format!("{it:02x}")).concat()
+    };
+    let mut digests = vec![digest(&world)];
+    for command in [Command::Tick, Command::RaiseVersion(MIN_CLUSTER_VERSION)] {
+        world.pass_ms(1_500);
+        world.must("node:1", command);
+        digests.push(digest(&world));
+    }
+    assert_eq!(digests, RELEASED_DIGESTS);
 }
 
 #[test]
 fn raising_the_version_is_idempotent_and_rejects_unknown_versions() {
-    let mut cluster = Upgraded::after_clocks_were_ahead(0);
-    assert_eq!(cluster.state().version(), 1);
-    cluster.raise();
-    assert_eq!(cluster.state().version(), 2);
-    let digest = cluster.state().registry_digest();
-    cluster.raise();
-    cluster.world.must("node:1", Command::RaiseVersion(1));
-    assert_eq!(cluster.state().registry_digest(), digest);
+    let mut world = created_at(Some(MIN_CLUSTER_VERSION)).unwrap();
+    let raised = world.by("root", Command::RaiseVersion(CLUSTER_VERSION));
+    assert!(raised.unwrap().contains(&Event::AuthorizationLost));
+    assert_eq!(world.state.version(), CLUSTER_VERSION);
+    let digest = world.state.registry_digest();
+    for version in [CLUSTER_VERSION, MIN_CLUSTER_VERSION] {
+        let again = world.by("root", Command::RaiseVersion(version));
+        assert!(!again.unwrap().contains(&Event::AuthorizationLost));
+    }
+    assert_eq!(world.state.registry_digest(), digest);
     let next = Command::RaiseVersion(CLUSTER_VERSION + 1);
-    assert_eq!(cluster.world.refused("root", next), Reason::VersionUnknown);
-}
-
-#[test]
-fn requests_succeed_again_once_a_majoritys_wrong_clocks_are_corrected() {
-    for off_ms in [-HOUR_MS.cast_signed(), HOUR_MS.cast_signed()] {
-        let mut cluster = Upgraded::after_clocks_were_ahead(0);
-        cluster.raise();
-        cluster.pass_ms(5_000);
-        let wrong = cluster.asked("rob", Command::Suspend(Subject::Everything), off_ms);
-        let outcome = cluster
-            .world
-            .apply(wrong)
-            .map_err(|refused| refused.reason());
-        assert!(
-            outcome.is_err(),
-            "its client's clock is off, seen from theirs"
-        );
-        cluster.pass_ms(5_000);
-        cluster.by("rita", register("a")).unwrap();
-        assert_eq!(cluster.state().calendar_ms(), cluster.world.now_ms);
-    }
-}
-
-#[test]
-fn a_retry_is_recognized_after_the_wall_clock_is_adjusted() {
-    let mut cluster = Upgraded::after_clocks_were_ahead(DAY_MS);
-    cluster.raise();
-    let first = cluster.asked("rita", register("a"), 0);
-    let answered = cluster.world.apply(first.clone()).unwrap();
-    // The clocks are changed by twenty seconds, which is within the window of request ids.
-    for off_ms in [20_000, -20_000, 0] {
-        cluster.pass_ms(1_000);
-        let mut retry = first.clone();
-        retry.stamp = cluster.asked("rita", Command::Tick, off_ms).stamp;
-        let again = cluster.world.apply(retry).unwrap();
-        assert_eq!(again.last(), answered.last());
-    }
-}
-
-#[test]
-fn clocks_that_run_ahead_drop_no_registration() {
-    let mut cluster = Upgraded::after_clocks_were_ahead(0);
-    cluster.raise();
-    let mut spec = agent_spec("a");
-    spec.expires_at = (START_MS + DAY_MS) / 1_000;
-    cluster.by("rita", Command::RegisterAgent(spec)).unwrap();
-    let ahead_ms = (90 * DAY_MS).cast_signed();
-    let tick = cluster.asked("node:1", Command::Tick, ahead_ms);
-    cluster.world.apply(tick).unwrap();
-    assert!(!cluster.state().has_expired_registrations());
-    let drop = Command::ExpireRegistrations;
-    let mut drop = cluster.asked("node:1", drop, ahead_ms);
-    drop.meta.request.time_ms += 90 * DAY_MS;
-    cluster.world.apply(drop).unwrap();
-    assert!(cluster.state().agent(&agent_id("a")).is_some());
-
-    // The registration still expires at the correct time.
-    cluster.pass_ms(DAY_MS + 1_000);
-    cluster.by("node:1", Command::Tick).unwrap();
-    assert!(cluster.state().has_expired_registrations());
-}
-
-/// Log time stands still while the cluster is off.
-#[test]
-fn registrations_that_expired_during_downtime_can_be_replaced() {
-    let mut cluster = Upgraded::after_clocks_were_ahead(0);
-    cluster.raise();
-    let ends = |hours: u64| {
-        let mut spec = agent_spec("a");
-        spec.expires_at = (START_MS + hours * HOUR_MS) / 1_000;
-        spec
-    };
-    let register = |spec| Command::RegisterAgent(spec);
-    cluster.by("rita", register(ends(1))).unwrap();
-    cluster.world.pass_ms(14 * HOUR_MS);
-    cluster.by("node:1", Command::Tick).unwrap();
-    assert!(!cluster.state().has_expired_registrations());
-    // First the same name is registered again, then the same key under another name.
-    cluster.by("rita", register(ends(15))).unwrap();
-    cluster.world.pass_ms(2 * HOUR_MS);
-    let mut other = ends(99);
-    other.id = agent_id("b");
-    cluster.by("rita", register(other)).unwrap();
-    assert!(cluster.state().agent(&agent_id("a")).is_none());
-}
-
-#[test]
-fn a_wall_clock_step_back_does_not_make_a_delayed_request_look_newer() {
-    let mut cluster = Upgraded::after_clocks_were_ahead(0);
-    cluster.by("rita", register("a")).unwrap();
-    cluster.raise();
-    cluster.pass_ms(5_000);
-    let delayed = cluster.asked("rob", Command::Resume(agent("a")), 0);
-    cluster.pass_ms(5_000);
-    cluster.by("rob", Command::Suspend(agent("a"))).unwrap();
-    let mut late = delayed;
-    late.stamp = cluster.asked("rob", Command::Tick, -20_000).stamp;
-    let refused = cluster.world.apply(late).unwrap_err();
-    assert_eq!(refused.reason(), Reason::AskedBefore);
+    assert_eq!(world.refused("root", next), Reason::VersionUnknown);
 }
 
 #[test]
 fn a_retry_is_recognized_across_a_version_raise() {
-    let mut cluster = Upgraded::after_clocks_were_ahead(20_000);
-    let first = cluster.asked("rita", register("a"), 0);
-    let answered = cluster.world.apply(first.clone()).unwrap();
-    cluster.raise();
-    assert_ne!(cluster.state().ahead_ms(), 0);
-    let mut retry = first;
-    retry.stamp = cluster.asked("rita", Command::Tick, 0).stamp;
-    let again = cluster.world.apply(retry).unwrap();
-    assert_eq!(again.last(), answered.last());
-}
-
-#[test]
-fn an_expired_agent_is_retained_while_its_owner_is_suspended() {
-    let mut cluster = Upgraded::after_clocks_were_ahead(0);
-    cluster.raise();
-    let mut spec = agent_spec("a");
-    spec.expires_at = START_MS / 1_000 + 60;
-    cluster.by("rita", Command::RegisterAgent(spec)).unwrap();
-    let alice = || Subject::Owner(owner("alice"));
-    cluster.by("rob", Command::Suspend(alice())).unwrap();
-    cluster.pass_ms(120_000);
-    cluster.by("node:1", Command::Tick).unwrap();
-    assert!(!cluster.state().has_expired_registrations());
-    let mut freed = agent_spec("a");
-    freed.terms_mut().owners = [owner("bob")].into();
-    let refused = cluster
-        .by("rita", Command::RegisterAgent(freed))
-        .unwrap_err();
-    assert_eq!(refused, Reason::AgentExists);
-    cluster.by("rob", Command::Resume(alice())).unwrap();
-    assert!(cluster.state().has_expired_registrations());
-}
-
-#[test]
-fn an_unregistered_name_can_be_suspended() {
-    let mut cluster = Upgraded::after_clocks_were_ahead(0);
-    let suspend = || Command::Suspend(agent("a"));
-    assert_eq!(
-        cluster.world.refused("rob", suspend()),
-        Reason::AgentUnknown
-    );
-    cluster.raise();
-    cluster.by("rob", suspend()).unwrap();
-    let carol = Subject::Owner(owner("carol"));
-    cluster.by("rob", Command::Suspend(carol.clone())).unwrap();
-    cluster.by("rita", register("a")).unwrap();
-    let issuer = cluster.world.open_issuer(1, 100);
-    let refused = cluster.world.mint("a", issuer).unwrap_err();
-    assert_eq!(refused, "AGENT_SUSPENDED");
-    cluster.by("rob", Command::Resume(agent("a"))).unwrap();
-    cluster.world.mint("a", issuer).unwrap();
-    assert!(cluster.state().is_suspended(&carol));
-}
-
-#[test]
-fn an_agent_that_leaves_a_suspended_owner_stays_suspended() {
-    let moved = || {
-        let mut spec = agent_spec("a");
-        spec.terms_mut().owners = [owner("bob")].into();
-        spec
+    let mut world = created_at(Some(MIN_CLUSTER_VERSION)).unwrap();
+    let add = Command::AddOwner {
+        name: owner("alice"),
+        description: String::new(),
+        is_tenant: false,
     };
-    let update = || Command::UpdateAgent {
-        spec: moved(),
-        keep_tokens: true,
-        changed_at: None,
-    };
-    for again in [false, true] {
-        let mut cluster = Upgraded::after_clocks_were_ahead(0);
-        cluster.by("rita", register("a")).unwrap();
-        cluster.raise();
-        let alice = Subject::Owner(owner("alice"));
-        cluster.by("rob", Command::Suspend(alice)).unwrap();
-        if again {
-            let remove = Command::RemoveAgent(agent_id("a"));
-            cluster.by("rita", remove).unwrap();
-            cluster.by("rita", Command::RegisterAgent(moved())).unwrap();
-        } else {
-            cluster.by("rita", update()).unwrap();
-        }
-        assert!(cluster.state().is_suspended(&agent("a")));
-        cluster.by("rob", Command::Resume(agent("a"))).unwrap();
-        assert!(!cluster.state().is_suspended(&agent("a")));
-    }
-}
-
-#[test]
-fn cluster_version_1_ignores_the_wall_clock_time_in_a_stamp() {
-    let mut cluster = Upgraded::after_clocks_were_ahead(0);
-    cluster.pass_ms(1_000);
-    // The wall clock time in a stamp is ignored until the version is raised.
-    let early = cluster.asked("rita", register("a"), HOUR_MS.cast_signed());
-    cluster.world.apply(early).unwrap();
-    assert_eq!(cluster.state().ahead_ms(), 0);
-    assert_eq!(cluster.state().went_back_at(), Revision(0));
+    let first = world.through(1, "rita", add);
+    let answered = world.apply(first.clone()).unwrap();
+    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
+    assert_eq!(world.apply(first).unwrap().last(), answered.last());
 }

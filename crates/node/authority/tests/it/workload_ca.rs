@@ -1,7 +1,7 @@
 //! The CAs that certify workloads: who makes their keys known, and who certifies them.
 
 use crate::support::{World, certification, peer_key};
-use chancery_authority::{CLUSTER_VERSION, Command, IssuingCaCertificate, Reason};
+use chancery_authority::{Command, IssuingCaCertificate, Reason};
 use chancery_credential::NodeNumber;
 
 const NODE: NodeNumber = NodeNumber(1);
@@ -25,7 +25,6 @@ fn certify(key: u64, serial: u8) -> Command {
 #[test]
 fn an_issuing_ca_certificate_must_match_the_nodes_current_key() {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     assert_eq!(
         world.refused("root", certify(50, 1)),
         Reason::IssuingCaChanged
@@ -55,7 +54,6 @@ fn an_issuing_ca_certificate_must_match_the_nodes_current_key() {
 #[test]
 fn replacing_an_issuing_ca_key_lists_its_certificate_serials_for_revocation() {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     world.must("node:1", offer(50));
     world.must("root", certify(50, 1));
     world.must("node:1", offer(51));
@@ -66,7 +64,6 @@ fn replacing_an_issuing_ca_key_lists_its_certificate_serials_for_revocation() {
 #[test]
 fn a_readmitted_node_needs_a_new_issuing_ca_key() {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     world.must("root", Command::AdmitNode(crate::support::node_spec(2)));
     world.must("node:1", offer(50));
     world.must("root", certify(50, 1));
@@ -88,7 +85,6 @@ fn a_readmitted_node_needs_a_new_issuing_ca_key() {
 #[test]
 fn evicting_a_removed_node_also_drops_its_issuing_ca() {
     let mut world = World::with_owners_and_set();
-    world.must("root", Command::RaiseVersion(CLUSTER_VERSION));
     for number in 2..=chancery_authority::MAX_NODES as u64 {
         world.must(
             "root",

@@ -58,8 +58,7 @@ impl Accounts {
         };
         let command = approved.map_or(&request.command, |it| &it.command);
         match (command, outcome) {
-            // The run can read the key even if the cluster's version is too low to record that.
-            (Command::ExposeKey(number), Ok(_) | Err(Reason::VersionTooLow)) => {
+            (Command::ExposeKey(number), Ok(_)) => {
                 self.readers.insert((*number, sender));
             }
             (_, Err(_) | Ok(Answer::Pending(_))) => {}

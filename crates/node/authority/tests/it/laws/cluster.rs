@@ -63,9 +63,8 @@ impl Cluster {
     /// Creates a two-node cluster with the initial registry and extra operators. Anna, ben and eve
     /// have all roles, and ron is a registrar. Tina is a registrar and responder for the owner
     /// alice, and tess a registrar for alice and bob.
-    pub fn new(version: u32, two_person_approval: bool) -> Self {
+    pub fn new(two_person_approval: bool) -> Self {
         let mut world = World::with_owners_and_set();
-        world.must("root", Command::RaiseVersion(version));
         world.must("root", Command::AdmitNode(node_spec(2)));
         world.open_issuer(1, 100);
         world.open_issuer(2, 100);
@@ -83,8 +82,7 @@ impl Cluster {
         for spec in admins.into_iter().chain(others) {
             world.must("root", Command::AddOperator(spec));
         }
-        let tenant = (version >= chancery_authority::TENANTS_SINCE).then(|| add_tenant(TENANTS[0]));
-        for command in first_registry().into_iter().chain(tenant) {
+        for command in first_registry().into_iter().chain([add_tenant(TENANTS[0])]) {
             world.must("anna", command);
         }
         let settings = SettingsChange {
@@ -105,8 +103,8 @@ impl Cluster {
     }
 
     /// Like [`Self::new`], with people who may run the agents `a` and `b`.
-    pub fn with_people(version: u32, two_person_approval: bool) -> Self {
-        let mut cluster = Self::new(version, two_person_approval);
+    pub fn with_people(two_person_approval: bool) -> Self {
+        let mut cluster = Self::new(two_person_approval);
         let put = Request::by("anna", Command::PutPlatform(staff(&["a", "b"])));
         if let Answer::Pending(number) = cluster.send(&put).unwrap() {
             cluster

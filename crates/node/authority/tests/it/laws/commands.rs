@@ -7,7 +7,7 @@ use chancery_authority::{
     Actor, AgentSpec, AgentTerms, Checks, Command, EnrolmentSpec, Evidence, GatewaySpec,
     IntrospectedCalls, Introspection, KeyChange, Limits, NONCE, OperatorChange, OperatorSpec,
     Operators, People, PlatformKeys, PlatformRule, PlatformSpec, Role, Roles, Row, ServiceChange,
-    ServiceSpec, SettingsChange, SignIn, Slowing, TENANTS_SINCE, TokenRules,
+    ServiceSpec, SettingsChange, SignIn, Slowing, TokenRules,
 };
 use chancery_credential::{
     Conditions, Grant, KeyThumbprint, NodeNumber, OwnerName, Revision, SecretHash, Subject,
@@ -29,8 +29,7 @@ pub const KEYS: [&str; 5] = ["k1", "k2", "k3", "k4", "k5"];
 pub const BUDGET_SUBJECTS: [&str; 2] = ["a", "owner:alice"];
 pub const BUDGET_LIMITS: [u64; 3] = [10, 100, 1_000];
 const OWNERS: [&str; 2] = ["alice", "bob"];
-/// Tenant names. Every random command sequence starts with `acme` registered, if the cluster
-/// version supports tenants.
+/// Tenant names. Every random command sequence starts with `acme` registered.
 pub const TENANTS: [&str; 2] = ["acme", "globex"];
 const CLAIM_RULES: [&str; 5] = [
     "role=reader scope=read",
@@ -417,12 +416,8 @@ impl<'a> Generator<'a> {
         key(self.pick(&KEYS))
     }
 
-    fn has_tenants(&self) -> bool {
-        self.cluster.state.version() >= TENANTS_SINCE
-    }
-
     fn owner(&mut self) -> OwnerName {
-        let is_tenant = self.has_tenants() && self.one_in(4);
+        let is_tenant = self.one_in(4);
         owner(self.pick(if is_tenant { &TENANTS } else { &OWNERS }))
     }
 
@@ -467,8 +462,7 @@ impl<'a> Generator<'a> {
         let new_grants = self.some(2, Self::grant).into();
         let new_sets = self.some(2, |it| set(it.pick(&SETS))).into();
         let new_keys = self.some(2, Self::key).into();
-        let any_tenant = like.is_some_and(|it| it.terms.limits.any_tenant)
-            != (self.has_tenants() && self.one_in(8));
+        let any_tenant = like.is_some_and(|it| it.terms.limits.any_tenant) != (self.one_in(8));
         AgentSpec {
             id: agent_id(name),
             keys: keys.map_or(new_keys, |it| it.keys.clone()),
@@ -662,7 +656,7 @@ impl<'a> Generator<'a> {
             rules.reverse();
         }
         let mut spec = provider(name, rules);
-        if self.has_tenants() && spec.rules.iter().any(|it| it.people.is_some()) {
+        if spec.rules.iter().any(|it| it.people.is_some()) {
             self.pick(&["", "", "{org}", "globex"])
                 .clone_into(&mut spec.tenant);
         }
@@ -716,11 +710,7 @@ impl<'a> Generator<'a> {
                 addresses: vec![self.pick(&["g.example:1", "g.example:2"]).to_owned()],
             }),
             2 => Command::RemoveGateway(gateway),
-            4 if self.cluster.state.version() >= chancery_authority::CAPABILITIES_SINCE
-                && self.one_in(2) =>
-            {
-                gateway::routes(name, self.pick(&["", "a", "b"]))
-            }
+            4 if self.one_in(2) => gateway::routes(name, self.pick(&["", "a", "b"])),
             3 | 4 => {
                 let mut connection = gateway::connection(name);
                 connection.spec.upstreams[0].port = self.pick(&[443, 8443]);
@@ -737,8 +727,7 @@ impl<'a> Generator<'a> {
             self.pick(&BUDGET_SUBJECTS),
             self.pick(&["pay", "pay", "chat"]),
         );
-        if self.cluster.state.version() >= chancery_authority::CAPABILITIES_SINCE && self.one_in(4)
-        {
+        if self.one_in(4) {
             let current = self.cluster.state.prices(&connection.parse().unwrap());
             let replaces = current.map_or(0, |it| it.revision.0);
             return budget::prices(connection, replaces, &[("m", self.pick(&BUDGET_LIMITS))]);

@@ -109,21 +109,18 @@ fn search(start: &Cluster, histories: u32) {
 
 #[test]
 fn no_sequence_of_commands_gets_around_a_suspension() {
-    search(
-        &Cluster::new(chancery_authority::CLUSTER_VERSION, false),
-        150,
-    );
+    search(&Cluster::new(false), 150);
 }
 
 #[test]
 fn no_sequence_of_commands_gets_around_two_person_approval() {
-    search(&Cluster::new(chancery_authority::CLUSTER_VERSION, true), 90);
+    search(&Cluster::new(true), 90);
 }
 
 #[test]
 fn no_team_gets_around_a_budget_a_throttle_or_a_pending_change() {
     for two_person_approval in [false, true] {
-        let start = Cluster::new(chancery_authority::CLUSTER_VERSION, two_person_approval);
+        let start = Cluster::new(two_person_approval);
         let accepted = explore(&start, 40, |it| it.team_steps());
         assert!(accepted.contains("SLOW_AGENT") && accepted.contains("PUT_BUDGET"));
     }
@@ -132,53 +129,11 @@ fn no_team_gets_around_a_budget_a_throttle_or_a_pending_change() {
 #[test]
 fn no_sequence_of_commands_detaches_a_run_from_its_person_or_reuses_an_approval() {
     for two_person_approval in [false, true] {
-        let start = Cluster::with_people(chancery_authority::CLUSTER_VERSION, two_person_approval);
+        let start = Cluster::with_people(two_person_approval);
         let accepted = explore(&start, 40, |it| it.run_steps());
         let names = "LOG_IN CONFIRM_PEOPLE APPROVE_CALL DECLINE_CALL CLAIM_CALL RELEASE_CALL \
                      REPORT_CALL NOTE_PEOPLE EXPOSE_KEY";
         let missing: Vec<_> = (names.split(' ').filter(|it| !accepted.contains(it))).collect();
         assert!(missing.is_empty(), "never carried out: {missing:?}");
     }
-}
-
-#[test]
-fn the_model_detects_the_limit_bypass_in_cluster_version_13() {
-    let start = Cluster::new(chancery_authority::LIMITS_SINCE - 1, false);
-    assert!((0..40).any(|history| {
-        let seeds = Vec::from_iter(history * 50..(history + 1) * 50);
-        let outcome = run(&start, &seeds, |it| it.team_steps(), &mut BTreeSet::new());
-        outcome.is_err_and(|law| law.contains("left the limit"))
-    }));
-}
-
-#[test]
-fn the_model_detects_each_account_bug_that_is_possible_at_cluster_version_20() {
-    use accounts::{Accounts, ESCAPED, KEY_READ, LOGIN_READ, RENAMED, REUSED, UNCONFIRMED};
-    let start = Cluster::with_people(chancery_authority::RUNS_FOR_PEOPLE_SINCE, false);
-    let mut unseen = BTreeSet::from([ESCAPED, KEY_READ, LOGIN_READ, RENAMED, REUSED, UNCONFIRMED]);
-    for history in 0..500 {
-        let (mut cluster, mut accounts) = (start.clone(), Accounts::default());
-        for seed in history * 150..(history + 1) * 150 {
-            for step in Generator::new(seed, &cluster).run_steps() {
-                match step {
-                    // This test takes no backups. Use the step to advance the clock until logins
-                    // and runs have expired.
-                    Step::BackUp => cluster.now_ms += 13 * 3_600_000,
-                    Step::Pass(ms) => cluster.now_ms += ms,
-                    Step::Restore(_) => {}
-                    Step::Send(request) => {
-                        let before = cluster.clone();
-                        let outcome = cluster.send(&request);
-                        for law in accounts.check(&before, &request, &outcome, &cluster) {
-                            unseen.remove(law);
-                        }
-                    }
-                }
-            }
-        }
-        if unseen.is_empty() {
-            return;
-        }
-    }
-    panic!("never detected: {unseen:?}");
 }

@@ -94,7 +94,6 @@ impl Narrator {
             "remove-connection" => gateway::remove(words.word(2)),
             "budget" => budget::put(words.word(2), words.word(3), words.number("limit")),
             "remove-budget" => budget::remove(words.word(2), words.word(3)),
-            "version" => Command::RaiseVersion(words.word(2).parse().unwrap()),
             "epoch" => Command::OpenEpoch {
                 emergency: words.flag("emergency"),
             },

@@ -138,12 +138,7 @@ impl World {
     /// A cluster with the gateway `g`, the connection `pay`, and the agents `a` and `b`. Ann and Bea
     /// have logged in, and may run `a`.
     pub fn with_people() -> Self {
-        Self::with_people_at(chancery_authority::CLUSTER_VERSION)
-    }
-
-    pub fn with_people_at(version: u32) -> Self {
         let mut world = Self::with_owners_and_set();
-        world.must("root", Command::RaiseVersion(version));
         world.must("root", Command::PutGateway(gateway::gateway_spec("g")));
         world.must("root", gateway::create("pay"));
         for name in ["a", "b"] {
