@@ -3,6 +3,7 @@
 #![cfg(test)]
 
 mod arrows;
+mod cluster_versions;
 mod fuzz_targets;
 mod manual;
 mod modules;
