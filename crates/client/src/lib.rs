@@ -100,6 +100,8 @@ pub use chancery_enforcement::tool_limit::{
     RuleText, current_rule_message, rule_needs_approval, set_rule_approval,
 };
 pub use chancery_enforcement::tool_limit::{ToolLimit, rule_message};
+#[doc(hidden)]
+pub use chancery_wire::cluster_version;
 pub use client::{Client, Config, Minted};
 pub use clock::SystemClock;
 pub use command::{draw_request_id, meta};

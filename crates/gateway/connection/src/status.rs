@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::{Identity, api};
-use chancery_wire::cluster_version;
+use chancery_client::{Identity, api, cluster_version};
 use http::{Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;

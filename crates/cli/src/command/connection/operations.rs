@@ -171,7 +171,7 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
         && !args.remove
         && let Ok(api) = check_routes(spec, current)
     {
-        warn(&registry, name, &api, output.notes()).await;
+        warn(name, &api, output.notes());
     }
     let routes = match &args.file {
         Some(file) => read_routes(file)?,
@@ -192,7 +192,7 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
         }
     };
     let api = check_routes(spec, &routes)?;
-    warn(&registry, name, &api, output.notes()).await;
+    warn(name, &api, output.notes());
     let kept: BTreeSet<_> = routes.lines().map(str::trim).collect();
     let mut dropped =
         (current.lines().map(str::trim)).filter(|it| !it.is_empty() && !kept.contains(it));

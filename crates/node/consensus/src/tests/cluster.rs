@@ -147,6 +147,10 @@ impl Cluster {
     }
 
     pub(super) async fn with_compaction(compaction: Compaction) -> Self {
+        Self::at_version(chancery_authority::CLUSTER_VERSION, compaction).await
+    }
+
+    pub(super) async fn at_version(version: u32, compaction: Compaction) -> Self {
         let mut cluster = Self {
             board: Switchboard::default(),
             machines: BTreeMap::new(),
@@ -158,7 +162,10 @@ impl Cluster {
         };
         cluster.install_machine(1).await;
         cluster.start(1).await;
-        let bootstrap = cluster.bootstrap();
+        let bootstrap = Bootstrap {
+            version: Some(version),
+            ..cluster.bootstrap()
+        };
         let outcome = cluster.nodes[&1]
             .bootstrap(bootstrap, cluster.request(), TIMEOUT)
             .await

@@ -25,4 +25,5 @@ mod stalled;
 pub(crate) mod storage_suite;
 mod strangers;
 mod switchboard;
+mod upgrade;
 mod wall_clocks;

@@ -426,9 +426,6 @@ impl<'a> Generator<'a> {
     }
 
     fn token_rules(&mut self) -> TokenRules {
-        if !self.has_tenants() {
-            return TokenRules::default();
-        }
         let mut claims = CLAIM_RULES.to_vec();
         claims.retain(|_| self.one_in(2));
         let onward = self.some(2, |it| format!("read {} read", it.pick(&AUDIENCES[1..])));
@@ -504,7 +501,7 @@ impl<'a> Generator<'a> {
             added: self.some(1, |it| key(it.pick(&["s1", "s2"]))),
             removed: self.some(1, |it| key(it.pick(&["s", "s1"]))),
         };
-        Some(match self.below(if self.has_tenants() { 52 } else { 44 }) {
+        Some(match self.below(52) {
             0..16 => Command::UpdateAgent {
                 spec: self.agent(present?, present?),
                 keep_tokens: self.one_in(2),
