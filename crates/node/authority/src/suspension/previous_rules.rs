@@ -23,9 +23,8 @@ impl State {
         let names = self.other_rules(platform).flat_map(|(spec, _)| {
             (spec.rules.iter().flat_map(PlatformRule::names)).chain(placeholders(&spec.tenant))
         });
-        let has_accounts = platform.spec.has_people();
         let names = names
-            .chain(account.filter(|_| has_accounts))
+            .chain(account.filter(|_| platform.spec.has_people()))
             .map(str::to_owned);
         names.chain(WORKLOAD_CLAIMS.map(str::to_owned)).collect()
     }

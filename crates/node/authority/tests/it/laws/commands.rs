@@ -459,7 +459,7 @@ impl<'a> Generator<'a> {
         let new_grants = self.some(2, Self::grant).into();
         let new_sets = self.some(2, |it| set(it.pick(&SETS))).into();
         let new_keys = self.some(2, Self::key).into();
-        let any_tenant = like.is_some_and(|it| it.terms.limits.any_tenant) != (self.one_in(8));
+        let any_tenant = like.is_some_and(|it| it.terms.limits.any_tenant) != self.one_in(8);
         AgentSpec {
             id: agent_id(name),
             keys: keys.map_or(new_keys, |it| it.keys.clone()),
