@@ -33,6 +33,7 @@ mod key;
 mod kubernetes;
 mod login;
 mod manual;
+mod migrate;
 mod node;
 mod operator;
 mod owner;

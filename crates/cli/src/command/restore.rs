@@ -86,6 +86,9 @@ pub struct NewClusterView {
     replaced_admins: Vec<String>,
     #[serde(skip)]
     needs_approval: bool,
+    /// What to check, if the data of an older release was migrated.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub profile: Option<ProfileOutcome>,
 }
@@ -113,6 +116,7 @@ impl NewClusterView {
             resumed_by: restored.resumed_by.as_ref().map(ToString::to_string),
             replaced_admins: (restored.replaced_admins.iter().map(ToString::to_string)).collect(),
             needs_approval: restored.needs_approval,
+            warnings: restored.warnings.clone(),
             profile: None,
         }
     }
@@ -123,6 +127,9 @@ impl NewClusterView {
             format!("{}\n{NEXT}", self.who_resumes()),
             self.cluster_version,
         );
+        for warning in &self.warnings {
+            steps += &format!("\nwarning: {warning}");
+        }
         if !self.replaced_admins.is_empty() {
             let names = self.replaced_admins.join(", ");
             steps += &format!("\nThe previous keys of {names} no longer work.");

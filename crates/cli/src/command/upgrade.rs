@@ -10,6 +10,7 @@ use clap::{Args, Subcommand};
 use futures::future::join_all;
 use serde::Serialize;
 
+use super::migrate::MigrateCommand;
 use crate::{
     cluster_args::ClusterArgs,
     output::{Column, Output},
@@ -28,12 +29,20 @@ pub enum ClusterCommand {
     /// previous release. `chancery node status` shows which cluster version each node supports. If
     /// you do not run this command, the leader raises the version automatically after a day.
     Upgrade(UpgradeArgs),
+    /// Migrate a stopped cluster's data from a release before the previous one
+    ///
+    /// Stop every node. Run `position` on each node, `write` on one, and `install` on the others.
+    /// Then start the nodes. Each step can be repeated. A cluster of one node needs none of this: it
+    /// migrates its data when it starts.
+    #[command(subcommand)]
+    Migrate(MigrateCommand),
 }
 
 impl ClusterCommand {
     pub async fn run(&self, output: Output) -> Result<(), Failure> {
         match self {
             Self::Upgrade(args) => upgrade(args, output).await,
+            Self::Migrate(command) => command.run(output),
         }
     }
 }

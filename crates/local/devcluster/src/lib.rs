@@ -11,6 +11,7 @@ mod directory;
 mod gateway;
 mod guide;
 mod idle;
+mod migration;
 mod network;
 mod nodes;
 pub mod personal;
@@ -160,6 +161,7 @@ pub async fn run(
         gateway.stop().await;
         return served;
     }
+    migration::migrate(&directory, startup.notes)?;
     let mut cluster = nodes::Cluster::new(options, &directory, startup);
     let served = tokio::select! {
         served = cluster.run(count, ports, &gateway) => served,

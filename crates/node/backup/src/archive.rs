@@ -9,7 +9,7 @@ use prost::Message;
 use crate::error::BackupError;
 
 /// The backup format version that this build writes and reads.
-const FORMAT: u32 = 1;
+pub(crate) const FORMAT: u32 = 1;
 /// The maximum size of a part. A part has about 1 MiB of rows, but its last row can have 12 MiB.
 const LONGEST_PART: u64 = 32 << 20;
 

@@ -18,12 +18,17 @@ mod error;
 #[doc(hidden)]
 pub mod fuzz_targets;
 mod location;
+mod migration;
 mod restore;
 
-pub use chancery_consensus::{FirstNode, Operators, Restored, Survivor, first_node_after};
+pub use chancery_consensus::{
+    FirstNode, LogPosition, MigratedSnapshot, OlderData, Operators, Restored, StartError, Survivor,
+    first_node_after,
+};
 
 pub use archive::{Archive, ArchiveWriter};
 pub use encryption::{KeyPair, Keys, Recipients};
 pub use error::BackupError;
 pub use location::{BackupLocation, Sink};
+pub use migration::{install_snapshot, write_snapshot};
 pub use restore::{Progress, Summary, complete_recovery, recover, restore, surviving_data, verify};

@@ -12,6 +12,9 @@ pub enum StartError {
          the node to the cluster again; it gets a new node number"
     )]
     State(#[from] std::io::Error),
+    /// The data needs a migration, or a step of the migration was refused.
+    #[error("{0}")]
+    Migration(String),
     /// Raft's timing settings are invalid.
     #[error("Raft cannot run with these timing settings ({0}): correct the settings")]
     Timing(String),

@@ -81,6 +81,15 @@ pub fn stored_vote(input: &[u8]) -> bool {
     round_trips(input, codec::decode_vote, codec::encode_vote)
 }
 
+/// Checks that a node's position for a migration is accepted only in its one spelling.
+pub fn log_position(input: &[u8]) -> bool {
+    let Ok(Ok(position)) = str::from_utf8(input).map(str::parse::<crate::LogPosition>) else {
+        return false;
+    };
+    assert_eq!(position.to_string().as_bytes(), input);
+    true
+}
+
 /// Checks that a stored log id round-trips.
 pub fn stored_log_id(input: &[u8]) -> bool {
     round_trips(input, codec::decode_log_id, codec::encode_log_id)
@@ -185,6 +194,7 @@ mod tests {
         row,
         entry,
         stored_vote,
+        log_position,
         stored_log_id,
         applied_record,
         history_entry,

@@ -26,6 +26,7 @@
 //!   last free disk space;
 //! - `messaging`: requests between members that do not go through the log;
 //! - `export`, `restoration`: backups, and restoring one under a new cluster ID;
+//! - `migration`: the data of releases before the previous one;
 //! - `freshness`, `skew`, `propose`, `precheck`, `membership`, `bootstrap`, `status`.
 
 #![forbid(unsafe_code)]
@@ -56,6 +57,7 @@ mod leadership;
 mod log_store;
 mod membership;
 mod messaging;
+mod migration;
 mod never_serialised;
 mod options;
 mod outcome;
@@ -101,6 +103,7 @@ pub use gateway_versions::GatewayCall;
 pub use history::{ForwardPage, HistoryBounds, HistoryEntry, HistoryPage, HistoryQuery};
 pub use membership::{ChangeError, Departure, MembershipChange, Progress};
 pub use messaging::{PeerContext, PeerHandler, PeerHandlers, PeerMessage, SendError};
+pub use migration::{LogPosition, Migrated, MigratedSnapshot, OlderData};
 pub use options::{Compaction, DirectoryIdentity, Options, Timing};
 pub use outcome::{Outcome, Proposal, ProposeError};
 pub use peer_record::PeerRecord;

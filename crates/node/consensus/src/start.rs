@@ -13,7 +13,7 @@ use std::{
 use chancery_authority::Settings;
 use chancery_credential::{NodeNumber, Revision};
 use chancery_revocation::View;
-use chancery_storage::{DataDirectory, LogStore as Log, Reached, StateStore};
+use chancery_storage::{DataDirectory, LogStore as Log, Reached, StateStore, completion};
 use futures::{FutureExt as _, future::BoxFuture};
 use parking_lot::Mutex;
 use tokio::{
@@ -22,6 +22,7 @@ use tokio::{
 };
 
 use crate::{
+    codec::{decode_entry, encode_log_id},
     comparison::Comparison,
     consensus::{Consensus, Inner, Running, Shared, TaskGuard},
     disk_room::DiskMonitor,
@@ -76,6 +77,7 @@ impl Consensus {
         async move {
             let (hold, released) = pair();
             let opened = open(&options, hold).await?;
+            purge_older_entries(&opened).await?;
             let membership = opened.published.position.read().membership.clone();
             check_own_key(&options, &membership)?;
             check_not_running(&options, &membership).await?;
@@ -464,6 +466,31 @@ async fn open(options: &Options, hold: Hold) -> Result<Opened, StartError> {
         published,
         hold,
     })
+}
+
+/// Purges the entries from before the previous release's cluster version. This build lacks their
+/// rules, so a node that joins or lags must get a snapshot instead.
+async fn purge_older_entries(opened: &Opened) -> std::io::Result<()> {
+    let Some(Revision(through)) = opened.published.state.read().older_entries_end() else {
+        return Ok(());
+    };
+    // After a migration, Raft purges the whole log, which then ends before the state.
+    if opened.log.last_index() < Some(opened.published.revision().0) {
+        return Ok(());
+    }
+    let (log, store) = (opened.log.clone(), opened.store.clone());
+    let (on_flushed, flushed) = completion();
+    let purging = run_blocking(move || {
+        let Some((_, entry)) = log.read(through..through + 1, usize::MAX)?.pop() else {
+            on_flushed(Ok(()));
+            return std::io::Result::Ok(());
+        };
+        store.sync()?;
+        let log_id = encode_log_id(&decode_entry(entry)?.log_id);
+        Ok(log.purge_through(through, log_id, on_flushed)?)
+    });
+    purging.await??;
+    flushed.await
 }
 
 async fn build_raft(

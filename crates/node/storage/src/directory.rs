@@ -31,6 +31,7 @@ const LOCK: &str = "LOCK";
 /// log.synced    the number of the last synced batch of the log
 /// state/        RocksDBs of the state, numbered; INSTALLED names the current one
 /// checkpoints/  images of the state, named by applied index
+/// MIGRATION     after a migration: its record, and in before-migration/ the older data
 /// ```
 ///
 /// Other files in the directory are ignored. Beside it, `<name>.reached` records how far the node
@@ -72,7 +73,7 @@ impl DataDirectory {
             state::CHECKPOINTS,
         ];
         match Marker::read(path)? {
-            Some((found, Phase::Member | Phase::Outdated)) => {
+            Some((found, Phase::Member | Phase::Outdated | Phase::Migrating)) => {
                 return Err(Error::AlreadyAMember {
                     path: path.to_owned(),
                     node: found.node,
@@ -128,7 +129,7 @@ impl DataDirectory {
     /// identifies. Returns the marker that is stored there.
     fn check_member(path: &Path, marker: &Marker) -> Result<Marker> {
         let found = match Marker::read(path)? {
-            Some((found, Phase::Member)) => found,
+            Some((found, Phase::Member | Phase::Migrating)) => found,
             Some((found, Phase::Outdated)) => {
                 return Err(Error::Outdated {
                     path: path.to_owned(),

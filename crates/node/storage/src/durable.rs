@@ -153,6 +153,15 @@ pub(crate) fn children(path: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
+/// Copies a file without syncing it. An immutable file is linked, so that it takes no more space.
+pub(crate) fn copy_file(from: &Path, to: &Path, is_immutable: bool) -> Result<()> {
+    let copied = match is_immutable {
+        true => fs::hard_link(from, to),
+        false => fs::copy(from, to).map(drop),
+    };
+    copied.map_err(Error::io(from, "copy"))
+}
+
 /// Renames a file or a directory. Nothing may exist at `to`.
 pub(crate) fn rename(from: &Path, to: &Path) -> Result<()> {
     fs::rename(from, to).map_err(Error::io(to, "move the file into place"))

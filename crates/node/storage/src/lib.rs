@@ -19,6 +19,7 @@
 //! - `chain`: finds writes that are missing in the middle of a database
 //! - `framing`: finds the damage on which RocksDB would never return
 //! - `reached`: a file beside the directory that records how far the node has applied the log
+//! - `migration`: the mark, the record and the copy of a directory whose data is being migrated
 //! - `read_only`: the log and the state of a stopped node, read without any write
 //! - `durable`, `sealed`: small files that are replaced atomically and have a checksum
 //! - `simulated` (under `--cfg simulation` only): replaces `database` and `durable` by disks in
@@ -43,6 +44,7 @@ mod framing;
 pub mod fuzz_targets;
 mod log;
 mod marker;
+mod migration;
 #[cfg(not(simulation))]
 mod options;
 mod reached;

@@ -10,6 +10,8 @@ const KIND: Kind = Kind {
     name: b"MARK",
     version: 1,
 };
+/// The format of the marker during a migration. Earlier releases refuse it, and ask for a newer build.
+const MIGRATING: Kind = Kind { version: 2, ..KIND };
 
 /// The identity of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,8 +24,7 @@ pub struct Marker {
     pub incarnation: u64,
 }
 
-/// The lifecycle phase of a data directory: being created, in use by a member, or outdated by
-/// another copy.
+/// The lifecycle phase of a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Phase {
     /// The databases are being made.
@@ -32,12 +33,19 @@ pub(crate) enum Phase {
     Member,
     /// The node has since run from another copy, so this one lacks votes and entries.
     Outdated,
+    /// The node has given its position for a migration, so its log must not change.
+    Migrating,
 }
 
 impl Marker {
     /// Writes the marker durably.
     pub(crate) fn write(&self, directory: &Path, phase: Phase) -> Result<()> {
-        durable::replace_file(&directory.join(FILE), &KIND.seal(&self.content(phase)))
+        let kind = if phase == Phase::Migrating {
+            MIGRATING
+        } else {
+            KIND
+        };
+        durable::replace_file(&directory.join(FILE), &kind.seal(&self.content(phase)))
     }
 
     pub(crate) fn content(&self, phase: Phase) -> Vec<u8> {
@@ -46,6 +54,7 @@ impl Marker {
             Phase::Creating => 0,
             Phase::Member => 1,
             Phase::Outdated => 2,
+            Phase::Migrating => 3,
         });
         content.extend_from_slice(&self.cluster);
         content.extend_from_slice(&self.node.to_be_bytes());
@@ -59,7 +68,8 @@ impl Marker {
         let Some(sealed) = durable::read_file(&path)? else {
             return Ok(None);
         };
-        let content = KIND.unseal(&path, &sealed)?;
+        let content =
+            (KIND.unseal(&path, &sealed)).or_else(|_| MIGRATING.unseal(&path, &sealed))?;
         parse(content).map(Some).ok_or_else(|| Error::Damaged {
             path,
             why: "the file is not a valid marker file".into(),
@@ -106,6 +116,7 @@ pub(crate) fn parse(content: &[u8]) -> Option<(Marker, Phase)> {
         0 => Phase::Creating,
         1 => Phase::Member,
         2 => Phase::Outdated,
+        3 => Phase::Migrating,
         _ => return None,
     };
     let marker = Marker {

@@ -50,6 +50,24 @@ impl ReadOnlyStores {
         Rows::new(self.state.clone(), None, &self.directory)
     }
 
+    /// The rows of one table, in the order of their keys.
+    pub fn scan(&self, table: u8) -> Rows {
+        Rows::new(self.state.clone(), Some(table), &self.directory)
+    }
+
+    /// The node's vote.
+    ///
+    /// # Errors
+    /// [`crate::Error::Corrupt`], or a disk I/O error.
+    pub fn vote(&self) -> Result<Option<Bytes>> {
+        log::vote_on_disk(&self.log)
+    }
+
+    /// The data directory, which stays locked as long as a clone of it exists.
+    pub const fn directory(&self) -> &DataDirectory {
+        &self.directory
+    }
+
     /// The index of the last entry that the log holds.
     pub const fn last_index(&self) -> Option<u64> {
         self.extent.last

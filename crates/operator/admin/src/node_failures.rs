@@ -1,7 +1,7 @@
 //! The failures of the commands that work on a node's own files.
 
 use chancery_admission::AdmissionError;
-use chancery_backup::BackupError;
+use chancery_backup::{BackupError, StartError};
 use chancery_keystore::KeyError;
 
 use crate::{Failure, Kind};
@@ -46,6 +46,14 @@ impl From<BackupError> for Failure {
                 Self::usage(&error).next("correct --replace-admin-key, and run the command again")
             }
             _ => failure,
+        }
+    }
+}
+impl From<StartError> for Failure {
+    fn from(error: StartError) -> Self {
+        match error {
+            StartError::Migration(_) => Self::refused(error),
+            _ => Self::local(error),
         }
     }
 }

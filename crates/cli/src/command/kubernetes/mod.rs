@@ -43,6 +43,8 @@ pub enum KubernetesCommand {
     Join(pod::JoinArgs),
     /// In a node's pod: delay termination, so that `admit` can remove the node first
     Leave(pod::PodArgs),
+    /// In a node's pod: wait instead of serving, so that you can run `cluster migrate` there
+    Wait,
 }
 
 impl KubernetesCommand {
@@ -56,6 +58,7 @@ impl KubernetesCommand {
                 Self::Request(args) => pod::request(args, output),
                 Self::Join(args) => pod::join(args, output).await,
                 Self::Leave(args) => pod::leave(args).await,
+                Self::Wait => std::future::pending().await,
             }
         };
         // PID 1 ignores signals that it does not handle. Dropping the command stops its kubectl.

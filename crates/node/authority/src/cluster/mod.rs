@@ -4,6 +4,7 @@
 //! time and wall clock time relate.
 
 mod bootstrap_transitions;
+mod migration;
 pub(crate) mod restore;
 mod version_transitions;
 pub(crate) mod wall_clock;

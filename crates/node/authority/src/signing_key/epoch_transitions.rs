@@ -30,24 +30,6 @@ impl Transition<'_> {
         Ok(Answer::Epoch(number))
     }
 
-    /// Starts an epoch if the limit allows, so that nodes register new keys without waiting for the
-    /// next scheduled rotation. A step of the migration.
-    pub(crate) fn open_epoch_for_new_keys(&mut self) {
-        let lack_keys = self
-            .state
-            .issuers()
-            .any(|issuer| issuer.keys.p256.is_none());
-        let next = self
-            .newest_epoch()
-            .and_then(|newest| successor(newest.number));
-        if let Ok(number) = next
-            && lack_keys
-            && self.state.live_epochs() < MAX_LIVE_EPOCHS
-        {
-            self.put_epoch(number, false);
-        }
-    }
-
     /// Revokes an epoch's signing keys. Revoking the newest epoch also starts the next, so that
     /// nodes can always register a key.
     pub(crate) fn revoke_epoch(&mut self, number: EpochNumber) -> Result<Answer, Rejection> {

@@ -177,7 +177,7 @@ impl Transition<'_> {
 
     /// Releases the oldest standby key if no other ES256 key can sign. It can sign at once, because
     /// standby keys are published in the JWKS in advance.
-    pub(super) fn release_standby_if_needed(&mut self) {
+    pub(crate) fn release_standby_if_needed(&mut self) {
         let none_signs = self.state.shared_keys().all(|key| key.is_standby());
         let oldest = self.state.shared_keys().next().cloned();
         if let Some(oldest) = oldest

@@ -95,7 +95,10 @@ impl Transition<'_> {
         })));
     }
 
-    fn known_issuer(&self, number: IssuerNumber) -> Result<Arc<IssuerRecord>, Rejection> {
+    pub(crate) fn known_issuer(
+        &self,
+        number: IssuerNumber,
+    ) -> Result<Arc<IssuerRecord>, Rejection> {
         let record = self.state.issuer(number).cloned();
         record.ok_or_else(|| Rejection::new(Reason::IssuerUnknown, number))
     }

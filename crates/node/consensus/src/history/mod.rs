@@ -84,6 +84,14 @@ pub struct HistoryBounds {
     pub age: Duration,
 }
 
+impl HistoryBounds {
+    /// Keeps every entry. A node prunes the audit log once it runs.
+    pub(crate) const NONE: Self = Self {
+        bytes: u64::MAX,
+        age: Duration::MAX,
+    };
+}
+
 impl Default for HistoryBounds {
     /// 256 MiB for each of the seven classes, and 90 days.
     fn default() -> Self {

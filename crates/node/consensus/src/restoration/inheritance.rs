@@ -7,18 +7,12 @@ use chancery_credential::{Lineage, NodeNumber};
 use chancery_storage::Row;
 
 use super::invalid;
-use crate::{
-    codec::decode_row,
-    history::{self, HistoryEntry},
-    transparency_log,
-};
+use crate::{codec::decode_row, history, migration::Replay, transparency_log};
 
 /// The state and audit log entries that a restored cluster inherits.
 #[derive(Default)]
 pub struct Inheritance {
-    pub(super) state: State,
-    /// Audit log entries that have not been written as rows yet.
-    pub(super) entries: Vec<HistoryEntry>,
+    pub(super) replay: Replay,
 }
 
 impl Inheritance {
@@ -36,7 +30,7 @@ impl Inheritance {
                 // A restored cluster starts a new transparency log, because the backup may lack
                 // some of the old one's entries. Spending totals are not a part of the state.
             } else if Table::ALL.iter().any(|table| *table as u8 == row.table) {
-                self.state.load_row(decode_row(row.value)?);
+                self.replay.state.load_row(decode_row(row.value)?);
             } else {
                 return Err(invalid(format!(
                     "the data has rows of table {}, which this build does not know: use the build \
@@ -48,14 +42,16 @@ impl Inheritance {
         Ok(history)
     }
 
-    /// Moves the state to the new cluster ID, and checks that it is consistent.
+    /// Migrates the state if it is from an older release, moves it to the new cluster ID, and checks that it is consistent.
     ///
     /// # Errors
     /// The rows are not the state of a cluster, or not all of it.
     pub fn succeed(&mut self, lineage: Lineage, survivor: Option<NodeNumber>) -> io::Result<()> {
-        let succeeded = self.state.succeed(lineage, survivor);
+        self.replay.migrate_rows();
+        let succeeded = self.replay.state.succeed(lineage, survivor);
         succeeded.map_err(|rejection| invalid(rejection.to_string()))?;
-        self.state
+        self.replay
+            .state
             .validate()
             .map_err(|broken| invalid(broken.to_string()))
     }
@@ -63,6 +59,6 @@ impl Inheritance {
     /// The state as far as it was read.
     #[must_use]
     pub const fn state(&self) -> &State {
-        &self.state
+        &self.replay.state
     }
 }

@@ -11,9 +11,7 @@ use std::{
     path::Path,
 };
 
-use chancery_authority::{
-    Actor, Answer, Command, Evidence, Meta, NodeSpec, Reason, RequestId, State,
-};
+use chancery_authority::{Answer, Command, NodeSpec, Reason, Stamped, State};
 use chancery_credential::{KeyThumbprint, NodeNumber, PrincipalName, Revision, Subject};
 use chancery_storage::{DataDirectory, Row, StagedState, StateStore};
 use openraft::vote::RaftLeaderId as _;
@@ -25,6 +23,7 @@ use crate::{
     codec::{AppliedRecord, encode_key, encode_row},
     error::StartError,
     history::{self, HistoryBounds, HistoryEntry},
+    migration::Replay,
     options::DirectoryIdentity,
     peer_record::PeerRecord,
     raft::{CommittedLeaderId, LogId, Membership, StoredMembership},
@@ -72,8 +71,10 @@ pub struct Restored {
     pub former: Revision,
     /// The first revision of the restored cluster.
     pub revision: Revision,
-    /// The cluster version, which is that of the previous cluster.
+    /// The cluster version: that of the previous cluster, unless its data was migrated.
     pub version: u32,
+    /// What the operator should check, if the data was migrated.
+    pub warnings: Vec<String>,
     /// How many agents are registered.
     pub agents: usize,
     /// The only operator who may resume the cluster; `None` if every responder may.
@@ -124,13 +125,15 @@ impl Restoration {
         operators: &Operators,
     ) -> io::Result<Restored> {
         let DirectoryIdentity { lineage, node, .. } = self.identity;
-        let former = self.inherited.state.revision();
+        let former = self.inherited.state().revision();
         let survivor = matches!(first, FirstNode::Survivor).then_some(node);
         self.inherited.succeed(lineage, survivor)?;
-        let Inheritance {
+        let Replay {
             mut state,
             mut entries,
-        } = self.inherited;
+            warnings,
+            ..
+        } = self.inherited.replay;
         if let FirstNode::New(spec) = first {
             let number = state.admit_first(spec);
             let number = number.map_err(|rejection| invalid(rejection.to_string()))?;
@@ -151,10 +154,7 @@ impl Restoration {
         let resumed_by = restorers.find_map(|key| state.reserve_resumption(key));
 
         let revision = state.revision();
-        let rows: Vec<_> = state.rows().collect();
-        for rows in rows.chunks(BATCH) {
-            self.staged.push(rows.iter().map(stored).collect())?;
-        }
+        stage_state(&state, &mut self.staged)?;
         let applied = applied_of(&AppliedRecord {
             last: Some(first_log_id(node, revision)),
             membership: only_voter(&state, node, revision)?,
@@ -165,12 +165,7 @@ impl Restoration {
         let finished = self.staged.finish(applied.clone(), &tally)?;
         self.store.install(finished)?;
 
-        // Apply no retention limits here. The node prunes the audit log once it runs.
-        let bounds = HistoryBounds {
-            bytes: u64::MAX,
-            age: std::time::Duration::MAX,
-        };
-        let writer = history::Writer::new(self.store.clone(), bounds)?;
+        let writer = history::Writer::new(self.store.clone(), HistoryBounds::NONE)?;
         for entries in entries.chunks(BATCH) {
             let rows = writer.rows(entries, state.log_time_ms())?;
             self.store.write(rows, applied.clone())?;
@@ -180,6 +175,7 @@ impl Restoration {
             former,
             revision,
             version: state.version(),
+            warnings,
             agents: state.agent_count(),
             resumed_by,
             replaced_admins: (operators.admin_keys.iter().map(|(name, _)| name.clone())).collect(),
@@ -224,6 +220,15 @@ fn replace_admin_key(
 
 fn invalid(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, why)
+}
+
+/// Adds the rows of `state` to a staged state.
+pub(crate) fn stage_state(state: &State, staged: &mut StagedState) -> io::Result<()> {
+    let mut rows = state.rows().peekable();
+    while rows.peek().is_some() {
+        staged.push(rows.by_ref().take(BATCH).map(|row| stored(&row)).collect())?;
+    }
+    Ok(())
 }
 
 fn stored(row: &chancery_authority::Row) -> Row {
@@ -281,25 +286,14 @@ fn offline_entry(
     command: Command,
     reason: &str,
 ) -> HistoryEntry {
-    let log_time_ms = state.log_time_ms();
+    let Stamped { command, meta, .. } = state.offline(number, command, reason);
     HistoryEntry {
         revision: state.revision(),
-        log_time_ms,
+        log_time_ms: state.log_time_ms(),
         ahead_ms: state.ahead_ms(),
         command,
         named: Vec::new(),
-        meta: Meta {
-            actor: Actor::Bootstrap,
-            evidence: Evidence::Nothing,
-            via: number,
-            authorised_at: state.revision(),
-            reason: reason.to_owned(),
-            request: RequestId {
-                time_ms: log_time_ms,
-                random: [0; 16],
-            },
-            digest: [0; 32],
-        },
+        meta,
         verdict: Ok(Answer::Nothing),
         decided_at: state.revision(),
     }

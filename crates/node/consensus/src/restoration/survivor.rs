@@ -2,20 +2,16 @@
 
 use std::{io, path::Path};
 
-use chancery_authority::{Stamped, State};
+use chancery_authority::State;
 use chancery_credential::{NodeNumber, Revision};
 use chancery_storage::ReadOnlyStores;
-use openraft::{EntryPayload, entry::RaftEntry as _};
 
 use super::Restoration;
 use crate::{
-    codec::{decode_entry, decode_stamped},
     error::StartError,
-    history,
+    migration::{open_stopped, unapplied},
     options::DirectoryIdentity,
-    peers::limits::MAX_APPEND_BYTES,
-    raft::Entry,
-    state_machine::{Loaded, history_entry, load, next_chunk},
+    state_machine::{Loaded, load, next_chunk},
 };
 
 /// The surviving node of a cluster that is being recovered, with its data directory open for
@@ -32,12 +28,7 @@ impl Survivor {
     /// # Errors
     /// The node is running, there is no data directory, or it is damaged.
     pub fn open(path: &Path) -> Result<Self, StartError> {
-        let identity = DirectoryIdentity::of_directory(path)?.ok_or_else(|| {
-            chancery_storage::Error::NotAMember {
-                path: path.to_owned(),
-            }
-        })?;
-        let stores = ReadOnlyStores::open(path, &identity.marker())?;
+        let (identity, stores) = open_stopped(path)?;
         let Loaded { state, .. } = load(stores.rows(), stores.applied(), identity.lineage)?;
         Ok(Self {
             identity,
@@ -101,31 +92,6 @@ impl Survivor {
             }
             restoration.add(chunk)?;
         }
-        let mut next = self.stores.applied().map_or(0, |applied| applied.index + 1);
-        let end = self.stores.last_index().map_or(0, |last| last + 1);
-        while next < end {
-            for (_, entry) in self.stores.entries(next..end, MAX_APPEND_BYTES)? {
-                let entry = decode_entry(entry)?;
-                next = entry.index() + 1;
-                restoration.follow(entry)?;
-            }
-        }
-        Ok(())
-    }
-}
-
-impl Restoration {
-    fn follow(&mut self, entry: Entry) -> io::Result<()> {
-        let (inherited, revision) = (&mut self.inherited, Revision(entry.index()));
-        let EntryPayload::Normal(command) = entry.payload else {
-            inherited.state.advance(revision);
-            return Ok(());
-        };
-        let stamped: Stamped = decode_stamped(command.0)?;
-        let named = history::named(&inherited.state, &stamped);
-        let applied = inherited.state.apply(revision, &stamped);
-        let entry = history_entry(&inherited.state, revision, stamped, named, &applied);
-        inherited.entries.extend(entry);
-        Ok(())
+        unapplied(&self.stores).try_for_each(|entry| restoration.inherited.replay.follow(&entry?))
     }
 }

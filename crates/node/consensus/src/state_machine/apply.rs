@@ -56,6 +56,9 @@ impl StateMachine {
                     }
                     EntryPayload::Normal(command) => {
                         let stamped = decode_stamped(command.0)?;
+                        if !state.has_rules_for(&stamped.command) {
+                            return Err(LoadError::OlderVersion(state.version()).into());
+                        }
                         let compared = self.compare(&stamped.command);
                         let reply = self.carry_out(
                             &mut state,

@@ -3,7 +3,7 @@
 
 use std::io;
 
-use chancery_authority::{Row, State, StateLoader, Table};
+use chancery_authority::{MIN_CLUSTER_VERSION, Row, State, StateLoader, Table};
 use chancery_credential::{Lineage, Revision};
 use chancery_storage::{Applied, Row as StoredRow, Rows};
 
@@ -41,6 +41,13 @@ pub(crate) enum LoadError {
          machine is faulty: remove this node, check the machine, and add a replacement node"
     )]
     Differs(Revision),
+    /// The leader has sent entries or a snapshot from before [`MIN_CLUSTER_VERSION`].
+    #[error(
+        "the leader has sent data of cluster version {0}, but this build needs version \
+         {MIN_CLUSTER_VERSION} or later: finish the upgrade of the other nodes before you add this \
+         one (docs/operations/upgrade.md)"
+    )]
+    OlderVersion(u32),
     #[error("this node's stored state is inconsistent: {0}")]
     Incoherent(String),
     #[error(

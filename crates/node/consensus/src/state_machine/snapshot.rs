@@ -3,6 +3,7 @@
 
 use std::io;
 
+use chancery_authority::MIN_CLUSTER_VERSION;
 use chancery_credential::Lineage;
 use chancery_storage::{Applied, Checkpoint, FinishedState, StateStore};
 
@@ -53,6 +54,10 @@ impl Received {
             return Err(LoadError::Incoherent(
                 "the snapshot's contents do not match what the sender announced".into(),
             ));
+        }
+        let version = loaded.state.version();
+        if loaded.state.is_bootstrapped() && version < MIN_CLUSTER_VERSION {
+            return Err(LoadError::OlderVersion(version));
         }
         Ok(Self { finished, loaded })
     }

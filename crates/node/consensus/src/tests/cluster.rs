@@ -439,7 +439,7 @@ impl Cluster {
     }
 }
 
-fn operator_key() -> KeyThumbprint {
+pub(super) fn operator_key() -> KeyThumbprint {
     KeyThumbprint::of_spki(b"the root operator's key")
 }
 

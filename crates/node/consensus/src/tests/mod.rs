@@ -18,6 +18,7 @@ mod maintenance;
 mod many_agents;
 mod membership_commands;
 mod messaging;
+mod migration;
 mod rejections;
 mod retries;
 mod single_appends;

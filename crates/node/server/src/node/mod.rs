@@ -7,6 +7,7 @@
 //!      ─► signing key wiped and retired ─► consensus
 //! ```
 
+mod migration;
 pub(crate) mod peer_names;
 mod pool;
 mod raft_priority;
@@ -70,6 +71,7 @@ fn serve_boxed(
     Box::pin(async move {
         config.validate()?;
         let installed = InstalledNode::load(&config.data_dir)?;
+        migration::migrate(&config.data_dir, &installed).await?;
         let threads = Threads::start(&config)?;
         let outcome = run(&config, installed, draw_seed, &threads, shutdown).await;
         threads.api.shutdown_background();

@@ -117,7 +117,8 @@ impl ServeError {
 /// Whether a restart cannot fix this consensus startup error, as with corrupt data or a wrong key.
 fn is_final(error: &StartError) -> bool {
     match error {
-        StartError::OtherKey(_)
+        StartError::Migration(_)
+        | StartError::OtherKey(_)
         | StartError::PeerKey(_)
         | StartError::RunsElsewhere(..)
         | StartError::Timing(_) => true,

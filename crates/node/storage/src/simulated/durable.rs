@@ -169,3 +169,7 @@ pub(crate) fn remove(path: &Path) -> Result<()> {
     });
     Ok(())
 }
+
+pub(crate) fn copy_file(from: &Path, to: &Path, _is_immutable: bool) -> Result<()> {
+    replace_file(to, &read_file(from)?.unwrap_or_default())
+}

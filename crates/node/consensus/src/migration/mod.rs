@@ -1,0 +1,309 @@
+//! Migrates the data of a release before the previous one, with all nodes stopped (decision 0092).
+//!
+//! ```text
+//! every node    position   copies its data, and marks it so that no old binary opens it
+//! the source    migrate    replays its log, and replaces its state
+//! the others    install    replace their state by a snapshot of the source's
+//! ```
+//!
+//! Nodes never migrate separately: they would replay different entries, and their states would
+//! differ. Each keeps its vote. Replacing the state is atomic, and every step can be repeated.
+
+mod position;
+mod replay;
+mod snapshot;
+
+use std::{
+    collections::BTreeSet,
+    io,
+    path::{Path, PathBuf},
+};
+
+use chancery_authority::{Command, MIN_CLUSTER_VERSION, State, Table};
+use chancery_credential::{NodeNumber, Subject};
+use chancery_storage::ReadOnlyStores;
+use openraft::{EntryPayload, entry::RaftEntry as _, vote::RaftLeaderId as _};
+
+pub use position::LogPosition;
+pub(crate) use replay::{Replay, unapplied};
+pub use snapshot::MigratedSnapshot;
+
+use crate::{
+    codec::{AppliedRecord, decode_row, decode_stamped, decode_vote},
+    error::StartError,
+    options::DirectoryIdentity,
+    raft::{CommittedLeaderId, LogId, Membership, StoredMembership},
+    state_machine::{Loaded, load},
+};
+
+/// The data of a stopped node that needs a migration. The directory is locked while this exists.
+pub struct OlderData {
+    identity: DirectoryIdentity,
+    stores: ReadOnlyStores,
+    version: u32,
+    replay: Replay,
+    /// The last entry and the latest membership, including entries that the node had not applied.
+    last: LogId,
+    membership: Membership,
+}
+
+/// The result of a migration.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Migrated {
+    /// The cluster version of the older data.
+    pub from_version: u32,
+    /// The first revision of the migrated state.
+    pub revision: u64,
+    /// The copy of the older data.
+    pub copy: PathBuf,
+    /// What the operator should check.
+    pub warnings: Vec<String>,
+}
+
+impl OlderData {
+    /// Reads a stopped node's data and replays its log in memory, without changing a file. Returns
+    /// `None` if the data needs no migration, and then completes an interrupted one.
+    ///
+    /// # Errors
+    /// The node is running, there is no data directory, or it is damaged.
+    pub fn open(path: &Path) -> Result<Option<Self>, StartError> {
+        let (identity, stores) = open_stopped(path)?;
+        if !needs_migration(&stores)? {
+            stores.directory().end_migration()?;
+            return Ok(None);
+        }
+        let Loaded { state, position } = load(stores.rows(), stores.applied(), identity.lineage)?;
+        let version = state.version();
+        let mut next_key = state.next_key_number();
+        let mut replay = Replay {
+            state,
+            ..Replay::default()
+        };
+        let (mut last, mut membership) = (position.last, position.membership.membership().clone());
+        for entry in unapplied(&stores) {
+            let entry = entry?;
+            replay.follow(&entry)?;
+            last = Some(entry.log_id());
+            if let EntryPayload::Membership(changed) = entry.payload {
+                membership = changed;
+            }
+        }
+        replay.migrate_rows();
+        // Verifiers may know a key that today's rules have refused, so its number is never reused.
+        for entry in &replay.entries {
+            next_key += u32::from(matches!(entry.command, Command::OpenIssuer(_)));
+        }
+        replay.state.skip_key_numbers(next_key);
+        replay.state.validate().map_err(io::Error::other)?;
+        Ok(Some(Self {
+            identity,
+            stores,
+            version,
+            replay,
+            last: last.ok_or_else(|| io::Error::other("the state has no log position"))?,
+            membership,
+        }))
+    }
+
+    /// Migrates the data of a cluster's only node, if it needs that.
+    ///
+    /// # Errors
+    /// [`StartError::Migration`] with the steps to take if the node has peers. Nothing is changed
+    /// then.
+    pub fn migrate_alone(path: &Path) -> Result<Option<Migrated>, StartError> {
+        let Some(older) = Self::open(path)? else {
+            return Ok(None);
+        };
+        if older.members() != BTreeSet::from([older.identity.node]) {
+            return Err(StartError::Migration(older.steps()));
+        }
+        let position = older.position(&BTreeSet::new())?;
+        older.migrate(&[position]).map(Some)
+    }
+
+    /// The members of the cluster, according to this node's log.
+    #[must_use]
+    pub fn members(&self) -> BTreeSet<NodeNumber> {
+        position::members(&self.membership)
+    }
+
+    fn steps(&self) -> String {
+        let (what, through) = match self.version < MIN_CLUSTER_VERSION {
+            true => (
+                format!("has cluster version {}", self.version),
+                "run `chancery cluster upgrade`, and ",
+            ),
+            false => ("is from before the shared ES256 key signed".to_owned(), ""),
+        };
+        format!(
+            "this node's data {what}, so it needs a migration. Nothing was changed. Stop every \
+             node, and then:\n  \
+             1. On each node, run `chancery cluster migrate position`.\n  \
+             2. On one node, run `chancery cluster migrate write --out FILE` with all positions.\n  \
+             3. On each other node, run `chancery cluster migrate install FILE`.\n\
+             To avoid the downtime, run release 0.12.0 on every node instead, {through}wait until \
+             this release's `chancery doctor` reports no upgrade problem. See \
+             docs/operations/upgrade.md"
+        )
+    }
+
+    /// Returns the node's position, for a migration without the `omitted` nodes. From now on, no
+    /// earlier release opens the directory.
+    ///
+    /// The set of omitted nodes can only grow, and a node installs only a snapshot that was made from
+    /// its latest position. So if two nodes migrate as sources, the later one has removed every node
+    /// that has the earlier snapshot, and those are too few to elect a leader.
+    ///
+    /// # Errors
+    /// The nodes cannot be omitted, or a disk I/O error.
+    pub fn position(&self, omitted: &BTreeSet<NodeNumber>) -> Result<LogPosition, StartError> {
+        let node = self.identity.node;
+        if omitted.contains(&node) {
+            return Err(refused(format_args!("node {node} cannot leave itself out")));
+        }
+        let given = self.given_position()?;
+        if let Some(other) =
+            (given.iter()).find_map(|given| given.omitted.difference(omitted).next())
+        {
+            return Err(refused(format_args!(
+                "node {other} was left out before, and must stay out: add `--without {other}`, and \
+                 add that machine as a new node after the migration"
+            )));
+        }
+        if self.membership.voter_ids().any(|voter| voter == node.0) {
+            position::check_majority(&self.membership, omitted).map_err(refused)?;
+        }
+        let vote = self.stores.vote()?.map(decode_vote).transpose();
+        let leader = self.last.leader_id;
+        let term = (vote.map_err(io::Error::from)?).map_or(leader.term, |it| it.leader_id.term);
+        // An interrupted installation may have changed the vote, but not the promise.
+        let mut position = given.unwrap_or(LogPosition {
+            cluster_id: self.identity.lineage,
+            node,
+            last: [leader.term, leader.node_id, self.last.index],
+            term,
+            omitted: BTreeSet::new(),
+        });
+        position.omitted.clone_from(omitted);
+        let directory = self.stores.directory();
+        directory.begin_migration(position.to_string().as_bytes())?;
+        Ok(position)
+    }
+
+    /// The position that this node has last given, if its migration has begun.
+    fn given_position(&self) -> Result<Option<LogPosition>, StartError> {
+        let directory = self.stores.directory();
+        if !directory.is_migrating()? {
+            return Ok(None);
+        }
+        let positions = snapshot::read_positions(&directory.migration_record()?)?;
+        Ok(positions
+            .into_iter()
+            .find(|it| it.node == self.identity.node))
+    }
+
+    fn required_position(&self) -> Result<LogPosition, StartError> {
+        self.given_position()?.ok_or_else(|| {
+            refused(
+                "this node has given no position; run `chancery cluster migrate position` first",
+            )
+        })
+    }
+
+    /// Migrates this node's data for the whole cluster, given the position of every member that is not
+    /// omitted. The others then install its [`MigratedSnapshot`].
+    ///
+    /// # Errors
+    /// This node is not the source that the positions determine, or a disk I/O error.
+    pub fn migrate(mut self, positions: &[LogPosition]) -> Result<Migrated, StartError> {
+        let own = self.required_position()?;
+        own.check_source(positions, &self.membership)
+            .map_err(refused)?;
+        let reason = format!("migrated offline from cluster version {}", self.version);
+        let mut commands = self.replay.state.last_migration_commands(&own.omitted);
+        if let Some(revision) = self.replay.refused_removal {
+            commands.push(Command::Suspend(Subject::Everything));
+            self.replay.warnings.push(format!(
+                "everything is suspended, because this release has refused the command at revision \
+                 {revision}, which may have removed access. Read `chancery history` from there, \
+                 repeat what is missing, and then run `chancery resume everything`"
+            ));
+        }
+        for command in commands {
+            self.replay.carry_out(own.node, command, &reason)?;
+        }
+        // A term above every vote makes the migrated state supersede each node's log.
+        let term = positions.iter().map(|it| it.term).max().unwrap_or(own.term);
+        let revision = self.replay.state.revision().0;
+        let last = LogId::new(
+            CommittedLeaderId::new(term.saturating_add(1), own.node.0),
+            revision,
+        );
+        let record = AppliedRecord {
+            last: Some(last),
+            membership: StoredMembership::new(Some(last), without(&self.membership, &own.omitted)?),
+            digest: self.replay.state.digest(),
+            differs_at: None,
+        };
+        let migrated = Migrated {
+            from_version: self.version,
+            revision,
+            copy: self.stores.directory().copy_path(),
+            warnings: std::mem::take(&mut self.replay.warnings),
+        };
+        let replay = std::mem::take(&mut self.replay);
+        self.replace_state(positions, &record, |store, staged| {
+            Ok(snapshot::stage_replayed(&replay, store, staged)?)
+        })?;
+        Ok(migrated)
+    }
+}
+
+fn refused(why: impl std::fmt::Display) -> StartError {
+    StartError::Migration(format!("{why}. Nothing was changed"))
+}
+
+/// Opens the data directory of a stopped node for reading.
+pub(crate) fn open_stopped(path: &Path) -> Result<(DirectoryIdentity, ReadOnlyStores), StartError> {
+    let identity = DirectoryIdentity::of_directory(path)?.ok_or_else(|| {
+        chancery_storage::Error::NotAMember {
+            path: path.to_owned(),
+        }
+    })?;
+    Ok((identity, ReadOnlyStores::open(path, &identity.marker())?))
+}
+
+/// Decides from a few rows and entries, because this runs at every start.
+fn needs_migration(stores: &ReadOnlyStores) -> io::Result<bool> {
+    let mut state = State::default();
+    for table in [Table::Meta, Table::Version, Table::Issuer] {
+        for row in stores.scan(table as u8) {
+            state.load_row(decode_row(row?.value)?);
+        }
+    }
+    if state.version() > 1 || state.issuers().next().is_some() {
+        return Ok(!state.is_current());
+    }
+    // The state is empty or has just been created, as after a power failure, so the log decides.
+    for entry in unapplied(stores) {
+        if let EntryPayload::Normal(command) = entry?.payload {
+            match decode_stamped(command.0)?.command {
+                command if !state.has_rules_for(&command) => return Ok(true),
+                Command::RaiseVersion(_) => return Ok(false),
+                Command::Bootstrap(bootstrap) if bootstrap.version.is_some() => return Ok(false),
+                _ => {}
+            }
+        }
+    }
+    Ok(state.is_bootstrapped())
+}
+
+fn without(membership: &Membership, omitted: &BTreeSet<NodeNumber>) -> io::Result<Membership> {
+    let stays = |node: &u64| !omitted.contains(&NodeNumber(*node));
+    let voters = membership.get_joint_config().iter();
+    let voters = voters.map(|voters| voters.iter().copied().filter(stays).collect());
+    let nodes = membership.nodes().filter(|(node, _)| stays(node));
+    let nodes: std::collections::BTreeMap<_, _> =
+        nodes.map(|(node, it)| (*node, it.clone())).collect();
+    Membership::new(voters.collect(), nodes).map_err(io::Error::other)
+}
