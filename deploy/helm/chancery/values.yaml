@@ -16,6 +16,8 @@ cluster:
 
 # Number of nodes; use an odd number. Lowering it removes nodes from the cluster, except that 0 only stops them.
 replicas: 3
+# If true, the pods start no node, so that you can migrate the data of an older release with `kubectl exec`.
+migration: false
 storage:
   size: 20Gi
   # Storage class of the nodes' volumes. If empty, the default class is used.

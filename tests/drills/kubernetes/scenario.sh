@@ -1,7 +1,7 @@
 #!/bin/sh
 # Runs the commands of the Kubernetes docs in the test cluster, and checks their effects. See run.sh.
 #
-#   scenario.sh [chart] [pool] [manifests] [released_chart]    by default, all four parts
+#   scenario.sh [chart] [pool] [manifests] [released_chart] [migration]    by default, all five parts
 #   scenario.sh install_and_stop_an_agent gateways             only the gateways
 set -eu
 project=$(cd "$(dirname "$0")/../../.." && pwd)
@@ -12,7 +12,6 @@ page=docs/operations/kubernetes-and-compose.md
 example=examples/kubernetes/README.md
 gateway_page=docs/operations/gateway.md
 image=registry.example.org/chancery
-released=def14724
 
 log=$KUBE_STATE/log/scenario
 exec 4>&1 >"$log" 2>&1
@@ -245,11 +244,12 @@ manifests() {
     uninstall
 }
 
-# An upgrade from the released chart.
-released_chart() {
+# Installs the chart and the binary of the commit $1, and admits its nodes from outside.
+install_release() {
+    released=$1
     new_directory
     mkdir released
-    git -C "$project" archive $released deploy/helm deploy/kubernetes | tar -x -C released
+    git -C "$project" archive "$released" deploy/helm deploy/kubernetes | tar -x -C released
     "$project/tests/drills/kubernetes/images.sh" "${CHANCERY_RELEASED:?}/$released/chancery" $image:released
     kubectl create namespace chancery
     within create secret generic chancery-sealing-key --from-literal=sealing-key="$(openssl rand -hex 32)"
@@ -258,6 +258,12 @@ released_chart() {
     released_admit() { PATH="$CHANCERY_RELEASED/$released:$PATH" released/deploy/kubernetes/admit.sh "$@"; }
     eventually released_admit chancery-0 --trust-domain example.org --issuer-url https://chancery.example.org --operator alice
     for pod in chancery-1 chancery-2; do eventually released_admit $pod; done
+    eventually has_ready_pods chancery 3
+}
+
+# A rolling upgrade from the latest release's chart.
+released_chart() {
+    install_release "${LATEST_RELEASE:?}"
     eventually has_voters 3
     nodes=$(members)
     keys=$(within get secret chancery-sealing-key --output json)
@@ -281,11 +287,24 @@ released_chart() {
     uninstall
 }
 
+# A migration from the first release that had a chart.
+migration() {
+    install_release "${FIRST_CHART:?}"
+    (PATH="$CHANCERY_RELEASED/$released:$PATH" && hash -r && eventually forward &&
+        chancery owner add before-the-migration --endpoint localhost:7411 && stop_forwarding)
+    docs $page 'Migrate from an older release'
+    eventually has_voters 3
+    chancery owner list --endpoint localhost:7411 | grep before-the-migration || fail 'the migration lost a change'
+    ok "migrated the nodes of $released"
+    uninstall
+}
+
 everything() {
     chart
     pool
     manifests
     released_chart
+    migration
     all_blocks_ran $page $example $gateway_page || fail 'a marked code block was not run'
 }
 

@@ -43,6 +43,12 @@
   {{- $node := first $pod.containers }}
   {{- $_ := set $node "image" $image }}
   {{- $_ := set $node "resources" $.Values.resources }}
+  {{- if $.Values.migration }}
+    {{- $_ := set $node "args" (list "kubernetes" "wait") }}
+    {{- range list "startupProbe" "livenessProbe" "readinessProbe" "lifecycle" }}
+      {{- $_ := unset $node . }}
+    {{- end }}
+  {{- end }}
   {{- range $pod.initContainers }}
     {{- $_ := set . "image" $image }}
   {{- end }}
