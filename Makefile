@@ -32,9 +32,8 @@ RUN_STEPS := tests/harness/tiers/steps.py
 RUN_TASK := tests/harness/tiers/task.sh
 RUST_TESTS := tests/harness/tiers/rust.py
 
-# Oldest first, as in tests/harness/rust/released.rs.
-RELEASES := 9d3fb3d def14724 b7da7d17 158392b8 eabbfc65 5d12a0da
-export LATEST_RELEASE := $(lastword $(RELEASES))
+# The same commit as in tests/harness/rust/released.rs.
+export LATEST_RELEASE := 41b1f43f
 
 # Set these on the command line. Environment variables of the same names must not deselect tests.
 NAME =
@@ -96,7 +95,7 @@ test: ## Test the crates, the client packages and the docs' commands, then run r
 ci:
 	@$(RUN_STEPS) check check-simulator test test-upgrade
 
-test-all: ## Run the steps of the gate (.ci/run), and add older releases, third-party clients, load, faults and simulation
+test-all: ## Run the steps of the gate (.ci/run), and add third-party clients, load, faults and simulation
 	@$(RUN_STEPS) ci full-rust full-clients full-rest
 
 # What test-all adds, in parts that can run on different machines.
@@ -168,10 +167,10 @@ test-unit: rocksdb ## Run the Rust tests that start no node; TEST=text selects t
 test-e2e: rocksdb binary install-test-tools ## Run the Rust tests that start real processes
 	@$(WITH_BINARY) $(RUST_TESTS) e2e $(SELECTED)
 
-test-upgrade: rocksdb binary released-latest install-test-tools ## Upgrade a running cluster from the latest release
+test-upgrade: rocksdb binary released install-test-tools ## Upgrade a running cluster from the latest release
 	@$(WITH_BINARY) $(RUST_TESTS) upgrade $(SELECTED)
 
-test-extended: rocksdb binary released setup-interop setup-console ## Run the Rust tests that need an older release, a third-party program or Chromium
+test-extended: rocksdb binary released setup-interop setup-console ## Run the Rust tests that need the latest release, a third-party program or Chromium
 	@$(WITH_BINARY) $(RUST_TESTS) extended $(SELECTED)
 
 test-load: rocksdb binary install-test-tools ## Run the Rust tests under load and faults
@@ -195,14 +194,11 @@ binary: $(if $(CHANCERY_BIN),,rocksdb) ## Build the optimized binary that tests 
 sdk-examples:
 	@cargo build --workspace --examples
 
-released: ## Build the binaries of earlier releases, for the upgrade tests
-	@tests/releases/build.sh "$$CHANCERY_RELEASED" $(RELEASES)
-
-released-latest:
+released: ## Build the latest release's binary, for the upgrade tests
 	@tests/releases/build.sh "$$CHANCERY_RELEASED" $(LATEST_RELEASE)
 
 install-test-tools:
-	@tests/harness/scripts/need.sh curl:curl ip:iproute2 nft:nftables openssl:openssl sysctl:procps
+	@tests/harness/scripts/need.sh curl:curl ip:iproute2 nft:nftables openssl:openssl sysctl:procps xz:xz-utils
 	@tests/harness/scripts/tool.sh cargo-nextest || true
 
 package: rocksdb-optimized ## Build a .deb, a tarball, an image and an apt repository in target/package

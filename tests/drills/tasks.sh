@@ -34,7 +34,7 @@ drill-replace() {
 
 ## Test OAuth behind HAProxy and nginx through an upgrade, crashes, node changes and three key rotations
 drill-oauth() {
-    need binary released-latest setup-interop setup-oauth
+    need binary released setup-interop setup-oauth
     cargo build --workspace --bin drill-oauth
     PATH=$PATH:/usr/sbin
     for balancer in haproxy nginx; do

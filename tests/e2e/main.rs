@@ -44,6 +44,7 @@ mod leases;
 mod limits;
 mod malformed_requests;
 mod membership;
+mod migration;
 mod names;
 mod narrowing;
 mod nemesis;

@@ -82,12 +82,11 @@ fn every_released_protobuf_field_and_method_still_exists() {
     let now = Api::default()
         .read(FILE_DESCRIPTOR_SET)
         .read(PEER_FILE_DESCRIPTOR_SET);
-    for commit in &released::commits() {
-        let released = Api::default().read(&fs::read(released::file(commit, "api.binpb")).unwrap());
-        assert!(released.0.len() > 400, "{}", released.0.len());
-        for (name, shape) in &released.0 {
-            assert_eq!(now.0.get(name), Some(shape), "{name} of {commit}");
-        }
+    let released =
+        Api::default().read(&fs::read(released::file(released::LATEST, "api.binpb")).unwrap());
+    assert!(released.0.len() > 400, "{}", released.0.len());
+    for (name, shape) in &released.0 {
+        assert_eq!(now.0.get(name), Some(shape), "{name}");
     }
 }
 
@@ -95,25 +94,21 @@ fn every_released_protobuf_field_and_method_still_exists() {
 #[test]
 fn every_released_command_and_option_is_still_accepted() {
     let home = tempfile::tempdir().unwrap();
-    // Most lines are the same in every release.
-    let mut seen = HashSet::new();
-    for commit in &released::commits() {
-        let commands = fs::read_to_string(released::file(commit, "cli.txt")).unwrap();
-        for line in commands.lines().filter(|it| seen.insert((*it).to_owned())) {
-            let (command, options) = line.split_once(':').unwrap();
-            let words = command.split(' ').filter(|word| *word != "(top)");
-            let words: Vec<&str> = words.collect();
-            let output = Build::this().succeed(home.path(), &[&words[..], &["--help"]].concat());
-            let help = String::from_utf8(output.stdout).unwrap();
-            for option in options.split_whitespace().filter(|it| !help.contains(*it)) {
-                // The help shows a better name instead, but this one still has to work.
-                let tried = run(home.path(), &[&words[..], &[option]].concat());
-                let stderr = String::from_utf8(tried.stderr).unwrap();
-                assert!(
-                    !stderr.contains("unexpected argument"),
-                    "`{command}` lost {option}: {stderr}"
-                );
-            }
+    let commands = fs::read_to_string(released::file(released::LATEST, "cli.txt")).unwrap();
+    for line in commands.lines() {
+        let (command, options) = line.split_once(':').unwrap();
+        let words = command.split(' ').filter(|word| *word != "(top)");
+        let words: Vec<&str> = words.collect();
+        let output = Build::this().succeed(home.path(), &[&words[..], &["--help"]].concat());
+        let help = String::from_utf8(output.stdout).unwrap();
+        for option in options.split_whitespace().filter(|it| !help.contains(*it)) {
+            // The help shows a better name instead, but this one still has to work.
+            let tried = run(home.path(), &[&words[..], &[option]].concat());
+            let stderr = String::from_utf8(tried.stderr).unwrap();
+            assert!(
+                !stderr.contains("unexpected argument"),
+                "`{command}` lost {option}: {stderr}"
+            );
         }
     }
 }
@@ -136,12 +131,10 @@ fn every_reason_metric_and_path_still_exists() {
         }
     }
     let quoted: HashSet<&str> = sources.split('"').collect();
-    for commit in &released::commits() {
-        for word in fs::read_to_string(released::file(commit, "words.txt"))
-            .unwrap()
-            .lines()
-        {
-            assert!(quoted.contains(word), "{word}");
-        }
+    for word in fs::read_to_string(released::file(released::LATEST, "words.txt"))
+        .unwrap()
+        .lines()
+    {
+        assert!(quoted.contains(word), "{word}");
     }
 }

@@ -23,8 +23,6 @@ here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=tests/harness/scripts/suite.sh
 . "$here/../../harness/scripts/suite.sh"
 need curl:curl javac:default-jdk-headless jq:jq mvn:maven npm:npm pg_ctlcluster:postgresql unzip:unzip
-# Without it, one test of upgrades is skipped.
-"$tests/harness/scripts/need.sh" qemu-x86_64:qemu-user || true
 ! command -v micromamba >/dev/null 2>&1 || "$install" conda "$into/kube-apiserver" kubernetes-server=1.34.3 etcd=3.4.16
 "$install" npm "$into/issuer" "$here/package.json"
 cp "$here/issuer.mjs" "$into/issuer/"

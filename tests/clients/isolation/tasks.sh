@@ -19,6 +19,6 @@ drill-isolation-kills() {
 
 ## Measure what isolation adds to the start of a run and to a request
 bench-isolation() {
-    need binary released-latest
+    need binary released
     RELEASED_BIN=$CHANCERY_RELEASED/$LATEST_RELEASE/chancery with_binary tests/clients/isolation/run.sh benchmark
 }

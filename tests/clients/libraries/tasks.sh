@@ -2,7 +2,7 @@
 
 ## Run the conformance suite against the five languages' packages and the examples: ARGS='python -k killed' or ARGS=--faults
 suite-libraries() {
-    need binary released-latest
+    need binary released
     with_binary tests/clients/libraries/run.sh "$@"
     [ $# = 0 ] || return 0
     for language in typescript java; do

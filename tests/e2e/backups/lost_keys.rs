@@ -6,7 +6,7 @@ use chancery_tests::{
     agent::{Agent, mint},
     chancery::{Build, json, run, succeed},
     cluster::Cluster,
-    released::unpack,
+    released::{LATEST_CLUSTER_VERSION, unpack},
     until::until,
 };
 
@@ -173,7 +173,7 @@ async fn recover_replaces_an_admins_key_only_for_the_holder_of_the_root_ca() {
 
 #[test]
 fn an_admins_key_is_replaced_in_the_data_of_older_cluster_versions() {
-    for (commit, version) in [("9d3fb3d", 1), ("def14724", 11), ("eabbfc65", 20)] {
+    for commit in ["9d3fb3d", "def14724", "eabbfc65"] {
         let home = unpack(commit);
         let home = home.path();
         new_profile(home, "new", "127.0.0.1:7411", "cluster/ca");
@@ -183,9 +183,9 @@ fn an_admins_key_is_replaced_in_the_data_of_older_cluster_versions() {
         let admin = admins.split([',', '\n']).next().unwrap();
         let replace = format!("--ca cluster/ca --replace-admin-key {admin}=new/identity.pub");
         let recovered = json(home, &words(&format!("{recover} --yes {replace}")));
-        assert_eq!(recovered["cluster_version"], version);
+        assert_eq!(recovered["cluster_version"], LATEST_CLUSTER_VERSION);
         assert_eq!(recovered["replaced_admins"][0], admin);
-        assert_eq!(recovered["resumed_by"] == admin, version >= 12);
+        assert_eq!(recovered["resumed_by"], admin);
         // Check the recovered data with a dry run of `recover` (no `--yes`), which verifies the
         // data's consistency and digest as it reads them.
         assert!(told(home, 2, recover).contains("the admins "));

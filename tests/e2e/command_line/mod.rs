@@ -21,7 +21,6 @@ mod private_files;
 mod probe;
 mod quickstart;
 mod reading;
-mod released;
 mod renewal;
 mod revoked_credentials;
 mod saved_files;

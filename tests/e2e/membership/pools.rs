@@ -14,6 +14,7 @@ use chancery_tests::{
     chancery::{binary, json, run, succeed},
     cluster::{Cluster, long_retries},
     exporter::files,
+    pool::{Replica, address},
     until::until,
 };
 use rustix::process::Signal;
@@ -23,11 +24,6 @@ use serde_json::Value;
 /// outside the network.
 const HOSTS: [u8; 3] = [101, 102, 103];
 const OUTSIDE: u8 = 104;
-
-fn address(cluster: &Cluster, host: u8) -> Ipv4Addr {
-    let [a, b, c, _] = cluster.nodes[0].address.octets();
-    Ipv4Addr::new(a, b, c, host)
-}
 
 fn admin(cluster: &Cluster, line: &str) -> Value {
     let line = format!("{line} --profile profile");
@@ -61,78 +57,6 @@ async fn until_members(cluster: &Cluster, count: usize) {
         (admin(cluster, "node list").as_array()?.len() == count).then_some(())
     })
     .await;
-}
-
-struct Replica {
-    process: Process,
-    address: Ipv4Addr,
-    directory: PathBuf,
-}
-
-impl Replica {
-    fn start(cluster: &Cluster, secret: &str, host: u8) -> Self {
-        let (address, directory) = (
-            address(cluster, host),
-            cluster.path().join(format!("r{host}")),
-        );
-        let mut command = Command::new(binary());
-        command
-            .args(["pool", "serve", "--secret", secret, "--dir"])
-            .arg(&directory);
-        for (listener, port) in [("api", 7411), ("peer", 7412), ("admin", 7413)] {
-            command.arg(format!("--{listener}-listen={address}:{port}"));
-        }
-        command.current_dir(cluster.path()).stdin(Stdio::null());
-        let process =
-            Process::start_logged(&mut command, &directory.with_extension("log")).unwrap();
-        Self {
-            process,
-            address,
-            directory,
-        }
-    }
-
-    fn log(&self) -> String {
-        fs::read_to_string(self.directory.with_extension("log")).unwrap()
-    }
-
-    fn client(&self, root: String, agent: &Agent) -> Client {
-        let config = Config {
-            endpoints: vec![format!("{}:7411", self.address)],
-            root,
-            identity: Some(agent.identity()),
-            retry: long_retries(),
-        };
-        Client::new(config).unwrap().with_fixed_endpoints()
-    }
-
-    /// Mints a token, once the replica serves, and returns its id.
-    async fn mint(&self, cluster: &Cluster, agent: &Agent) -> String {
-        let minted = mint(&self.client(cluster.root(), agent)).await;
-        minted
-            .unwrap_or_else(|error| panic!("{error}\n{}", self.log()))
-            .token_id
-    }
-
-    async fn exit_code(&mut self) -> Option<i32> {
-        let process = std::cell::RefCell::new(&mut self.process);
-        until("the replica had exited", async || {
-            process.borrow_mut().try_wait().unwrap()
-        })
-        .await
-        .code()
-    }
-
-    async fn stop(mut self) {
-        self.process.signal(Signal::TERM);
-        assert_eq!(self.exit_code().await, Some(0), "{}", self.log());
-        assert!(!self.directory.join("replica").exists());
-    }
-
-    async fn assert_refused(mut self, reason: &str) {
-        assert_eq!(self.exit_code().await, Some(3), "{}", self.log());
-        assert!(self.log().contains(reason), "{}", self.log());
-    }
 }
 
 /// Exports once, and returns the text of a table.

@@ -6,7 +6,7 @@ use chancery_tests::{
     cluster::Cluster,
     gateway::{Deployment, Program, WebSocket},
     network::Network,
-    released::Release,
+    released,
     until::until,
 };
 use tokio::sync::watch;
@@ -29,20 +29,8 @@ async fn streaming(deployment: &Deployment, name: &str) -> (Program, WebSocket) 
     (program, socket)
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn nodes_and_gateways_are_upgraded_while_agents_of_0_2_0_keep_running() {
-    upgrade_under_agents(Release::V0_2_0).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn nodes_and_gateways_from_before_operations_are_upgraded_while_agents_keep_running() {
-    upgrade_under_agents(Release::BEFORE_OPERATIONS).await;
-}
-
-pub(super) async fn upgrade_under_agents(release: Release) {
-    let Some(released) = release.build() else {
+pub(super) async fn upgrade_under_agents() {
+    let Some(released) = released::latest() else {
         return;
     };
     let mut cluster = Cluster::create_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
@@ -53,14 +41,6 @@ pub(super) async fn upgrade_under_agents(release: Release) {
     let mut deployment = Deployment::on(cluster, 2, &[]).await;
     deployment.succeed(&["budget", "set", "old", "api", "1M", "calls/month"]);
     let (program, mut socket) = streaming(&deployment, "old").await;
-
-    let released = std::mem::replace(&mut deployment.cluster.build, Build::this());
-    let added = deployment.run(&["connection", "add", "new", "--host=api.test", "--no-secret"]);
-    assert_eq!(
-        String::from_utf8_lossy(&added.stderr).contains("upgrade every node"),
-        release.commit == Release::BEFORE_OPERATIONS.commit
-    );
-    deployment.cluster.build = released;
 
     let caller = program.connect("api.test").await;
     let (count, mut counted) = watch::channel(0_u64);
@@ -88,8 +68,8 @@ pub(super) async fn upgrade_under_agents(release: Release) {
         more_calls().await;
         assert!(echoes(&mut socket).await, "a node's upgrade cut a stream");
     }
-    let raise = async || deployment.cluster.raise_version(0).await.ok();
-    assert!(until("the version was raised", raise).await >= Release::LATEST.cluster_version);
+    // The released gateways would be refused at the new cluster version, so the raise waits for them.
+    assert!(deployment.cluster.raise_version(0).await.is_err());
     assert!(echoes(&mut socket).await);
     drop(socket);
 
@@ -108,6 +88,9 @@ pub(super) async fn upgrade_under_agents(release: Release) {
         gateway.start(&flags).await;
         more_calls().await;
     }
+    let raise = async || deployment.cluster.raise_version(0).await.ok();
+    assert!(until("the version was raised", raise).await > released::LATEST_CLUSTER_VERSION);
+    more_calls().await;
     drop(more_calls);
     load.await.unwrap();
 
@@ -117,43 +100,4 @@ pub(super) async fn upgrade_under_agents(release: Release) {
     deployment.succeed(&["stop", "old"]);
     assert!(!echoes(&mut socket).await);
     assert_same_state(&deployment.cluster, &VOTERS).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn doctor_names_what_will_behave_differently_until_the_gateways_are_upgraded() {
-    let Some(released) = Release::BEFORE_OPERATIONS.build() else {
-        return;
-    };
-    let cluster = Cluster::create_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
-    let mut d = Deployment::on(cluster, 1, &[]).await;
-    let role = "--set=role-arn=arn:aws:iam::123456789012:role/agents";
-    d.add_connection_without_secret("aws", &["--preset=aws", "--set=region=us-east-1", role])
-        .await;
-    d.agent("mover", &["connection:aws PUT /work/"]).await;
-    d.agent(
-        "reader",
-        &["connection:aws GET /work/", "connection:api GET /"],
-    )
-    .await;
-    d.succeed(&["budget", "set", "talker", "api", "1M", "tokens/day"]);
-    d.succeed(&["budget", "set", "reader", "api", "1M", "calls/day"]);
-
-    d.cluster.build = Build::this();
-    let warnings = |d: &Deployment| {
-        let report = String::from_utf8(d.run(&["doctor"]).stdout).unwrap();
-        let lines = report
-            .lines()
-            .filter(|it| it.contains("upgraded gateways will"));
-        lines.map(str::to_owned).collect::<Vec<_>>()
-    };
-    let [budget, copies] = <[String; 2]>::try_from(warnings(&d)).unwrap();
-    assert!(budget.contains("/talker api tokens/day"), "{budget}");
-    assert!(copies.contains("/mover at aws"), "{copies}");
-
-    let flags = d.flags();
-    assert_eq!(d.gateways[0].stop().await, Some(0));
-    d.gateways[0].build = Build::this();
-    d.gateways[0].start(&flags).await;
-    assert_eq!(warnings(&d), [""; 0]);
 }

@@ -14,37 +14,46 @@ use chancery_tests::{
     delegation::{exchange, mint_request_for},
     gateway::{Answer, Approver, CONNECTION, Deployment, HOST, Program, SECRET},
     login_provider::{CLIENT_ID, LoginProvider},
-    released::Release,
+    released,
     stop::suspend,
     until::until,
     verify::verdict,
 };
 use serde_json::Value;
 
-use super::{gateways::upgrade_under_agents, roll_followers_first, rollback::roll_back_and_forth};
+use super::{
+    gateways::upgrade_under_agents, pools::roll_while_replicas_join, roll_followers_first,
+    rollback::roll_back_and_forth,
+};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the latest release's binary: make test-upgrade"]
 async fn a_cluster_is_upgraded_under_load_without_a_failed_request() {
-    roll_followers_first(Release::LATEST).await;
+    roll_followers_first().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the latest release's binary: make test-upgrade"]
 async fn nodes_and_gateways_are_upgraded_while_agents_keep_running() {
-    upgrade_under_agents(Release::LATEST).await;
+    upgrade_under_agents().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the latest release's binary: make test-upgrade"]
+async fn pool_replicas_join_during_an_upgrade_and_a_rollback_and_no_call_is_lost() {
+    roll_while_replicas_join().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the latest release's binary: make test-upgrade"]
 async fn every_kind_of_node_file_survives_a_rollback_to_the_latest_release() {
-    roll_back_and_forth(Release::LATEST).await;
+    roll_back_and_forth().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the latest release's binary: make test-upgrade"]
 async fn restrictions_stored_by_the_release_are_enforced_at_each_step_of_an_upgrade() {
-    let Some(released) = Release::LATEST.build() else {
+    let Some(released) = released::latest() else {
         return;
     };
     let cluster = Cluster::of_build(released.clone(), 1).await;
@@ -61,9 +70,6 @@ async fn restrictions_stored_by_the_release_are_enforced_at_each_step_of_an_upgr
         d.cluster.restart(0).await;
         stored.assert_enforced(&d, step).await;
     }
-    let raise = async || d.cluster.raise_version(0).await.ok();
-    until("the version was raised", raise).await;
-    stored.assert_enforced(&d, "version-raised").await;
 
     let flags = d.flags();
     d.cluster.build = Build::this();
@@ -71,6 +77,9 @@ async fn restrictions_stored_by_the_release_are_enforced_at_each_step_of_an_upgr
     d.gateways[0].build = Build::this();
     d.gateways[0].start(&flags).await;
     stored.assert_enforced(&d, "gateway-upgraded").await;
+    let raise = async || d.cluster.raise_version(0).await.ok();
+    until("the version was raised", raise).await;
+    stored.assert_enforced(&d, "version-raised").await;
     stored.held_calls.assert_approval_is_used_once(&d).await;
 }
 

@@ -1,30 +1,22 @@
-//! Tests rolling upgrades under load, from released builds to this build. `make released` provides
-//! the released binaries.
+//! Tests rolling upgrades under load, from the latest release to this build. `make released` provides
+//! the released binary.
 
-mod advice;
-mod approvals;
-mod assertions;
 mod files;
 mod gateways;
-mod handover;
 mod latest;
-mod money;
-mod people;
-mod records;
+mod pools;
 mod rollback;
-mod rules;
-mod shared_key;
 
 use std::{cell::RefCell, fs, sync::atomic::Ordering, time::Instant};
 
 use chancery_client::v1::subject::Subject;
 use chancery_tests::{
-    agent::{AUDIENCE, Agent, add_owner},
-    chancery::{Build, json, succeed},
+    agent::{Agent, add_owner},
+    chancery::Build,
     cluster::Cluster,
     load::Load,
     network::Network,
-    released::Release,
+    released,
     stop::suspend,
     until::until,
 };
@@ -86,20 +78,24 @@ impl Upgrade {
 
     /// Ends the load, and checks that no request failed and that all nodes have the same state.
     async fn end(self) {
-        let tally = self.load.end().await;
-        let written = tally.written.lock().unwrap().0.len();
-        println!(
-            "{} mints, {} verified, {written} changes; {} first tries that the SDK repeated",
-            tally.minted.load(Ordering::Relaxed),
-            tally.verified.load(Ordering::Relaxed),
-            tally.failed_first_tries.load(Ordering::Relaxed),
-        );
-        let failed = tally.failed.lock().unwrap().clone();
-        assert!(failed.is_empty(), "{failed:?}");
-        assert_eq!(tally.unanswered.load(Ordering::Relaxed), 0);
-        assert!(written > 0 && tally.minted.load(Ordering::Relaxed) > 0);
+        assert_no_request_failed(self.load).await;
         assert_same_state(&self.cluster, &VOTERS).await;
     }
+}
+
+async fn assert_no_request_failed(load: Load) {
+    let tally = load.end().await;
+    let written = tally.written.lock().unwrap().0.len();
+    println!(
+        "{} mints, {} verified, {written} changes; {} first tries that the SDK repeated",
+        tally.minted.load(Ordering::Relaxed),
+        tally.verified.load(Ordering::Relaxed),
+        tally.failed_first_tries.load(Ordering::Relaxed),
+    );
+    let failed = tally.failed.lock().unwrap().clone();
+    assert!(failed.is_empty(), "{failed:?}");
+    assert_eq!(tally.unanswered.load(Ordering::Relaxed), 0);
+    assert!(written > 0 && tally.minted.load(Ordering::Relaxed) > 0);
 }
 
 /// The newest cluster version that the build of a node supports.
@@ -127,15 +123,15 @@ async fn assert_same_state(cluster: &Cluster, positions: &[usize]) {
     .await;
 }
 
-async fn roll_followers_first(release: Release) {
-    let Some(released) = release.build() else {
+async fn roll_followers_first() {
+    let Some(released) = released::latest() else {
         return;
     };
     let mut upgrade = Upgrade::begin(released.clone()).await;
     let order = upgrade.order(false).await;
     upgrade.run_as(order[0], &Build::this()).await;
     let newest = newest_version(&upgrade.cluster, order[0]).await;
-    let is_outdated = release.cluster_version < newest;
+    let is_outdated = released::LATEST_CLUSTER_VERSION < newest;
     if is_outdated {
         let refused = upgrade.cluster.raise_version(order[0]).await.unwrap_err();
         assert_eq!(refused.reason(), Some("VERSION_UNKNOWN"), "{refused}");
@@ -175,8 +171,10 @@ async fn roll_followers_first(release: Release) {
     upgrade.end().await;
 }
 
-async fn roll_leader_first_with_a_crash(release: Release) {
-    let Some(released) = release.build() else {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the latest release's binary: make test-extended"]
+async fn a_leader_is_upgraded_first_and_a_node_is_killed_in_between() {
+    let Some(released) = released::latest() else {
         return;
     };
     let mut upgrade = Upgrade::begin(released.clone()).await;
@@ -192,8 +190,10 @@ async fn roll_leader_first_with_a_crash(release: Release) {
 
 /// Each build replays the whole log of the other. The released build creates the clusters: this one
 /// would raise the cluster version at once.
-async fn replay_both_ways(release: Release) {
-    let Some(released) = release.build() else {
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs the latest release's binary: make test-extended"]
+async fn the_release_and_this_build_replay_a_log_to_the_same_state() {
+    let Some(released) = released::latest() else {
         return;
     };
     for (first, second) in [
@@ -224,155 +224,5 @@ async fn replay_both_ways(release: Release) {
             (status.revision > now + 13).then_some(())
         })
         .await;
-    }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn a_cluster_of_the_first_release_is_upgraded_under_load_without_a_failed_request() {
-    roll_followers_first(Release::FIRST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn a_cluster_from_before_gateways_is_upgraded_under_load_without_a_failed_request() {
-    roll_followers_first(Release::BEFORE_GATEWAYS).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn a_cluster_from_before_operations_is_upgraded_under_load_without_a_failed_request() {
-    roll_followers_first(Release::BEFORE_OPERATIONS).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn a_cluster_of_0_2_0_is_upgraded_under_load_without_a_failed_request() {
-    roll_followers_first(Release::V0_2_0).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn a_cluster_of_0_10_1_is_upgraded_under_load_without_a_failed_request() {
-    roll_followers_first(Release::V0_10_1).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn a_leader_of_the_first_release_is_upgraded_first_and_a_node_is_killed_in_between() {
-    roll_leader_first_with_a_crash(Release::FIRST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn a_leader_of_0_2_0_is_upgraded_first_and_a_node_is_killed_in_between() {
-    roll_leader_first_with_a_crash(Release::V0_2_0).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn a_leader_of_the_latest_release_is_upgraded_first_and_a_node_is_killed_in_between() {
-    roll_leader_first_with_a_crash(Release::LATEST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn the_first_release_and_this_build_replay_a_log_to_the_same_state() {
-    replay_both_ways(Release::FIRST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn the_release_before_operations_and_this_build_replay_a_log_to_the_same_state() {
-    replay_both_ways(Release::BEFORE_OPERATIONS).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn release_0_2_0_and_this_build_replay_a_log_to_the_same_state() {
-    replay_both_ways(Release::V0_2_0).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn release_0_10_1_and_this_build_replay_a_log_to_the_same_state() {
-    replay_both_ways(Release::V0_10_1).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn the_latest_release_and_this_build_replay_a_log_to_the_same_state() {
-    replay_both_ways(Release::LATEST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn an_older_client_cannot_drop_grant_conditions_that_it_does_not_know() {
-    let Some(released) = Release::FIRST.build() else {
-        return;
-    };
-    let cluster = Cluster::of(1).await;
-    let home = cluster.path();
-    let grant = format!("{AUDIENCE} ledger:read until=1h tool=ledger.find(amount<=500)");
-    succeed(&home, &["allow", "billing", &grant, "--profile", "profile"]);
-    let id = "spiffe://test.example/billing";
-    let get = ["agent", "get", id, "--profile", "profile"];
-    let before = json(&home, &get);
-    for change in [
-        vec!["agent", "update", id, "--rate", "5", "--reason", "a test"],
-        vec!["allow", id, "https://ledger.example/v2 ledger:read"],
-    ] {
-        let changed = released.run(&home, &[&change[..], &["--profile", "profile"]].concat());
-        assert!(!changed.status.success(), "{change:?}");
-    }
-    assert_eq!(json(&home, &get), before);
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn a_0_10_1_cluster_can_renew_certificates_and_replace_its_root_but_not_set_server_name() {
-    let Some(released) = Release::V0_10_1.build() else {
-        return;
-    };
-    let cluster = Cluster::of_build(released, 1).await;
-    let home = cluster.path();
-    for step in [
-        "node renew --all",
-        "root replace",
-        "root switch",
-        "root retire",
-    ] {
-        let line = format!("{step} --ca ca --profile profile");
-        succeed(&home, &Vec::from_iter(line.split(' ')));
-    }
-    let names = crate::server_names::dns_names(&home.join("n1"));
-    assert_eq!(names, ["chancery.test.example"]);
-    let set = "settings set --server-name lb.test --ttl 4m --profile profile";
-    let refused = Build::this().run(&home, &Vec::from_iter(set.split(' ')));
-    let said = String::from_utf8_lossy(&refused.stderr);
-    assert!(said.contains("needs cluster version 23"), "{said}");
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn diff_and_apply_work_with_nodes_of_older_releases() {
-    for released in [
-        Release::BEFORE_GATEWAYS,
-        Release::BEFORE_OPERATIONS,
-        Release::V0_2_0,
-        Release::V0_10_1,
-        Release::LATEST,
-    ]
-    .into_iter()
-    .filter_map(Release::build)
-    {
-        let cluster = Cluster::create_with(released, Network::loopback(), &SETTINGS, |_| {}).await;
-        let home = cluster.path();
-        succeed(&home, &["agent", "key", "k"]);
-        let text = "[owner.a]\n[agent.one]\nowners=['a']\npublic-keys=['k/identity.pub']\n";
-        fs::write(home.join("r.toml"), text).unwrap();
-        for verb in ["diff", "apply"] {
-            succeed(&home, &[verb, "-f", "r.toml", "--profile", "profile"]);
-        }
     }
 }

@@ -1,11 +1,10 @@
-//! Nodes go from a released build to this one, back, and forward again. Each build reads what the
+//! Nodes go from the latest release to this one, back, and forward again. Each build reads what the
 //! others wrote, and writes every kind of file itself.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs::{self, File},
     io::Write as _,
-    path::PathBuf,
 };
 
 use chancery_client::v1::subject::Subject;
@@ -16,7 +15,7 @@ use chancery_tests::{
     cluster::Cluster,
     network::Network,
     node::Node,
-    released::Release,
+    released,
     stop::suspend,
     until::until,
 };
@@ -25,7 +24,7 @@ use serde_json::Value;
 
 use super::{
     SETTINGS, assert_same_state,
-    files::{self, FirstRelease, KINDS, SPENDING},
+    files::{self, KINDS},
 };
 
 const PROFILE: [&str; 2] = ["--profile", "profile"];
@@ -36,7 +35,7 @@ const COMMANDS: usize = 110;
 const CONFIGURATION: &str = "snapshot_every = 100\n[records]\nsegment_bytes = 65536\n";
 /// The second node deletes old segments, and so writes hourly rollups without waiting for an hour.
 const FEW_SEGMENTS: &str = "keep_bytes = 262144\n";
-/// The audience whose tokens are signed with persistent signing keys.
+/// The audience whose tokens are signed with the shared key.
 const ES256: &str = "https://ledger.example/es256";
 
 fn configure(node: &Node, text: &str) {
@@ -72,10 +71,9 @@ async fn run_as(cluster: &mut Cluster, position: usize, build: &Build) {
     cluster.start(position).await;
 }
 
-/// A voter that the release created, and a learner that this build creates.
+/// A voter that the release created, and a second voter that this build creates.
 struct Rollback {
     cluster: Cluster,
-    release: Release,
     billing: Agent,
     /// The agents that earlier steps suspended.
     suspended: Vec<Agent>,
@@ -84,10 +82,6 @@ struct Rollback {
 }
 
 impl Rollback {
-    const fn is_first_release(&self) -> bool {
-        self.release.cluster_version == 1
-    }
-
     /// Has each node write a snapshot, segments and rollups.
     async fn write(&mut self) {
         let (cluster, step) = (&self.cluster, self.suspended.len());
@@ -126,39 +120,24 @@ impl Rollback {
                 assert_eq!(refused.reason(), Some("AGENT_SUSPENDED"));
             }
         }
-        if !self.is_first_release() {
-            for (step, token) in self.tokens.iter().step_by(SEGMENT).enumerate() {
-                let proof = cluster.path().join(format!("{step}.proof"));
-                let _ = fs::remove_file(&proof);
-                let prove = format!("prove --out {step}.proof");
-                values(
-                    cluster,
-                    build,
-                    &prove,
-                    &[&PROFILE[..], &["--", token]].concat(),
-                );
-            }
+        for (step, token) in self.tokens.iter().step_by(SEGMENT).enumerate() {
+            let proof = cluster.path().join(format!("{step}.proof"));
+            let _ = fs::remove_file(&proof);
+            let prove = format!("prove --out {step}.proof");
+            values(
+                cluster,
+                build,
+                &prove,
+                &[&PROFILE[..], &["--", token]].concat(),
+            );
         }
     }
 
     /// Stops a node, verifies its issuance log with `build`, and restarts it with that binary.
-    /// Returns the contents of the files that the first release ignores.
-    async fn restart(&mut self, position: usize, build: &Build) -> BTreeMap<PathBuf, Vec<u8>> {
-        if !self.is_first_release() && self.cluster.nodes.len() > 1 {
-            self.await_escrow().await;
-        }
+    async fn restart(&mut self, position: usize, build: &Build) {
         assert_eq!(self.cluster.nodes[position].stop(), Some(0));
-        let mut ignored = BTreeMap::new();
-        for (path, (kind, first)) in files::of_node(&self.cluster.nodes[position].directory()) {
-            self.seen.insert(kind);
-            match first {
-                FirstRelease::MustNotSee => assert!(!self.is_first_release(), "{kind}"),
-                FirstRelease::Ignores => {
-                    drop(ignored.insert(path.clone(), fs::read(path).unwrap()))
-                }
-                FirstRelease::Reads => {}
-            }
-        }
+        self.seen
+            .extend(files::of_node(&self.cluster.nodes[position].directory()));
         let verify = format!("records verify --data-dir n{}", position + 1);
         let report = &values(&self.cluster, build, &verify, &[])[0];
         assert_eq!(report["gaps"], serde_json::json!([]), "{report}");
@@ -170,29 +149,14 @@ impl Rollback {
             );
         }
         run_as(&mut self.cluster, position, build).await;
-        ignored
-    }
-
-    /// Waits until each node holds the other's key-encryption key, which it returns after a restart.
-    async fn await_escrow(&self) {
-        for node in &self.cluster.nodes {
-            until("the key-encryption keys were deposited", || async {
-                let (_, metrics) = chancery_tests::http::get(&node.admin(), "/metrics")?;
-                metrics
-                    .contains("\nchancery_sealing_key_keepers 1\n")
-                    .then_some(())
-            })
-            .await;
-        }
     }
 
     /// The JOSE header, with the key's ID, of each node's ES256 tokens.
-    async fn persistent_keys(&mut self) -> Vec<String> {
+    async fn shared_keys(&mut self) -> Vec<String> {
         let mut headers = Vec::new();
-        let nodes = if self.is_first_release() { 0 } else { 2 };
-        for position in 0..nodes {
+        for position in 0..2 {
             let client = self.billing.at(&self.cluster, &[position]);
-            let minted = until("the node had its persistent key", async || {
+            let minted = until("the node had the shared key", async || {
                 client.mint_for(ES256, &["ledger:read"]).await.ok()
             });
             let minted = minted.await;
@@ -204,8 +168,8 @@ impl Rollback {
     }
 }
 
-pub(super) async fn roll_back_and_forth(release: Release) {
-    let Some(released) = release.build() else {
+pub(super) async fn roll_back_and_forth() {
+    let Some(released) = released::latest() else {
         return;
     };
     let this = Build::this();
@@ -215,7 +179,6 @@ pub(super) async fn roll_back_and_forth(release: Release) {
     let mut rollback = Rollback {
         billing: Agent::register(&cluster, "billing").await,
         cluster,
-        release,
         suspended: Vec::new(),
         tokens: Vec::new(),
         seen: BTreeSet::new(),
@@ -227,35 +190,23 @@ pub(super) async fn roll_back_and_forth(release: Release) {
     // This build pins the profile, and creates a node, which receives the release's snapshot.
     values(&rollback.cluster, &this, "profile pin", &PROFILE);
     rollback.cluster.build = this.clone();
-    let is_first_release = rollback.is_first_release();
-    let prepare = |node: &mut Node| {
-        configure(node, &[CONFIGURATION, FEW_SEGMENTS].concat());
-        if !is_first_release {
-            configure(node, "compress = false\n");
-        }
-    };
-    rollback.cluster.join_as(prepare).await;
-    if !is_first_release {
-        let put = format!("audience put {ES256} --algorithm ES256");
-        values(&rollback.cluster, &this, &put, &PROFILE);
-    }
+    let settings = [CONFIGURATION, FEW_SEGMENTS, "compress = false\n"].concat();
+    let joined = rollback
+        .cluster
+        .join_as(|node| configure(node, &settings))
+        .await;
+    rollback.cluster.promote(joined).await;
+    let put = format!("audience put {ES256} --algorithm ES256");
+    values(&rollback.cluster, &this, &put, &PROFILE);
     rollback.write().await;
     let reported = calls::batch(1, vec![calls::entry(&rollback.billing.id, "", "pay.send")]);
     let operator = rollback.cluster.operator();
     calls::report(&operator, &reported).await.unwrap();
-    let keys = rollback.persistent_keys().await;
+    let keys = rollback.shared_keys().await;
 
-    let mut ignored = [BTreeMap::new(), BTreeMap::new()];
-    for (build, is_rollback) in [(&released, true), (&this, false)] {
-        for (position, before) in ignored.iter_mut().enumerate() {
-            let now = rollback.restart(position, build).await;
-            if is_first_release && !is_rollback {
-                assert!(
-                    now == *before,
-                    "the release changed a file that it does not know"
-                );
-            }
-            *before = now;
+    for build in [&released, &this] {
+        for position in 0..2 {
+            rollback.restart(position, build).await;
         }
         assert_same_state(&rollback.cluster, &[0, 1]).await;
         rollback.read(build).await;
@@ -263,92 +214,12 @@ pub(super) async fn roll_back_and_forth(release: Release) {
             &rollback.cluster.path(),
             &[&["calls"][..], &PROFILE].concat(),
         );
-        let has_call_log = release.cluster_version > Release::BEFORE_GATEWAYS.cluster_version;
-        let (text, expected) = match is_rollback && !has_call_log {
-            true => (listed.stderr, "older release"),
-            false => (listed.stdout, "total calls: 1"),
-        };
-        let text = String::from_utf8(text).unwrap();
-        assert!(text.contains(expected), "{text}");
-        assert_eq!(rollback.persistent_keys().await, keys);
+        let text = String::from_utf8(listed.stdout).unwrap();
+        assert!(text.contains("total calls: 1"), "{text}");
+        assert_eq!(rollback.shared_keys().await, keys);
         rollback.write().await;
     }
     rollback.restart(0, &this).await;
 
-    // A node saves its spending totals at a time of its own choosing.
-    if release.cluster_version >= 16 {
-        rollback.seen.remove(SPENDING.0);
-    }
-    let written = KINDS.into_iter();
-    let written =
-        written.filter(|(_, first)| !is_first_release || *first != FirstRelease::MustNotSee);
-    assert_eq!(rollback.seen, written.map(|(kind, _)| kind).collect());
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn every_kind_of_file_survives_a_rollback_to_the_first_release() {
-    roll_back_and_forth(Release::FIRST).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn every_kind_of_file_survives_a_rollback_to_the_release_before_operations() {
-    roll_back_and_forth(Release::BEFORE_OPERATIONS).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn every_kind_of_file_survives_a_rollback_to_0_2_0() {
-    roll_back_and_forth(Release::V0_2_0).await;
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn every_kind_of_file_survives_a_rollback_to_the_release_before_gateways() {
-    roll_back_and_forth(Release::BEFORE_GATEWAYS).await;
-}
-
-/// Release `def14724` writes issuance records that the first release cannot read, even at cluster
-/// version 1.
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-#[ignore = "needs a released binary: make test-extended"]
-async fn issuance_records_set_aside_by_a_rollback_are_readable_after_the_upgrade() {
-    let (Some(first), Some(later)) = (Release::FIRST.build(), Release::BEFORE_GATEWAYS.build())
-    else {
-        return;
-    };
-    let (this, network) = (Build::this(), Network::loopback());
-    let mut cluster = Cluster::create_with(first.clone(), network, &SETTINGS, |_| {}).await;
-    let agent = Agent::register(&cluster, "billing").await;
-    let mut tokens = BTreeSet::new();
-    for build in [&later, &later, &first, &this] {
-        tokens.extend(mint_at(&cluster, &agent, 0, 5).await);
-        assert_eq!(cluster.nodes[0].stop(), Some(0));
-        run_as(&mut cluster, 0, build).await;
-    }
-    assert_eq!(recorded(&cluster, &this), tokens);
-    let report = &values(&cluster, &this, "records verify --data-dir n1", &[])[0];
-    assert_eq!(report["gaps"][0]["cause"], "rollback");
-
-    // Once the version is raised, mints are recorded with their scopes, and all can be proved.
-    until("the version was raised", async || {
-        cluster.raise_version(0).await.ok()
-    })
-    .await;
-    until("a record had its scope", async || {
-        mint_at(&cluster, &agent, 0, 1).await;
-        let found = values(&cluster, &this, "records find --data-dir n1", &[]);
-        (found.last()?["scope"] == "ledger:read").then_some(())
-    })
-    .await;
-    for (number, token) in tokens.iter().enumerate() {
-        let prove = format!("prove --out {number}.proof");
-        values(
-            &cluster,
-            &this,
-            &prove,
-            &[&PROFILE[..], &["--", token]].concat(),
-        );
-    }
+    assert_eq!(rollback.seen, KINDS.into());
 }

@@ -3,6 +3,7 @@
  *
  * CHANCERY_TEST_ROOT     the directory, an absolute path
  * CHANCERY_TEST_JOURNAL  the journal, outside of that directory; records are appended
+ * CHANCERY_TEST_KILL     optional: the number of records after which the process is killed
  *
  * A record is written after its call has succeeded. The order of the records is the order of the
  * calls. A sync has two records, one when it begins and one when it has returned: everything that
@@ -16,6 +17,7 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <pthread.h>
+#include <signal.h>
 #include <stdarg.h>
 #include <stdint.h>
 #include <stdlib.h>
@@ -52,6 +54,7 @@ static dev_t device;
 static char root[PATH_MAX];
 static size_t root_length;
 static uint64_t syncs;
+static long records_until_kill;
 static pthread_mutex_t order = PTHREAD_MUTEX_INITIALIZER;
 
 static int (*real_open)(const char *, int, ...);
@@ -95,12 +98,14 @@ static void resolve(void) {
 __attribute__((constructor)) static void begin(void) {
     const char *directory = getenv("CHANCERY_TEST_ROOT");
     const char *path = getenv("CHANCERY_TEST_JOURNAL");
+    const char *kill_after = getenv("CHANCERY_TEST_KILL");
     struct stat found;
     resolve();
     if (!directory || !path)
         return;
     if (stat(directory, &found) || strlen(directory) >= sizeof root)
         abort();
+    records_until_kill = kill_after ? atol(kill_after) : 0;
     device = found.st_dev;
     root_length = (size_t)(stpcpy(root, directory) - root);
     journal = real_open(path, O_WRONLY | O_CREAT | O_APPEND | O_CLOEXEC, 0600);
@@ -124,6 +129,8 @@ static void tell_parts(enum kind kind, uint64_t ino, uint64_t number, const stru
     }
     if (used > IOV_MAX - 1 || real_writev(journal, all, used) != (ssize_t)(sizeof head + bytes))
         abort();
+    if (records_until_kill > 0 && --records_until_kill == 0)
+        raise(SIGKILL);
 }
 
 static void tell(enum kind kind, uint64_t ino, uint64_t number, const void *data, size_t bytes) {

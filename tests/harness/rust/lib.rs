@@ -38,6 +38,7 @@ pub mod node;
 pub mod oauth;
 pub mod peer;
 pub mod platform;
+pub mod pool;
 pub mod powercut;
 pub mod preload;
 pub mod released;

@@ -12,7 +12,7 @@ use chancery_tests::{
     chancery::Build,
     cluster::{Cluster, short_retries},
     network::Network,
-    released::Release,
+    released,
     until::until_promptly,
 };
 
@@ -20,10 +20,10 @@ use crate::ROUNDS;
 
 const AGENTS: u32 = 1_000_000;
 
-/// Compares the time from restart to first mint of this build and an earlier release, which
+/// Compares the time from restart to first mint of this build and the latest release, which
 /// alternate on the same data.
 pub async fn restart() -> Option<Ratio> {
-    let released = Release::BEFORE_GATEWAYS.build()?;
+    let released = released::latest()?;
     println!("restarts with {AGENTS} agents");
     let cluster = Cluster::create_with(released.clone(), Network::loopback(), &[], |_| {}).await;
     let mut cluster = Crowded::fill(cluster, AGENTS).await.cluster;
@@ -59,8 +59,8 @@ pub async fn restart() -> Option<Ratio> {
     }
     Some(Ratio::of(
         "restart_per_released",
-        "time from a restart to the first mint, with a million agents / that of `def14724`",
-        AtMost(0.4),
+        "time from a restart to the first mint, with a million agents / that of the latest release",
+        AtMost(1.1),
         rounds,
     ))
 }

@@ -40,8 +40,9 @@ use crate::{
 
 /// The names that [`Upstream::flags`] maps to the server. They include every host of a preset, so
 /// that no test reaches a real provider.
-pub const NAMES: [&str; 17] = [
+pub const NAMES: [&str; 18] = [
     "api.test",
+    "api.example",
     "other.test",
     HTTP1_ONLY,
     "api.openai.com",

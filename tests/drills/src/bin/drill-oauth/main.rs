@@ -31,8 +31,7 @@ use chancery_tests::{
     network::Network,
     node::Node,
     oauth::{AssertingClient, TOKEN_FORM},
-    released::Release,
-    tls,
+    released, tls,
     until::{until, until_promptly},
 };
 use clap::{Parser, ValueEnum};
@@ -142,9 +141,7 @@ impl Drill {
     /// Starts three voters of the latest release, and a load balancer that is also configured for
     /// three nodes that join later.
     async fn set_up(kind: Kind, clock: Clock) -> Self {
-        let released = Release::LATEST
-            .build()
-            .expect("the latest release's binary");
+        let released = released::latest().expect("the latest release's binary");
         let host = ISSUER.replace("https://", "");
         // A starting node is not ready until cached copies of the JWKS have expired, so keep the
         // cache time short. The drill's JWKS readers ignore this setting.

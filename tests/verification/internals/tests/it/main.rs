@@ -8,6 +8,7 @@ mod forged_tokens;
 mod interop;
 mod memory;
 mod memory_search;
+mod migrated_state;
 mod released_tables;
 mod secrets;
 mod seeds;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use chancery_authority::Table;
 use chancery_consensus::Survivor;
-use chancery_tests::released::{commits, unpack};
+use chancery_tests::released::{commits_with, unpack};
 
 /// The current build decodes each release's fixture, which covers all tables of that release.
 #[test]
@@ -22,9 +22,10 @@ fn released_data_has_a_readable_row_in_every_table() {
         ("7576f812", Table::Prices),
         ("eabbfc65", Table::HeldCall),
         ("5d12a0da", Table::Person),
+        ("41b1f43f", Table::Pool),
     ];
     let listed = releases.map(|(commit, _)| commit.to_owned());
-    assert_eq!(BTreeSet::from(listed), commits());
+    assert_eq!(BTreeSet::from(listed), commits_with("data.tar.gz"));
     for (commit, newest) in releases {
         let home = unpack(commit);
         let survivor = Survivor::open(&home.path().join("cluster/node/data")).unwrap();

@@ -15,7 +15,6 @@ use std::time::{Duration, Instant};
 use chancery_client::{Client, Error, meta, v1};
 use chancery_tests::{
     agent::{Agent, mint, register},
-    chancery::Build,
     cluster::Cluster,
     network::Network,
     node::Node,
@@ -81,20 +80,17 @@ struct Scenario {
 }
 
 impl Scenario {
-    /// Creates the cluster. `enter` is a command prefix for each node's process.
-    async fn begin(build: Build, enter: &[&str]) -> Self {
+    async fn begin() -> Self {
         let files = tempfile::tempdir().unwrap();
         let library = compile("clock", files.path());
         let mut clocks = Vec::new();
         let mut prepare = |node: &mut Node| {
             let file = files.path().join(&node.name);
             clocks.push(WallClock::of(node.place(), &library, &file));
-            let enter = enter.iter().map(|word| (*word).to_owned());
-            node.place().enter.extend(enter);
         };
         let settings = ["--jwks-max-age", "1s"];
         let mut cluster =
-            Cluster::create_with(build, Network::partitionable(), &settings, &mut prepare).await;
+            Cluster::create_on(Network::partitionable(), &settings, &mut prepare).await;
         for _ in 1..VOTERS.len() {
             let joined = cluster.join_as(&mut prepare).await;
             cluster.promote(joined).await;
@@ -179,7 +175,7 @@ async fn revoke(operator: &Client, token: String) -> Result<v1::RevokeResponse, 
 
 /// Runs every clock jump in turn on one cluster. With a nonzero `CHANCERY_CLOCK_SECONDS`, runs them
 /// concurrently on separate clusters.
-async fn run_all_steps(begin: impl AsyncFn() -> Scenario) {
+async fn run_all_steps() {
     let seconds = std::env::var("CHANCERY_CLOCK_SECONDS").map_or(0, |text| text.parse().unwrap());
     if seconds == 0 {
         let mut scenario = begin().await;
@@ -192,7 +188,7 @@ async fn run_all_steps(begin: impl AsyncFn() -> Scenario) {
     let mut stories = Vec::new();
     let selected = std::env::var("CHANCERY_CLOCK_STEPS").unwrap_or_default();
     for step in STEPS.iter().filter(|step| step.name.contains(&selected)) {
-        stories.push((step, begin().await));
+        stories.push((step, Scenario::begin().await));
     }
     let each = stories
         .iter_mut()
@@ -203,5 +199,5 @@ async fn run_all_steps(begin: impl AsyncFn() -> Scenario) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "under load or faults: make test-load"]
 async fn no_suspension_or_revocation_is_refused_while_clocks_are_wrong() {
-    run_all_steps(async || Scenario::begin(Build::this(), &[]).await).await;
+    run_all_steps().await;
 }
