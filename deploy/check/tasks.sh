@@ -1,5 +1,11 @@
 # shellcheck shell=bash
 
+## Check that the package build refuses a binary that needs an undeclared library
+check-package-libraries() {
+    command -v dpkg-query >/dev/null || skip "the packages' libraries: this is not a Debian system"
+    deploy/package/check-libraries-test.sh
+}
+
 ## Install the tools that validate the deployment and monitoring files
 setup-deploy() {
     deploy/check/tools.sh "$TARGET/deploy"

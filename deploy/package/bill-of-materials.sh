@@ -1,7 +1,7 @@
 #!/bin/sh
-# Prints the software bill of materials, in SPDX 2.3 tag-value format: bill-of-materials.sh VERSION
+# Prints the software bill of materials, in SPDX 2.3 tag-value format: bill-of-materials.sh VERSION LIBRARIES
 set -eu
-version=$1
+version=$1 libraries=$2
 made=$(date -u -d "@$SOURCE_DATE_EPOCH" +%Y-%m-%dT%H:%M:%SZ)
 cat <<HEAD
 SPDXVersion: SPDX-2.3
@@ -31,9 +31,19 @@ PackageLicenseConcluded: NOASSERTION
 PackageLicenseDeclared: MIT
 PackageCopyrightText: NOASSERTION
 Relationship: SPDXRef-chancery CONTAINS SPDXRef-genai-prices
+
+PackageName: libstdc++
+SPDXID: SPDXRef-libstdcxx
+PackageVersion: $(${CXX:-c++} -dumpfullversion -dumpversion)
+PackageDownloadLocation: https://gcc.gnu.org/
+FilesAnalyzed: false
+PackageLicenseConcluded: NOASSERTION
+PackageLicenseDeclared: GPL-3.0-or-later WITH GCC-exception-3.1
+PackageCopyrightText: NOASSERTION
+Relationship: SPDXRef-chancery STATIC_LINK SPDXRef-libstdcxx
 HEAD
 # The system libraries that the container image includes.
-for library in libc6 libgcc-s1 libstdc++6; do
+for library in $libraries; do
     id=SPDXRef-$(printf '%s' "$library" | tr -c 'A-Za-z0-9.-' '-')
     cat <<LIBRARY
 

@@ -21,6 +21,11 @@ gzip_level=9 deb_compression=xz deb_level=6
 say() { printf 'package: %s\n' "$1" >&2; }
 tests/harness/scripts/need.sh dpkg-deb:dpkg apt-ftparchive:apt-utils strip:binutils
 
+# The Debian packages whose shared libraries the binary may use. The tarball and the image need the same ones.
+libraries='libc6 libgcc-s1'
+# shellcheck disable=SC2086
+$here/check-libraries.sh "$binary" $libraries
+
 version=$("$binary" --version | cut -d ' ' -f 2)
 debian=$(dpkg --print-architecture)
 machine=$(uname -m)-linux
@@ -85,15 +90,17 @@ pack -C "$work" -c "$name" | gzip -n -$gzip_level >"$out/$name.tar.gz"
 # ── Debian ───────────────────────────────────────────────────────────────────
 mkdir "$root/DEBIAN"
 installed=$(du -sk --exclude=DEBIAN "$root" | cut -f1)
-# Depend on at least the library versions that the binary was linked with.
-libc=$(dpkg-query -W -f '${Version}' libc6 | sed 's/-.*//')
+# Depend on at least the library versions that the binary was checked against.
+depends=$(for library in $libraries; do
+    printf '%s (>= %s), ' "$library" "$(dpkg-query -W -f '${Version}' "$library" | sed 's/-.*//')"
+done)
 cat >"$root/DEBIAN/control" <<CONTROL
 Package: chancery
 Version: $release
 Architecture: $debian
 Maintainer: The Chancery project <maintainers@chancery.invalid>
 Installed-Size: $installed
-Depends: libc6 (>= $libc), libgcc-s1, libstdc++6, passwd
+Depends: ${depends}passwd
 Recommends: ca-certificates
 Section: net
 Priority: optional
@@ -113,7 +120,7 @@ $here/image.sh "$chancery" "$work/image" "$architecture" "$version" \
 pack -C "$work/image" -cf "$out/chancery-$version-image.tar" .
 
 # ── The software bill of materials ───────────────────────────────────────────
-$here/bill-of-materials.sh "$version" >"$out/chancery-$version.spdx"
+$here/bill-of-materials.sh "$version" "$libraries" >"$out/chancery-$version.spdx"
 
 # ── A repository for apt ─────────────────────────────────────────────────────
 apt=$out/apt

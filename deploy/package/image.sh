@@ -30,10 +30,7 @@ chmod 1777 "$base/tmp"
 # Resolve the libraries as the image will, without ld.so.cache. That selects the distribution's libraries, which
 # the Debian package and the bill of materials name, even if a newer compiler has installed its own.
 loader=$(LC_ALL=C readelf --program-headers "$binary" | sed -n 's/.*interpreter: \(.*\)]/\1/p')
-if ! env -i "$loader" --inhibit-cache --list "$binary" >"$work/libraries"; then
-    echo "package: the binary needs newer libraries than this distribution has: build it with its compiler" >&2
-    exit 1
-fi
+env -i "$loader" --inhibit-cache --list "$binary" >"$work/libraries"
 grep -o '/[^ ]*' "$work/libraries" | while read -r library; do
     install -D "$(readlink -f "$library")" "$base$library"
 done
