@@ -82,7 +82,7 @@ check-changed: rocksdb ## Check and test what uncommitted work or the last commi
 	@tests/harness/tiers/changed.py $(BASE)
 
 CHECKS := compilers check-format check-links check-simulator-patch check-workflows check-scripts check-protos \
-	check-package-libraries check-dependencies beside:check-packages,check-suites rocksdb check-clippy check-docs
+	check-package-libraries check-dependencies beside:check-packages,check-suites rocksdb check-clippy check-sdk-samples check-docs
 
 check: ## Check formatting, lints, types, protos, licences and API documentation; NAME=… runs one check
 	@$(if $(NAME),$(RUN_TASK) "check-$(NAME)",$(RUN_STEPS) $(CHECKS))

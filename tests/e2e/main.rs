@@ -57,7 +57,6 @@ mod private_keys;
 mod proofs;
 mod provider_claims;
 mod released_api;
-mod released_sdk;
 mod replaced_root;
 mod reviews;
 mod revocation_commands;

@@ -57,6 +57,14 @@ check-clippy() {
     cargo clippy --workspace --all-targets -- -D warnings
 }
 
+## Compile the Rust samples of the last release, outside the workspace
+check-sdk-samples() {
+    mkdir -p "$TARGET/sdk-samples"
+    cp Cargo.lock "$TARGET/sdk-samples/"
+    cargo check --offline --quiet --manifest-path tests/releases/rust-sdk/Cargo.toml \
+        --config "resolver.lockfile-path='$TARGET/sdk-samples/Cargo.lock'"
+}
+
 ## Build the API documentation, and fail on a warning
 check-docs() {
     need rocksdb

@@ -1,6 +1,7 @@
 //! Compiles the protocol with protox, so that no `protoc` is needed.
 
 use std::{
+    collections::BTreeSet,
     error::Error,
     fmt::Write,
     fs,
@@ -8,7 +9,8 @@ use std::{
 };
 
 use prost::Message;
-use prost_types::{FileDescriptorSet, field_descriptor_proto::Type};
+use prost_build::{Config, Service, ServiceGenerator};
+use prost_types::{DescriptorProto, FileDescriptorSet};
 
 const ROOT: &str = "../../../proto";
 
@@ -40,23 +42,8 @@ const SECRET: [&str; 23] = [
     ".chancery.peer.v1.ProposeRequest",
 ];
 
-/// The descriptors of the public API of 0.3.0, from which `v1` is generated. Never replace them.
-const RELEASED: &[u8] = include_bytes!("released.binpb");
-
-/// The types of `v1` that were released as `#[non_exhaustive]`.
-const RELEASED_NON_EXHAUSTIVE: &str = "
-    Account AccountState AccountStep BudgetStatus CallDetails CallFilter CallLogPosition
-    CallOperation CallResource CallUsage ConnectionRequirements ExporterStatus ExtendedBudgetUnit
-    GetPricesRequest GetPricesResponse ListAccountsRequest ListAccountsResponse
-    ListBudgetStatusesRequest ListBudgetStatusesResponse ListExportersRequest ListExportersResponse
-    ListLogSegmentsRequest ListLogSegmentsResponse ListLogWritersRequest ListLogWritersResponse
-    ListRequirementsRequest ListRequirementsResponse ListSpendingRequest ListSpendingResponse
-    LogSegment LogState ModelPrice PriceList PriceRate PutPricesRequest PutPricesResponse
-    PutRecordingRequest PutRecordingResponse PutRoutesRequest PutRoutesResponse ReadAuditLogRequest
-    ReadAuditLogResponse ReadCallLogsRequest ReadCallLogsResponse ReadLogSegmentRequest
-    ReadLogSegmentResponse RecordCallsRequest RecordCallsResponse RecordingSettings
-    ReportExporterRequest ReportExporterResponse SearchCallsRequest Spending StoredReport
-    UpdateAccountRequest UpdateAccountResponse WatchConfigurationRequest WatchConfigurationResponse";
+/// Marks a type that can gain fields or variants in any release.
+const NON_EXHAUSTIVE: &str = r#"#[cfg_attr(not(feature = "exhaustive"), non_exhaustive)]"#;
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={ROOT}");
@@ -71,36 +58,62 @@ fn main() -> Result<(), Box<dyn Error>> {
     let between_nodes = protox::compile(&peer, [ROOT])?.encode_to_vec();
     fs::write(out.join("chancery.peer.v1.bin"), between_nodes)?;
 
-    let mut current = protox::compile([log, peer, public].concat(), [ROOT])?;
-    leave_encoded(&mut current, "CheckStreamRequest", "credentials")?;
-    tonic_prost_build::configure()
-        .bytes(".chancery.v1.CheckStreamRequest.credentials")
-        .skip_debug([".chancery.v1.CheckStreamRequest"])
-        .bytes(".chancery.peer.v1")
-        .bytes(".chancery.log.v1")
+    let mut config = Config::new();
+    config
+        .service_generator(Box::new(Services))
+        .bytes([".chancery.peer.v1", ".chancery.log.v1"])
         .boxed(".chancery.log.v1.Connection.account")
         .skip_debug(SECRET)
-        .compile_fds(current)?;
-    fs::write(out.join("rpcs.rs"), rpc_table(&api)?)?;
-    generate_released(&out.join("released"))
+        .enum_attribute(".chancery.v1", NON_EXHAUSTIVE);
+    for message in response_only(&api) {
+        config.message_attribute(format!(".chancery.v1.{message}"), NON_EXHAUSTIVE);
+    }
+    config.compile_fds(protox::compile([log, peer, public].concat(), [ROOT])?)?;
+    Ok(fs::write(out.join("rpcs.rs"), rpc_table(&api)?)?)
 }
 
-/// Makes a field of messages a field of bytes, which has the same encoding. Its reader then chooses
-/// when to decode each message.
-fn leave_encoded(
-    files: &mut FileDescriptorSet,
-    message: &str,
-    field: &str,
-) -> Result<(), Box<dyn Error>> {
-    let found = (files.file.iter_mut())
-        .flat_map(|file| &mut file.message_type)
-        .filter(|it| it.name() == message)
-        .flat_map(|it| &mut it.field)
-        .find(|it| it.name() == field)
-        .ok_or_else(|| format!("{message} has no field `{field}`"))?;
-    found.set_type(Type::Bytes);
-    found.type_name = None;
-    Ok(())
+/// Generates tonic's clients and servers. The server of `CheckStream` gets its tokens still encoded.
+struct Services;
+
+impl ServiceGenerator for Services {
+    fn generate(&mut self, mut service: Service, code: &mut String) {
+        let clients = tonic_prost_build::configure().build_server(false);
+        clients.service_generator().generate(service.clone(), code);
+        for method in &mut service.methods {
+            if method.input_proto_type == ".chancery.v1.CheckStreamRequest" {
+                "crate::EncodedCheckStreamRequest".clone_into(&mut method.input_type);
+            }
+        }
+        let servers = tonic_prost_build::configure().build_client(false);
+        servers.service_generator().generate(service, code);
+    }
+}
+
+/// The top-level messages that no request contains, and that a client therefore never constructs.
+fn response_only(api: &FileDescriptorSet) -> Vec<&str> {
+    let files = api.file.iter().filter(|it| it.package() == "chancery.v1");
+    let messages = Vec::from_iter(files.clone().flat_map(|file| &file.message_type));
+    let methods = files.flat_map(|it| &it.service).flat_map(|it| &it.method);
+    let mut pending = Vec::from_iter(methods.map(|method| method.input_type()));
+    let mut in_requests = BTreeSet::new();
+    while let Some(path) = pending.pop() {
+        if let Some(nested) = path.strip_prefix(".chancery.v1.")
+            && let Some(name) = nested.split('.').next()
+            && in_requests.insert(name)
+            && let Some(message) = messages.iter().find(|it| it.name() == name)
+        {
+            pending.extend(field_types(message));
+        }
+    }
+    let names = messages.iter().map(|message| message.name());
+    names.filter(|name| !in_requests.contains(name)).collect()
+}
+
+/// The types of the fields of a message, and of its nested messages.
+fn field_types(message: &DescriptorProto) -> Vec<&str> {
+    let own = message.field.iter().map(|field| field.type_name());
+    own.chain(message.nested_type.iter().flat_map(field_types))
+        .collect()
 }
 
 /// The files of one package, sorted.
@@ -112,29 +125,6 @@ fn protos(folder: &str) -> Result<Vec<PathBuf>, Box<dyn Error>> {
     files.retain(|file| file.extension().is_some_and(|end| end == "proto"));
     files.sort();
     Ok(files)
-}
-
-/// Generates `v1`, and the conversions between its types and the current ones.
-fn generate_released(out: &Path) -> Result<(), Box<dyn Error>> {
-    fs::create_dir_all(out)?;
-    let descriptors = FileDescriptorSet::decode(RELEASED)?;
-    let mut conversions = String::new();
-    let files = descriptors.file.iter();
-    for file in files.filter(|file| file.package() == "chancery.v1") {
-        for message in &file.message_type {
-            writeln!(conversions, "message!({});", message.name())?;
-        }
-        for enumeration in &file.enum_type {
-            writeln!(conversions, "enumeration!({});", enumeration.name())?;
-        }
-    }
-    fs::write(out.join("conversions.rs"), conversions)?;
-
-    let mut builder = tonic_prost_build::configure().out_dir(out);
-    for name in RELEASED_NON_EXHAUSTIVE.split_whitespace() {
-        builder = builder.type_attribute(format!(".chancery.v1.{name}"), "#[non_exhaustive]");
-    }
-    Ok(builder.skip_debug(SECRET).compile_fds(descriptors)?)
 }
 
 /// Writes the macro `for_each_rpc`.
@@ -149,10 +139,11 @@ fn rpc_table(api: &FileDescriptorSet) -> Result<String, Box<dyn Error>> {
         .collect();
     let mut rows = String::new();
     for service in api.file.iter().flat_map(|file| &file.service) {
-        for method in service.method.iter().filter(|rpc| !rpc.client_streaming()) {
+        for method in &service.method {
             let [request, response] = [method.input_type(), method.output_type()]
                 .map(|name| name.trim_start_matches(".chancery.v1."));
             let kind = match (method.server_streaming(), commands.contains(&request)) {
+                (true, _) if method.client_streaming() => "Duplex",
                 (true, _) => "Stream",
                 (false, true) => "Command",
                 (false, false) => "Call",
@@ -162,8 +153,7 @@ fn rpc_table(api: &FileDescriptorSet) -> Result<String, Box<dyn Error>> {
         }
     }
     Ok(format!(
-        "/// Calls `$each!(Call | Command | Stream, request, response, path)` for every current RPC\n\
-         /// that takes one request.\n\
+        "/// Calls `$each!(Call | Command | Stream | Duplex, request, response, path)` for every RPC.\n\
          #[doc(hidden)] #[macro_export]\n\
          macro_rules! for_each_rpc {{ ($each:ident) => {{\n{rows}}}; }}\n"
     ))

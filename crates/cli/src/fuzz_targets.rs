@@ -13,7 +13,7 @@ use chancery_admin::{
     write::RequestId,
 };
 use chancery_budget::prices::{Prices, import::Catalog};
-use chancery_client::{Profile, RuleText};
+use chancery_client::{Profile, ToolLimit};
 
 use crate::command::{
     agent::fleet_file::fleet_lines, platform::rule::Rule, token::inspect::inspect,
@@ -154,11 +154,11 @@ fn http_rule_argument(input: &[u8]) -> bool {
 
 /// Fuzzes tool limits, which must round-trip.
 fn tool_calls_argument(input: &[u8]) -> bool {
-    let Ok(RuleText(calls)) = text(input).parse::<RuleText>() else {
+    let Ok(ToolLimit(calls)) = text(input).parse::<ToolLimit>() else {
         return false;
     };
     let shown = tool_calls::text(&calls);
-    let again = shown.parse::<RuleText>().unwrap();
+    let again = shown.parse::<ToolLimit>().unwrap();
     assert_eq!(tool_calls::text(&again.0), shown);
     true
 }

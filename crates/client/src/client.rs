@@ -3,11 +3,11 @@
 use std::{future::Future, sync::Arc, time::Duration};
 
 use chancery_wire::{
-    api::token_service_client::TokenServiceClient,
     headers,
     v1::{
         self, principal_service_client::PrincipalServiceClient,
         revocation_service_client::RevocationServiceClient,
+        token_service_client::TokenServiceClient,
     },
 };
 use tonic::{Response, Status, metadata::MetadataValue, transport::Channel};
@@ -168,9 +168,8 @@ impl Client {
             endpoints.counters.call_began();
             endpoints.counters.gave_up();
         })?;
-        if self.tenant.is_some() {
-            return self.with_retry(retry).mint_unary(request, false).await;
-        }
+        let request = tenant::request_for(self.tenant.as_deref(), request);
+        let tenant = request.tenant.clone();
         if endpoints.mint_limit.is_lowered() {
             // An overloaded node still signs an abandoned request, so an early retry doubles its work.
             retry.try_timeout = retry.try_timeout.saturating_mul(2);
@@ -184,35 +183,22 @@ impl Client {
         };
         let (node, response) = call(endpoints, retry, Idempotence::Repeatable, mint).await?;
         endpoints.minted(&node, &response);
-        Ok(Minted::from(response))
+        tenant::checked(tenant.as_deref(), response).map_err(Error::Refused)
     }
 
     /// As [`Self::mint`], for a token that nobody needs yet. The header rules out a shared stream.
     pub(crate) async fn prefetch(&self, message: v1::MintRequest) -> Result<Minted, Error> {
-        self.mint_unary(message, true).await
-    }
-
-    /// Mints with a unary RPC instead of the shared stream. A mint for a tenant needs this, because
-    /// the stream's requests have no field for a tenant.
-    async fn mint_unary(
-        &self,
-        message: v1::MintRequest,
-        is_prefetch: bool,
-    ) -> Result<Minted, Error> {
         let message = tenant::request_for(self.tenant.as_deref(), with_limits(message));
         let mint = |attempt: Attempt| {
             let mut request = tonic::Request::new(message.clone());
-            if is_prefetch {
-                request
-                    .metadata_mut()
-                    .insert(headers::PREFETCH, MetadataValue::from_static("1"));
-            }
+            request
+                .metadata_mut()
+                .insert(headers::PREFETCH, MetadataValue::from_static("1"));
             async move { TokenServiceClient::new(attempt).mint(request).await }
         };
         let (node, response) = self.call_any(Idempotence::Repeatable, mint).await?;
-        let response = response.to_released();
         self.endpoints.minted(&node, &response);
-        tenant::checked(self.tenant.as_deref(), response).map_err(Error::Refused)
+        tenant::checked(message.tenant.as_deref(), response).map_err(Error::Refused)
     }
 
     /// For the proxy: tells a node of a call that this stopped agent got no token for. The node

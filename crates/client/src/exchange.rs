@@ -57,26 +57,12 @@ impl Client {
     ///
     /// # Errors
     /// As [`Client::mint`].
-    pub async fn exchange_proved(&self, request: v1::ExchangeRequest) -> Result<Minted, Error> {
-        let tenant = self.tenant.as_deref();
-        let request = api::ExchangeRequest {
-            request: request
-                .request
-                .clone()
-                .map(|it| tenant::request_for(tenant, it)),
-            ..request.into()
-        };
-        let answer: api::MintResponse = self
-            .call(Idempotence::Repeatable, |attempt| {
-                let request = request.clone();
-                async move {
-                    api::token_service_client::TokenServiceClient::new(attempt)
-                        .exchange(request)
-                        .await
-                }
-            })
-            .await?;
-        tenant::checked(tenant, answer.to_released()).map_err(Error::Refused)
+    pub async fn exchange_proved(&self, mut request: v1::ExchangeRequest) -> Result<Minted, Error> {
+        let wanted = request.request.take();
+        request.request = wanted.map(|it| tenant::request_for(self.tenant.as_deref(), it));
+        let tenant = request.request.as_ref().and_then(|it| it.tenant.clone());
+        let tenant = tenant.as_deref().or(self.tenant.as_deref());
+        tenant::checked(tenant, self.send(request).await?).map_err(Error::Refused)
     }
 
     /// Verifies a token against the request that it arrived with, and consumes the token if it is

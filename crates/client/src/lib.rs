@@ -17,6 +17,8 @@
 //! ```
 //!
 //! - [`Client`]: mints tokens and makes every call of the public API.
+//! - [`Client::send`]: a typed call for every RPC. End a request's literal with
+//!   `..Default::default()`, because the types in [`v1`] gain fields.
 //! - [`Command`], [`Call`]: typed administration calls, such as [`Client::register`],
 //!   [`Client::suspend`] and [`Client::list_agents`]. A suspension or revocation can be sent until
 //!   it is answered ([`Command::until_answered`]).
@@ -86,22 +88,17 @@ mod trace;
 mod until_answered;
 mod verifier;
 
-#[doc(hidden)]
-pub use admin::Rpc;
-pub use admin::{Call, Command};
+pub use admin::{Call, Command, Duplex, Rpc};
 pub use attempt::Attempt;
 pub use call::Idempotence;
 pub use calls::CallReporting;
 #[doc(hidden)]
 pub use calls::PolicyGate;
 pub use certificate::CertifiedKey;
-#[doc(hidden)]
-pub use chancery_enforcement::tool_limit::{
-    RuleText, current_rule_message, rule_needs_approval, set_rule_approval,
-};
 pub use chancery_enforcement::tool_limit::{ToolLimit, rule_message};
 #[doc(hidden)]
 pub use chancery_wire::cluster_version;
+pub use chancery_enforcement::tool_limit::{rule_needs_approval, set_rule_approval};
 pub use client::{Client, Config, Minted};
 pub use clock::SystemClock;
 pub use command::{draw_request_id, meta};
@@ -130,7 +127,6 @@ pub use chancery_credential::{DpopError, ExtraClaims, ToolCall, ToolCallRefusal,
 
 pub use chancery_revocation::{BootTime, Clock, Now, Proof, Reason, Standing};
 
-/// Today's types of the API, for Chancery's own tools. They are not part of the SDK.
 #[doc(hidden)]
 pub use chancery_wire::{UNKNOWN_OPERATION, api, cause, released_messages};
 pub use chancery_wire::{headers, reasons, v1};

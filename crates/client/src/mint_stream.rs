@@ -35,9 +35,8 @@ impl Responses {
     pub(crate) async fn open(
         channel: Channel,
         announcements: Arc<Announcements>,
-        requests: impl Stream<Item: Into<api::MintStreamRequest>> + Send + 'static,
+        requests: impl Stream<Item = api::MintStreamRequest> + Send + 'static,
     ) -> Result<Self, Status> {
-        let requests = requests.map(Into::into);
         let opened = TokenServiceClient::new(channel)
             .mint_stream(requests)
             .await?;
@@ -48,10 +47,11 @@ impl Responses {
     }
 
     pub(crate) async fn message(&mut self) -> Result<Option<MintStreamResponse>, Status> {
-        Ok(self.stream.message().await?.map(|response| {
-            self.announcements.receive(response.members_version);
-            response.to_released()
-        }))
+        Ok(self
+            .stream
+            .message()
+            .await?
+            .inspect(|response| self.announcements.receive(response.members_version)))
     }
 }
 

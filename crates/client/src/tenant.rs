@@ -1,7 +1,7 @@
 //! Tokens for a tenant that the agent chooses.
 
 use chancery_credential::UnverifiedToken;
-use chancery_wire::{api, v1};
+use chancery_wire::v1;
 use tonic::Code;
 
 use crate::{
@@ -27,15 +27,15 @@ impl Client {
     }
 }
 
-pub(crate) fn request_for(tenant: Option<&str>, request: v1::MintRequest) -> api::MintRequest {
-    api::MintRequest {
-        tenant: tenant.map(str::to_owned),
-        ..request.into()
+/// Sets the client's tenant, if it has one, in a request.
+pub(crate) fn request_for(tenant: Option<&str>, request: v1::MintRequest) -> v1::MintRequest {
+    v1::MintRequest {
+        tenant: tenant.map(str::to_owned).or(request.tenant),
+        ..request
     }
 }
 
-/// Returns the minted token, or a refusal if the token is not for the requested tenant. That can
-/// happen because older nodes ignore the request's tenant.
+/// Returns the minted token, or a refusal if the token is not for the requested tenant.
 pub(crate) fn checked(tenant: Option<&str>, response: v1::MintResponse) -> Result<Minted, Refusal> {
     let token = || UnverifiedToken::parse(&response.token);
     match tenant.filter(|_| !token().is_ok_and(|it| it.extra_claims().tenant() == tenant)) {

@@ -162,7 +162,7 @@ async fn start_with(
     );
     let request = v1::PutConnectionRequest {
         meta: None,
-        secret: Some(binding.seal(&key, tokens.unwrap()).unwrap().to_released()),
+        secret: Some(binding.seal(&key, tokens.unwrap()).unwrap()),
         spec: notes.spec.clone(),
         replaces_revision: notes.changed_revision,
     };

@@ -49,8 +49,7 @@ pub(super) fn sealed(key: &SealingKey, spec: v1::ConnectionSpec) -> v1::PutConne
         secret: Some(
             key.public()
                 .seal(TRUST_DOMAIN, &spec.clone().into(), SECRET)
-                .unwrap()
-                .to_released(),
+                .unwrap(),
         ),
         spec: Some(spec),
         ..Default::default()

@@ -52,6 +52,7 @@ RULES = {
     "java/*": "suite-java",
     "python/* examples/python-a2a/* examples/python-direct/* README.md": "check-packages suite-python",
     "typescript/* package.json examples/workerd/*": "check-packages suite-typescript",
+    "proto/* crates/client/* crates/base/wire/* tests/releases/rust-sdk/*": "check-sdk-samples",
     "tests/clients/vectors/*": "suite-go suite-python suite-typescript",
     "tests/harness/tiers/* Makefile */tasks.sh": "test-harness",
     "tests/repository/handbook/* tests/harness/python/*": "handbook",
@@ -59,7 +60,7 @@ RULES = {
 }
 # Maps directories that are outside any crate to the crate that compiles or tests them. Single files need no
 # entry, because the function `readers` finds the Rust code that reads them.
-OWNERS = {"proto/*": "wire", "fuzz/*": "fuzzing", "tests/releases/*": "compatibility"}
+OWNERS = {"proto/*": "wire", "fuzz/*": "fuzzing", "tests/releases/*": "tests"}
 # Files whose tests this script does not run, because `make test-all` or `make release-check` runs them.
 LATER = (
     "benches/* deploy/* examples/* tests/clients/* tests/drills/* tests/harness/python/* "

@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use chancery_credential::{Alternatives, ArgumentLimit, ArgumentValues, ToolCalls};
-use chancery_wire::{api, v1};
+use chancery_wire::v1;
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 /// The characters that would end a value, a grant's word or a quoted shell argument.
@@ -28,31 +28,6 @@ impl FromStr for ToolLimit {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        Ok(Self(text.parse::<RuleText>()?.0.to_released()))
-    }
-}
-
-impl fmt::Display for ToolLimit {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        RuleText(self.0.clone().into()).fmt(f)
-    }
-}
-
-/// Converts a rule, such as one of a verified token, to its API message.
-#[must_use]
-pub fn rule_message(rule: &ToolCalls) -> v1::ToolCalls {
-    current_rule_message(rule).to_released()
-}
-
-/// [`ToolLimit`] with today's type.
-#[doc(hidden)]
-#[derive(Debug, Clone, PartialEq)]
-pub struct RuleText(pub api::ToolCalls);
-
-impl FromStr for RuleText {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
         let (tool, limits) = match text.split_once('(') {
             None => (text, ""),
             Some((tool, rest)) => {
@@ -68,9 +43,9 @@ impl FromStr for RuleText {
                 "the tool name must come first, as in `payments.send(amount<=100)`".to_owned(),
             );
         }
-        let mut calls = api::ToolCalls {
+        let mut calls = v1::ToolCalls {
             tool: tool.to_owned(),
-            ..api::ToolCalls::default()
+            ..v1::ToolCalls::default()
         };
         for limit in limits.split(',').filter(|limit| !limit.is_empty()) {
             take(&mut calls, limit)?;
@@ -79,7 +54,7 @@ impl FromStr for RuleText {
     }
 }
 
-fn take(calls: &mut api::ToolCalls, limit: &str) -> Result<(), String> {
+fn take(calls: &mut v1::ToolCalls, limit: &str) -> Result<(), String> {
     let values = |text: &str| text.split('|').map(str::to_owned).collect::<Vec<_>>();
     let number = |text: &str| {
         let number = text.parse::<u64>();
@@ -101,10 +76,10 @@ fn take(calls: &mut api::ToolCalls, limit: &str) -> Result<(), String> {
              pattern, `*` can only come last or before `/`, and no segment is `.` or `..`"
             )
         };
-        calls.arguments.push(api::ArgumentLimit {
+        calls.arguments.push(v1::ArgumentLimit {
             name: name.to_owned(),
             one_of: all.encode().ok_or_else(invalid)?,
-            ..api::ArgumentLimit::default()
+            ..v1::ArgumentLimit::default()
         });
     } else if let Some((name, most)) = limit.split_once("<=") {
         let most = number(most)?;
@@ -158,9 +133,9 @@ fn alternatives(limit: &str) -> Result<Option<(&str, Alternatives)>, String> {
     Ok(Some((name.strip_suffix('?').unwrap_or(name), all)))
 }
 
-impl fmt::Display for RuleText {
+impl fmt::Display for ToolLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let api::ToolCalls {
+        let v1::ToolCalls {
             tool,
             actions,
             locations,
@@ -170,7 +145,7 @@ impl fmt::Display for RuleText {
         for (name, values) in [("action", actions), ("location", locations)] {
             limits.extend((!values.is_empty()).then(|| format!("{name}:{}", values.join("|"))));
         }
-        for api::ArgumentLimit {
+        for v1::ArgumentLimit {
             name,
             one_of,
             minimum,
@@ -216,11 +191,10 @@ fn list_text(name: &str, all: &Alternatives) -> String {
     format!("{name}{optional}~{}", values.join("|"))
 }
 
-/// [`rule_message`] with today's type.
-#[doc(hidden)]
+/// Converts a rule, such as one of a verified token, to its API message.
 #[must_use]
-pub fn current_rule_message(rule: &ToolCalls) -> api::ToolCalls {
-    api::ToolCalls {
+pub fn rule_message(rule: &ToolCalls) -> v1::ToolCalls {
+    v1::ToolCalls {
         tool: rule.tool.to_string(),
         actions: rule.actions.iter().map(ToString::to_string).collect(),
         locations: rule.locations.iter().map(ToString::to_string).collect(),
@@ -228,12 +202,12 @@ pub fn current_rule_message(rule: &ToolCalls) -> api::ToolCalls {
     }
 }
 
-fn limit_message(limit: &ArgumentLimit) -> api::ArgumentLimit {
+fn limit_message(limit: &ArgumentLimit) -> v1::ArgumentLimit {
     let (one_of, minimum, maximum) = match &limit.values {
         ArgumentValues::OneOf(values) => (values.clone(), 0, 0),
         ArgumentValues::Between(least, most) => (Vec::new(), *least, *most),
     };
-    api::ArgumentLimit {
+    v1::ArgumentLimit {
         name: limit.name.clone(),
         one_of,
         minimum,
@@ -241,20 +215,20 @@ fn limit_message(limit: &ArgumentLimit) -> api::ArgumentLimit {
     }
 }
 
-fn is_approval(limit: &api::ArgumentLimit) -> bool {
+fn is_approval(limit: &v1::ArgumentLimit) -> bool {
     *limit == limit_message(&ArgumentLimit::approval())
 }
 
 /// [`ToolCalls::needs_approval`] for a message.
 #[doc(hidden)]
 #[must_use]
-pub fn rule_needs_approval(rule: &api::ToolCalls) -> bool {
+pub fn rule_needs_approval(rule: &v1::ToolCalls) -> bool {
     rule.arguments.iter().any(is_approval)
 }
 
 /// [`ToolCalls::with_approval`] for a message.
 #[doc(hidden)]
-pub fn set_rule_approval(rule: &mut api::ToolCalls, is_needed: bool) {
+pub fn set_rule_approval(rule: &mut v1::ToolCalls, is_needed: bool) {
     rule.arguments.retain(|it| !is_approval(it));
     if is_needed {
         rule.arguments
@@ -264,9 +238,9 @@ pub fn set_rule_approval(rule: &mut api::ToolCalls, is_needed: bool) {
 
 /// Finds or adds the numeric range for the argument `name`. Fails if it has a list of values.
 fn numeric<'a>(
-    arguments: &'a mut Vec<api::ArgumentLimit>,
+    arguments: &'a mut Vec<v1::ArgumentLimit>,
     name: &str,
-) -> Result<&'a mut api::ArgumentLimit, String> {
+) -> Result<&'a mut v1::ArgumentLimit, String> {
     if name.ends_with('?') {
         return Err(format!(
             "`{name}`: a range cannot be optional, so add a second rule with `!NAME`"
@@ -274,10 +248,10 @@ fn numeric<'a>(
     }
     let known = arguments.iter().position(|known| known.name == name);
     let place = known.unwrap_or_else(|| {
-        arguments.push(api::ArgumentLimit {
+        arguments.push(v1::ArgumentLimit {
             name: name.to_owned(),
             maximum: u64::MAX,
-            ..api::ArgumentLimit::default()
+            ..v1::ArgumentLimit::default()
         });
         arguments.len() - 1
     });
@@ -309,7 +283,7 @@ mod tests {
             ("send(a~%2A/*)", "literal `*`"),
             ("send(a?<=5)", "range"),
         ] {
-            let error = typed.parse::<RuleText>().unwrap_err();
+            let error = typed.parse::<ToolLimit>().unwrap_err();
             assert!(error.contains(why), "{typed}: {error}");
         }
     }

@@ -1,10 +1,10 @@
-//! Reads the fields of a call's details that older gateways do not set.
+//! Reads the fields of a call's details that some stored records lack.
 
 use crate::api::{CallDetails, CallOperation};
 
 impl CallDetails {
-    /// Whether it is not known for certain what the call does. An older gateway does not say whether
-    /// the connection has operations, so each of its changes without one counts.
+    /// Whether it is not known for certain what the call does. If the record does not say,
+    /// a change without an operation counts.
     #[must_use]
     pub fn is_unclassified(&self) -> bool {
         self.unclassified

@@ -3,9 +3,7 @@
 //!
 //! This crate has no rules: the crates that use a message decide what it means.
 //!
-//! - `api`: the public API as `proto/` defines it today. Nodes and tools use these types. They gain
-//!   fields in any release, so they are not part of the SDK.
-//! - [`v1`]: the public API as the SDK released it. These types never change.
+//! - [`v1`]: the public API. Its types gain fields and variants in any release.
 //! - [`peer`]: node to node.
 //! - [`log`]: the entries of the Raft log and the rows of the state tables.
 //! - [`headers`], [`reasons`]: header names and reason codes that clients and nodes share.
@@ -17,7 +15,7 @@ mod call_details;
 pub mod cause;
 #[doc(hidden)]
 pub mod cluster_version;
-mod conversions;
+mod check_stream;
 pub mod headers;
 pub mod reasons;
 mod redaction;
@@ -45,14 +43,9 @@ mod chancery {
 
 #[doc(hidden)]
 pub use chancery::v1 as api;
-pub use chancery::{log::v1 as log, peer::v1 as peer};
-
-/// The messages and services of the public API. These types never change: they ignore the fields that
-/// later releases add.
-#[allow(missing_docs, clippy::all, rust_2018_idioms)]
-pub mod v1 {
-    include!(concat!(env!("OUT_DIR"), "/released/chancery.v1.rs"));
-}
+pub use chancery::{log::v1 as log, peer::v1 as peer, v1};
+#[doc(hidden)]
+pub use check_stream::EncodedCheckStreamRequest;
 
 include!(concat!(env!("OUT_DIR"), "/rpcs.rs"));
 
@@ -62,10 +55,6 @@ pub const UNKNOWN_OPERATION: &str = "unknown";
 
 /// Descriptors of the public API, for reflection and for tests that cover every method.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/chancery.v1.bin"));
-
-/// Descriptors of [`v1`].
-#[doc(hidden)]
-pub const RELEASED_FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("../released.binpb");
 
 /// Descriptors of the protocol between nodes, for tests that cover every method.
 pub const PEER_FILE_DESCRIPTOR_SET: &[u8] =

@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::{api, log, peer, v1};
+use crate::{check_stream, log, peer, v1};
 
 /// Implements `Debug` for each message of a module, with only the listed fields.
 macro_rules! show_only {
@@ -34,42 +34,33 @@ macro_rules! hide_token {
     };
 }
 
-macro_rules! redact_public_api {
-    ($module:ident) => {
-        show_only! { $module:
-            AddEnrolmentRequest { meta, agent, valid_for, instance_lasts }
-            CheckRequest { credential, min_revision }
-            Credential { credential }
-            EnrolByPlatformRequest { meta, description }
-            EnrolRequest { meta, description }
-            ExchangeRequest { request }
-            KeyProof { method, url }
-            MintAssertionRequest {}
-            MintAssertionResponse {}
-            MintResponse { token_id, expires_at }
-            OpenStream {}
-            RedeemRequest { audience, transaction }
-            RevokeRequest { meta, credential }
-            SealedSecret { key_id }
-            SignInRequest { meta, lasts }
-            VerifyRequest { audience, min_revision }
-        }
-        hide_token!($module::check_request::Credential, Facts);
-        hide_token!($module::credential::Credential, Facts);
-        hide_token!($module::revoke_request::Credential, TokenId);
-    };
-}
-
-redact_public_api!(api);
-redact_public_api!(v1);
-show_only! { log: SealedSecret { key_id } }
-show_only! { api:
-    CheckStreamRequest { sequence, min_revision }
+show_only! { v1:
+    AddEnrolmentRequest { meta, agent, valid_for, instance_lasts }
+    CheckRequest { credential, min_revision }
     ConfirmPersonRequest {}
+    Credential { credential }
+    EnrolByPlatformRequest { meta, description }
+    EnrolRequest { meta, description }
+    ExchangeRequest { request }
     HoldCallRequest { summary }
+    KeyProof { method, url }
     ListHeldCallsResponse { calls }
     LogInRequest { meta, lasts }
+    MintAssertionRequest {}
+    MintAssertionResponse {}
+    MintResponse { token_id, expires_at }
+    OpenStream {}
+    RedeemRequest { audience, transaction }
+    RevokeRequest { meta, credential }
+    SealedSecret { key_id }
+    SignInRequest { meta, lasts }
+    VerifyRequest { audience, min_revision }
 }
+hide_token!(v1::check_request::Credential, Facts);
+hide_token!(v1::credential::Credential, Facts);
+hide_token!(v1::revoke_request::Credential, TokenId);
+show_only! { check_stream: EncodedCheckStreamRequest { sequence, min_revision } }
+show_only! { log: SealedSecret { key_id } }
 show_only! { peer: FindPreviewResponse {} ProposeRequest { from } }
 
 #[cfg(test)]

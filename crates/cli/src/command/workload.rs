@@ -235,7 +235,7 @@ async fn follow_profile(
                 if !std::mem::replace(&mut is_agent, true) {
                     checking.record_agent_profile();
                 }
-                Agent::publish(&agent, &client, Ok(&who.to_released()));
+                Agent::publish(&agent, &client, Ok(&who));
                 POLL_INTERVAL
             }
             Ok(_) => {

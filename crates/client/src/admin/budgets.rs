@@ -1,6 +1,6 @@
 //! Budgets, which limit the calls, model tokens or spending of an agent or an owner, and prices.
 
-use crate::{Client, Error, api, v1};
+use crate::{Client, Error, v1};
 
 methods! {
     /// Creates a budget, or changes its limit.
@@ -29,7 +29,7 @@ methods! {
 }
 
 impl Client {
-    /// As [`Self::list_budget_statuses`], but also works with nodes of releases before money budgets.
+    /// Shorthand for [`Self::list_budget_statuses`] with only a query.
     ///
     /// # Errors
     /// As [`Self::call`].
@@ -37,31 +37,10 @@ impl Client {
         &self,
         query: v1::ListBudgetsRequest,
     ) -> Result<v1::ListBudgetStatusesResponse, Error> {
-        Ok(self.current_budget_page(query.into()).await?.to_released())
-    }
-
-    /// [`Self::budget_page`] with today's types.
-    #[doc(hidden)]
-    pub async fn current_budget_page(
-        &self,
-        query: api::ListBudgetsRequest,
-    ) -> Result<api::ListBudgetStatusesResponse, Error> {
-        let request = api::ListBudgetStatusesRequest {
-            query: Some(query.clone()),
+        self.send(v1::ListBudgetStatusesRequest {
+            query: Some(query),
             ..Default::default()
-        };
-        let listed = match self.send(request).await {
-            Err(error) if error.is_unknown_method() => self.send(query).await?,
-            response => return response,
-        };
-        let status = |budget| api::BudgetStatus {
-            budget: Some(budget),
-            ..Default::default()
-        };
-        Ok(api::ListBudgetStatusesResponse {
-            consistency_token: listed.consistency_token,
-            statuses: listed.budgets.into_iter().map(status).collect(),
-            next_page_token: listed.next_page_token,
         })
+        .await
     }
 }

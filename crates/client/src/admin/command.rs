@@ -2,10 +2,7 @@
 
 use std::{fmt, ops::ControlFlow, time::Duration};
 
-use chancery_wire::{
-    api::CommandMeta,
-    v1::{RequestId, Wait},
-};
+use chancery_wire::v1::{CommandMeta, RequestId, Wait};
 use futures::future::BoxFuture;
 
 use super::call::{Call, Decode};
@@ -67,7 +64,7 @@ impl<T: Default + Send> Command<T> {
 
     /// Sets the enforcement stage that the change must reach before the cluster responds.
     pub fn wait(mut self, wait: Wait) -> Self {
-        self.meta.set_wait(wait.into());
+        self.meta.set_wait(wait);
         self
     }
 
@@ -81,7 +78,7 @@ impl<T: Default + Send> Command<T> {
     /// Sends the command under a new id from [`draw_request_id`]. Keep the id to
     /// [repeat](Self::repeat) the command after [`Error::Unknown`].
     pub fn request_id(mut self, id: RequestId) -> Self {
-        self.meta.request_id = Some(id.into());
+        self.meta.request_id = Some(id);
         self
     }
 
@@ -116,7 +113,7 @@ impl<T: Default + Send> From<Command<T>> for Call<T> {
 
 fn with_request_id(mut meta: CommandMeta) -> Result<CommandMeta, Error> {
     if meta.request_id.is_none() {
-        meta.request_id = Some(draw_request_id()?.into());
+        meta.request_id = Some(draw_request_id()?);
     }
     Ok(meta)
 }

@@ -1,8 +1,8 @@
-//! Typed calls for administrators and readers. [`Client`](crate::Client) has one method for each RPC
-//! of `v1`. Tools send today's requests with `Client::send` instead, so a new RPC needs no method.
+//! Typed calls. [`Client::send`](crate::Client::send) makes any RPC, and the methods are shorthands
+//! for it.
 
 /// Generates a `Client` method for each listed RPC. It returns a `Call` for an idempotent RPC, and
-/// a `Command` for a request with `meta`. Tests check the list against the protobuf descriptors.
+/// a `Command` for a request with `meta`. A test checks the RPCs' names against the descriptors.
 macro_rules! methods {
     ($(
         $(#[$doc:meta])+
@@ -12,27 +12,13 @@ macro_rules! methods {
             $(#[$doc])+
             #[doc = concat!("\nRPC: `", $rpc, "`.")]
             pub fn $name(&self, request: crate::v1::$request) -> crate::$kind<crate::v1::$response> {
-                methods!(@$kind self, concat!("/chancery.v1.", $rpc), request)
+                self.send(request)
             }
         )+}
 
         #[cfg(test)]
-        pub(super) const METHODS: &[[&str; 4]] = &[$(
-            [$rpc, stringify!($request), stringify!($kind), stringify!($response)],
-        )+];
+        pub(super) const METHODS: &[[&str; 2]] = &[$([$rpc, stringify!($request)],)+];
     };
-    (@Call $client:ident, $path:expr, $request:ident) => {
-        crate::Call::new($client.clone(), $path, Ok(prost::Message::encode_to_vec(&$request)), prost::Message::decode)
-    };
-    (@Command $client:ident, $path:expr, $request:ident) => {{
-        let mut request = $request;
-        let meta = request.meta.take().map(Into::into).unwrap_or_default();
-        let encode = Box::new(move |meta: crate::api::CommandMeta| {
-            request.meta = Some(meta.to_released());
-            prost::Message::encode_to_vec(&request)
-        });
-        crate::Command::new($client.clone(), $path, meta, encode, prost::Message::decode)
-    }};
 }
 
 mod agents;
@@ -54,3 +40,4 @@ mod unary;
 pub use call::Call;
 pub use command::Command;
 pub use rpc::Rpc;
+pub use streams::Duplex;

@@ -1,16 +1,15 @@
-//! One call for every RPC, with today's types.
+//! One typed call for every RPC.
 
 use chancery_wire::api;
 use futures::future::BoxFuture;
 use prost::Message;
 use tonic::Streaming;
 
-use crate::{Call, Client, Command, Error};
+use crate::{Call, Client, Command, Duplex, Error};
 
-/// A request of today's API. Its type determines the RPC.
+/// A request of the API. Its type determines the RPC: see [`Client::send`].
 pub trait Rpc {
-    /// A [`Command`] if the request has `meta`, a future of a stream if the response is one, or else
-    /// a [`Call`].
+    /// What [`Client::send`] returns for this request.
     type Prepared;
 
     /// Prepares to send this request through `client`.
@@ -18,8 +17,25 @@ pub trait Rpc {
 }
 
 impl Client {
-    /// Prepares the RPC that takes `request`. Await the result to send it.
-    #[doc(hidden)]
+    /// Prepares the RPC that takes `request`. Await the result to send it, with the failover, retries
+    /// and errors of [`Client::call`]. Every RPC of the API can be called in this way.
+    ///
+    /// | RPC | Result |
+    /// |---|---|
+    /// | The request has `meta` | A [`Command`] |
+    /// | The response is a stream | A future of a [`Streaming`] |
+    /// | Both directions are streams | A future of a [`Duplex`], on which `request` is sent first |
+    /// | Any other | A [`Call`] |
+    ///
+    /// Only the opening of a stream is retried. The request is sent as it is: to mint a token, prefer
+    /// [`Client::mint`], which applies [`Client::for_tenant`] and shares streams.
+    ///
+    /// ```no_run
+    /// # use chancery_client::{Client, Error, v1};
+    /// # async fn f(client: &Client) -> Result<(), Error> {
+    /// let pools = client.send(v1::ListPoolsRequest::default()).await?.pools;
+    /// # Ok(()) }
+    /// ```
     pub fn send<R: Rpc>(&self, request: R) -> R::Prepared {
         request.prepare(self)
     }
@@ -60,6 +76,17 @@ macro_rules! implement {
             fn prepare(self, client: &Client) -> Self::Prepared {
                 let client = client.clone();
                 Box::pin(async move { client.open_stream($path, self).await })
+            }
+        }
+    };
+    (Duplex, $request:ident, $response:ident, $path:literal) => {
+        impl Rpc for api::$request {
+            type Prepared = BoxFuture<'static, Result<Duplex<Self, api::$response>, Error>>;
+
+            #[inline]
+            fn prepare(self, client: &Client) -> Self::Prepared {
+                let client = client.clone();
+                Box::pin(async move { client.open_duplex($path, self).await })
             }
         }
     };

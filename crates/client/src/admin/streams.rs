@@ -1,18 +1,65 @@
 //! RPCs whose response is a stream. Only opening the stream is retried.
 
-use chancery_wire::v1::{self, revocation_service_client::RevocationServiceClient};
+use chancery_wire::v1;
 use http::uri::PathAndQuery;
 use prost::Message;
-use tonic::{Request, Status, Streaming, client::Grpc};
+use tokio::sync::mpsc;
+use tokio_stream::{StreamExt as _, wrappers::ReceiverStream};
+use tonic::{Request, Response, Status, Streaming, client::Grpc};
 use tonic_prost::ProstCodec;
 
-use crate::{call::Idempotence, client::Client, error::Error};
+use crate::{attempt::Attempt, call::Idempotence, client::Client, error::Error};
 
 /// The largest message of any stream, which is one of `WatchConfiguration`: 128 MiB for 256
 /// connections of the largest size and 50,000 budgets, 17 MiB of prices and 16 MiB of accounts.
 const MESSAGE_BYTES: usize = (128 + 17 + 16) << 20;
 
+/// How many requests of a [`Duplex`] can be queued before the sender waits.
+const QUEUED_REQUESTS: usize = 16;
+
+/// An open RPC that streams in both directions.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct Duplex<Q, R> {
+    /// Sends further requests. Drop it to end the stream of requests.
+    pub requests: mpsc::Sender<Q>,
+    /// The node's responses.
+    pub responses: Streaming<R>,
+}
+
+async fn ready(attempt: Attempt) -> Result<Grpc<Attempt>, Status> {
+    let mut grpc = Grpc::new(attempt).max_decoding_message_size(MESSAGE_BYTES);
+    let ready = grpc.ready().await;
+    ready.map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
+    Ok(grpc)
+}
+
 impl Client {
+    /// Opens the bidirectional stream of the RPC at `path`, and sends `first` on it.
+    pub(super) async fn open_duplex<
+        Q: Message + Clone + 'static,
+        R: Message + Default + 'static,
+    >(
+        &self,
+        path: &'static str,
+        first: Q,
+    ) -> Result<Duplex<Q, R>, Error> {
+        self.call(Idempotence::Repeatable, |attempt| {
+            let (requests, later) = mpsc::channel(QUEUED_REQUESTS);
+            let all = tokio_stream::once(first.clone()).chain(ReceiverStream::new(later));
+            async move {
+                let (mut grpc, path) = (ready(attempt).await?, PathAndQuery::from_static(path));
+                let opened = grpc.streaming(Request::new(all), path, ProstCodec::default());
+                let responses = opened.await?.into_inner();
+                Ok(Response::new(Duplex {
+                    requests,
+                    responses,
+                }))
+            }
+        })
+        .await
+    }
+
     /// Opens the stream of the RPC at `path`.
     pub(super) async fn open_stream<T: Message + Default + 'static>(
         &self,
@@ -22,11 +69,7 @@ impl Client {
         self.call(Idempotence::Repeatable, |attempt| {
             let request = Request::new(request.clone());
             async move {
-                let mut grpc = Grpc::new(attempt).max_decoding_message_size(MESSAGE_BYTES);
-                let ready = grpc.ready().await;
-                ready
-                    .map_err(|error| Status::unknown(format!("Service was not ready: {error}")))?;
-                let path = PathAndQuery::from_static(path);
+                let (mut grpc, path) = (ready(attempt).await?, PathAndQuery::from_static(path));
                 grpc.server_streaming(request, path, ProstCodec::default())
                     .await
             }
@@ -44,8 +87,7 @@ impl Client {
         &self,
         request: v1::CreateBackupRequest,
     ) -> Result<Streaming<v1::BackupPart>, Error> {
-        self.open_stream("/chancery.v1.BackupService/Create", request)
-            .await
+        self.send(request).await
     }
 
     /// Streams all connections with their sealed secrets, budgets, prices and accounts: once at the
@@ -59,8 +101,7 @@ impl Client {
         &self,
         request: v1::WatchConfigurationRequest,
     ) -> Result<Streaming<v1::WatchConfigurationResponse>, Error> {
-        self.open_stream("/chancery.v1.GatewayService/WatchConfiguration", request)
-            .await
+        self.send(request).await
     }
 
     /// Streams a snapshot of the revocations, then every change in order. It sends no pings, so it
@@ -74,10 +115,6 @@ impl Client {
         &self,
         request: v1::WatchRequest,
     ) -> Result<Streaming<v1::WatchResponse>, Error> {
-        self.call(Idempotence::Repeatable, |attempt| {
-            let requests = futures::stream::iter([request.clone()]);
-            async move { RevocationServiceClient::new(attempt).watch(requests).await }
-        })
-        .await
+        Ok(self.send(request).await?.responses)
     }
 }

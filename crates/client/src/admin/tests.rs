@@ -1,7 +1,7 @@
 use std::{collections::BTreeSet, ops::ControlFlow, sync::Arc, time::Duration};
 
 use chancery_wire::{
-    FILE_DESCRIPTOR_SET, RELEASED_FILE_DESCRIPTOR_SET, headers,
+    FILE_DESCRIPTOR_SET, headers,
     v1::{
         self,
         audience_service_server::{AudienceService, AudienceServiceServer},
@@ -15,114 +15,19 @@ use tonic::{Request, Response, Status, service::Routes};
 use super::{agents, audit, cluster, gateways, principals, tokens};
 use crate::{Client, Error, Idempotence, RetryPolicy, draw_request_id, fake_node::FakeNode};
 
-/// The RPCs that `methods!` does not declare, and the part of the SDK that calls each.
-const CALLED_ELSEWHERE: [(&str, &str); 17] = [
-    ("BackupService/Create", "Client::create_backup"),
-    ("CallService/RecordCalls", "Verifier::admit"),
-    ("CallService/ReportCalls", "Verifier::admit"),
-    ("CallService/WatchCallPolicy", "Verifier::admit"),
-    ("CertificateService/Issue", "Client::certify"),
-    (
-        "GatewayService/WatchConfiguration",
-        "Client::watch_configuration",
-    ),
-    ("InstanceService/BeginRun", "Client::begin_run"),
-    ("InstanceService/Enrol", "Client::enrol"),
-    (
-        "InstanceService/EnrolByPlatform",
-        "Client::enrol_by_platform",
-    ),
-    ("RevocationService/AwaitEnforced", "Client::await_enforced"),
-    (
-        "RevocationService/CheckStream",
-        "none: Verifier checks in bulk without calls",
-    ),
-    ("RevocationService/Watch", "Client::watch_revocations"),
-    ("TokenService/Exchange", "Client::exchange"),
-    ("TokenService/Mint", "Client::mint"),
-    ("TokenService/MintStream", "Client::mint_stream"),
-    ("TokenService/Redeem", "Client::redeem"),
-];
-
-const FOR_GATEWAYS: &str = "only gateways call it";
-const FOR_PEOPLE: &str = "it is part of a person's login or run";
-const FOR_REPLICAS: &str = "only pool replicas call it";
-const NOT_FROZEN: &str = "its messages are newer than the SDK's frozen types";
-
-/// The RPCs for which the SDK has no typed method, each with the reason.
-const WITHOUT_METHOD: [(&str, &str); 16] = [
-    ("CallService/ListCoverage", NOT_FROZEN),
-    ("GatewayService/PutProviderPolicy", NOT_FROZEN),
-    ("HeldCallService/AnswerHeldCall", NOT_FROZEN),
-    ("HeldCallService/ClaimHeldCall", FOR_GATEWAYS),
-    ("HeldCallService/HoldCall", FOR_GATEWAYS),
-    ("HeldCallService/ListHeldCalls", NOT_FROZEN),
-    ("HeldCallService/PollHeldCalls", FOR_GATEWAYS),
-    ("InstanceService/ConfirmPerson", FOR_PEOPLE),
-    ("InstanceService/ExposeKey", FOR_PEOPLE),
-    ("PlatformService/ReleaseNames", NOT_FROZEN),
-    ("PoolService/GetReplica", FOR_REPLICAS),
-    ("PoolService/JoinPool", FOR_REPLICAS),
-    ("PoolService/ListPools", NOT_FROZEN),
-    ("PoolService/PutPool", NOT_FROZEN),
-    ("PoolService/RemovePool", NOT_FROZEN),
-    ("PrincipalService/LogIn", FOR_PEOPLE),
-];
-
 #[test]
-fn the_manual_names_each_rpc_that_has_no_typed_sdk_method() {
-    let rpcs = |descriptors: &[u8]| -> BTreeSet<String> {
-        let files = FileDescriptorSet::decode(descriptors).unwrap().file;
-        let files = files.iter().filter(|it| it.package() == "chancery.v1");
-        (files.flat_map(|it| &it.service))
-            .flat_map(|service| {
-                (service.method.iter()).map(|it| format!("{}/{}", service.name(), it.name()))
-            })
-            .collect()
-    };
-    let newer = &rpcs(FILE_DESCRIPTOR_SET) - &rpcs(RELEASED_FILE_DESCRIPTOR_SET);
-    assert_eq!(newer, WITHOUT_METHOD.map(|it| it.0.to_owned()).into());
-    let manual = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/rust.md");
-    let manual = std::fs::read_to_string(manual).unwrap();
-    for (rpc, why) in WITHOUT_METHOD {
-        let name = rpc.split_once('/').unwrap().1;
-        assert!(manual.contains(&format!("`{name}`")), "{rpc}: {why}");
-    }
-}
-
-#[test]
-fn every_public_rpc_has_a_typed_method_with_matching_message_types() {
-    let files = FileDescriptorSet::decode(RELEASED_FILE_DESCRIPTOR_SET)
-        .unwrap()
-        .file;
-    let short = |name: &str| name.rsplit('.').next().unwrap().to_owned();
-    let commands: BTreeSet<_> = (files.iter().flat_map(|file| &file.message_type))
-        .filter(|message| (message.field.iter()).any(|it| short(it.type_name()) == "CommandMeta"))
-        .map(|message| message.name())
-        .collect();
-    let mut elsewhere = BTreeSet::from(CALLED_ELSEWHERE.map(|(rpc, _)| rpc));
-    let mut expected = BTreeSet::new();
+fn each_method_names_the_rpc_that_takes_its_request() {
+    let files = FileDescriptorSet::decode(FILE_DESCRIPTOR_SET).unwrap().file;
+    let mut rpcs = BTreeSet::new();
     for service in files.iter().flat_map(|file| &file.service) {
         for method in &service.method {
-            let rpc = format!("{}/{}", service.name(), method.name());
-            if elsewhere.remove(rpc.as_str()) {
-                continue;
-            }
-            assert!(
-                !method.client_streaming() && !method.server_streaming(),
-                "{rpc} is a stream"
-            );
-            let request = short(method.input_type());
-            let kind = if commands.contains(request.as_str()) {
-                "Command"
-            } else {
-                "Call"
-            };
-            expected.insert([rpc, request, kind.to_owned(), short(method.output_type())]);
+            let request = method.input_type().rsplit('.').next().unwrap();
+            rpcs.insert([
+                format!("{}/{}", service.name(), method.name()),
+                request.to_owned(),
+            ]);
         }
     }
-    assert!(elsewhere.is_empty(), "no such RPCs: {elsewhere:?}");
-
     let groups = [
         agents::METHODS,
         audit::METHODS,
@@ -133,10 +38,9 @@ fn every_public_rpc_has_a_typed_method_with_matching_message_types() {
         principals::METHODS,
         tokens::METHODS,
     ];
-    let declared = groups.into_iter().flatten();
-    let declared: BTreeSet<_> = declared.map(|line| line.map(str::to_owned)).collect();
-    let differing: Vec<_> = expected.symmetric_difference(&declared).collect();
-    assert!(differing.is_empty(), "missing or wrong: {differing:?}");
+    for declared in groups.into_iter().flatten() {
+        assert!(rpcs.contains(&declared.map(str::to_owned)), "{declared:?}");
+    }
 }
 
 /// A mock audience service that fails its first `lost` requests, as if the responses were lost.

@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use chancery_client::{RuleText, api};
+use chancery_client::{ToolLimit, api};
 use chancery_credential::{RuleKind, ToolCalls};
 use proptest::{collection::vec, prelude::*, sample::select};
 use serde_json::json;
@@ -31,7 +31,7 @@ static API: LazyLock<Arc<Api>> = LazyLock::new(|| {
 });
 
 fn rule(text: &str) -> ToolCalls {
-    rule_from_message(&text.parse::<RuleText>().unwrap().0).unwrap()
+    rule_from_message(&text.parse::<ToolLimit>().unwrap().0).unwrap()
 }
 
 fn path_rule() -> impl Strategy<Value = ToolCalls> {

@@ -82,7 +82,7 @@ pub fn route_file(input: &[u8]) -> bool {
         return false;
     };
     for definition in api.definitions() {
-        let rule: chancery_client::RuleText = definition.name.parse().unwrap();
+        let rule: chancery_client::ToolLimit = definition.name.parse().unwrap();
         api.expand(&crate::rule_from_message(&rule.0).unwrap())
             .unwrap();
     }

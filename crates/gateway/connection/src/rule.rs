@@ -269,12 +269,12 @@ pub fn rule_from_message(limit: &api::ToolCalls) -> Option<ToolCalls> {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::RuleText;
+    use chancery_client::ToolLimit;
 
     use super::*;
 
     fn rules(text: &str) -> Vec<ToolCalls> {
-        let rule = |text: &str| rule_from_message(&text.parse::<RuleText>().unwrap().0).unwrap();
+        let rule = |text: &str| rule_from_message(&text.parse::<ToolLimit>().unwrap().0).unwrap();
         text.split(' ').map(rule).collect()
     }
 

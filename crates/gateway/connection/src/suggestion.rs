@@ -3,7 +3,7 @@
 //! The agent chooses the request, and an operator pastes the suggestion into a shell. So a value that
 //! cannot be written safely becomes a placeholder, and never a wider rule.
 
-use chancery_client::{RuleText, api};
+use chancery_client::{ToolLimit, api};
 use chancery_credential::{Alternative, MAX_TOOL_CALLS, Scope, ToolCalls};
 use serde_json::{Map, Value};
 
@@ -266,7 +266,7 @@ fn one_of(name: &str, value: Alternative<'_>) -> api::ArgumentLimit {
 fn text(tool: &str, arguments: Vec<api::ArgumentLimit>) -> String {
     format!(
         "tool={}",
-        RuleText(api::ToolCalls {
+        ToolLimit(api::ToolCalls {
             tool: tool.to_owned(),
             arguments,
             ..api::ToolCalls::default()

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, time::SystemTime};
 
-use chancery_client::{RuleText, api, rule_needs_approval, set_rule_approval};
+use chancery_client::{ToolLimit, api, rule_needs_approval, set_rule_approval};
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_credential::MAX_TOOL_CALLS;
 use serde::Serialize;
@@ -74,7 +74,7 @@ impl FromStr for Grant {
                         "`{word}` must end with `)`: write its limits without spaces"
                     ));
                 }
-                Some(("tool", calls)) => grant.tool_calls.push(calls.parse::<RuleText>()?.0),
+                Some(("tool", calls)) => grant.tool_calls.push(calls.parse::<ToolLimit>()?.0),
                 _ if is_connection && is_like_limit(word) => {
                     return Err(format!(
                         "`{word}` is not a grant option. A limit belongs inside a rule, without \

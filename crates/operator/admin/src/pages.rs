@@ -29,7 +29,7 @@ macro_rules! list_request {
 }
 
 list_request!(ListRequest, send, agents: Agent);
-list_request!(ListBudgetsRequest, current_budget_page, statuses: BudgetStatus);
+list_request!(ListBudgetsRequest, budget_page, statuses: BudgetStatus);
 list_request!(ListGrantSetsRequest, send, grant_sets: GrantSet);
 list_request!(ListHistoryRequest, send, entries: HistoryEntry);
 list_request!(ListInstancesRequest, send, instances: Instance);

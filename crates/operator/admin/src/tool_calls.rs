@@ -1,10 +1,10 @@
 //! Formats tool limits in the syntax of grants.
 
-use chancery_client::{RuleText, api};
+use chancery_client::{ToolLimit, api};
 
 /// Formats a tool limit in command-line syntax.
 pub fn text(calls: &api::ToolCalls) -> String {
-    RuleText(calls.clone()).to_string()
+    ToolLimit(calls.clone()).to_string()
 }
 
 #[cfg(test)]
@@ -22,7 +22,7 @@ mod tests {
             "payments.send(amount>=1,amount<=100,currency=EUR|USD)",
             "payments.send(action:send|refund,location:https://pay.example/v1,amount>=0)",
         ] {
-            assert_eq!(text(&typed.parse::<RuleText>().unwrap().0), typed);
+            assert_eq!(text(&typed.parse::<ToolLimit>().unwrap().0), typed);
         }
     }
 }

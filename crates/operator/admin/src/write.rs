@@ -119,10 +119,7 @@ impl WriteRequest {
         // With `--request-id`, an earlier copy of the command may still be on its way.
         let (id, idempotence) = match repeated {
             Some(id) => (id.clone(), Idempotence::Repeated),
-            None => (
-                RequestId(draw_request_id()?.into()),
-                Idempotence::Repeatable,
-            ),
+            None => (RequestId(draw_request_id()?), Idempotence::Repeatable),
         };
         let meta = api::CommandMeta {
             request_id: Some(id.0.clone()),
@@ -171,9 +168,9 @@ impl WriteRequest {
     /// Gives a command this request's ID, audit reason and wait options.
     pub(crate) fn attach<T: Default + Send>(&self, command: Command<T>) -> Call<T> {
         command
-            .request_id(self.id.0.clone().to_released())
+            .request_id(self.id.0.clone())
             .reason(&self.meta.reason)
-            .wait(self.meta.wait().to_released())
+            .wait(self.meta.wait())
             .wait_at_most(self.within)
             .into()
     }
@@ -243,8 +240,8 @@ impl WriteRequest {
         let left = self.time_left();
         if let (false, false, Some(client)) = (is_settled, left.is_zero(), self.client.get()) {
             let token = &committed.consistency_token;
-            match client.await_enforced(token, wait.to_released(), left).await {
-                Ok(enforcement) => committed.enforcement = Some(enforcement.into()),
+            match client.await_enforced(token, wait, left).await {
+                Ok(enforcement) => committed.enforcement = Some(enforcement),
                 // The change is committed, although its present stage is unknown.
                 Err(Error::Unavailable { .. } | Error::Unknown { .. }) => {}
                 Err(error) => return Err(error.into()),
@@ -265,9 +262,8 @@ impl WriteRequest {
     /// the cluster has lost, as after a revert to a snapshot.
     async fn check_no_service_is_ahead(&self, committed: &api::Committed) -> Result<(), Failure> {
         let mut reported = committed.enforcement.clone().unwrap_or_default();
-        // If verifiers have not confirmed the change, ask the node for `services_ahead`: the
-        // services that have seen revisions that the cluster has lost. That list can be missing
-        // from `committed`, because the SDK's stable response type drops the field.
+        // If verifiers have not confirmed the change, ask the node which services have seen
+        // revisions that the cluster has lost.
         if !reported.verifiers
             && reported.services_ahead.is_empty()
             && let Some(client) = self.client.get()

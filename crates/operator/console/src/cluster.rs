@@ -225,7 +225,7 @@ impl Cluster {
         &self,
         request: api::ListBudgetsRequest,
     ) -> Result<api::ListBudgetStatusesResponse, Problem> {
-        match self.reads.current_budget_page(request).await {
+        match self.reads.budget_page(request).await {
             Err(error) if error.is_unknown_method() => Err(Problem::new(
                 "The node that answered runs a release without budgets.",
                 "Upgrade all nodes to use them.",

@@ -71,7 +71,7 @@ pub(crate) async fn echo(echoes: &Echoes, batch: &[api::Credential]) -> Result<u
 
 fn request(batch: &[api::Credential]) -> api::CheckStreamRequest {
     api::CheckStreamRequest {
-        credentials: batch.iter().map(|it| it.encode_to_vec().into()).collect(),
+        credentials: batch.to_vec(),
         ..api::CheckStreamRequest::default()
     }
 }

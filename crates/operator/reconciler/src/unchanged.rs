@@ -12,7 +12,7 @@ use chancery_admin::{
     pages,
     time::{Expiry, instant},
 };
-use chancery_client::{Client, RuleText, api};
+use chancery_client::{Client, ToolLimit, api};
 
 use crate::{files::DesiredState, registered::Registered};
 
@@ -169,7 +169,7 @@ fn as_read_today(stored: &api::Grant) -> api::Grant {
     let mut grant = stored.clone();
     if has_released_names(stored) {
         for rule in &mut grant.tool_calls {
-            if let Ok(RuleText(read)) = RuleText(rule.clone()).to_string().parse() {
+            if let Ok(ToolLimit(read)) = ToolLimit(rule.clone()).to_string().parse() {
                 *rule = read;
             }
         }

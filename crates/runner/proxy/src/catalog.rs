@@ -318,8 +318,7 @@ impl Grant {
             limited_audience: grant.audience.clone(),
             tool_calls: grant.tool_calls.clone(),
             ..Default::default()
-        }
-        .to_released();
+        };
         // Do not back off after a failed mint, because a call is waiting for the token, and the
         // first call after a suspended agent is resumed must succeed. Mints are retried no faster
         // than the program sends requests.

@@ -8,7 +8,7 @@ use base64::{
     prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD},
 };
 use bytes::Bytes;
-use chancery_client::{Identity, RetryPolicy, RuleText};
+use chancery_client::{Identity, RetryPolicy, ToolLimit};
 use chancery_connection::{Refusal, audience, tls};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Full};
@@ -82,7 +82,7 @@ pub(crate) fn listed(
 pub(crate) fn who(grants: &[(&str, &str)]) -> api::WhoAmIResponse {
     let grant = |(connection, rule): &(&str, &str)| api::Grant {
         audience: audience(connection),
-        tool_calls: vec![rule.parse::<RuleText>().unwrap().0],
+        tool_calls: vec![rule.parse::<ToolLimit>().unwrap().0],
         ..api::Grant::default()
     };
     api::WhoAmIResponse {

@@ -84,7 +84,7 @@ impl InstanceSession {
             is_over: false,
             is_ended: false,
         };
-        Agent::publish(agent, &session.client, Ok(&who.to_released()));
+        Agent::publish(agent, &session.client, Ok(&who));
         Ok((session, who))
     }
 
@@ -139,12 +139,7 @@ impl InstanceSession {
 
     async fn poll(&mut self) -> Result<api::WhoAmIResponse, Failure> {
         let outcome = who_am_i(&self.client).await;
-        let released = outcome.as_ref().map(api::WhoAmIResponse::to_released);
-        Agent::publish(
-            &self.agent,
-            &self.client,
-            released.as_ref().map_err(|failure| *failure),
-        );
+        Agent::publish(&self.agent, &self.client, outcome.as_ref());
         let was_lost = self.is_removed;
         (self.is_removed, self.is_over) = (false, false);
         match outcome {
@@ -183,7 +178,7 @@ impl InstanceSession {
                 })?;
                 self.client = self.instance.client()?;
                 self.cluster = cluster_of(options, &self.client).await;
-                Agent::publish(&self.agent, &self.client, Ok(&who.to_released()));
+                Agent::publish(&self.agent, &self.client, Ok(&who));
                 Ok(who)
             }
             answer => Ok(answer?),

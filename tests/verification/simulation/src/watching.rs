@@ -93,7 +93,7 @@ impl RevocationService for Watched {
 
     async fn check_stream(
         &self,
-        _: Request<Streaming<api::CheckStreamRequest>>,
+        _: Request<Streaming<chancery_wire::EncodedCheckStreamRequest>>,
     ) -> Result<Response<Self::CheckStreamStream>, Status> {
         not_simulated()
     }

@@ -10,7 +10,7 @@ use chancery_admin::{
         operations::{api_of, check_routes, read_routes, warn},
     },
 };
-use chancery_client::{RuleText, api};
+use chancery_client::{ToolLimit, api};
 use chancery_connection::{operations::Api, rule_from_message};
 use clap::Args;
 use serde_json::{Value, json};
@@ -98,7 +98,7 @@ fn views(api: &Api) -> Vec<Value> {
         let limited = it
             .rules
             .iter()
-            .filter_map(|it| rule_from_message(&it.parse::<RuleText>().ok()?.0));
+            .filter_map(|it| rule_from_message(&it.parse::<ToolLimit>().ok()?.0));
         let named = limited.flat_map(|rule| {
             api.definitions()
                 .filter(move |it| rule.names_operation(&it.name))

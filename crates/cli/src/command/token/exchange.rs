@@ -85,15 +85,12 @@ pub async fn run(args: &ExchangeArgs, output: Output) -> Result<(), Failure> {
         }
     }
     let minted = client
-        .exchange_proved(
-            api::ExchangeRequest {
-                subject_token: token.to_string(),
-                request: Some(request),
-                subject_proof,
-                ..Default::default()
-            }
-            .to_released(),
-        )
+        .exchange_proved(api::ExchangeRequest {
+            subject_token: token.to_string(),
+            request: Some(request),
+            subject_proof,
+            ..Default::default()
+        })
         .await?;
     if key.is_none() && !args.wanted.bearer {
         note_lost_certificate(&args.cluster, output)?;

@@ -49,8 +49,8 @@ pub async fn run(args: &MintArgs, output: Output) -> Result<(), Failure> {
     let mut request = wanted.await?;
     request.min_revision = args.read.min_revision();
     let minted = match &key {
-        Some(key) => client.mint_bound_to(key, request.to_released()).await?,
-        None => client.mint(request.to_released()).await?,
+        Some(key) => client.mint_bound_to(key, request).await?,
+        None => client.mint(request).await?,
     };
     if key.is_none() && !args.wanted.bearer {
         note_lost_certificate(&args.cluster, output)?;

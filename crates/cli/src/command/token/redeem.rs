@@ -58,7 +58,7 @@ pub async fn run(args: &RedeemArgs, output: Output) -> Result<(), Failure> {
         key_proof,
         ..Default::default()
     };
-    let answer = args.cluster.client()?.redeem(request.to_released()).await?;
+    let answer = args.cluster.client()?.redeem(request).await?;
     let next = match &*answer.reason {
         "PROOF_MISSING" | "PROOF_MISMATCH" => {
             "set --certificate to the client certificate that the caller presented"

@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, caller::agent_id, http_rule::HttpRule, time::DurationArg};
-use chancery_client::{Client, DpopKey, RuleText, api};
+use chancery_client::{Client, DpopKey, ToolLimit, api};
 use chancery_files::read_secret;
 use clap::{ArgAction, Args};
 use sha2::{Digest, Sha256};
@@ -32,7 +32,7 @@ pub struct TokenRequestArgs {
     /// Restrict the token to these tool calls, such as `pay.send(amount<=100,currency=EUR|USD)`;
     /// repeat for more
     #[arg(long = "tool", value_name = "CALLS")]
-    tools: Vec<RuleText>,
+    tools: Vec<ToolLimit>,
     /// For a connection: restrict the token to this HTTP rule, such as 'GET /repos/acme/'; repeat
     /// for more
     #[arg(long = "rule", value_name = "RULE")]

@@ -148,7 +148,7 @@ impl RevocationService for Service {
 
     async fn check_stream(
         &self,
-        _: Request<Streaming<api::CheckStreamRequest>>,
+        _: Request<Streaming<chancery_wire::EncodedCheckStreamRequest>>,
     ) -> Result<Response<Self::CheckStreamStream>, Status> {
         Err(Status::unimplemented("a fake"))
     }

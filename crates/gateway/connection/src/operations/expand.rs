@@ -1,6 +1,6 @@
 //! Validates a rule when a grant is written, and expands bundles.
 
-use chancery_client::RuleText;
+use chancery_client::ToolLimit;
 use chancery_credential::{
     Alternative, ArgumentLimit, ArgumentValues, RESERVED_OPERATIONS, ToolCalls,
 };
@@ -174,7 +174,7 @@ impl Api {
 }
 
 fn parse(text: &str) -> Result<ToolCalls, String> {
-    rule_from_message(&text.parse::<RuleText>()?.0)
+    rule_from_message(&text.parse::<ToolLimit>()?.0)
         .ok_or_else(|| format!("`{text}` is not a valid rule"))
 }
 

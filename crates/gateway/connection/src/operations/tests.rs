@@ -1,6 +1,6 @@
 //! Takes requests from their text to a decision, with rules as users write them.
 
-use chancery_client::RuleText;
+use chancery_client::ToolLimit;
 use chancery_credential::ToolCalls;
 use http::HeaderMap;
 
@@ -44,7 +44,7 @@ pub(super) fn api(format: &str, routes: &str) -> Arc<Api> {
 }
 
 fn rule(text: &str) -> ToolCalls {
-    rule_from_message(&text.parse::<RuleText>().unwrap().0).unwrap()
+    rule_from_message(&text.parse::<ToolLimit>().unwrap().0).unwrap()
 }
 
 /// `head` is `METHOD [HOST]TARGET [HEADER:VALUE]…`. Returns `ok`, or the refusal.

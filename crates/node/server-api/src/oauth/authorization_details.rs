@@ -3,7 +3,7 @@
 use std::fmt;
 
 use chancery_credential::{Alternatives, MAX_TOOL_CALLS, ToolCalls};
-use chancery_enforcement::tool_limit::RuleText;
+use chancery_enforcement::tool_limit::ToolLimit;
 use chancery_server_listener::caller::refuse;
 use chancery_wire::api;
 use serde::{
@@ -55,7 +55,9 @@ pub(super) fn of_limits(texts: &[String]) -> Result<Vec<ToolCalls>, Status> {
     if texts.len() > MAX_TOOL_CALLS {
         return Err(invalid("there are too many"));
     }
-    let rules = texts.iter().map(|it| it.parse().map(|RuleText(rule)| rule));
+    let rules = texts
+        .iter()
+        .map(|it| it.parse().map(|ToolLimit(rule)| rule));
     let rules: Vec<_> = rules
         .collect::<Result<_, String>>()
         .map_err(|why| invalid(&why))?;

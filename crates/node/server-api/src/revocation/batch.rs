@@ -27,13 +27,13 @@ const MAX_CREDENTIALS: usize = 1000;
 const TOKEN_PIECES: usize = PermitBudget::PIECES / 8;
 
 /// The work units that each credential of a batch costs, once to parse it and once to validate it.
-fn pieces_each(message: &api::CheckStreamRequest) -> usize {
+fn pieces_each(message: &chancery_wire::EncodedCheckStreamRequest) -> usize {
     let has_only_facts = (message.credentials.iter()).all(|it| encoded_facts(it).is_some());
     if has_only_facts { 1 } else { TOKEN_PIECES }
 }
 
 /// The work units of a whole batch.
-pub(super) fn pieces(message: &api::CheckStreamRequest) -> usize {
+pub(super) fn pieces(message: &chancery_wire::EncodedCheckStreamRequest) -> usize {
     2 * pieces_each(message) * message.credentials.len()
 }
 
@@ -45,7 +45,7 @@ pub(super) fn pieces(message: &api::CheckStreamRequest) -> usize {
 pub(super) async fn check_batch(
     checker: &Checker,
     caller: &Caller,
-    message: api::CheckStreamRequest,
+    message: chancery_wire::EncodedCheckStreamRequest,
     pace: &mut StreamPacer,
 ) -> Result<api::CheckedBatch, Status> {
     caller.hear()?;

@@ -39,13 +39,13 @@ const READY_BATCHES: usize = 32;
 /// The most work that is done on the connection's task: 32 checks by claims, or two tokens.
 const SMALL_GROUP: usize = PermitBudget::PIECES / 2;
 
-type Requests = Vec<Result<api::CheckStreamRequest, Status>>;
+type Requests = Vec<Result<chancery_wire::EncodedCheckStreamRequest, Status>>;
 
 /// Answers the requests in order and one at a time, so that a stream keeps at most one thread busy.
 pub(crate) fn answers(
     checker: Arc<Checker>,
     caller: Caller,
-    requests: Streaming<api::CheckStreamRequest>,
+    requests: Streaming<chancery_wire::EncodedCheckStreamRequest>,
 ) -> impl Stream<Item = Answer> + Send {
     let caller = Arc::new(caller);
     let groups = requests.ready_chunks(READY_BATCHES);
@@ -109,7 +109,7 @@ async fn answer_all(checker: &Checker, caller: &Caller, together: Requests, mut 
 async fn answer(
     checker: &Checker,
     caller: &Caller,
-    message: api::CheckStreamRequest,
+    message: chancery_wire::EncodedCheckStreamRequest,
     pace: &mut StreamPacer,
 ) -> Answer {
     caller.check_still_authorized()?;

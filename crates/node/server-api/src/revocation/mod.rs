@@ -171,7 +171,7 @@ impl RevocationService for Revocations {
 
     async fn check_stream(
         &self,
-        request: Request<Streaming<api::CheckStreamRequest>>,
+        request: Request<Streaming<chancery_wire::EncodedCheckStreamRequest>>,
     ) -> Result<Response<Self::CheckStreamStream>, Status> {
         let (caller, requests) = split(request)?;
         let answers = check_stream::answers(self.checker.clone(), caller, requests);

@@ -2,7 +2,7 @@
 
 use std::{cell::OnceCell, collections::BTreeMap, path::Path, sync::Arc};
 
-use chancery_client::{api, current_rule_message};
+use chancery_client::{api, rule_message};
 use chancery_connection::{ApiKind, api_kind, operations::Api, rule_from_message};
 use chancery_credential::{MAX_TOKEN_BYTES, MAX_TOOL_CALLS, ToolCalls, is_provider_operation};
 
@@ -142,7 +142,7 @@ impl Catalog {
             }
         }
         check_size(&rules)?;
-        grant.tool_calls = rules.iter().map(current_rule_message).collect();
+        grant.tool_calls = rules.iter().map(rule_message).collect();
         Ok(())
     }
 }

@@ -7,7 +7,7 @@ use std::{
     slice,
 };
 
-use chancery_client::{api, current_rule_message};
+use chancery_client::{api, rule_message};
 use chancery_connection::{AUDIENCE_PREFIX, operations::Api};
 use chancery_credential::{Alternative, ArgumentLimit, ArgumentValues, ToolCalls};
 
@@ -166,7 +166,7 @@ impl<'a> Narrowing<'a> {
             check_size(&rules).ok()?;
             rules.sort_by_cached_key(|it| it.tool.to_string());
             let narrowed = api::Grant {
-                tool_calls: rules.iter().map(current_rule_message).collect(),
+                tool_calls: rules.iter().map(rule_message).collect(),
                 ..grant.clone()
             };
             let narrowed = with_approval(narrowed, needs_approval(grant));

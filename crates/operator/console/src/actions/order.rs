@@ -388,9 +388,7 @@ async fn is_enforced(client: &Client, committed: &api::Committed) -> bool {
         return true;
     }
     let (token, nodes) = (&committed.consistency_token, api::Wait::Nodes);
-    let enforced = client
-        .await_enforced(token, nodes.to_released(), ENFORCED_WITHIN)
-        .await;
+    let enforced = client.await_enforced(token, nodes, ENFORCED_WITHIN).await;
     enforced.is_ok_and(|enforcement| is_enforced(&enforcement.into()))
 }
 

@@ -9,7 +9,7 @@ mod json;
 #[cfg(test)]
 mod tests;
 
-use chancery_client::{RuleText, api};
+use chancery_client::{ToolLimit, api};
 use chancery_credential::{Alternative, ArgumentValues, ToolCalls, is_provider_operation};
 use serde_json::Value;
 
@@ -198,7 +198,7 @@ pub fn rule_for(operation: &Operation) -> String {
         arguments: operation.arguments.iter().map(limit).collect(),
         ..api::ToolCalls::default()
     };
-    format!("tool={}", RuleText(rule))
+    format!("tool={}", ToolLimit(rule))
 }
 
 /// Why a provider operation is refused, and the grant that allows it. Its arguments have only

@@ -184,7 +184,7 @@ fn a_rule_for_a_host_that_no_request_has_is_refused() {
         ("https://a.test", false),
     ] {
         let rule = format!("provider.fetch(host={host})")
-            .parse::<RuleText>()
+            .parse::<ToolLimit>()
             .unwrap();
         assert_eq!(
             check_hosts(&crate::rule_from_message(&rule.0).unwrap()).is_ok(),

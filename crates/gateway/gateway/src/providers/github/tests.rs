@@ -1,4 +1,4 @@
-use chancery_client::RuleText;
+use chancery_client::ToolLimit;
 use chancery_connection::rule_from_message;
 use serde_json::Value;
 
@@ -14,7 +14,7 @@ fn installation() -> Installation {
 }
 
 fn narrow(rules: &str, field: &str) -> Option<Value> {
-    let rule = |text: &str| rule_from_message(&text.parse::<RuleText>().unwrap().0).unwrap();
+    let rule = |text: &str| rule_from_message(&text.parse::<ToolLimit>().unwrap().0).unwrap();
     let rules: Vec<_> = rules.split(' ').map(rule).collect();
     let body = installation().narrowing(&rules).ok()?;
     Some(serde_json::from_str::<Value>(&body).unwrap()[field].clone())

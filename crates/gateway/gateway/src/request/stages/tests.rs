@@ -8,7 +8,7 @@ use std::{
 
 use chancery_budget::Usage;
 use chancery_client::{
-    RuleText,
+    ToolLimit,
     api::{self, BudgetUnit},
 };
 use chancery_connection::{Route, operations::Operation, rule_from_message};
@@ -252,7 +252,7 @@ fn provider(source: Source) -> Option<api::Provider> {
 }
 
 pub(crate) fn claims(rules: &str) -> Claims {
-    let rule = |text: &str| rule_from_message(&text.parse::<RuleText>().unwrap().0).unwrap();
+    let rule = |text: &str| rule_from_message(&text.parse::<ToolLimit>().unwrap().0).unwrap();
     Claims {
         iss: "https://ca.test".to_owned(),
         sub: AGENT.parse().unwrap(),

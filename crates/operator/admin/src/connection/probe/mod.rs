@@ -89,7 +89,7 @@ async fn tokens_of_grants(client: &Client, name: &str) -> Result<Vec<Minted>, Fa
                 ..api::MintRequest::default()
             };
             // A grant may not be valid at present.
-            tokens.extend(client.mint(request.to_released()).await);
+            tokens.extend(client.mint(request).await);
         }
     }
     Ok(tokens)
