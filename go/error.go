@@ -2,7 +2,7 @@ package chancery
 
 import (
 	"errors"
-	"regexp"
+	"strings"
 	"time"
 
 	"google.golang.org/genproto/googleapis/rpc/errdetails"
@@ -19,6 +19,8 @@ type Error struct {
 	Code codes.Code
 	// Reason is a stable reason code, such as AGENT_SUSPENDED. It is empty if no node answered.
 	Reason string
+	// Cause is a second reason code, such as TOKEN_REVOKED, if Reason has several possible causes.
+	Cause string
 	// Message says what happened.
 	Message string
 	// Remedy says what to do. It may be empty.
@@ -61,11 +63,6 @@ const (
 	classOutcomeUnknown
 )
 
-// stoppedSubject matches the errors which say that the party for which the agent acts was revoked,
-// or that its grant set was suspended. It is applied to the reason code followed by the message,
-// which has the form "summary (CAUSE): detail".
-var stoppedSubject = regexp.MustCompile(`^(SUBJECT_TOKEN_NOT_IN_FORCE [^:]*_REVOKED|PERSON_NOT_GRANTED [^:]*GRANT_SET_SUSPENDED)\):`)
-
 // IsStopped reports whether err says that the agent, or something that it acts for, is suspended,
 // removed or revoked. The program should then abandon that work.
 func IsStopped(err error) bool {
@@ -73,8 +70,14 @@ func IsStopped(err error) bool {
 	if !errors.As(err, &e) {
 		return false
 	}
+	switch e.Reason {
+	case "SUBJECT_TOKEN_NOT_IN_FORCE":
+		return strings.HasSuffix(e.Cause, "_REVOKED")
+	case "PERSON_NOT_GRANTED":
+		return e.Cause == "GRANT_SET_SUSPENDED"
+	}
 	class := reasonClasses[e.Reason]
-	return class == classSuspended || class == classRemoved || stoppedSubject.MatchString(e.Reason+" "+e.Message)
+	return class == classSuspended || class == classRemoved
 }
 
 // nodeError converts the error of a gRPC call to a node.
@@ -84,7 +87,7 @@ func nodeError(err error) *Error {
 	for _, detail := range s.Details() {
 		switch detail := detail.(type) {
 		case *errdetails.ErrorInfo:
-			e.Reason = detail.GetReason()
+			e.Reason, e.Cause = detail.GetReason(), detail.GetMetadata()["cause"]
 		case *errdetails.LocalizedMessage:
 			e.Remedy = detail.GetMessage()
 		case *errdetails.RetryInfo:

@@ -1,8 +1,8 @@
 //! The errors of a call, classified by what the caller can do next.
 
-use std::{collections::HashMap, fmt, time::Duration};
+use std::{fmt, time::Duration};
 
-use chancery_wire::v1;
+use chancery_wire::{cause, reasons, v1};
 use thiserror::Error;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
@@ -12,11 +12,15 @@ const DOMAIN: &str = "chancery";
 
 /// A refusal by the cluster.
 #[derive(Clone, PartialEq, Eq)]
+#[non_exhaustive]
 pub struct Refusal {
     /// The gRPC status.
     pub code: Code,
     /// The stable reason code, in `UPPER_SNAKE` case. Empty if the server sent none.
     pub reason: String,
+    /// A second reason code, such as `TOKEN_REVOKED`, if `reason` has several possible causes.
+    /// Otherwise empty.
+    pub cause: String,
     /// What was refused and why, human-readable.
     pub message: String,
     /// What to do next; empty when the server gave none.
@@ -26,6 +30,26 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    /// Creates a refusal without a cause, a remedy or a retry delay.
+    #[must_use]
+    pub fn new(code: Code, reason: impl Into<String>, message: impl Into<String>) -> Self {
+        Self {
+            code,
+            reason: reason.into(),
+            cause: String::new(),
+            message: message.into(),
+            remedy: String::new(),
+            retry_after: None,
+        }
+    }
+
+    /// Whether the agent, or a party that it acts for, is suspended, removed or revoked. The program
+    /// should then abandon that work.
+    #[must_use]
+    pub fn is_stop(&self) -> bool {
+        reasons::means_stop(&self.reason, &self.cause)
+    }
+
     pub(crate) fn of(status: &Status) -> Self {
         let details = status.get_error_details();
         Self {
@@ -33,6 +57,10 @@ impl Refusal {
             reason: details
                 .error_info()
                 .map(|info| info.reason.clone())
+                .unwrap_or_default(),
+            cause: details
+                .error_info()
+                .map(|info| cause::of(&info.metadata).to_owned())
                 .unwrap_or_default(),
             message: status.message().to_owned(),
             remedy: details
@@ -116,7 +144,7 @@ impl Error {
 pub(crate) fn status_of(refusal: v1::Refusal) -> Status {
     let mut details = ErrorDetails::new();
     if !refusal.reason.is_empty() {
-        details.set_error_info(refusal.reason, DOMAIN, HashMap::new());
+        details.set_error_info(refusal.reason, DOMAIN, cause::metadata(&refusal.cause));
     }
     if !refusal.remedy.is_empty() {
         details.set_localized_message("en", refusal.remedy);
@@ -143,12 +171,14 @@ mod tests {
         let refusal_of_stream = v1::Refusal {
             code: Code::PermissionDenied.into(),
             reason: "SCOPE_NOT_GRANTED".to_owned(),
+            cause: "A_CAUSE".to_owned(),
             message: "no".to_owned(),
             remedy: "ask for less".to_owned(),
             retry_after: Duration::from_secs(3).try_into().ok(),
         };
         let refusal = Refusal::of(&status_of(refusal_of_stream));
         assert_eq!(refusal.code, Code::PermissionDenied);
+        assert_eq!(refusal.cause, "A_CAUSE");
         assert_eq!(refusal.retry_after, Some(Duration::from_secs(3)));
         assert_eq!(refusal.to_string(), "no [SCOPE_NOT_GRANTED]; ask for less");
         assert_eq!(reason_of(&status_of(v1::Refusal::default())), None);

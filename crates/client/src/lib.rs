@@ -128,6 +128,6 @@ pub use chancery_credential::{DpopError, ExtraClaims, ToolCall, ToolCallRefusal,
 pub use chancery_revocation::{BootTime, Clock, Now, Proof, Reason, Standing};
 
 #[doc(hidden)]
-pub use chancery_wire::{UNKNOWN_OPERATION, api, cause, released_messages};
+pub use chancery_wire::{UNKNOWN_OPERATION, api};
 pub use chancery_wire::{headers, reasons, v1};
 pub use tonic::transport::Channel;

@@ -154,6 +154,7 @@ impl MintStream {
             Some(Outcome::Refusal(refusal)) => Err(self.endpoints.check_refusal(Refusal {
                 code: Code::from_i32(refusal.code),
                 reason: refusal.reason,
+                cause: refusal.cause,
                 message: refusal.message,
                 remedy: refusal.remedy,
                 retry_after: refusal.retry_after.and_then(|delay| delay.try_into().ok()),

@@ -83,7 +83,7 @@ impl NewestState {
                  cluster after a restore or a recovery, run `chancery profile pin --endpoint \
                  HOST:PORT`"
                 .to_owned(),
-            retry_after: None,
+            ..Default::default()
         });
         // Writing the status headers fails only if the message cannot be encoded.
         let _ = refusal.add_header(headers);

@@ -264,15 +264,7 @@ pub(crate) mod tests {
 
     #[tokio::test]
     async fn each_refusal_and_revocation_invalidates_credentials_and_an_outage_does_not() {
-        let refused = |code| {
-            Err(Error::Refused(Refusal {
-                code,
-                reason: String::new(),
-                message: String::new(),
-                remedy: String::new(),
-                retry_after: None,
-            }))
-        };
+        let refused = |code| Err(Error::Refused(Refusal::new(code, "", "")));
         let who = |revoked_before, grants| {
             Ok(v1::WhoAmIResponse {
                 revoked_before,

@@ -1,28 +1,27 @@
-//! Some reason codes have several possible causes. This module puts the specific cause, a second
-//! reason code, into a refusal's message, and extracts it again.
-//!
-//! The SDK's `Refusal` cannot gain a field, so the code has a fixed position in the message:
-//! `summary (CAUSE): detail`. The words around it can change.
+//! Some reason codes have several possible causes. A refusal then names the cause with a second
+//! reason code, in the metadata of its `google.rpc.ErrorInfo`.
 
-use std::fmt::Display;
+use std::{collections::HashMap, fmt::Display};
 
-/// A message with the reason code `cause`. `summary` must not contain a colon.
+/// The key of the cause in `ErrorInfo.metadata`.
+pub const KEY: &str = "cause";
+
+/// The `ErrorInfo.metadata` of a refusal. An empty `cause` is omitted.
+#[must_use]
+pub fn metadata(cause: &str) -> HashMap<String, String> {
+    let entry = (!cause.is_empty()).then(|| (KEY.to_owned(), cause.to_owned()));
+    HashMap::from_iter(entry)
+}
+
+/// The cause in an `ErrorInfo.metadata`; empty if there is none.
+#[must_use]
+pub fn of(metadata: &HashMap<String, String>) -> &str {
+    metadata.get(KEY).map_or("", String::as_str)
+}
+
+/// A message that also shows the cause. Clients of release 0.12.0 read the cause from this form.
+/// `summary` must not contain a colon.
 #[must_use]
 pub fn message(summary: &str, cause: &str, detail: impl Display) -> String {
     format!("{summary} ({cause}): {detail}")
-}
-
-/// Extracts the cause's reason code from a [`message`]. The detail is not searched, because it can
-/// quote text from the caller.
-#[must_use]
-pub fn of(message: &str) -> Option<&str> {
-    let (summary, _) = message.split_once(':')?;
-    Some(summary.strip_suffix(')')?.rsplit_once('(')?.1)
-}
-
-/// Returns the part after the colon in a message of the form `summary (CAUSE): detail`, or the
-/// whole message if it has no such prefix. Use the result only for display.
-#[must_use]
-pub fn detail(message: &str) -> &str {
-    message.split_once(": ").map_or(message, |it| it.1)
 }

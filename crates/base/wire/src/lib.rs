@@ -19,8 +19,6 @@ mod check_stream;
 pub mod headers;
 pub mod reasons;
 mod redaction;
-#[doc(hidden)]
-pub mod released_messages;
 
 /// Nested like the protobuf packages, since the generated code refers to other packages by this
 /// path.

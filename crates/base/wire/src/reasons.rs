@@ -1,7 +1,5 @@
 //! The reason codes that clients act on. A node can send other codes, which clients only display.
 
-use crate::{cause, released_messages};
-
 /// What a reason code tells a client to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -51,14 +49,12 @@ pub fn class_of(reason: &str) -> Option<Class> {
 }
 
 /// Whether a refusal was caused by a suspension, removal or revocation, either of the agent or of a
-/// party that the agent acts for.
+/// party that the agent acts for. `cause` is the refusal's second reason code, or empty.
 #[must_use]
-pub fn is_stop(reason: &str, message: &str) -> bool {
-    match (reason, cause::of(message)) {
-        ("SUBJECT_TOKEN_NOT_IN_FORCE", Some(cause)) => cause.ends_with("_REVOKED"),
-        ("SUBJECT_TOKEN_NOT_IN_FORCE", None) => released_messages::is_revocation(message),
-        ("PERSON_NOT_GRANTED", Some(cause)) => cause == GRANT_SET_SUSPENDED,
-        ("PERSON_NOT_GRANTED", None) => released_messages::is_suspension(message),
+pub fn means_stop(reason: &str, cause: &str) -> bool {
+    match reason {
+        "SUBJECT_TOKEN_NOT_IN_FORCE" => cause.ends_with("_REVOKED"),
+        "PERSON_NOT_GRANTED" => cause == GRANT_SET_SUSPENDED,
         _ => matches!(class_of(reason), Some(Class::Suspended | Class::Removed)),
     }
 }

@@ -243,6 +243,16 @@ impl<'a> Binding<'a> {
     }
 }
 
+/// Ends an account's stored `detail` to say that no token refresh will be tried until the access
+/// token stops working. The suffix is stored, so it must not change.
+pub const REFRESH_POSTPONED: &str = "; the next attempt waits while the access token works";
+
+/// Whether an account's stored `detail` says that the provider has rejected its refresh token.
+#[must_use]
+pub fn is_invalid_grant(detail: &str) -> bool {
+    detail.ends_with("invalid_grant")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,5 +1,6 @@
 //! Converts an error into a stream message, so that one request fails and the stream continues.
 
+use chancery_server_listener::caller::cause_of;
 use chancery_wire::api;
 use tonic::Status;
 use tonic_types::StatusExt;
@@ -13,6 +14,7 @@ pub(crate) fn refusal(status: &Status) -> api::Refusal {
             .error_info()
             .map(|info| info.reason.clone())
             .unwrap_or_default(),
+        cause: cause_of(status),
         message: status.message().to_owned(),
         remedy: details
             .localized_message()

@@ -5,10 +5,7 @@ use std::{
     path::Path,
 };
 
-use chancery_client::{
-    Error, reasons,
-    released_messages::{is_about_person, with_instants},
-};
+use chancery_client::{Error, reasons};
 use chancery_files::FileError;
 use serde::{Deserialize, Serialize};
 
@@ -201,10 +198,10 @@ fn refused(refusal: chancery_client::Refusal) -> Failure {
             format!("{}; wait {wait} first", refusal.remedy)
         }
         _ if refusal.reason == "NO_CERTIFICATE" => {
-            format!("if you use single sign-on, run `chancery login`; otherwise {}", refusal.remedy)
-        }
-        _ if refusal.reason == "METHOD_NOT_PERMITTED" && is_about_person(&refusal.message) => {
-            "this command needs an operator's role, and you are logged in as a person: ask an operator".to_owned()
+            format!(
+                "if you use single sign-on, run `chancery login`; otherwise {}",
+                refusal.remedy
+            )
         }
         _ => refusal.remedy,
     };
@@ -218,6 +215,16 @@ fn refused(refusal: chancery_client::Refusal) -> Failure {
         reason: refusal.reason,
         next,
     }
+}
+
+/// Replaces the Unix times in an `EXPIRY_PAST` message with the text that `instant` returns.
+fn with_instants(message: &str, instant: impl Fn(u64) -> Option<String>) -> String {
+    let readable = |word: &str| {
+        let digits = word.trim_end_matches(',');
+        Some(word.replacen(digits, &instant(digits.parse().ok()?)?, 1))
+    };
+    let words = message.split(' ');
+    Vec::from_iter(words.map(|it| readable(it).unwrap_or_else(|| it.to_owned()))).join(" ")
 }
 
 /// Classifies the last error when no node responded. TLS errors usually indicate local
@@ -305,28 +312,21 @@ mod tests {
 
     #[test]
     fn a_rate_limit_error_says_how_long_to_wait() {
-        let refusal = chancery_client::Refusal {
-            code: Code::ResourceExhausted,
-            reason: "RATE_LIMITED".to_owned(),
-            message: "too many".to_owned(),
-            remedy: "ask less often".to_owned(),
-            retry_after: Some(std::time::Duration::from_millis(1_500)),
-        };
+        let mut refusal =
+            chancery_client::Refusal::new(Code::ResourceExhausted, "RATE_LIMITED", "too many");
+        refusal.retry_after = Some(std::time::Duration::from_millis(1_500));
         let text = refused(refusal).to_text();
         assert!(text.contains("wait 1s 500ms first"), "{text}");
     }
 
     #[test]
     fn outages_keep_the_nodes_reason_and_tls_errors_are_classified_as_local() {
+        let mut refusal =
+            chancery_client::Refusal::new(Code::Unavailable, "CHECK_ONLY", "node 2 only checks");
+        refusal.remedy = "ask another node".to_owned();
         let answered = Error::Unavailable {
             last: "a:1: node 2 only checks".to_owned(),
-            refusal: Some(Box::new(chancery_client::Refusal {
-                code: Code::Unavailable,
-                reason: "CHECK_ONLY".to_owned(),
-                message: "node 2 only checks".to_owned(),
-                remedy: "ask another node".to_owned(),
-                retry_after: None,
-            })),
+            refusal: Some(Box::new(refusal)),
         };
         let failure = Failure::from(answered);
         assert_eq!(
@@ -348,19 +348,5 @@ mod tests {
             with_instants(message, crate::time::instant),
             "the registration would end at 1970-01-01T00:01:00Z, which is past"
         );
-    }
-
-    #[test]
-    fn a_permission_error_tells_a_person_to_ask_an_operator_even_if_the_node_is_older() {
-        for (caller, is_person) in [("person:ann", true), ("agent:person", false)] {
-            let failure = refused(chancery_client::Refusal {
-                code: Code::PermissionDenied,
-                reason: "METHOD_NOT_PERMITTED".to_owned(),
-                message: format!("{caller} may not call /a"),
-                remedy: "authenticate".to_owned(),
-                retry_after: None,
-            });
-            assert_eq!(failure.next != "authenticate", is_person);
-        }
     }
 }

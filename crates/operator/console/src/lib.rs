@@ -29,6 +29,7 @@ mod pulse;
 mod ranking;
 mod scan;
 mod search;
+mod stored_findings;
 mod survey;
 mod table;
 mod text;

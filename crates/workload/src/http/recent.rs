@@ -106,15 +106,7 @@ mod tests {
                 ..v1::MintResponse::default()
             }))
         };
-        let error = |code| {
-            Err(Error::Refused(Refusal {
-                code,
-                reason: String::new(),
-                message: String::new(),
-                remedy: String::new(),
-                retry_after: None,
-            }))
-        };
+        let error = |code| Err(Error::Refused(Refusal::new(code, "", "")));
         let recent = RecentAnswer::default();
         // Each row has the time in seconds, the refused token, the cluster's answer, and the
         // expected token.

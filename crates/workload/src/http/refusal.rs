@@ -34,10 +34,7 @@ pub(super) fn problem(error: &Error) -> Problem {
         _ if refusal.code == Code::InvalidArgument => Problem::bad_request("invalid_request", text),
         _ => Problem::denied(text),
     };
-    problem.with_reason(
-        &refusal.reason,
-        reasons::is_stop(&refusal.reason, &refusal.message),
-    )
+    problem.with_reason(&refusal.reason, refusal.is_stop())
 }
 
 /// Whether the cluster is unreachable or busy, and so has not decided on the request.
@@ -64,31 +61,22 @@ mod tests {
         let (denied, exhausted) = (Code::PermissionDenied, Code::ResourceExhausted);
         let subject = "SUBJECT_TOKEN_NOT_IN_FORCE";
         let person = "PERSON_NOT_GRANTED";
-        for (code, reason, message, status, stopped) in [
+        for (code, reason, cause, status, stopped) in [
             (denied, "OWNER_SUSPENDED", "", 403, true),
             (denied, "GRANT_SET_SUSPENDED", "", 400, true),
             (Code::Unauthenticated, "UNKNOWN_KEY", "", 403, true),
-            // A message may name its cause in parentheses, as in `(AGENT_REVOKED)`. If so, that
-            // cause alone determines the expected `stopped` flag (the last column).
-            (denied, subject, "no (AGENT_REVOKED): gone", 403, true),
-            (denied, subject, "no (EXPIRED): was revoked", 403, false),
-            (denied, person, "no (GRANT_SET_SUSPENDED): off", 403, true),
-            (denied, person, "no: `(GRANT_SET_SUSPENDED):`", 403, false),
-            // Older nodes may send no cause code, so the message text decides.
-            (denied, subject, "no: this token was revoked", 403, true),
-            (denied, subject, "no: the token expired at 1", 403, false),
-            (denied, person, "no: `staff` is suspended", 403, true),
+            (denied, subject, "AGENT_REVOKED", 403, true),
+            (denied, subject, "EXPIRED", 403, false),
+            (denied, subject, "", 403, false),
+            (denied, person, "GRANT_SET_SUSPENDED", 403, true),
+            (denied, person, "SCOPE_NOT_GRANTED", 403, false),
             (denied, "MAY_NOT_ACT", "", 403, false),
             (exhausted, "RATE_LIMITED", "", 429, false),
             (exhausted, "TOO_MANY_REJECTIONS", "", 503, false),
         ] {
-            let error = Error::Refused(Refusal {
-                code,
-                reason: reason.to_owned(),
-                message: message.to_owned(),
-                remedy: String::new(),
-                retry_after: None,
-            });
+            let mut refusal = Refusal::new(code, reason, "no (AGENT_REVOKED): it was revoked");
+            cause.clone_into(&mut refusal.cause);
+            let error = Error::Refused(refusal);
             let (head, body) = problem(&error).into_response().into_parts();
             let body = body.collect().await.unwrap().to_bytes();
             let body: Value = serde_json::from_slice(&body).unwrap();

@@ -238,7 +238,7 @@ impl AgentTokens {
             let scopes = requested.scopes.clone().unwrap_or_default();
             let request = bearer_request(&audience, &scopes);
             if let Err(Error::Refused(refusal)) = self.recent(None, None, request, None).await
-                && reasons::is_stop(&refusal.reason, &refusal.message)
+                && refusal.is_stop()
             {
                 return Err(problem(&Error::Refused(refusal)));
             }

@@ -126,7 +126,7 @@ fn caller(client: Client) -> Router {
         };
         status.unwrap_or_else(|error| match error.downcast_ref() {
             Some(chancery_client::Error::Refused(refusal)) => {
-                let is_stop = reasons::is_stop(&refusal.reason, &refusal.message);
+                let is_stop = refusal.is_stop();
                 if is_stop { "stopped" } else { "refused" }.to_owned()
             }
             _ => "unavailable".to_owned(),

@@ -12,7 +12,7 @@ use chancery_admin::{
     key_file::public_key,
     write::CommittedView,
 };
-use chancery_client::{Client, api, reasons, released_messages::refused_agent};
+use chancery_client::{Client, api, reasons};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
@@ -295,6 +295,18 @@ fn is_same_registration(known: &api::AgentSpec, listed: &api::AgentSpec) -> bool
         ..known.clone()
     };
     ends_alike && normalized(known) == normalized(listed.clone())
+}
+
+/// Finds which agent of a refused batch the `message` is about, and returns its index in `ids`. The
+/// message names the agent as `agents[N]` or by its ID.
+fn refused_agent<'a>(message: &str, ids: impl Iterator<Item = &'a str>) -> Option<usize> {
+    let field = message.split_once("agents[");
+    let index = field.and_then(|(_, rest)| rest.split_once(']')?.0.parse().ok());
+    let named = ids
+        .enumerate()
+        .filter(|(position, id)| Some(*position) == index || message.contains(id));
+    let best = named.max_by_key(|(position, id)| (Some(*position) == index, id.len()));
+    best.map(|(position, _)| position)
 }
 
 #[cfg(test)]

@@ -4,11 +4,10 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::{
-    api::{self, AccountState, AccountStep},
-    released_messages::REFRESH_POSTPONED,
+use chancery_client::api::{self, AccountState, AccountStep};
+use chancery_connection::account::{
+    ACCOUNT_CHANGED, Binding, REFRESH_POSTPONED, Tokens, now_ms, update_request,
 };
-use chancery_connection::account::{ACCOUNT_CHANGED, Binding, Tokens, now_ms, update_request};
 use chancery_oauth::{Grant, error_code, token_object};
 use http::{Method, Response};
 use tokio::time::Instant;

@@ -2,11 +2,11 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use chancery_client::{
-    api::{self, AccountState},
-    released_messages::REFRESH_POSTPONED,
+use chancery_client::api::{self, AccountState};
+use chancery_connection::{
+    PublicSealingKey,
+    account::{Binding, REFRESH_POSTPONED},
 };
-use chancery_connection::{PublicSealingKey, account::Binding};
 
 use super::{endpoint::REFRESH_TIMEOUT, generation::Generation};
 

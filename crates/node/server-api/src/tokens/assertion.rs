@@ -3,7 +3,7 @@
 use std::fmt::Display;
 
 use chancery_credential::UnverifiedToken;
-use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_listener::caller::{Caller, Refusal, refuse};
 use chancery_server_minting::tokens::{AssertionError, AssertionRequest, takes_assertions};
 use chancery_server_replica::parse;
 use chancery_wire::cause;
@@ -54,11 +54,13 @@ impl Tokens {
     }
 }
 
-fn invalid_token(reason: &str, why: impl Display) -> Status {
-    refuse(
+fn invalid_token(reason: &'static str, why: impl Display) -> Status {
+    Refusal::new(
         Code::PermissionDenied,
         "SUBJECT_TOKEN_NOT_IN_FORCE",
         cause::message("the agent's token is not valid", reason, why),
         "have the agent mint a new token",
     )
+    .caused_by(reason)
+    .into()
 }

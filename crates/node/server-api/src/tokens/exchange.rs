@@ -4,7 +4,7 @@
 use chancery_authority::{People, PlatformClaim, PlatformRecord, State};
 use chancery_credential::{Audience, ExtraClaims, GrantSetName, Scopes, SpiffeId, UnverifiedToken};
 use chancery_server_federation::identity_providers::{MAY_ACT, ProviderToken, Purpose};
-use chancery_server_listener::caller::{Caller, refuse};
+use chancery_server_listener::caller::{Caller, Refusal, refuse};
 use chancery_server_minting::tokens::{Delegator, SignedIn, TokenRequest};
 use chancery_server_replica::{command::rejected, parse};
 use chancery_wire::{api, cause};
@@ -141,12 +141,14 @@ impl Tokens {
         let signed = match self.0.checker.validate_token(token, None, None).await? {
             CheckOutcome::Valid(signed, _) => signed,
             CheckOutcome::Refused(reason, why) => {
-                return Err(refuse(
+                return Err(Refusal::new(
                     Code::PermissionDenied,
                     "SUBJECT_TOKEN_NOT_IN_FORCE",
                     cause::message("the subject token is not valid", reason, why),
                     "get a new subject token from the delegating agent",
-                ));
+                )
+                .caused_by(reason)
+                .into());
             }
         };
         let claims = signed.claims();

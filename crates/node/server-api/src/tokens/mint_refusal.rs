@@ -20,12 +20,14 @@ pub(crate) fn mint_refusal(error: &MintError) -> Status {
             message,
             refusal.remedy(),
         ),
-        MintError::NotDelegated(refusal) => refuse(
+        MintError::NotDelegated(refusal) => Refusal::new(
             Code::PermissionDenied,
             refusal.code(),
             message,
             refusal.remedy(),
-        ),
+        )
+        .caused_by(refusal.cause())
+        .into(),
         MintError::KeyLost(_) => refuse(
             Code::Unauthenticated,
             "UNKNOWN_KEY",

@@ -7,7 +7,7 @@ use serde::Serialize;
 use tonic::{Code, Status, body::Body};
 use tonic_types::StatusExt;
 
-use crate::caller::{http_status, reason_of};
+use crate::caller::{cause_of, http_status, reason_of};
 
 /// The default `Retry-After` of a temporary OAuth error, in seconds.
 const PAUSE_S: u64 = 1;
@@ -35,7 +35,7 @@ pub fn refusal(status: &Status) -> Response<Body> {
         error,
         error_description: description(status.message(), remedy),
         reason: &reason,
-        stopped: reasons::is_stop(&reason, status.message()),
+        stopped: reasons::means_stop(&reason, &cause_of(status)),
     };
     let mut response = (code, Json(body)).into_response();
     let headers = response.headers_mut();

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use chancery_wire::cause;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
@@ -19,6 +20,8 @@ pub struct Refusal {
     pub code: Code,
     /// For programs: `UPPER_SNAKE`, stable.
     pub reason: &'static str,
+    /// A second reason code, if `reason` has several possible causes. Otherwise empty.
+    pub cause: &'static str,
     /// Human-readable: what was refused and why. Without secrets and tokens.
     pub message: String,
     /// Human-readable: what to do next.
@@ -39,10 +42,18 @@ impl Refusal {
         Self {
             code,
             reason,
+            cause: "",
             message: message.into(),
             remedy: remedy.into(),
             retry_after: None,
         }
+    }
+
+    /// The same refusal, with the reason code of its cause.
+    #[must_use]
+    pub const fn caused_by(mut self, cause: &'static str) -> Self {
+        self.cause = cause;
+        self
     }
 
     /// The same refusal, to be retried after `pause`.
@@ -54,11 +65,11 @@ impl Refusal {
 }
 
 impl From<Refusal> for Status {
-    /// `ErrorInfo` carries the reason, `LocalizedMessage` the remedy, and
+    /// `ErrorInfo` carries the reason and the cause, `LocalizedMessage` the remedy, and
     /// `RetryInfo` the pause.
     fn from(refusal: Refusal) -> Self {
         let mut details = ErrorDetails::new();
-        details.set_error_info(refusal.reason, DOMAIN, std::collections::HashMap::new());
+        details.set_error_info(refusal.reason, DOMAIN, cause::metadata(refusal.cause));
         if !refusal.remedy.is_empty() {
             details.set_localized_message("en", cut(refusal.remedy));
         }
@@ -85,6 +96,12 @@ pub fn refuse(
 pub fn reason_of(status: &Status) -> String {
     let info = status.get_details_error_info();
     info.map_or_else(String::new, |info| info.reason)
+}
+
+/// The cause of a refusal; empty if it has none.
+pub fn cause_of(status: &Status) -> String {
+    let info = status.get_details_error_info();
+    info.map_or_else(String::new, |info| cause::of(&info.metadata).to_owned())
 }
 
 fn cut(mut text: String) -> String {

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use chancery_revocation::Clock;
-use chancery_wire::{cause, reasons};
+use chancery_wire::reasons;
 use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
@@ -109,7 +109,7 @@ pub(super) fn is_about_tenant(refusal: &Status) -> bool {
         reasons::TENANT_SUSPENDED => true,
         // A token exchange fails with this reason and cause if the subject token belongs to a
         // suspended tenant.
-        "SUBJECT_TOKEN_NOT_IN_FORCE" => cause::of(refusal.message()) == Some("OWNER_REVOKED"),
+        "SUBJECT_TOKEN_NOT_IN_FORCE" => super::cause_of(refusal) == "OWNER_REVOKED",
         _ => false,
     }
 }

@@ -78,6 +78,15 @@ fn may_act(named: &Option<SpiffeId>) -> String {
 }
 
 impl NotDelegated {
+    /// The reason code of the cause, if [`Self::code`] has several. Otherwise empty.
+    pub fn cause(&self) -> &'static str {
+        match self {
+            Self::NotInForce(reason) => reason.code(),
+            Self::Person(refusal) => refusal.code(),
+            _ => "",
+        }
+    }
+
     /// The stable, machine-readable reason code.
     pub const fn code(&self) -> &'static str {
         match self {
@@ -258,16 +267,16 @@ pub(crate) fn add_missing<T: Clone + PartialEq>(names: &mut Vec<T>, more: &[T]) 
 #[cfg(test)]
 mod tests {
     use chancery_credential::{IssuerNumber, Revision, Subject, TokenId};
-    use chancery_wire::released_messages;
+    use chancery_wire::reasons::means_stop;
 
     use super::*;
 
-    fn suspension() -> String {
+    fn suspension() -> NotDelegated {
         let refusal = MintRefusal::GrantSetSuspended("staff".to_owned());
-        NotDelegated::Person(Box::new(refusal)).to_string()
+        NotDelegated::Person(Box::new(refusal))
     }
 
-    fn revocations() -> [String; 5] {
+    fn revocations() -> [NotDelegated; 5] {
         let issuer = IssuerNumber(1);
         [
             Reason::TokenRevoked,
@@ -279,22 +288,25 @@ mod tests {
                 watermark: Revision(1),
             },
         ]
-        .map(|reason| NotDelegated::NotInForce(reason).to_string())
+        .map(NotDelegated::NotInForce)
     }
 
     #[test]
-    fn suspension_and_revocation_messages_map_to_their_cause_codes() {
-        assert_eq!(cause::of(&suspension()), Some("GRANT_SET_SUSPENDED"));
-        for message in revocations() {
-            assert!(cause::of(&message).unwrap().ends_with("_REVOKED"));
+    fn suspensions_and_revocations_have_a_cause_that_means_a_stop() {
+        for refusal in revocations().into_iter().chain([suspension()]) {
+            assert!(means_stop(refusal.code(), refusal.cause()), "{refusal}");
         }
     }
 
     #[test]
-    fn refusal_messages_keep_the_wording_that_older_workload_agents_match() {
-        assert!(released_messages::is_suspension(&suspension()));
-        for message in revocations() {
-            assert!(released_messages::is_revocation(&message), "{message}");
+    fn messages_show_the_cause_where_clients_of_the_last_release_read_it() {
+        for refusal in revocations().into_iter().chain([suspension()]) {
+            let message = refusal.to_string();
+            let summary = message.split_once(':').unwrap().0;
+            assert!(
+                summary.ends_with(&format!("({})", refusal.cause())),
+                "{message}"
+            );
         }
     }
 }

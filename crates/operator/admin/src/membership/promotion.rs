@@ -1,6 +1,6 @@
 //! Promotes a learner to a voter once it has caught up.
 
-use chancery_client::{Client, api, cause::detail, reasons};
+use chancery_client::{Client, api, reasons};
 
 use super::{
     deadline::{Deadline, RETRY_PAUSE},
@@ -75,4 +75,9 @@ async fn once(
     };
     let promoted = write.send(client.send(request)).await?;
     CommittedView::of(promoted.committed)
+}
+
+/// The part of a message after its summary, for a line of progress.
+fn detail(message: &str) -> &str {
+    message.split_once(": ").map_or(message, |it| it.1)
 }

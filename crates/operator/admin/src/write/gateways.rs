@@ -198,13 +198,7 @@ mod tests {
     }
 
     fn refusal(code: Code, reason: &str) -> Refusal {
-        Refusal {
-            code,
-            reason: reason.to_owned(),
-            message: "no".to_owned(),
-            remedy: String::new(),
-            retry_after: None,
-        }
+        Refusal::new(code, reason, "no")
     }
 
     #[tokio::test]

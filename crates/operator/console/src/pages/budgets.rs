@@ -7,10 +7,7 @@ use askama::Template;
 use axum::{extract::State, response::Response};
 use chancery_admin::budget::syntax::{self, Measure};
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
-use chancery_client::{
-    api::{self, budget_key::Subject},
-    released_messages,
-};
+use chancery_client::api::{self, budget_key::Subject};
 use futures::future::try_join_all;
 use http::StatusCode;
 
@@ -216,7 +213,7 @@ pub(super) fn text(unit: Unit, amount: u64) -> String {
 /// Rewrites the text of a `doctor` finding about a budget, so that its amounts are formatted as in
 /// the console's tables.
 pub(super) fn finding(what: &str) -> String {
-    released_messages::budget_finding(what, |spent, limit, unit| {
+    crate::stored_findings::budget_finding(what, |spent, limit, unit| {
         let measure: Measure = format!("{unit}/day").parse().ok()?;
         let (spent, limit) = (measure.limit(spent).ok()?, measure.limit(limit).ok()?);
         let unit = measure.unit();

@@ -7,7 +7,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Redirect, Response},
 };
-use chancery_client::{api, released_messages};
+use chancery_client::api;
 use futures::future::join_all;
 use http::StatusCode;
 
@@ -75,7 +75,7 @@ impl Finding {
             is_alert: finding.alert,
             what: match finding.signal.as_str() {
                 "budget" => budgets::finding(&finding.what),
-                _ => released_messages::finding_with_credentials(&finding.what),
+                _ => crate::stored_findings::finding_with_credentials(&finding.what),
             },
             raised: When::at(finding.raised_ms / 1_000, now),
             slowed_until: slowed

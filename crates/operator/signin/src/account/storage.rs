@@ -6,10 +6,10 @@ use chancery_admin::{
     connection::{Registry, accounts},
     write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::{Client, api, released_messages::is_invalid_grant};
+use chancery_client::{Client, api};
 use chancery_connection::{
     MAX_SECRET_BYTES, PublicSealingKey, SealError,
-    account::{Binding, Tokens, has_account},
+    account::{Binding, Tokens, has_account, is_invalid_grant},
     provider::Settings,
 };
 

@@ -2,13 +2,7 @@ use super::*;
 
 #[test]
 fn a_suspension_is_final_and_an_outage_can_be_retried() {
-    let refusal = |reason: &str| chancery_client::Refusal {
-        code: 7.into(),
-        reason: reason.to_owned(),
-        message: String::new(),
-        remedy: String::new(),
-        retry_after: None,
-    };
+    let refusal = |reason: &str| chancery_client::Refusal::new(7.into(), reason, "");
     let outage = |reason| Error::Unavailable {
         last: String::new(),
         refusal: Some(Box::new(refusal(reason))),
