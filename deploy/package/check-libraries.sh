@@ -13,7 +13,11 @@ versions=$(readelf --version-info --wide "$binary")
 
 missing=
 for library in $(printf '%s\n' "$dynamic" | sed -n 's/.*(NEEDED).*\[\(.*\)\]$/\1/p'); do
-    file=$(printf '%s\n' "$files" | awk -F / -v name="$library" '$NF == name && !found++')
+    # Take the package's own file. The link with the library's name can point to a newer compiler's copy.
+    file=
+    for path in $(printf '%s\n' "$files" | awk -F / -v name="$library" 'index($NF, name) == 1 && $NF ~ /(\.so|[0-9])$/'); do
+        [ -L "$path" ] || file=$path
+    done
     if [ -z "$file" ]; then
         missing="$missing $library"
         continue
