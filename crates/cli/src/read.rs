@@ -1,6 +1,6 @@
 //! Options that all read commands share.
 
-use chancery_admin::{ClusterAccess, Failure, people::require_support, person::find_person};
+use chancery_admin::{ClusterAccess, Failure, person::find_person};
 use chancery_client::Client;
 use chancery_signin::login::person::is_person;
 use clap::Args;
@@ -77,7 +77,7 @@ impl Selection {
     }
 }
 
-/// Like [`find_person`], for a filter that a node of an earlier release would ignore.
+/// Like [`find_person`], for an optional filter.
 pub async fn person_filter(
     client: &Client,
     cluster: &ClusterAccess,
@@ -87,7 +87,7 @@ pub async fn person_filter(
         return Ok(None);
     };
     if !is_person(cluster) {
-        require_support(client, "--person").await?;
+        client.check_cluster_version().await?;
     }
     find_person(client, name).await.map(Some)
 }

@@ -109,6 +109,8 @@ pub(crate) struct Endpoints {
     pub(crate) mint_limit: MintLimit,
     pub(crate) identity: SharedIdentity,
     pub(crate) seen: Arc<NewestState>,
+    /// Whether the cluster version has been found to be supported.
+    pub(crate) is_version_checked: AtomicBool,
     pub(crate) counters: Counters,
     pub(crate) nonce: Mutex<Option<ClusterNonce>>,
 }
@@ -154,6 +156,7 @@ impl Endpoints {
             mint_limit: MintLimit::default(),
             identity: None,
             seen: Arc::default(),
+            is_version_checked: AtomicBool::new(false),
             counters: Counters::default(),
             nonce: Mutex::default(),
         }

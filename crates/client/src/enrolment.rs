@@ -190,25 +190,11 @@ impl Client {
     /// # Errors
     /// [`Error::Refused`] with `KEY_COPIED` if another program is using the same key.
     pub async fn begin_run(&self, request: &v1::BeginRunRequest) -> Result<(), Error> {
-        let answer: v1::BeginRunResponse = self
-            .call(Idempotence::Repeatable, |attempt| {
-                let request = request.clone();
-                async move { InstanceServiceClient::new(attempt).begin_run(request).await }
-            })
-            .await?;
-        if !request.exclusive_sha256.is_empty() && !answer.exclusive {
-            return Err(Error::Refused(Refusal {
-                code: Code::Unimplemented,
-                reason: String::new(),
-                message:
-                    "the node runs an older release that cannot give this process exclusive use of \
-                     the instance's key"
-                        .to_owned(),
-                remedy: "upgrade all nodes".to_owned(),
-                retry_after: None,
-            }));
-        }
-        Ok(())
+        let answer = self.call(Idempotence::Repeatable, |attempt| {
+            let request = request.clone();
+            async move { InstanceServiceClient::new(attempt).begin_run(request).await }
+        });
+        answer.await.map(drop)
     }
 
     /// Removes an instance. Its key is no longer accepted, and its tokens are revoked. An instance

@@ -7,6 +7,8 @@ use thiserror::Error;
 use tonic::{Code, Status};
 use tonic_types::{ErrorDetails, StatusExt};
 
+use crate::version::UPGRADE_FIRST;
+
 /// The `domain` of the gRPC `ErrorInfo` that carries Chancery's reason codes.
 const DOMAIN: &str = "chancery";
 
@@ -52,7 +54,7 @@ impl Refusal {
 
     pub(crate) fn of(status: &Status) -> Self {
         let details = status.get_error_details();
-        Self {
+        let mut refusal = Self {
             code: status.code(),
             reason: details
                 .error_info()
@@ -68,7 +70,14 @@ impl Refusal {
                 .map(|localized| localized.message.clone())
                 .unwrap_or_default(),
             retry_after: details.retry_info().and_then(|info| info.retry_delay),
+        };
+        if refusal.reason == reasons::METHOD_NOT_IN_TABLE {
+            refusal
+                .message
+                .insert_str(0, "the node is too old for this program: ");
+            UPGRADE_FIRST.clone_into(&mut refusal.remedy);
         }
+        refusal
     }
 }
 
@@ -136,7 +145,7 @@ impl Error {
     /// Whether the node runs a release that does not have the method.
     #[must_use]
     pub fn is_unknown_method(&self) -> bool {
-        matches!(self, Self::Refused(it) if it.code == Code::Unimplemented || it.reason == "METHOD_NOT_IN_TABLE")
+        matches!(self, Self::Refused(it) if it.code == Code::Unimplemented || it.reason == reasons::METHOD_NOT_IN_TABLE)
     }
 }
 

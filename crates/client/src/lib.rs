@@ -87,6 +87,7 @@ mod token_source;
 mod trace;
 mod until_answered;
 mod verifier;
+mod version;
 
 pub use admin::{Call, Command, Duplex, Rpc};
 pub use attempt::Attempt;

@@ -12,8 +12,8 @@ use thiserror::Error;
 
 use crate::profile::InvalidProfile;
 
-/// The file of a profile's [`ClusterPin`]. It is separate from `client.toml`, in which earlier
-/// releases reject unknown settings.
+/// The file of a profile's [`ClusterPin`]. It is separate from `client.toml`, whose readers
+/// reject unknown settings.
 pub const PIN_FILE: &str = "pin.toml";
 
 /// The reason code that a pinned client returns for a node of another cluster.

@@ -30,7 +30,7 @@ pub(crate) struct NewestState {
 
 impl NewestState {
     /// Pins the client to `cluster`, by sending that cluster's consistency token with every call.
-    /// Nodes of all releases refuse a token of another cluster before executing the call.
+    /// Nodes refuse a token of another cluster before executing the call.
     pub(crate) fn pin(&self, cluster: ClusterId) {
         let mut seen = self.state.lock();
         self.is_pinned.store(true, Ordering::Release);
@@ -148,8 +148,7 @@ impl NewestState {
     }
 }
 
-/// Moves a restricted request's audience to `limited_audience`, so that older nodes refuse the
-/// request instead of ignoring its restrictions.
+/// Moves a restricted request's audience to `limited_audience`, as the API requires.
 pub(crate) fn with_limits(mut request: MintRequest) -> MintRequest {
     let is_limited = !request.may_act.is_empty()
         || !request.tool_calls.is_empty()

@@ -1,12 +1,13 @@
 //! Tokens for a tenant that the agent chooses.
 
 use chancery_credential::UnverifiedToken;
-use chancery_wire::v1;
+use chancery_wire::{reasons, v1};
 use tonic::Code;
 
 use crate::{
     client::{Client, Minted},
     error::Refusal,
+    version::UPGRADE_FIRST,
 };
 
 impl Client {
@@ -41,11 +42,12 @@ pub(crate) fn checked(tenant: Option<&str>, response: v1::MintResponse) -> Resul
     match tenant.filter(|_| !token().is_ok_and(|it| it.extra_claims().tenant() == tenant)) {
         None => Ok(response.into()),
         Some(tenant) => Err(Refusal {
-            code: Code::FailedPrecondition,
-            reason: "VERSION_TOO_LOW".to_owned(),
-            message: format!("the node returned a token that is not for the tenant `{tenant}`"),
-            remedy: "upgrade all nodes, and run `chancery cluster upgrade`".to_owned(),
-            retry_after: None,
+            remedy: UPGRADE_FIRST.to_owned(),
+            ..Refusal::new(
+                Code::FailedPrecondition,
+                reasons::VERSION_TOO_LOW,
+                format!("the node returned a token that is not for the tenant `{tenant}`"),
+            )
         }),
     }
 }

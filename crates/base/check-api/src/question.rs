@@ -171,7 +171,7 @@ pub fn unprocessable(description: impl Into<String>) -> Problem {
     )
 }
 
-/// Reads `Chancery-Report`. It is a header because earlier releases refuse unknown JSON members.
+/// Reads `Chancery-Report`.
 pub fn record_of(headers: &HeaderMap) -> Result<RecordCall, Problem> {
     match headers.get("chancery-report").map(HeaderValue::as_bytes) {
         None => Ok(RecordCall::Now),

@@ -9,7 +9,7 @@ use crate::token_key::TokenKey;
 pub struct IssuerKeys {
     /// The key for EdDSA, which is always present.
     pub ed25519: Ed25519PublicKey,
-    /// The key for ES256. Absent if the signing key was registered before cluster version 4.
+    /// The key for ES256. Some stored signing keys have none.
     pub p256: Option<P256PublicKey>,
 }
 

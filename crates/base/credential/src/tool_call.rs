@@ -20,7 +20,7 @@ use crate::scope::{Scope, ScopePattern};
 
 /// Maximum number of tool call rules in a token or a grant.
 pub const MAX_TOOL_CALLS: usize = 16;
-/// The maximum in releases before cluster version 15.
+/// The most rules that do not count as [extended](are_extended_rules).
 const BASIC_TOOL_CALLS: usize = 8;
 /// Maximum length of each list in a tool call rule.
 const MAX_ENTRIES: usize = 16;
@@ -118,7 +118,7 @@ impl ToolCalls {
     }
 
     /// Whether `self` allows every call that `other` allows. Unlike [`RuleKind::covers`], it never
-    /// compares a list with a range: cluster versions before 15 depend on that.
+    /// compares a list with a range.
     #[must_use]
     pub fn covers(&self, other: &Self) -> bool {
         let is_comparable = |it: &ArgumentLimit| {
@@ -183,7 +183,7 @@ pub fn common_tool_calls(one: &[ToolCalls], other: &[ToolCalls]) -> Option<Vec<T
     RuleKind::Tools.intersect(one, other)
 }
 
-/// Whether releases before cluster version 15 refuse these rules: there are more than eight, or one
+/// Whether these rules use the extended syntax: there are more than eight, or one
 /// has a pattern or allows absence.
 #[must_use]
 pub fn are_extended_rules(rules: &[ToolCalls]) -> bool {

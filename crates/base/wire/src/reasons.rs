@@ -93,6 +93,8 @@ pub const HISTORY_BUSY: &str = "HISTORY_BUSY";
 pub const INSTANCE_SUSPENDED: &str = "INSTANCE_SUSPENDED";
 /// The instance needs a new ID token of its person.
 pub const LOGIN_REQUIRED: &str = "LOGIN_REQUIRED";
+/// The node does not have the requested RPC.
+pub const METHOD_NOT_IN_TABLE: &str = "METHOD_NOT_IN_TABLE";
 /// The consistency token has another cluster ID.
 pub const OTHER_LINEAGE: &str = "OTHER_LINEAGE";
 /// It is not known whether the command was carried out.
@@ -125,3 +127,5 @@ pub const TOO_MANY_IN_FLIGHT: &str = "TOO_MANY_IN_FLIGHT";
 pub const TOO_MANY_CONNECTIONS: &str = "TOO_MANY_CONNECTIONS";
 /// Too many requests of the caller were rejected.
 pub const TOO_MANY_REJECTIONS: &str = "TOO_MANY_REJECTIONS";
+/// The cluster version is too low for the request.
+pub const VERSION_TOO_LOW: &str = "VERSION_TOO_LOW";

@@ -4,9 +4,7 @@ use chancery_admin::{
     Failure,
     audience::{AudienceView, rules, ttl_seconds},
     caller::agent_id,
-    introspection::require_support,
     time::DurationArg,
-    version::{self, TENANTS_SINCE},
 };
 use chancery_client::api;
 use chancery_credential::{ClaimRule, OnwardRule};
@@ -210,9 +208,6 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         None => args.no_agent.then(String::new),
     };
     let is_about_agent = agent.is_some() || introspection.is_some();
-    if is_about_agent {
-        require_support(&client).await?;
-    }
     if introspection.is_some() && agent.is_none() {
         require_agent(&client, &audience).await?;
     }
@@ -225,9 +220,6 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
     let onward = onward.transpose().map_err(Failure::usage)?;
     let ttl_seconds = args.ttl.map(|it| ttl_seconds(it, "--ttl")).transpose()?;
     let has_rules = claims.is_some() || onward.is_some() || ttl_seconds.is_some();
-    if has_rules {
-        version::require(&client, TENANTS_SINCE, "--claim, --onward and --ttl").await?;
-    }
     let removed = removed_rules(&client, &audience, &claims, &onward).await?;
     if status_list.is_some() || is_about_agent || has_rules {
         request.change = Some(api::AudienceChange {
@@ -241,7 +233,6 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
             ttl_seconds,
         });
     } else {
-        // Use the `settings` field, which nodes of older releases understand too.
         request.settings = Some(api::AudienceSettings {
             audience,
             algorithm,

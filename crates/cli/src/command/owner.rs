@@ -1,10 +1,6 @@
 //! `chancery owner`: the owners, who are accountable for agents.
 
-use chancery_admin::{
-    Failure, agent, pages,
-    version::{self, TENANTS_SINCE},
-    write::SECOND_PERSON_NEEDED,
-};
+use chancery_admin::{Failure, agent, pages, write::SECOND_PERSON_NEEDED};
 use chancery_client::{
     Client,
     api::{self, subject::Subject},
@@ -113,9 +109,6 @@ impl OwnerCommand {
 
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let (client, write) = (args.cluster.client()?, args.write.request()?);
-    if args.tenant {
-        version::require(&client, TENANTS_SINCE, "--tenant").await?;
-    }
     let request = api::AddOwnerRequest {
         tenant: args.tenant.then_some(true),
         name: args.name.clone(),

@@ -132,14 +132,14 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     let root = load_root(&args.ca)?;
     let members = members::ask_all(&args.cluster, output.notes()).await?;
     // Fail if no root replacement is in progress. Check the nodes' certificates as well as the CA
-    // directory, because release 0.11.0 deleted the previous root from that directory while nodes
-    // still had certificates from it.
+    // directory, because that directory can lack the previous root while nodes still have
+    // certificates from it.
     if earliest_stage(&root, &members)? == ChainStage::Current && !root.has_previous() {
         return Err(not_replaced(args));
     }
     chancery_provision::pool::check_secrets_trust(&args.cluster.client()?, &root).await?;
-    // Switch any node that still has a certificate from the previous root, because scripts written
-    // for release 0.11.0 do not run `root switch`.
+    // Switch any node that still has a certificate from the previous root, in case `root switch`
+    // was skipped.
     for member in members::answered(&members) {
         let (node, now) = (member.certificate(), SystemTime::now());
         if let Some(chain) = root.advance_chain(node, ChainStage::CrossSigned, now)? {

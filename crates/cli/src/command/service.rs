@@ -1,9 +1,6 @@
 //! `chancery service`: the services that verify tokens, and their audiences.
 
-use chancery_admin::{
-    Failure,
-    introspection::{IntrospectionView, require_support},
-};
+use chancery_admin::{Failure, introspection::IntrospectionView};
 use chancery_client::api::{self, principal::Kind, remove_principal_request::Principal as Removed};
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -127,9 +124,6 @@ async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
         ..Default::default()
     };
     let client = args.cluster.client()?;
-    if request.introspection.is_some() {
-        require_support(&client).await?;
-    }
     let added = write.send(client.send(request)).await?;
     output.committed(&args.name, write.committed(added.committed).await?)?;
     output.note(
@@ -158,9 +152,6 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         ..Default::default()
     };
     let client = args.cluster.client()?;
-    if introspection.is_some() {
-        require_support(&client).await?;
-    }
     let updated = write.send(client.send(request)).await?;
     output.committed(&args.name, write.committed(updated.committed).await?)?;
     args.keys.note_restart(output);

@@ -96,13 +96,7 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
     if let Some(agent) = &args.agent {
         request.agent = agent_id(&client, agent).await?;
     }
-    let sums = client.send(request).await.map_err(|error| {
-        match error.reason() == Some("METHOD_NOT_IN_TABLE") {
-            true => Failure::refused("the node runs an older release, which keeps no totals")
-                .next("upgrade the nodes, and raise the cluster version"),
-            false => error.into(),
-        }
-    })?;
+    let sums = client.send(request).await?;
     let (groups, total) = (
         Vec::from_iter(sums.groups.iter().map(|it| view(it, output))),
         sums.total.unwrap_or_default(),

@@ -87,12 +87,6 @@ async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
         ..Default::default()
     };
     let client = args.cluster.client()?;
-    let current = statuses.iter().map(|it| it.cluster_version).max();
-    if let Some(warning) =
-        people::upgrade_warning(&client, current.unwrap_or(0), request.version).await
-    {
-        output.note_always(&warning);
-    }
     let upgraded = write.send(client.send(request)).await?;
     let mut committed = CommittedView::of(upgraded.committed)?;
     let changed = (statuses.iter()).all(|it| it.cluster_version < upgraded.version);

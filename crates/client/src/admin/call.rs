@@ -30,6 +30,8 @@ pub struct Call<T> {
     request: Result<Bytes, Error>,
     decode: Decode<T>,
     idempotence: Idempotence,
+    /// Whether the cluster version must be checked before the request is sent.
+    pub(super) checks_version: bool,
 }
 
 impl<T: Default + Send> Call<T> {
@@ -45,6 +47,7 @@ impl<T: Default + Send> Call<T> {
             request: request.map(Bytes::from),
             decode,
             idempotence: Idempotence::Repeatable,
+            checks_version: false,
         }
     }
 
@@ -76,6 +79,18 @@ impl<T: Default + Send> Call<T> {
 
     async fn send(&self, client: &Client, idempotence: Idempotence) -> Result<T, Error> {
         let request = self.request.as_ref().map_err(Error::clone)?;
+        if self.checks_version {
+            client
+                .check_cluster_version()
+                .await
+                .map_err(|error| match error {
+                    // An earlier copy of the command may still have been executed.
+                    Error::Unavailable { last, .. } if idempotence == Idempotence::Repeated => {
+                        Error::Unknown { last }
+                    }
+                    error => error,
+                })?;
+        }
         let response = Mutex::new(T::default());
         let accept = |bytes| (self.decode)(bytes).map(|decoded| *response.lock() = decoded);
         unary::send(client, idempotence, self.path, request, &accept).await?;

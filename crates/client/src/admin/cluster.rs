@@ -33,7 +33,7 @@ methods! {
     fn transfer_leadership(TransferRequest) -> Command<TransferResponse>
         = "ClusterService/Transfer";
 
-    /// Raises the cluster version. Older builds cannot join afterwards.
+    /// Raises the cluster version.  Builds that do not support it cannot join afterwards.
     fn upgrade_cluster(UpgradeRequest) -> Command<UpgradeResponse> = "ClusterService/Upgrade";
 
     /// Reads the status and metrics of any member, through the answering node.

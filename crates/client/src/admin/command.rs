@@ -6,7 +6,10 @@ use chancery_wire::v1::{CommandMeta, RequestId, Wait};
 use futures::future::BoxFuture;
 
 use super::call::{Call, Decode};
-use crate::{call::Idempotence, client::Client, command::draw_request_id, error::Error};
+use crate::{
+    call::Idempotence, client::Client, command::draw_request_id, error::Error,
+    version::defines_access,
+};
 
 type Encode = Box<dyn FnOnce(CommandMeta) -> Vec<u8> + Send + Sync>;
 
@@ -106,8 +109,9 @@ impl<T: Default + Send> Command<T> {
 impl<T: Default + Send> From<Command<T>> for Call<T> {
     fn from(command: Command<T>) -> Self {
         let request = with_request_id(command.meta).map(command.encode);
-        Self::new(command.client, command.path, request, command.decode)
-            .idempotence(command.idempotence)
+        let mut call = Self::new(command.client, command.path, request, command.decode);
+        call.checks_version = defines_access(command.path);
+        call.idempotence(command.idempotence)
     }
 }
 

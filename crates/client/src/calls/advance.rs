@@ -26,8 +26,6 @@ pub(super) struct Advance {
     queued: Notify,
     /// Set from a timeout until a node answers, so that an outage does not delay every call.
     is_stalled: AtomicBool,
-    /// Whether the cluster is too old to take details.
-    pub(super) is_unsupported: AtomicBool,
     /// The calls that were made without a stored record, and that no node has been told about.
     pub(super) unconfirmed: AtomicU64,
 }
@@ -41,9 +39,6 @@ impl Calls {
         is_required: bool,
     ) -> bool {
         let advance = &self.advance;
-        if !is_required && advance.is_unsupported.load(Ordering::Relaxed) {
-            return true;
-        }
         let (done, stored) = oneshot::channel();
         {
             let (mut queue, done) = (advance.queue.lock(), done);
@@ -64,9 +59,7 @@ impl Calls {
                 Err(_) => advance.is_stalled.store(true, Ordering::Relaxed),
             }
         }
-        if !advance.is_unsupported.load(Ordering::Relaxed) {
-            advance.unconfirmed.fetch_add(1, Ordering::Relaxed);
-        }
+        advance.unconfirmed.fetch_add(1, Ordering::Relaxed);
         true
     }
 }

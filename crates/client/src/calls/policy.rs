@@ -3,31 +3,22 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use chancery_wire::api::{self, call_service_client::CallServiceClient};
-use tonic::{Code, Status, transport::Channel};
+use tonic::{Status, transport::Channel};
 
 use super::{Calls, Phase};
 
 const PAUSE: Duration = Duration::from_millis(500);
-/// The retry delay when a node does not serve the call policy, as in older releases.
-const UNSUPPORTED_PAUSE: Duration = Duration::from_secs(60);
 
 impl Calls {
     /// Streams and applies the call policy from one node, reconnecting until the future is dropped.
     /// The last policy stays in effect while the stream is down.
     pub(crate) async fn follow_policy(&self, channel: &Channel) -> Infallible {
         self.reached(Phase::Enforcing).await;
+        self.throttles_gate.set_enforced(true);
         loop {
-            self.throttles_gate.set_enforced(true);
             let ended = self.stream_policy(channel.clone()).await;
             tracing::debug!(?ended, "the stream of throttles ended");
-            let pause = match ended.map_err(|status| status.code()) {
-                Err(Code::Unimplemented | Code::PermissionDenied) => {
-                    self.throttles_gate.set_enforced(false);
-                    UNSUPPORTED_PAUSE
-                }
-                _ => PAUSE,
-            };
-            tokio::time::sleep(pause).await;
+            tokio::time::sleep(PAUSE).await;
         }
     }
 

@@ -11,7 +11,6 @@ use std::{
 };
 
 use chancery_enforcement::{Batch, BufferedCalls};
-use chancery_revocation::BootTime;
 use chancery_wire::api;
 use parking_lot::Mutex;
 use prost::Message;
@@ -28,9 +27,7 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(1);
 const HEARTBEAT: Duration = Duration::from_secs(4);
 const CLOSE_AFTER: Duration = Duration::from_secs(60);
-/// How often the reporter checks whether an older cluster has begun to take details.
-const PROBE_EVERY: Duration = Duration::from_secs(10);
-/// The retry delay when a node does not accept call reports at all, as in older releases.
+/// The retry delay when a node refuses this caller's reports.
 const REFUSED_PAUSE: Duration = Duration::from_secs(30);
 /// How long the reporter keeps trying after its verifier was dropped.
 const GRACE: Duration = Duration::from_secs(5);
@@ -48,7 +45,6 @@ impl Calls {
             client,
             process,
             sequence: Mutex::new(0),
-            probe_at: Mutex::new(SystemClock::boot()),
             last_warning: Mutex::default(),
         };
         let giving_up = async {
@@ -68,7 +64,6 @@ pub(super) struct Reporter<'a> {
     client: Client,
     process: u64,
     sequence: Mutex<u64>,
-    probe_at: Mutex<BootTime>,
     last_warning: Mutex<String>,
 }
 
@@ -135,7 +130,8 @@ impl Reporter<'_> {
                     .send(&self.encode(batch.encoded, *dropped, 0))
                     .await
                     .err(),
-                _ => Some(Code::Unimplemented),
+                // The rest of the round would be refused too.
+                _ => Some(Code::Aborted),
             };
             let Some(code) = refusal else {
                 *dropped = 0;
@@ -158,22 +154,15 @@ impl Reporter<'_> {
 
     /// Sends an empty batch, which says whether reporting is open.
     async fn heartbeat(&self) {
-        if self.may_have_details() {
-            let unconfirmed = &self.calls.advance.unconfirmed;
-            let count = unconfirmed.load(Ordering::Relaxed);
-            if self
-                .record(&self.encode(Vec::new(), 0, count))
-                .await
-                .is_ok_and(|it| it.copies > 0)
-            {
-                unconfirmed.fetch_sub(count, Ordering::Relaxed);
-            }
+        let unconfirmed = &self.calls.advance.unconfirmed;
+        let count = unconfirmed.load(Ordering::Relaxed);
+        if self
+            .record(&self.encode(Vec::new(), 0, count))
+            .await
+            .is_ok_and(|it| it.copies > 0)
+        {
+            unconfirmed.fetch_sub(count, Ordering::Relaxed);
         }
-    }
-
-    fn may_have_details(&self) -> bool {
-        !self.calls.advance.is_unsupported.load(Ordering::Relaxed)
-            || *self.probe_at.lock() <= SystemClock::boot()
     }
 
     /// Completes the encoded `tokens` of a request, and gives it the next number.
@@ -188,20 +177,9 @@ impl Reporter<'_> {
         tokens
     }
 
-    /// Sends a batch. An older cluster gets the same bytes, and ignores the fields that it lacks.
+    /// Sends a batch.
     async fn send(&self, batch: &[u8]) -> Result<(), Code> {
-        let mut answer = None;
-        if self.may_have_details() {
-            answer = Some(self.record(batch).await);
-        }
-        let answer = match answer.filter(|it| !it.as_ref().is_err_and(is_unsupported)) {
-            Some(answer) => answer,
-            None => {
-                self.call("/chancery.v1.CallService/ReportCalls", batch)
-                    .await
-            }
-        };
-        let stored = answer.map_err(|refusal| {
+        let stored = self.record(batch).await.map_err(|refusal| {
             self.warn(refusal.to_string());
             refusal.code
         })?;
@@ -214,28 +192,12 @@ impl Reporter<'_> {
         Ok(())
     }
 
-    pub(super) async fn record(&self, batch: &[u8]) -> Result<api::RecordCallsResponse, Refusal> {
-        let answer = self
-            .call("/chancery.v1.CallService/RecordCalls", batch)
-            .await;
-        self.calls.advance.is_unsupported.store(
-            answer.as_ref().is_err_and(is_unsupported),
-            Ordering::Relaxed,
-        );
-        *self.probe_at.lock() = SystemClock::boot().plus(PROBE_EVERY);
-        answer
-    }
-
     /// Sends one batch until a node stores or refuses it.
-    async fn call(
-        &self,
-        path: &'static str,
-        batch: &[u8],
-    ) -> Result<api::RecordCallsResponse, Refusal> {
+    pub(super) async fn record(&self, batch: &[u8]) -> Result<api::RecordCallsResponse, Refusal> {
         loop {
             let answer = Call::new(
                 self.client.clone(),
-                path,
+                "/chancery.v1.CallService/RecordCalls",
                 Ok(batch.to_vec()),
                 api::RecordCallsResponse::decode,
             );
@@ -259,9 +221,4 @@ impl Reporter<'_> {
             *last = why;
         }
     }
-}
-
-fn is_unsupported(refusal: &Refusal) -> bool {
-    refusal.code == Code::Unimplemented
-        || matches!(&*refusal.reason, "METHOD_NOT_IN_TABLE" | "VERSION_TOO_LOW")
 }

@@ -46,7 +46,7 @@ impl Announcements {
         *self.poll.lock() = None;
     }
 
-    /// Records a poll that sent `report`. The response of an older node has no version.
+    /// Records a poll that sent `report`. A caller that gets no members gets no version.
     pub(super) fn polled(&self, report: api::ListMembersRequest, version: Option<u64>) {
         *self.poll.lock() = version.map(|version| Poll {
             report,
@@ -119,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_was_rolled_back_is_polled() {
+    fn a_node_that_lists_no_version_is_polled() {
         let (node, now) = confirmed();
         node.polled(reached(&["n1"]), None);
         node.receive(Some(7));

@@ -54,7 +54,6 @@ const NEARBY_MEMBERS: usize = 3;
 enum Reply {
     /// The member list, and the round-trip time of the request.
     Members(api::ListMembersResponse, Duration),
-    OlderRelease,
     /// The node did not reply in time. It may be overloaded or unreachable.
     TimedOut,
     Failed,
@@ -63,9 +62,8 @@ enum Reply {
 /// What is known about an address.
 #[derive(Clone, Copy)]
 enum Contact {
-    /// The node responded, with this round-trip time. Nodes of older releases have none, and are
-    /// used only for failover.
-    Reachable(Option<Duration>),
+    /// The node responded, with this round-trip time.
+    Reachable(Duration),
     Unreachable,
 }
 
@@ -230,7 +228,7 @@ impl Tracker {
             match self.contacts.get(&member.address) {
                 _ if member.check_only => {}
                 None => untried += 1,
-                Some((Contact::Reachable(Some(time)), _))
+                Some((Contact::Reachable(time), _))
                     if *time <= LATENCY_WINDOW && !self.unready.contains(&member.address) =>
                 {
                     nearby += 1
@@ -333,11 +331,10 @@ impl Tracker {
                     .round_trip(address)
                     .map_or(time, |previous| previous.min(time));
                 match list.is_some_and(|list| self.learn(list, is_serving)) && is_serving {
-                    true => Contact::Reachable(Some(time)),
+                    true => Contact::Reachable(time),
                     false => Contact::Unreachable,
                 }
             }
-            Reply::OlderRelease => Contact::Reachable(None),
             Reply::TimedOut | Reply::Failed => Contact::Unreachable,
         };
         (self.contacts).insert(address.to_owned(), (contact, SystemClock::boot()));
@@ -431,7 +428,7 @@ impl Tracker {
 
     fn round_trip(&self, address: &str) -> Option<Duration> {
         match self.contacts.get(address)? {
-            (Contact::Reachable(time), _) => *time,
+            (Contact::Reachable(time), _) => Some(*time),
             (Contact::Unreachable, _) => None,
         }
     }
@@ -458,9 +455,6 @@ async fn ask(node: &Node, report: api::ListMembersRequest) -> Reply {
             let response = response.into_inner();
             node.announcements.polled(report, response.version);
             Reply::Members(response, SystemClock::elapsed(began))
-        }
-        Ok(Err(status)) if reason_of(&status).as_deref() == Some("METHOD_NOT_IN_TABLE") => {
-            Reply::OlderRelease
         }
         Ok(Err(_)) => Reply::Failed,
         Err(_) => Reply::TimedOut,

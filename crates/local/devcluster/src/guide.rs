@@ -60,8 +60,7 @@ async fn try_guide(
             }
         }
     }
-    // Errors are ignored: a cluster of an older release cannot issue certificates, but is still
-    // usable.
+    // Errors are ignored: a cluster that cannot issue certificates is still usable.
     if let Ok(write) = WriteRequest::step("chancery dev") {
         let _ = certify_nodes(&client, &directory.join("ca"), false, &write).await;
     }

@@ -17,8 +17,7 @@ pub async fn agent_id(client: &Client, name: &str) -> Result<String, Failure> {
     in_domain(&who_am_i(client).await?.trust_domain, name)
 }
 
-/// Builds an agent's SPIFFE ID from its path. Fails if `trust_domain` is empty, as it is in
-/// responses from older releases.
+/// Builds an agent's SPIFFE ID from its path. Fails if `trust_domain` is empty.
 pub fn in_domain(trust_domain: &str, name: &str) -> Result<String, Failure> {
     let path = name.trim_start_matches('/');
     if trust_domain.is_empty() {

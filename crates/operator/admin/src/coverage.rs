@@ -76,11 +76,6 @@ pub async fn not_covered(
 ) -> Vec<NotCovered> {
     let mut listed = match tokio::time::timeout(TIMEOUT, list(client, subject)).await {
         Ok(Ok(listed)) => listed,
-        Ok(Err(error)) if error.is_unknown_method() => {
-            return vec![unknown(
-                "the node runs an older release, which neither records nor throttles introspections",
-            )];
-        }
         Ok(Err(error)) => return vec![unknown(error.reason().unwrap_or("no node answered"))],
         Err(_) => return vec![unknown("no node answered in time")],
     };
@@ -147,10 +142,7 @@ fn classify(listed: &api::ListCoverageResponse, promise: Promise) -> Vec<NotCove
     }
     if !listed.unanswered_nodes.is_empty() && !listed.audiences.is_empty() {
         let nodes = listed.unanswered_nodes.join(", ");
-        all.push(unknown(&format!(
-            "{nodes} could not be asked for them. A node that is older than 0.12.0 cannot be asked, \
-             and neither records nor throttles introspected calls"
-        )));
+        all.push(unknown(&format!("{nodes} could not be asked for them")));
     }
     all
 }

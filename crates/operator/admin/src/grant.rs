@@ -105,7 +105,7 @@ impl FromStr for Grant {
         if is_approval_required || needs_approval(&grant) {
             require_approval(&mut grant, is_approval_required)?;
         }
-        // A grant with conditions uses `limited_audience`, so that older nodes cannot mistake it
+        // A grant with conditions uses `limited_audience`, so that no reader can mistake it
         // for an unconditional grant.
         let is_limited = grant != without_conditions(&grant);
         if is_limited {

@@ -30,9 +30,6 @@ impl Preview {
             (_, Some(api::PreviewState::Unreadable)) => {
                 Some("the request's body cannot be shown as text")
             }
-            // An older node cuts the preview at 16 KiB without saying so. Assume that a preview of
-            // about that size was cut.
-            (Some(text), None) if text.len() >= (16 << 10) - 64 => Some(CUT),
             _ => None,
         }
     }
@@ -125,7 +122,7 @@ pub fn seconds_left(call: &api::HeldCall) -> u64 {
     seconds.try_into().unwrap_or(0)
 }
 
-/// The held calls that the caller may see, oldest first. A node of an earlier release has none.
+/// The held calls that the caller may see, oldest first.
 ///
 /// # Errors
 /// The API call failed.
@@ -150,10 +147,7 @@ pub async fn list_since(
     let mut calls = Vec::new();
     loop {
         request.min_revision.clone_from(revision);
-        let page = match client.send(request.clone()).await {
-            Err(error) if error.is_unknown_method() => return Ok(calls),
-            page => page?,
-        };
+        let page = client.send(request.clone()).await?;
         calls.extend(page.calls);
         *revision = page.consistency_token;
         if page.next_page_token.is_empty() {

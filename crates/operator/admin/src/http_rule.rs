@@ -175,7 +175,7 @@ mod tests {
             ]
         );
         assert!(grant.scopes.is_empty() && !grant.bearer);
-        // An older node must not read it as a grant without limits.
+        // A reader that ignores conditions must not take it as a grant without limits.
         assert_eq!(
             (&*grant.audience, &*grant.limited_audience),
             ("", "connection:x")

@@ -1,13 +1,7 @@
 //! The syntax of a service's introspection settings, on the command line and in files.
 
-use chancery_client::{Client, api};
+use chancery_client::api;
 use serde::Serialize;
-
-use crate::Failure;
-
-/// The first cluster version that supports introspection settings, and setting the agent that
-/// serves an audience.
-const SINCE: u32 = 24;
 
 const CALLS: [(&str, api::IntrospectedCalls); 3] = [
     ("record", api::IntrospectedCalls::Record),
@@ -78,11 +72,6 @@ impl IntrospectionView {
             calls: calls.map_or("record", |it| it.0),
         }
     }
-}
-
-/// Fails unless the cluster version supports introspection settings.
-pub async fn require_support(client: &Client) -> Result<(), Failure> {
-    crate::version::require(client, SINCE, "`checks`, `calls` and an audience's agent").await
 }
 
 #[cfg(test)]

@@ -44,7 +44,6 @@ pub mod similar_names;
 pub mod stop;
 pub mod time;
 pub mod tool_calls;
-pub mod version;
 pub mod write;
 
 pub use self::{

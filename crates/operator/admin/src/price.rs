@@ -132,8 +132,6 @@ pub fn date(seconds: u64) -> String {
 /// The prices of a connection, as the cluster has them.
 pub struct Stored {
     pub list: api::PriceList,
-    /// Whether the cluster is at version 19 or later.
-    pub supports_details: bool,
 }
 
 impl Stored {
@@ -146,62 +144,21 @@ impl Stored {
             connection: connection.to_owned(),
             min_revision,
         };
-        let response = match client.send(request).await {
-            Err(error) if error.is_unknown_method() => {
-                return Err(Failure::refused(
-                    "the node runs a release without prices and money budgets",
-                )
-                .next("upgrade every node, and then run `chancery cluster upgrade`"));
-            }
-            response => response?,
-        };
+        let response = client.send(request).await?;
         Ok(Self {
-            supports_details: response.supports_details(),
             list: response
                 .prices
                 .ok_or_else(|| Failure::unexpected("prices"))?,
         })
     }
 
-    /// Refuses what the cluster could not store.
-    pub fn require_details(&self, what: &str) -> Result<(), Failure> {
-        match self.supports_details {
-            true => Ok(()),
-            false => Err(
-                Failure::refused(format_args!("{what} needs cluster version 19")).next(
-                    "upgrade every node and gateway, and then run `chancery cluster upgrade`",
-                ),
-            ),
-        }
-    }
-
-    /// Refuses a manual price that the cluster would store only in part.
-    pub fn check_supports(&self, overlay: &edit::Overlay) -> Result<(), Failure> {
-        match overlay
-            .prices
-            .iter()
-            .find(|(item, _)| *item > api::PriceItem::Request)
-        {
-            Some((item, _)) => {
-                self.require_details(&format!("`{}`", chancery_budget::prices::item_name(*item)))
-            }
-            None if overlay.max_output.or(overlay.tokens_per_second).is_some() => {
-                self.require_details("a model's maximum output or speed")
-            }
-            None => Ok(()),
-        }
-    }
-
-    /// The request that replaces these prices with `next`, without what the cluster cannot store.
+    /// The request that replaces these prices with `next`.
     /// `None` if nothing would change. It warns about each model that stops costing anything.
     pub fn request(
         &self,
         mut next: api::PriceList,
         notes: &dyn Reporter,
     ) -> Result<Option<api::PutPricesRequest>, Failure> {
-        if !self.supports_details {
-            edit::remove_details(&mut next);
-        }
         next.as_of.take_if(|_| next.models.is_empty());
         Prices::new(&next.models).map_err(Failure::usage)?;
         let free = edit::made_free(&self.list.models, &next.models, now());

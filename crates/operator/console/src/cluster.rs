@@ -173,39 +173,21 @@ impl Cluster {
             try_timeout: CALL_LOG_TIMEOUT,
             ..RetryPolicy::default()
         });
-        match digest::search(&client, request, filter).await {
-            Err(error) if error.is_unknown_method() => Err(Problem::new(
-                "The node that answered runs a release without a call log.",
-                "Upgrade all nodes to see calls.",
-            )),
-            answer => Ok(answer?),
-        }
+        Ok(digest::search(&client, request, filter).await?)
     }
 
-    /// Spending totals. A cluster that is too old to keep any returns none.
+    /// Spending totals.
     pub(crate) async fn spending(
         &self,
         request: api::ListSpendingRequest,
     ) -> Result<api::ListSpendingResponse, Problem> {
-        match self.reads.send(request).await {
-            Err(error)
-                if error.is_unknown_method() || error.reason() == Some("VERSION_TOO_LOW") =>
-            {
-                Ok(api::ListSpendingResponse::default())
-            }
-            answer => Ok(answer?),
-        }
+        Ok(self.reads.send(request).await?)
     }
 
-    /// The connections and gateways. `None` if the node runs a release without them.
-    pub(crate) async fn connections(
-        &self,
-    ) -> Result<Option<api::ListConnectionsResponse>, Problem> {
+    /// The connections and gateways.
+    pub(crate) async fn connections(&self) -> Result<api::ListConnectionsResponse, Problem> {
         let request = api::ListConnectionsRequest::default();
-        match self.reads.send(request).await {
-            Err(error) if error.is_unknown_method() => Ok(None),
-            answer => Ok(Some(answer?)),
-        }
+        Ok(self.reads.send(request).await?)
     }
 
     /// Empty if it cannot be read. Calls then have no descriptions, links or offers.
@@ -215,23 +197,18 @@ impl Cluster {
     }
 
     pub(crate) async fn accounts(&self) -> Result<Vec<api::Account>, Problem> {
-        match self.reads.send(api::ListAccountsRequest::default()).await {
-            Err(error) if error.is_unknown_method() => Ok(Vec::new()),
-            answer => Ok(answer?.accounts),
-        }
+        Ok(self
+            .reads
+            .send(api::ListAccountsRequest::default())
+            .await?
+            .accounts)
     }
 
     pub(crate) async fn budgets(
         &self,
         request: api::ListBudgetsRequest,
     ) -> Result<api::ListBudgetStatusesResponse, Problem> {
-        match self.reads.budget_page(request).await {
-            Err(error) if error.is_unknown_method() => Err(Problem::new(
-                "The node that answered runs a release without budgets.",
-                "Upgrade all nodes to use them.",
-            )),
-            answer => Ok(answer?),
-        }
+        Ok(self.reads.budget_page(request).await?)
     }
 
     pub(crate) async fn grant_set(&self, name: &str) -> Result<api::GrantSet, Problem> {

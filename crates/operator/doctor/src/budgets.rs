@@ -55,10 +55,10 @@ async fn prices(
     for name in BTreeSet::from_iter(covered.map(|spec| &spec.name)) {
         let what = match Stored::read(client, name, String::new()).await {
             Err(failure) => format!("the prices of {name} were not checked: {}", failure.message),
-            Ok(Stored { list, .. }) if list.models.is_empty() => {
+            Ok(Stored { list }) if list.models.is_empty() => {
                 format!("{name} has no prices, so money budgets refuse model calls there")
             }
-            Ok(Stored { list, .. }) => match list.as_of {
+            Ok(Stored { list }) => match list.as_of {
                 Some(as_of) if now().saturating_sub(as_of) > MAX_PRICE_DAYS * 86_400 => {
                     format!(
                         "the prices of {name} are from {}, which is over {MAX_PRICE_DAYS} days ago",

@@ -159,11 +159,7 @@ impl Source {
 
 fn wait<T: Default + Send + 'static>(call: Call<T>) -> Result<T, Failure> {
     let response = Handle::current().block_on(call.into_future());
-    response.map_err(|error| match error.is_unknown_method() {
-        true => Failure::refused("the node runs an older release, which cannot export its logs")
-            .next("upgrade the nodes, or export their directories with --archive"),
-        false => error.into(),
-    })
+    Ok(response?)
 }
 
 impl Archives {

@@ -169,7 +169,7 @@ impl State {
 
     /// The action for a pod whose volume has a node.
     fn after_joining(&self, pod: &Pod, latest: Option<&Member>) -> Option<Action> {
-        // A pod of an earlier release reports no request.
+        // A pod that cannot be asked reports no request.
         let is_own =
             |member: &&Member| pod.request.as_ref().map_or(true, |it| it.key == member.key);
         let Some(member) = latest.filter(is_own) else {

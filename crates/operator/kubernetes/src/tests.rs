@@ -159,7 +159,7 @@ fn a_cluster_is_created_only_when_every_volume_is_known_to_be_empty() {
     assert_eq!(volumes(3, &pods), Volumes::Empty(request("new", false)));
     pods[2].request = Ok(request("new", true));
     assert_eq!(volumes(3, &pods), Volumes::Used(PodName(2)));
-    // A pod of an earlier release reports nothing.
+    // The pod cannot be asked.
     pods[2].request = Err("no report".to_owned());
     assert_eq!(volumes(3, &pods), Volumes::Unknown(PodName(2)));
     pods[2].phase = Phase::Joined;

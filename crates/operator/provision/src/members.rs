@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chancery_admin::{
     ClusterAccess, Failure, Notes, last_error,
-    membership::{forwarder, is_from_older_release, is_member, pools, status},
+    membership::{forwarder, is_member, pools, status},
     time::DurationArg,
     write::WriteRequest,
 };
@@ -129,12 +129,6 @@ pub async fn ask_all(cluster: &ClusterAccess, notes: Notes) -> Result<Members, F
         match members.iter_mut().find(|(it, _)| *it == node.api_address) {
             Some((_, listed)) if member.is_ok() => *listed = member,
             Some(_) => {}
-            None if member.as_ref().is_err_and(is_from_older_release) => {
-                notes.note_always(&format!(
-                    "{} was skipped, because not all nodes are upgraded: add --endpoint {}",
-                    node.name, node.api_address
-                ));
-            }
             None => members.push((node.api_address.clone(), member)),
         }
     }

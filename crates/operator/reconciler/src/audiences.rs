@@ -9,7 +9,6 @@ use chancery_admin::{
     caller::agent_id,
     introspection,
     time::DurationArg,
-    version::{self, TENANTS_SINCE},
 };
 use chancery_client::{Client, api};
 use chancery_credential::{ClaimRule, OnwardRule};
@@ -66,7 +65,6 @@ pub async fn extend(
     if desired.audiences.is_empty() && desired.complete.audiences.is_empty() {
         return Ok(());
     }
-    version::require(client, TENANTS_SINCE, "`[audience]`").await?;
     let listed = client.send(api::ListAudiencesRequest::default()).await?;
     let mut found = BTreeMap::from_iter(
         listed

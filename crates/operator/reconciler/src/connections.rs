@@ -43,14 +43,14 @@ pub async fn extend(
     planned: &mut Vec<Planned>,
 ) -> Result<(), Failure> {
     let complete = &desired.complete;
-    let registry = if !desired.connections.is_empty() || !desired.gateways.is_empty() {
-        Registry::read(client, String::new()).await?
-    } else if !complete.connections.is_empty() || !complete.gateways.is_empty() {
-        let registry = Registry::read_if_supported(client, String::new()).await?;
-        registry.unwrap_or_default()
-    } else {
+    if desired.connections.is_empty()
+        && desired.gateways.is_empty()
+        && complete.connections.is_empty()
+        && complete.gateways.is_empty()
+    {
         return Ok(());
-    };
+    }
+    let registry = Registry::read(client, String::new()).await?;
     let mut additions = gateways(&desired.gateways, &registry);
     additions.extend(connections(&desired.connections, &registry)?);
     planned.splice(..0, additions);
@@ -112,7 +112,6 @@ fn connections(
             ))
             .next("replace the entry with the output of `chancery connection seal`")
         })?;
-        registry.check_supports(spec)?;
         let known = registry.find(name);
         let is_current = |known: &api::Connection| match &secret {
             // Equal ciphertexts imply equal specs, because the spec is the ciphertext's associated

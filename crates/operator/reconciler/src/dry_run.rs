@@ -37,15 +37,7 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
             arguments_only: done > 0,
             ..Default::default()
         };
-        let answer = match client.send(request).await {
-            Ok(answer) => answer,
-            Err(error) if error.is_unknown_method() => {
-                notes
-                    .note("the changes were not validated, because the node runs an older release");
-                return Ok(());
-            }
-            Err(error) => return Err(error.into()),
-        };
+        let answer = client.send(request).await?;
         if let Some(refusal) = answer.refusal {
             let step = planned.get(done + answer.index as usize);
             let view = &step

@@ -72,8 +72,8 @@ pub async fn replay(
             }
         }
     }
-    let registry = Registry::read_if_supported(client, String::new()).await?;
-    let catalog = Catalog::of(&registry.unwrap_or_default());
+    let registry = Registry::read(client, String::new()).await?;
+    let catalog = Catalog::of(&registry);
     let steps = planned
         .iter()
         .enumerate()

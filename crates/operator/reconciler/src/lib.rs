@@ -37,7 +37,6 @@ use chancery_admin::{
     caller::agent_id,
     evidence::Evidence,
     time::{Moment, now},
-    version::{self, TENANTS_SINCE},
 };
 use chancery_client::{Client, api};
 
@@ -91,14 +90,9 @@ impl ChangeSet {
         removed_keys::mark(client, &mut planned).await?;
         operations.extend(&desired, &mut planned, notes).await?;
         operations::warn_of_grants(client, &planned, &found, notes).await;
-        check_tenants(client, &desired, &found).await?;
+        check_tenants(&desired, &found)?;
         audiences::extend(client, &desired, &mut planned).await?;
         connections::extend(client, &desired, &mut planned).await?;
-        let mut limits = desired.agents.values().flat_map(|it| it.spec.limits);
-        if desired.person_budgets.is_some() || limits.any(|it| it.people_only()) {
-            chancery_admin::people::require_support(client, "`[each-person]` or `people-only`")
-                .await?;
-        }
         budgets::extend(client, &desired, &mut planned, notes).await?;
         prices::extend(client, &desired, &mut planned, notes).await?;
         if planned.iter().any(Planned::removes) {
@@ -193,18 +187,8 @@ impl ChangeSet {
     }
 }
 
-/// Fails if the files use tenants but the cluster version does not support them, or if they would
-/// change whether an existing owner is a tenant.
-async fn check_tenants(
-    client: &Client,
-    desired: &DesiredState,
-    found: &Registered,
-) -> Result<(), Failure> {
-    let mut limits = desired.agents.values().flat_map(|it| it.spec.limits);
-    if desired.owners.values().any(api::AddOwnerRequest::tenant) || limits.any(|it| it.any_tenant())
-    {
-        version::require(client, TENANTS_SINCE, "`tenant` and `any-tenant`").await?;
-    }
+/// Fails if the files would change whether an existing owner is a tenant.
+fn check_tenants(desired: &DesiredState, found: &Registered) -> Result<(), Failure> {
     let differs = |owner: &&api::AddOwnerRequest| {
         (found.owners.get(&owner.name))
             .is_some_and(|known| owner.tenant.is_some_and(|it| it != known.tenant()))

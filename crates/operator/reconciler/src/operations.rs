@@ -35,10 +35,9 @@ impl Operations {
             && desired.recording.is_empty()
             && desired.provider_operations.is_empty()
         {
-            true => None,
-            false => Registry::read_if_supported(client, String::new()).await?,
+            true => Registry::default(),
+            false => Registry::read(client, String::new()).await?,
         };
-        let registry = registry.unwrap_or_default();
         let mut catalog = Catalog::of(&registry);
         for (name, connection) in &desired.connections {
             catalog.insert(connection.spec.clone(), registry.routes(name));

@@ -145,7 +145,6 @@ impl DesiredPrices {
         let mut manual = Vec::from_iter(&self.manual);
         manual.sort_by_key(|(_, it)| (&it.service_tier, it.min_context));
         for (model, overlay) in manual {
-            stored.check_supports(overlay)?;
             let set = edit::set(&mut list.models, model, overlay, &reference);
             set.map_err(|why| Failure::usage(format_args!("the prices of {name}: {why}")))?;
         }

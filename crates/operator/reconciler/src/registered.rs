@@ -29,14 +29,9 @@ pub struct Registered {
 
 impl Registered {
     pub async fn read(client: &Client, desired: &DesiredState) -> Result<Self, Failure> {
+        // Check before the first change, which may be a removal, so that a refusal changes nothing.
+        client.check_cluster_version().await?;
         let mut found = Self::default();
-        if desired
-            .services
-            .values()
-            .any(|it| it.introspection.is_some())
-        {
-            chancery_admin::introspection::require_support(client).await?;
-        }
         let request = api::ListOwnersRequest::default();
         pages::for_each(client, request, |owner| {
             found.owners.insert(owner.name.clone(), owner);

@@ -22,12 +22,7 @@ pub async fn mark(client: &Client, planned: &mut [Planned]) -> Result<(), Failur
             key_thumbprints: batch.iter().map(|key| (*key).clone()).collect(),
             ..Default::default()
         };
-        let found = match client.send(request).await {
-            Ok(found) => found.keys,
-            // Nodes of earlier releases do not track removed keys.
-            Err(error) if error.is_unknown_method() => break,
-            Err(error) => return Err(error.into()),
-        };
+        let found = client.send(request).await?.keys;
         removed.extend(found.into_iter().map(|it| (it.key_thumbprint, it.agent)));
     }
     for Planned { view, .. } in planned {

@@ -160,7 +160,7 @@ impl ProgramCall<'_> {
     }
 
     /// Two grants that allow the call together, for an S3 copy that no single grant allows. A path
-    /// rule for the destination comes first, because older gateways see only the first token.
+    /// rule for the destination comes first.
     pub(crate) fn pair<'a>(&self, connection: &'a Connection, now: u64) -> Option<[&'a Grant; 2]> {
         let call = self.call(connection);
         let valid = connection.grants.iter().filter(|it| it.is_valid_at(now));

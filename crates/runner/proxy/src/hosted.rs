@@ -115,7 +115,7 @@ impl<'a> ModelCall<'a> {
             };
             return refused(operation, start + &hosted::refusal(agent, name, operation));
         }
-        // Older gateways do not know every field that names a further model.
+        // A gateway may not know every field that names a further model.
         let Some(rules) = unchecked else {
             return Ok(());
         };

@@ -136,35 +136,12 @@ impl Written {
     }
 }
 
-/// Whether the error means that the cluster issues no certificates: it has no workload root, the
-/// node's release predates them, or the run acts for a person.
+/// Whether the error means that the cluster issues no certificates: it has no workload root, or
+/// the run acts for a person.
 fn issues_no_certificates(error: &Error) -> bool {
-    error.is_unknown_method()
-        || matches!(error, Error::Refused(it) if matches!(&*it.reason, "NO_WORKLOAD_ROOT" | "CANNOT_NAME_PERSON"))
+    matches!(error, Error::Refused(it) if matches!(&*it.reason, "NO_WORKLOAD_ROOT" | "CANNOT_NAME_PERSON"))
 }
 
 fn lacks_issuing_ca(error: &Error) -> bool {
     matches!(error, Error::Unavailable { refusal: Some(refusal), .. } if refusal.reason == NO_ISSUING_CA)
-}
-
-#[cfg(test)]
-mod tests {
-    use tonic::Code;
-
-    use super::*;
-
-    #[test]
-    fn a_node_without_the_certificate_rpc_means_that_no_certificates_are_issued() {
-        let denied = |reason: &str| {
-            Error::Refused(chancery_client::Refusal {
-                code: Code::PermissionDenied,
-                reason: reason.to_owned(),
-                message: String::new(),
-                remedy: String::new(),
-                retry_after: None,
-            })
-        };
-        assert!(issues_no_certificates(&denied("METHOD_NOT_IN_TABLE")));
-        assert!(!issues_no_certificates(&denied("AGENT_SUSPENDED")));
-    }
 }

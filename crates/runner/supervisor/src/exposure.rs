@@ -80,19 +80,13 @@ impl ReadableKeys {
                 match cluster.client_as(identity, 0)?.send(request).await {
                     Ok(_) => {}
                     Err(error) if error.reason().is_some_and(|it| NO_APPROVER.contains(&it)) => {}
-                    // The cluster is too old for this request, or the key's person or tenant is
-                    // suspended. Either can change during the run, so leave the key out of
-                    // `reported`, and the next poll tries again.
+                    // The key's person or tenant is suspended. That can change during the run, so
+                    // leave the key out of `reported`, and the next poll tries again.
                     Err(error)
-                        if error.is_unknown_method()
-                            || matches!(
-                                error.reason(),
-                                Some(
-                                    "VERSION_TOO_LOW"
-                                        | reasons::PERSON_SUSPENDED
-                                        | reasons::TENANT_SUSPENDED
-                                )
-                            ) =>
+                        if matches!(
+                            error.reason(),
+                            Some(reasons::PERSON_SUSPENDED | reasons::TENANT_SUSPENDED)
+                        ) =>
                     {
                         continue;
                     }

@@ -26,8 +26,6 @@ pub(crate) struct LastRun {
     known: u64,
     /// The hash of the secret of this run, if nobody else may use the key.
     exclusive: Option<SecretHash>,
-    /// Whether to fail if the cluster is too old to enforce exclusive use of the key.
-    is_exclusive_needed: bool,
 }
 
 /// The content of `last-run.json`.
@@ -90,13 +88,12 @@ impl Next {
 impl LastRun {
     /// Creates the run tracker. Call it before enrolling, because it checks whether a saved key
     /// already exists.
-    pub(crate) fn of(options: &EnrolmentOptions, instance: &Instance) -> Self {
+    pub(crate) fn of(instance: &Instance) -> Self {
         Self {
             home: instance.home.clone(),
             is_continued: instance.has_saved_profile(),
             known: 0,
             exclusive: instance.run_hash(),
-            is_exclusive_needed: options.shares_key,
         }
     }
 
@@ -163,12 +160,6 @@ impl LastRun {
             match client.begin_run(&next.request(saved.confirmed)).await {
                 Ok(()) => {}
                 Err(error) if is_refused_as(&error, &[NOT_AN_INSTANCE]) => break,
-                Err(error)
-                    if is_run_tracking_unsupported(&error)
-                        && !(self.exclusive.is_some() && self.is_exclusive_needed) =>
-                {
-                    return Ok(());
-                }
                 Err(error) => {
                     if is_refused_as(&error, &[REQUEST_TOO_OLD, REQUEST_REUSED]) {
                         saved.next = Some(Next::of(next.number, next.exclusive)?);
@@ -222,31 +213,4 @@ const REQUEST_REUSED: &str = "REQUEST_REUSED";
 
 fn is_refused_as(error: &Error, reasons: &[&str]) -> bool {
     matches!(error, Error::Refused(refusal) if reasons.contains(&&*refusal.reason))
-}
-
-/// Whether the node's release or the cluster version is too old to track runs.
-fn is_run_tracking_unsupported(error: &Error) -> bool {
-    error.is_unknown_method() || is_refused_as(error, &["VERSION_TOO_LOW"])
-}
-
-#[cfg(test)]
-mod tests {
-    use tonic::Code;
-
-    use super::*;
-
-    #[test]
-    fn a_node_without_the_begin_run_rpc_means_that_runs_are_not_tracked() {
-        let denied = |reason: &str| {
-            Error::Refused(chancery_client::Refusal {
-                code: Code::PermissionDenied,
-                reason: reason.to_owned(),
-                message: String::new(),
-                remedy: String::new(),
-                retry_after: None,
-            })
-        };
-        assert!(is_run_tracking_unsupported(&denied("METHOD_NOT_IN_TABLE")));
-        assert!(!is_run_tracking_unsupported(&denied("AGENT_SUSPENDED")));
-    }
 }

@@ -76,11 +76,9 @@ pub(crate) async fn first_token(login: &Login, grace_s: u64) -> Result<IdToken, 
     }
 }
 
-/// Returns how long a run keeps its access without a new ID token. An older node reports only the
-/// end time by its own clock, which is then compared with this machine's clock.
+/// Returns how long a run keeps its access without a new ID token.
 pub(crate) fn time_left(person: &api::Person) -> Duration {
-    let by_own_clock = || person.valid_until.saturating_sub(time::now());
-    Duration::from_secs(person.valid_for_s.unwrap_or_else(by_own_clock))
+    Duration::from_secs(person.valid_for_s())
 }
 
 /// The cluster's latest information about the person for whom an instance acts.

@@ -27,11 +27,7 @@ pub(crate) async fn list_connections(
         return Ok(api::ListConnectionsResponse::default());
     }
     let request = api::ListConnectionsRequest::default();
-    match client.send(request).await {
-        // A node of an earlier release, so the cluster has no connections.
-        Err(error) if error.is_unknown_method() => Ok(api::ListConnectionsResponse::default()),
-        listed => Ok(listed?),
-    }
+    Ok(client.send(request).await?)
 }
 
 /// Warns about each connection that a grant names, and that does not exist.

@@ -365,7 +365,7 @@ pub async fn as_instance<T>(
     home.check_not_owned()?;
     let instance = Instance::in_home(&home.path, false)?;
     // Enrolment notes are discarded: they concern a child program, and there is none here.
-    let mut run = last_run::LastRun::of(options, &instance);
+    let mut run = last_run::LastRun::of(&instance);
     let who = identity::identity(options, &instance, &mut run, &Silent).await?;
     let outcome = task(&instance.client()?).await;
     if home.is_temporary {

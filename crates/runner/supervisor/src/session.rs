@@ -54,7 +54,7 @@ impl InstanceSession {
         agent: &watch::Sender<Option<Arc<Agent>>>,
         notes: Notes,
     ) -> Result<(Self, api::WhoAmIResponse), Failure> {
-        let mut run = LastRun::of(options, instance);
+        let mut run = LastRun::of(instance);
         let is_saved = instance.has_saved_profile();
         let root = RootCopy::begin(options, instance);
         let who = identity(options, instance, &mut run, notes).await?;
@@ -155,7 +155,7 @@ impl InstanceSession {
                     self.is_ended = self.was_ended().await?;
                 }
                 let (options, instance) = (&self.options, &self.instance);
-                self.run = LastRun::of(options, instance);
+                self.run = LastRun::of(instance);
                 let enrolled = identity(options, instance, &mut self.run, self.notes).await;
                 self.is_removed = enrolled.is_err();
                 if self.is_ended && enrolled.as_ref().is_err_and(|it| it.reason == UNKNOWN_KEY) {

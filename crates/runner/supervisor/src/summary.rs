@@ -119,7 +119,7 @@ impl Summary {
         if !is_complete {
             let why = problem
                 .as_deref()
-                .unwrap_or("the cluster or a gateway is too old to record details");
+                .unwrap_or("some calls were recorded without details");
             lines.push(format!(
                 "This is incomplete, because {why}. See `chancery calls {name}`"
             ));

@@ -14,8 +14,6 @@ use crate::identities::Agent;
 /// The refresh interval, which bounds how long an added or removed trust domain goes unnoticed. The
 /// response is small if nothing has changed.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(5);
-/// The refresh interval when the nodes' release does not support federation.
-const UNSUPPORTED_REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 
 /// The bundles of all other trust domains, by their SPIFFE IDs.
 #[derive(Clone, Default, PartialEq)]
@@ -83,12 +81,7 @@ impl Source for Federated {
         let request = v1::BundlesRequest {
             version: former.map_or(0, |former| former.version),
         };
-        let answer = match agent.client.trust_bundles(request).await {
-            Err(Error::Refused(refusal)) if refusal.reason == "METHOD_NOT_IN_TABLE" => {
-                return Ok((Self::default(), UNSUPPORTED_REFRESH_INTERVAL));
-            }
-            answer => answer?,
-        };
+        let answer = agent.client.trust_bundles(request).await?;
         let present = former.filter(|former| former.version == answer.version);
         let present = present.cloned().unwrap_or_else(|| Self::read(answer));
         Ok((present, REFRESH_INTERVAL))

@@ -45,7 +45,7 @@ impl Source for Keys {
 }
 
 /// The ES256 public key of an open or retired signing key; `None` for other states, and for keys
-/// that an old release created.
+/// that have none.
 fn p256(issuer: &v1::Issuer) -> Option<TokenKey> {
     let verifies = matches!(issuer.state(), State::Open | State::Retired);
     let key = P256PublicKey::parse(&issuer.p256).ok()?;

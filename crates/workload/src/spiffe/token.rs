@@ -95,8 +95,8 @@ struct Header {
     typ: Option<String>,
 }
 
-/// Checks that a minted token is a JWT-SVID. Nodes of older releases return an access token
-/// instead, with which its recipient could impersonate the agent.
+/// Checks that a minted token is a JWT-SVID. With an access token, its recipient could
+/// impersonate the agent.
 fn checked(minted: &Minted) -> Result<&str, Status> {
     let header = minted.token.split('.').next().unwrap_or_default();
     let header = BASE64_URL_SAFE_NO_PAD.decode(header).unwrap_or_default();
@@ -108,7 +108,7 @@ fn checked(minted: &Minted) -> Result<&str, Status> {
         return Ok(&minted.token);
     }
     Err(Status::unimplemented(
-        "the cluster's nodes do not issue JWT-SVIDs: upgrade them",
+        "the node returned a token that is not a JWT-SVID: upgrade the nodes first",
     ))
 }
 

@@ -225,15 +225,6 @@ fn apply(model: &mut ModelPrice, overlay: &Overlay) {
     model.is_manual = true;
 }
 
-/// Removes what a cluster before version 19 cannot store.
-pub fn remove_details(list: &mut PriceList) {
-    list.as_of = None;
-    for model in &mut list.models {
-        (model.max_output, model.tokens_per_second) = (None, None);
-        model.rates.iter_mut().for_each(|rate| rate.details = None);
-    }
-}
-
 /// The models for which some input and output had a price, and cost nothing after a change.
 #[must_use]
 pub fn made_free<'a>(before: &'a [ModelPrice], after: &'a [ModelPrice], now: u64) -> Vec<&'a str> {

@@ -217,7 +217,10 @@ fn an_entry_that_was_set_before_there_were_details_keeps_its_costs() {
             (PriceItem::Cached, 0),
         ],
     );
-    edit::remove_details(&mut list);
+    list.models[0]
+        .rates
+        .iter_mut()
+        .for_each(|rate| rate.details = None);
     assert_eq!(
         edit::merge(&list.models, imported())[0].rates,
         list.models[0].rates

@@ -1,7 +1,7 @@
 //! The entries of a list of allowed values: literals, patterns and absence.
 //!
 //! All three are stored as strings. Patterns and absence begin with a control character, which a
-//! literal cannot contain: older clients copy them unchanged, and older nodes refuse them.
+//! literal cannot contain (decision 0067).
 
 use serde_json::{Map, Number, Value};
 

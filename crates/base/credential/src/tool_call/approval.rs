@@ -1,7 +1,7 @@
 //! The option `approval=required`, which is stored in a rule as a limit that no call satisfies.
 //!
 //! Covering and intersecting therefore keep it like any other limit, and code that does not know it
-//! allows nothing. Older clients copy it unchanged, and older nodes refuse its name and its empty range.
+//! allows nothing. A reader that does not know it therefore fails closed.
 
 use std::slice::from_ref;
 

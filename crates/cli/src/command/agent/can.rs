@@ -9,7 +9,6 @@ use chancery_admin::{
     evidence::is_active,
     grant::{Grant, needs_approval, with_approval},
     http_rule, tool_calls,
-    version::{self, TENANTS_SINCE},
 };
 use chancery_client::{Client, api, rule_needs_approval, set_rule_approval};
 use chancery_connection::{AUDIENCE_PREFIX, Denial};
@@ -195,7 +194,7 @@ impl CanArgs {
     }
 }
 
-/// Whether a node would mint the token if its rules needed approval. Older nodes refuse the question.
+/// Whether a node would mint the token if its rules needed approval.
 async fn has_approval_grant(client: &Client, agent: &str, wanted: &api::MintRequest) -> bool {
     let mut wanted = wanted.clone();
     for rule in &mut wanted.tool_calls {
@@ -221,7 +220,7 @@ async fn ask(
     wanted: api::MintRequest,
 ) -> Result<api::CanResponse, Failure> {
     if wanted.tenant.is_some() {
-        version::require(client, TENANTS_SINCE, "--tenant").await?;
+        client.check_cluster_version().await?;
     }
     let request = api::CanRequest {
         agent: agent.to_owned(),

@@ -189,12 +189,7 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         return offer().await;
     }
     let (committed, answer) = stop::remove(&client, begin, request, is_gone).await?;
-    let api::RemoveResponse {
-        suspensions,
-        may_return,
-        ..
-    } = answer.unwrap_or_default();
-    let suspensions = names(suspensions);
+    let suspensions = names(answer.unwrap_or_default().suspensions);
     let view = ChangeView {
         agent: None,
         held_killed: Some(true),
@@ -202,13 +197,7 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
         committed,
     };
     output.record(&view, &COMMITTED)?;
-    if may_return {
-        output.note_always(
-            "an identity provider rule with `like=` will register this agent again the next time \
-             a workload presents a matching token. To prevent that, suspend the agent, or run \
-             `chancery cluster upgrade` and remove the agent again",
-        );
-    } else if !suspensions.is_empty() {
+    if !suspensions.is_empty() {
         output.note(&format!(
             "\nthe agent was covered by the suspension of {}. That suspension stays until \
              you end it with `chancery resume`.",

@@ -83,7 +83,6 @@ pub async fn register(args: &FleetArgs, output: Output) -> Result<(), Failure> {
         .map(|it| it.spec.grants.clone())
         .unwrap_or_default();
     grants::resolve(&client, &mut shared, output.notes()).await?;
-    args.registration.check_support(&client).await?;
     for agent in &mut agents {
         agent.spec.grants.clone_from(&shared);
     }

@@ -6,9 +6,7 @@ use chancery_admin::{
     Failure,
     connection::grants,
     grant::{Grant, GrantView},
-    people::require_support,
     time::{Ending, instant},
-    version::{self, TENANTS_SINCE},
 };
 use chancery_client::{Client, api};
 use clap::Args;
@@ -101,22 +99,10 @@ impl RegistrationArgs {
     pub async fn resolved(&self, client: &Client, output: Output) -> Result<Self, Failure> {
         let mut written: Vec<_> = self.grants.iter().map(|grant| grant.0.clone()).collect();
         grants::resolve(client, &mut written, output.notes()).await?;
-        self.check_support(client).await?;
         Ok(Self {
             grants: written.into_iter().map(Grant).collect(),
             ..self.clone()
         })
-    }
-
-    /// Refuses an option that the cluster would ignore.
-    pub async fn check_support(&self, client: &Client) -> Result<(), Failure> {
-        if self.any_tenant == Some(true) {
-            version::require(client, TENANTS_SINCE, "--any-tenant").await?;
-        }
-        match self.people_only {
-            Some(true) => require_support(client, "--people-only").await,
-            _ => Ok(()),
-        }
     }
 
     /// A new registration with these options.

@@ -63,7 +63,7 @@ impl Listing {
     }
 
     fn view(&self, mut record: api::DetailedRecord) -> RecordView {
-        // A search for changes also finds those of older gateways, which have no details.
+        // A search for changes also finds those that were recorded without details.
         if self.is_by_details && record.details.is_none() {
             record.details.get_or_insert_default().is_change = true;
         }

@@ -1,7 +1,6 @@
 //! `chancery calls`: searches the call logs of all nodes.
 
 mod details;
-mod follow;
 mod listing;
 mod notes;
 mod sequential;
@@ -16,11 +15,10 @@ use chancery_admin::{
     person::find_person,
     time::Moment,
 };
-use chancery_client::{Client, Error, api};
+use chancery_client::{Client, api};
 use chancery_connection::digest::Totals;
 use chancery_credential::TokenId;
 use clap::{Args, ValueEnum};
-use prost::Message as _;
 
 use self::{
     listing::Listing,
@@ -236,16 +234,7 @@ async fn read(
     let mut notes = Notes::default();
     loop {
         request.page_size = PAGE.min(limit - notes.records) as u32;
-        let mut page = search(client, &request, filter).await?;
-        if filter.only_uncertain() {
-            // An older node ignores the option, and lists the certain matches.
-            let certain = api::CallFilter {
-                only_uncertain: None,
-                ..filter.clone()
-            };
-            let certain = sequential::query_of(&request, &certain)?;
-            page.records.retain(|record| !certain.matches(record));
-        }
+        let page = search(client, &request, filter).await?;
         notes.add(&page);
         page.records.into_iter().try_for_each(&mut visit)?;
         notes.truncated = !page.next_page_token.is_empty();
@@ -263,28 +252,7 @@ async fn search(
 ) -> Result<api::SearchCallsResponse, Failure> {
     let mut search = api::SearchCallsRequest::default();
     (search.query, search.filter) = (Some(request.clone()), Some(filter.clone()));
-    match client.send(search).await {
-        Err(error) if error.reason() == Some("METHOD_NOT_IN_TABLE") => {}
-        answer => return Ok(answer?),
-    }
-    if *filter != api::CallFilter::default() {
-        return Err(Failure::refused(
-            "the node runs an older release, which records no operations",
-        )
-        .next("upgrade the nodes, or leave out --changes, --operation and --resource"));
-    }
-    let page = client.send(request.clone()).await.map_err(failure)?;
-    api::SearchCallsResponse::decode(page.encode_to_vec().as_slice()).map_err(Failure::local)
-}
-
-fn failure(error: Error) -> Failure {
-    match error {
-        Error::Refused(refusal) if refusal.reason == "METHOD_NOT_IN_TABLE" => {
-            Failure::refused("the node runs an older release, which has no call log")
-                .next("upgrade the nodes, or name an upgraded node with --endpoint")
-        }
-        error => error.into(),
-    }
+    Ok(client.send(search).await?)
 }
 
 impl CallsArgs {

@@ -7,14 +7,12 @@ use chancery_calls::{Query, Tail, has_segments, merge_reads, read_log};
 use chancery_client::{Client, api};
 use chancery_records::{inherited_directory, inherited_nodes};
 
-use super::{
-    follow::{self, OVERLAP_MS, POLL_EVERY},
-    listing::Listing,
-    notes::Notes,
-    read,
-};
+use super::{listing::Listing, notes::Notes, read};
 use crate::output::Output;
 
+const POLL_EVERY: Duration = Duration::from_secs(1);
+/// How far back `--follow` starts, to cover clock skew between nodes and batches that are being written.
+const OVERLAP_MS: u64 = 5_000;
 /// How long `--follow` waits for a change's result before it prints the pending record.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(30);
 /// How far a reporter's clock can be ahead of a node's.
@@ -46,14 +44,6 @@ pub async fn follow(
     loop {
         let response = match client.send(next(&tail, &query)).await {
             Ok(response) => response,
-            Err(error)
-                if matches!(
-                    error.reason(),
-                    Some("METHOD_NOT_IN_TABLE" | "VERSION_TOO_LOW")
-                ) =>
-            {
-                return follow::run(client, request, filter, listing, output).await;
-            }
             Err(error) => {
                 let failure = Failure::from(error);
                 if failure.kind != Kind::Outage {

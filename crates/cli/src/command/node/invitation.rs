@@ -4,10 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use chancery_admin::{
     Failure, Kind,
-    membership::{
-        deadline::{Deadline, RETRY_PAUSE},
-        is_from_older_release,
-    },
+    membership::deadline::{Deadline, RETRY_PAUSE},
     time::DurationArg,
 };
 use chancery_admission::{
@@ -220,16 +217,7 @@ impl<'a> Invitation<'a> {
             answer: answer.unwrap_or_default().to_owned(),
             ..Default::default()
         };
-        let relayed = relay.send(request).await.map_err(|error| {
-            let failure = Failure::from(error);
-            match is_from_older_release(&failure) {
-                true => failure.next(
-                    "upgrade the nodes to use join tokens, or add the node with `chancery node \
-                     request` and `chancery node add`",
-                ),
-                false => failure,
-            }
-        })?;
+        let relayed = relay.send(request).await?;
         Ok(match relayed.error.is_empty() {
             true => Ok(relayed.message),
             false => Err(relayed.error),

@@ -10,13 +10,7 @@ pub(crate) mod rule;
 
 use std::path::PathBuf;
 
-use chancery_admin::{
-    Failure,
-    caller::who_am_i,
-    person::person_id,
-    version::{self, TENANTS_SINCE},
-    write::CommittedView,
-};
+use chancery_admin::{Failure, caller::who_am_i, person::person_id, write::CommittedView};
 use chancery_client::{
     Client, PlatformAccess,
     api::{self, platform::Keys},
@@ -258,9 +252,6 @@ async fn put(
     let domain = who_am_i(&client).await?.trust_domain;
     let write = trust.write.request()?;
     let settings = settings.unwrap_or_default();
-    if !settings.tenant().is_empty() || !settings.account_claim().is_empty() {
-        version::require(&client, TENANTS_SINCE, "--tenant and --account-claim").await?;
-    }
     let is_for_operators = rules.iter().any(|rule| rule.operators.is_some());
     let is_for_people = rules.iter().all(|rule| rule.people.is_some());
     let read = |file: &Option<PathBuf>| {

@@ -104,7 +104,6 @@ pub(super) async fn run(args: &SetArgs, output: Output) -> Result<ChangeView, Fa
     let registry = Registry::read(&client, String::new()).await?;
     let reference = reference(registry.spec(&args.connection)?)?;
     let stored = Stored::read(&client, &args.connection, String::new()).await?;
-    stored.check_supports(&overlay)?;
     let mut next = stored.list.clone();
     if let Some(verb) = Verb::typed("price") {
         // A manual price can be added on top of an imported one.

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use chancery_admin::{Failure, evidence::covers, grant::audience, version::TENANTS_SINCE};
+use chancery_admin::{Failure, evidence::covers, grant::audience};
 use chancery_client::{Client, api};
 use chancery_credential::OnwardRule;
 
@@ -16,25 +16,18 @@ pub struct OnwardRules(Vec<(String, String)>);
 impl OnwardRules {
     pub async fn read(client: &Client) -> Result<Self, Failure> {
         let mut all = Self::default();
-        if client
-            .send(api::StatusRequest::default())
+        for it in client
+            .send(api::ListAudiencesRequest::default())
             .await?
-            .cluster_version
-            >= TENANTS_SINCE
+            .audiences
         {
-            for it in client
-                .send(api::ListAudiencesRequest::default())
-                .await?
-                .audiences
-            {
-                let rules = it
-                    .onward
-                    .iter()
-                    .flat_map(|it| &it.rules)
-                    .filter_map(|rule| rule.parse::<OnwardRule>().ok());
-                all.0
-                    .extend(rules.map(|rule| (it.audience.clone(), rule.audience.to_string())));
-            }
+            let rules = it
+                .onward
+                .iter()
+                .flat_map(|it| &it.rules)
+                .filter_map(|rule| rule.parse::<OnwardRule>().ok());
+            all.0
+                .extend(rules.map(|rule| (it.audience.clone(), rule.audience.to_string())));
         }
         Ok(all)
     }

@@ -41,9 +41,7 @@ pub async fn run(
     since_ms: u64,
     output: Output,
 ) -> Result<(), Failure> {
-    let registry = Registry::read_if_supported(client, String::new())
-        .await?
-        .unwrap_or_default();
+    let registry = Registry::read(client, String::new()).await?;
     let mut views = Vec::new();
     for spec in agents.into_iter().filter_map(|it| it.spec) {
         views.push(review(client, onward, &registry, spec, since_ms).await?);

@@ -65,7 +65,7 @@ async fn a_confirmation_replaces_a_regular_poll_but_not_one_after_a_failure() {
 /// A tracker that has reached some members, with their round-trip times in milliseconds.
 fn tracker(seeds: &str, members: &str, reached: &[(&str, u64)]) -> Tracker {
     let contacts = reached.iter().map(|(address, time)| {
-        let contact = Contact::Reachable(Some(Duration::from_millis(*time)));
+        let contact = Contact::Reachable(Duration::from_millis(*time));
         ((*address).to_owned(), (contact, SystemClock::boot()))
     });
     Tracker {
@@ -99,7 +99,7 @@ fn ranked(times: [u64; 4]) -> (Tracker, Vec<String>) {
     let mut members = words("n1 n2 n3 n4");
     members.sort_by_key(|it| tracker.rank.hash_one(it));
     for (member, time) in members.iter().zip(times) {
-        let contact = Contact::Reachable(Some(Duration::from_millis(time)));
+        let contact = Contact::Reachable(Duration::from_millis(time));
         (tracker.contacts).insert(member.clone(), (contact, SystemClock::boot()));
     }
     (tracker, members)
@@ -144,7 +144,7 @@ fn a_client_probes_three_members_and_more_only_if_some_are_distant_or_unavailabl
     let mut tracker = tracker("n1", &names.join(" "), &[]);
     let (mut members, now) = (names, SystemClock::boot());
     members.sort_by_key(|it| tracker.rank.hash_one(it));
-    let after = |milliseconds| Contact::Reachable(Some(Duration::from_millis(milliseconds)));
+    let after = |milliseconds| Contact::Reachable(Duration::from_millis(milliseconds));
     for (due, contacts) in [
         (0..3, vec![after(80); 3]),
         (

@@ -14,9 +14,7 @@ use crate::{
         Registry,
         delivery::{self, Delivery},
     },
-    pages,
-    people::require_support,
-    price,
+    pages, price,
     write::{CommittedView, WriteOptions},
 };
 
@@ -57,22 +55,11 @@ impl SetBudget {
         if key.connection != ALL_CONNECTIONS {
             registry.get(&key.connection)?;
         }
-        // The warning about a single connection's budget depends on whether that connection has
-        // prices. Skip it if the cluster does not report that, which happens while any node runs an
-        // earlier release. A budget for all connections is always checked.
-        let is_known = !registry.requirements.is_empty() || key.connection == ALL_CONNECTIONS;
         if limit.is_some()
-            && is_known
             && let Some((cause, text)) =
                 coverage_warning(key, registry.specs(), |it| registry.is_model_api(it))
         {
             notes.warn(cause, &text);
-        }
-        if rule.is_some() {
-            require_rules(client).await?;
-        }
-        if let Some(Subject::EachPerson(_)) = key.subject {
-            require_support(client, "--each-person").await?;
         }
         if limit.is_some() && !self.is_person && !has_known_subject(client, key).await? {
             let subject = subject_of(key);

@@ -135,21 +135,6 @@ impl<'a> Change<'a> {
         Ok(PutView { granted_to, ..view })
     }
 
-    /// A node of an earlier release reports the kinds of connection that it lacks as invalid.
-    async fn with_upgrade_hint(&self, failure: Failure) -> Failure {
-        if !matches!(&*failure.reason, "CONNECTION_INVALID" | "INVALID_FIELD") {
-            return failure;
-        }
-        let request = api::ListRequirementsRequest::default();
-        match self.client.send(request).await {
-            Err(error) if error.is_unknown_method() => failure.next(
-                "this node runs an earlier release, which lacks some presets and options. If the \
-                 values are right, upgrade every node and run `chancery cluster upgrade`",
-            ),
-            _ => failure,
-        }
-    }
-
     /// Seals the secret if there is a key, sends the connection, and waits for the gateways.
     pub async fn put(
         &self,
@@ -159,7 +144,6 @@ impl<'a> Change<'a> {
         replaces: bool,
     ) -> Result<PutView, Failure> {
         let (registry, notes) = (&self.registry, self.notes);
-        self.registry.check_supports(spec)?;
         let key_id = key.as_ref().map(|key| key.id());
         let mut spec = spec.clone();
         let mut secret = None;
@@ -191,7 +175,7 @@ impl<'a> Change<'a> {
         }
         let committed = match sent {
             Ok(response) => write.committed(response.committed).await?,
-            Err(failure) => return Err(self.with_upgrade_hint(failure).await),
+            Err(failure) => return Err(failure),
         };
         if let (Some(other), Some(key_id)) = (previous.map(key_id_of), &key_id)
             && !other.is_empty()

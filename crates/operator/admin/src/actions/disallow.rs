@@ -40,8 +40,8 @@ impl<'a> Disallow<'a> {
         let mut spec = agent
             .spec
             .ok_or_else(|| Failure::unexpected("registration"))?;
-        let registry = Registry::read_if_supported(client, String::new()).await?;
-        let catalog = Catalog::of(&registry.unwrap_or_default());
+        let registry = Registry::read(client, String::new()).await?;
+        let catalog = Catalog::of(&registry);
         let held = listed(spec.grants.iter());
         for (mut grant, text) in self.named.iter().cloned().zip(self.grants) {
             // A rule must stay removable after its operation or its connection is gone.

@@ -7,11 +7,11 @@ use chancery_client::{
     api::{self, budget_key::Subject},
 };
 
-use crate::{Failure, pages, price::Stored, write::WriteRequest};
+use crate::{Failure, pages, write::WriteRequest};
 
 const PAGE: u32 = 1_000;
 
-/// Lists all matching budgets, including those for each person. The list is empty if the node's release predates budgets.
+/// Lists all matching budgets, including those for each person.
 pub async fn list_budgets(
     client: &Client,
     mut request: api::ListBudgetsRequest,
@@ -19,10 +19,8 @@ pub async fn list_budgets(
     request.page_size = PAGE;
     request.with_defaults = Some(true);
     let mut budgets = Vec::new();
-    match pages::for_each(client, request, |budget| budgets.push(budget)).await {
-        Err(error) if !(error.is_unknown_method() && budgets.is_empty()) => Err(error.into()),
-        _ => Ok(budgets),
-    }
+    pages::for_each(client, request, |budget| budgets.push(budget)).await?;
+    Ok(budgets)
 }
 
 /// Whether a budget refuses calls until it resets or is raised.
@@ -44,13 +42,6 @@ pub async fn find(client: &Client, key: &api::BudgetKey) -> Result<Option<api::B
     let statuses = list_budgets(client, request).await?;
     let mut budgets = statuses.into_iter().filter_map(|it| it.budget);
     Ok(budgets.find(|it| it.key.as_ref() == Some(key)))
-}
-
-/// Refuses to set a rule for reservations that an older node would ignore.
-pub async fn require_rules(client: &Client) -> Result<(), Failure> {
-    // Rules came with the details of prices, and the answer does not depend on the connection.
-    let stored = Stored::read(client, "any", String::new()).await?;
-    stored.require_details("a rule for reservations")
 }
 
 /// Sends the command that sets a budget or, without a limit, removes it.

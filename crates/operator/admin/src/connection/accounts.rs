@@ -15,7 +15,7 @@ use crate::Failure;
 const REVOCATION_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The account of `connection`, or all accounts if it is empty. A node of an earlier release has none.
+/// The account of `connection`, or all accounts if it is empty.
 pub async fn list(
     client: &Client,
     connection: &str,
@@ -24,10 +24,7 @@ pub async fn list(
     let mut request = api::ListAccountsRequest::default();
     connection.clone_into(&mut request.connection);
     min_revision.clone_into(&mut request.min_revision);
-    match client.send(request).await {
-        Err(error) if error.is_unknown_method() => Ok(api::ListAccountsResponse::default()),
-        response => Ok(response?),
-    }
+    Ok(client.send(request).await?)
 }
 
 /// What became of a removed connection's tokens at its provider.

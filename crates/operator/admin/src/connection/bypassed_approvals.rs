@@ -12,7 +12,6 @@ use crate::{
     Failure, Reporter, Warning,
     grant::{GrantView, audience, needs_approval},
     pages::ListRequest as _,
-    people::require_support,
     time::now,
 };
 
@@ -51,9 +50,7 @@ pub async fn warn_across_sets(
             },
         );
     }
-    if let Err(failure) = outcome
-        && require_support(client, "approval").await.is_ok()
-    {
+    if let Err(failure) = outcome {
         notes.warn(
             Warning::BypassedApproval,
             &format!(

@@ -44,10 +44,9 @@ pub(crate) async fn expand(
     notes: &dyn Reporter,
 ) -> Result<(), Failure> {
     let registry = match grants.iter().any(|it| connection_of(it).is_some()) {
-        true => Registry::read_if_supported(client, String::new()).await?,
-        false => None,
+        true => Registry::read(client, String::new()).await?,
+        false => Registry::default(),
     };
-    let registry = registry.unwrap_or_default();
     let catalog = Catalog::of(&registry);
     check_against(&catalog, grants.iter(), notes)?;
     for grant in grants.iter_mut() {

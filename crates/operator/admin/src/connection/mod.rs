@@ -26,53 +26,23 @@ pub struct Registry {
     pub trust_domain: String,
     pub requirements: Vec<api::ConnectionRequirements>,
     pub accounts: Vec<api::Account>,
-    pub supports_api_kind: bool,
 }
 
 impl Registry {
     /// Reads a state that is at least as fresh as the consistency token, which may be empty.
     pub async fn read(client: &Client, min_revision: String) -> Result<Self, Failure> {
-        let registry = Self::read_if_supported(client, min_revision).await?;
-        registry.ok_or_else(|| {
-            Failure::refused("the node runs a release without gateways and connections")
-                .next("upgrade every node, and then run `chancery cluster upgrade`")
-        })
-    }
-
-    /// As [`Self::read`], but `None` from a node of a release without gateways.
-    pub async fn read_if_supported(
-        client: &Client,
-        min_revision: String,
-    ) -> Result<Option<Self>, Failure> {
         let request = api::ListConnectionsRequest {
             min_revision,
             ..Default::default()
         };
-        match client.send(request).await {
-            Ok(listed) => Ok(Some(Self {
-                requirements: requirements(client, &listed).await?,
-                accounts: accounts_of(client, &listed).await?,
-                supports_api_kind: listed.supports_api_kind(),
-                connections: listed.connections,
-                gateways: listed.gateways,
-                trust_domain: listed.trust_domain,
-            })),
-            Err(error) if error.is_unknown_method() => Ok(None),
-            Err(error) => Err(error.into()),
-        }
-    }
-
-    /// Refuses a connection that the cluster would store without its kind.
-    pub fn check_supports(&self, spec: &api::ConnectionSpec) -> Result<(), Failure> {
-        match &spec.api_kind {
-            Some(kind) if !self.supports_api_kind => Err(Failure::refused(format_args!(
-                "connection {}: the API kind `{kind}` with this error format needs cluster version 17",
-                spec.name
-            ))
-            .next("upgrade every node and gateway, and then run `chancery cluster upgrade`; or give the \
-                 --api-kind that belongs to the error format")),
-            _ => Ok(()),
-        }
+        let listed = client.send(request).await?;
+        Ok(Self {
+            requirements: requirements(client, &listed).await?,
+            accounts: accounts_of(client, &listed).await?,
+            connections: listed.connections,
+            gateways: listed.gateways,
+            trust_domain: listed.trust_domain,
+        })
     }
 
     pub fn find(&self, name: &str) -> Option<&api::Connection> {
@@ -166,7 +136,6 @@ async fn accounts_of(
         .accounts)
 }
 
-/// A cluster with a node of an earlier release has no requirements.
 async fn requirements(
     client: &Client,
     listed: &api::ListConnectionsResponse,
@@ -176,10 +145,7 @@ async fn requirements(
     }
     let mut request = api::ListRequirementsRequest::default();
     request.min_revision.clone_from(&listed.consistency_token);
-    match client.send(request).await {
-        Err(error) if error.is_unknown_method() => Ok(Vec::new()),
-        response => Ok(response?.requirements),
-    }
+    Ok(client.send(request).await?.requirements)
 }
 
 pub fn name_of(connection: &api::Connection) -> &str {

@@ -10,7 +10,7 @@ use chancery_client::{
     api::{self, dependent_client::Cause},
 };
 
-use super::{deadline::Deadline, forwarder, is_from_older_release};
+use super::{deadline::Deadline, forwarder};
 use crate::{Failure, Notes};
 
 /// How long a removal waits for clients to find another member: enough to poll and probe twice.
@@ -21,7 +21,7 @@ const NAMED: usize = 20;
 
 /// What to do about stranded clients.
 pub const REMEDY: &str = "let these clients reach another member. If they have fixed endpoints, \
-    upgrade them, or restart them with a load balancer or a newer node as their first endpoint";
+    restart them with a load balancer or another node as their first endpoint";
 
 /// The clients that depend on one node.
 pub struct Dependents(api::ListDependentClientsResponse);
@@ -86,10 +86,7 @@ pub async fn check(
             // The removal itself reports an unknown or unreachable node.
             Err(failure) if failure.reason == "MEMBER_UNREACHABLE" => return Ok(()),
             Err(failure) => {
-                let why = match is_from_older_release(&failure) {
-                    true => "not all nodes are upgraded",
-                    false => &failure.message,
-                };
+                let why = &failure.message;
                 notes.note(&format!("the node's clients were not checked: {why}"));
                 return Ok(());
             }

@@ -8,9 +8,7 @@ pub mod removal;
 
 use std::time::Duration;
 
-use chancery_client::{Client, RetryPolicy, api, reasons};
-
-use crate::Failure;
+use chancery_client::{Client, RetryPolicy, api};
 
 /// The number of permanent nodes in the cluster, without the removed ones.
 pub async fn members(client: &Client) -> Result<usize, chancery_client::Error> {
@@ -27,11 +25,6 @@ pub fn forwarder(client: &Client) -> Client {
         deadline: Duration::from_secs(6),
         ..RetryPolicy::default()
     })
-}
-
-/// Whether a call failed because a node's release does not have the method.
-pub fn is_from_older_release(failure: &Failure) -> bool {
-    ["METHOD_NOT_IN_TABLE", reasons::FORWARDING_UNSUPPORTED].contains(&failure.reason.as_str())
 }
 
 pub async fn status(client: &Client) -> Result<api::StatusResponse, chancery_client::Error> {
@@ -68,10 +61,7 @@ pub fn upgrade_note(present: u32, nodes: &[api::Node]) -> Option<String> {
     })
 }
 
-/// The cluster's replica pools. A release without pools has none.
+/// The cluster's replica pools.
 pub async fn pools(client: &Client) -> Result<Vec<api::Pool>, chancery_client::Error> {
-    match client.send(api::ListPoolsRequest::default()).await {
-        Err(error) if error.is_unknown_method() => Ok(Vec::new()),
-        listed => Ok(listed?.pools),
-    }
+    Ok(client.send(api::ListPoolsRequest::default()).await?.pools)
 }

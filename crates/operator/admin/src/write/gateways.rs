@@ -110,12 +110,9 @@ impl<'a> GatewayWait<'a> {
     }
 
     fn record_refusal(&mut self, refusal: &Refusal) -> Result<(), Failure> {
-        // A cluster with a node of an earlier release has no gateways.
-        let is_earlier_release =
-            refusal.code == Code::Unimplemented || refusal.reason == "METHOD_NOT_IN_TABLE";
         let is_removed = self.may_remove_caller
             && matches!(refusal.code, Code::Unauthenticated | Code::PermissionDenied);
-        if self.progress == Progress::Unknown && (is_earlier_release || is_removed) {
+        if self.progress == Progress::Unknown && is_removed {
             self.progress = Progress::NotNeeded;
             return Ok(());
         }
@@ -221,13 +218,9 @@ mod tests {
 
     #[test]
     fn without_gateways_the_wait_ends_and_reports_no_gateway_enforcement() {
-        let mut waits = [unanswered(), unanswered(), unanswered()];
-        waits[0].record(&answer(false, false));
-        let unknown_method = refusal(Code::PermissionDenied, "METHOD_NOT_IN_TABLE");
-        waits[1].record_refusal(&unknown_method).unwrap();
-        let unimplemented = refusal(Code::Unimplemented, "");
-        waits[2].record_refusal(&unimplemented).unwrap();
-        assert!(waits.iter().all(|it| it.is_over() && !it.is_enforced()));
+        let mut wait = unanswered();
+        wait.record(&answer(false, false));
+        assert!(wait.is_over() && !wait.is_enforced());
     }
 
     #[test]

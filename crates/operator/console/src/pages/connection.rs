@@ -23,7 +23,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     let name = fields.get("name");
     let (frame, listed) = tokio::join!(context.frame(name), context.cluster.connections());
     let connections = match listed {
-        Ok(listed) => listed.unwrap_or_default().connections,
+        Ok(listed) => listed.connections,
         Err(problem) => return page(StatusCode::BAD_GATEWAY, &Nothing { frame, problem }),
     };
     let mut specs = connections

@@ -42,12 +42,7 @@ pub(crate) type Statuses = BTreeMap<(String, String), Result<GatewayStatus, Stri
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
     let (frame, listed) = tokio::join!(context.frame("Connections"), context.cluster.connections());
     let listed = match listed {
-        Ok(Some(listed)) => listed,
-        Ok(None) => {
-            let text = "The node that answered runs a release without gateways. Upgrade all \
-                        nodes to use connections.";
-            return Tables::one(frame, "", Ok(Table::message(text.to_owned())));
-        }
+        Ok(listed) => listed,
         Err(problem) => return Tables::one(frame, "", Err(problem)),
     };
     let ask = |_| ask_gateways(listed.gateways.clone());

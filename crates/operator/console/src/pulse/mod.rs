@@ -104,7 +104,7 @@ impl Who {
             // Teams do not restrict the other roles.
             _ if !matches!(role, api::Role::Registrar | api::Role::Responder) => &[],
             Some(limit) => &limit.owners,
-            // A node of an earlier release reports one limit for all roles.
+            // An operator who did not sign in has one limit for all roles.
             None if operator.role_limits.is_empty() => &operator.owners,
             None => &[],
         }

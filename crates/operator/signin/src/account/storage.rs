@@ -15,17 +15,8 @@ use chancery_connection::{
 
 use super::{SignIn, fetcher};
 
-/// Fails if the cluster cannot store an account, and warns if a sign-in would leave another valid.
-async fn check_supported(
-    client: &Client,
-    registry: &Registry,
-    spec: &api::ConnectionSpec,
-    notes: Notes,
-) -> Result<(), Failure> {
-    if !accounts::list(client, &spec.name, "").await?.is_supported {
-        return Err(Failure::refused("OAuth accounts need cluster version 16")
-            .next("upgrade every node, and then run `chancery cluster upgrade`"));
-    }
+/// Warns if a sign-in would leave another one valid.
+fn warn_of_previous(registry: &Registry, spec: &api::ConnectionSpec, notes: Notes) {
     let previous = registry.spec(&spec.name).ok();
     let previous = previous.and_then(|it| Settings::parse(it.provider.as_ref()?).ok());
     // Gateways revoke the tokens of a client that was registered for one sign-in.
@@ -39,7 +30,6 @@ async fn check_supported(
              provider's settings before you continue",
         );
     }
-    Ok(())
 }
 
 /// Seals the first generation of a sign-in.
@@ -77,7 +67,9 @@ impl Credential for SignIn<'_> {
         if registry.spec(&spec.name).is_ok_and(|it| !has_account(it)) {
             return Err(no_account(&spec.name));
         }
-        check_supported(&change.client, registry, spec, self.notes).await?;
+        // Check before the user signs in, whose tokens could not be stored.
+        change.client.check_cluster_version().await?;
+        warn_of_previous(registry, spec, self.notes);
         let tokens = self.sign_in(spec).await?;
         let sealed = seal(registry, spec, key, self.tokens.insert(tokens));
         if sealed.is_err() {

@@ -385,9 +385,8 @@ fn choose<'a>(
         ))
         .next(next)),
         (None, _) if places.is_empty() && whom == "people" => {
-            Err(Failure::refused("people cannot log in to this cluster").next(
-                "ask an admin to run `chancery platform people`, which needs cluster version 20 for logins",
-            ))
+            Err(Failure::refused("people cannot log in to this cluster")
+                .next("ask an admin to run `chancery platform people`"))
         }
         (None, _) if places.is_empty() => Err(Failure::refused(
             "single sign-on is not set up for this cluster",

@@ -314,8 +314,7 @@ pub fn is_person(cluster: &ClusterAccess) -> bool {
 }
 
 /// Sends an ID token to the cluster, to prove that the person logged in with `client` is still
-/// active at their identity provider. Returns that person, or `None` if the cluster is too old to
-/// support this.
+/// active at their identity provider. Returns that person.
 pub(super) async fn present_login(
     client: &Client,
     token: &str,
@@ -324,17 +323,7 @@ pub(super) async fn present_login(
         id_token: token.to_owned(),
         ..Default::default()
     };
-    match client.send(request).await {
-        Err(error)
-            if matches!(
-                error.reason(),
-                Some("METHOD_NOT_PERMITTED" | "VERSION_TOO_LOW")
-            ) =>
-        {
-            Ok(None)
-        }
-        answer => Ok(answer?.person),
-    }
+    Ok(client.send(request).await?.person)
 }
 
 /// Call this before approving a held call. If a person is logged in with this profile, sends the

@@ -180,7 +180,7 @@ impl ApiArgs {
             format => format,
         });
         let kind = self.api_kind.unwrap_or(implied);
-        // Releases before 0.4.0 refuse a file that has this key.
+        // Omit a kind that the error format implies.
         if kind != api.kind_with(&api.error_format) {
             api.api_kind = kind.to_string();
         }
