@@ -177,10 +177,6 @@ func (l *callLog) sendBatches(ctx context.Context) (refused error) {
 		batch, response := l.batches[0], &pb.RecordCallsResponse{}
 		var refusal *Error
 		_, err := l.client.invoke(ctx, pb.CallService_RecordCalls_FullMethodName, batch, response)
-		if errors.As(err, &refusal) && refusal.isUnsupported() {
-			// The older method has the same encoding.
-			_, err = l.client.invoke(ctx, pb.CallService_ReportCalls_FullMethodName, batch, response)
-		}
 		switch {
 		case errors.As(err, &refusal) && refusal.isFinal():
 			refused = err

@@ -107,7 +107,7 @@ type unverifiedToken struct {
 }
 
 // parseToken checks step 1 of the validation algorithm in docs/guides/check-revocations.md. It
-// ignores unknown claims: a new restriction gets an encoding that released verifiers refuse.
+// ignores unknown claims: a new restriction gets an encoding that such a verifier refuses.
 func parseToken(text string) (*unverifiedToken, bool) {
 	if len(text) > maxTokenBytes || strings.Count(text, ".") != 2 {
 		return nil, false

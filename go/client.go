@@ -132,8 +132,7 @@ func (c *Client) Exchange(ctx context.Context, subjectToken string, request *Min
 	return c.issue(ctx, pb.TokenService_Exchange_FullMethodName, exchange, request)
 }
 
-// withLimits moves a restricted request's audience to LimitedAudience, so that an older node
-// refuses the request instead of ignoring its restrictions (decision 0036).
+// withLimits moves a restricted request's audience to LimitedAudience, as the API requires.
 func withLimits(request *MintRequest) *MintRequest {
 	r := &MintRequest{}
 	proto.Merge(r, request)
@@ -154,15 +153,12 @@ func (c *Client) issue(ctx context.Context, method string, message proto.Message
 	if err != nil {
 		return nil, err
 	}
-	if tenant != "" { // Older nodes ignore the field.
+	if tenant != "" {
 		if t, ok := parseToken(response.GetToken()); !ok || t.claims.tenant != tenant {
-			return nil, fmt.Errorf("chancery: the token is not for the tenant %s; upgrade the cluster to 0.12.0 or newer", tenant)
+			return nil, fmt.Errorf("chancery: the token is not for the tenant %s; %s", tenant, upgradeFirst)
 		}
 	}
 	lifetime := time.Duration(response.GetExpiresIn()) * time.Second
-	if lifetime == 0 { // Older nodes send only the time of expiry.
-		lifetime = time.Until(time.Unix(int64(response.GetExpiresAt()), 0))
-	}
 	value := response.GetToken()
 	return &Token{ID: response.GetTokenId(), value: &value, sent: sent, lifetime: lifetime}, nil
 }

@@ -361,7 +361,7 @@ func TestTransportClosesIdleConnections(t *testing.T) {
 	}
 }
 
-func TestRestrictedRequestsAreRefusedByOlderNodes(t *testing.T) {
+func TestRestrictedRequestsUseLimitedAudience(t *testing.T) {
 	for _, request := range []*MintRequest{{MayAct: billingID}, {ToolCalls: []*pb.ToolCalls{{}}}, {DpopProof: "p"}, {Transaction: &pb.Transaction{}}, {Svid: true}} {
 		request.Audience = audience
 		if sent := withLimits(request); sent.Audience != "" || sent.LimitedAudience != audience {
@@ -403,7 +403,7 @@ func TestATokenThatLacksTheRequestedTenantIsNotUsed(t *testing.T) {
 	t.Parallel()
 	client, request := newClient(t, testcluster.Start(t, 1).Agent("billing")), readRequest()
 	for tenant, want := range map[string]string{"acme": "not for the tenant acme", "": "the tenant is empty"} {
-		// Send the request without the tenant, to simulate an older node that ignores the field.
+		// Send the request without the tenant, to simulate a node that ignores the field.
 		request.Tenant = &tenant
 		if _, err := client.issue(testContext(t), pb.TokenService_Mint_FullMethodName, readRequest(), request); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)

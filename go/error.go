@@ -80,6 +80,9 @@ func IsStopped(err error) bool {
 	return class == classSuspended || class == classRemoved
 }
 
+// upgradeFirst is the remedy for a node that is too old.
+const upgradeFirst = "upgrade the nodes first: see docs/operations/upgrade.md"
+
 // nodeError converts the error of a gRPC call to a node.
 func nodeError(err error) *Error {
 	s := status.Convert(err)
@@ -94,16 +97,14 @@ func nodeError(err error) *Error {
 			e.RetryAfter = detail.GetRetryDelay().AsDuration()
 		}
 	}
+	if e.Reason == "METHOD_NOT_IN_TABLE" {
+		e.Message, e.Remedy = "the node is too old for this program: "+e.Message, upgradeFirst
+	}
 	return e
 }
 
 // isRateLimit reports whether the call may be repeated after e.RetryAfter.
 func (e *Error) isRateLimit() bool { return reasonClasses[e.Reason] == classRateLimited }
-
-// isUnsupported reports whether the node or the cluster version is too old for the method.
-func (e *Error) isUnsupported() bool {
-	return e.Code == codes.Unimplemented || e.Reason == "METHOD_NOT_IN_TABLE" || e.Reason == "VERSION_TOO_LOW"
-}
 
 // isFinal reports whether every node would give the same answer.
 func (e *Error) isFinal() bool {

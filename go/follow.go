@@ -176,11 +176,10 @@ func (s *subscription) receive(message received[pb.WatchResponse]) error {
 }
 
 func (s *subscription) receivePolicy(policy received[pb.WatchCallPolicyResponse]) error {
-	if policy.err == nil {
-		s.verifier.policy.replace(policy.value, s.verifier.audience)
-	} else if err := nodeError(policy.err); !err.isUnsupported() {
-		return err
+	if policy.err != nil {
+		return nodeError(policy.err)
 	}
+	s.verifier.policy.replace(policy.value, s.verifier.audience)
 	return nil
 }
 

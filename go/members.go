@@ -41,7 +41,7 @@ type node struct {
 	failed    time.Time // When a call or a probe last failed there.
 	roundTrip time.Duration
 	repeats   int       // How often a successful probe was repeated.
-	version   *uint64   // The version of the members at the last contact. Older releases have none.
+	version   *uint64   // The version of the members at the last contact.  Nil if the node listed none.
 	confirmed time.Time // When a stream last announced that version.
 }
 
@@ -370,7 +370,7 @@ func (m *membership) ask(ctx context.Context, n *node) bool {
 	defer m.mu.Unlock()
 	n.version, n.confirmed = nil, time.Time{}
 	if err != nil {
-		n.reachable = nodeError(err).isUnsupported() // An older release still serves.
+		n.reachable = false
 	} else {
 		n.reachable = m.learn(n, response) && response.GetServing()
 		if response.GetReady() { // A node that is not ready yet is polled until it is.

@@ -6,16 +6,13 @@ suite-go() {
     with_binary go/check.sh "$TARGET/clients/go"
 }
 
-## Compare the Go and Rust verifiers on 100,000 generated cases, and run the Go examples against each release
+## Compare the Go and Rust verifiers on 100,000 generated cases, and run the Go examples against the last release
 suite-go-extended() {
-    need binary released
+    need binary released-latest
     build_optimized --example verdicts
     CHANCERY_VERDICTS=$OPTIMIZED/examples/verdicts with_binary go/check.sh "$TARGET/clients/go" --differential
     with_binary go/check.sh "$TARGET/clients/go" --grpcurl
-    for release in "$CHANCERY_RELEASED"/*/chancery; do
-        [ -e "$release" ] || continue
-        CHANCERY_BIN=$release go/check.sh "$TARGET/clients/go" 'TestExamples|TestRevokedTokenIsRefused'
-    done
+    CHANCERY_BIN=$CHANCERY_RELEASED/$LATEST_RELEASE/chancery go/check.sh "$TARGET/clients/go" 'TestExamples|TestRevokedTokenIsRefused'
 }
 
 ## Run a Go client and Go services through a leader kill, partitions and the replacement of all nodes

@@ -1,9 +1,9 @@
 #!/bin/sh
-# java/check.sh DIR [released | benchmark]: compiles the Java package in DIR with every warning of javac as an error, and
-# runs its tests. They start a node from CHANCERY_BIN. With `released`, that must be the binary of release 0.11.0.
+# java/check.sh DIR [benchmark]: compiles the Java package in DIR with every warning of javac as an error, and
+# runs its tests. They start a node from CHANCERY_BIN. 
 # `benchmark` compares the CPU time of the filter with that of a hand-written introspection call.
 set -eu
-tools=$(realpath -m "${1:?usage: java/check.sh DIRECTORY [released | benchmark]}")
+tools=$(realpath -m "${1:?usage: java/check.sh DIRECTORY [benchmark]}")
 CHANCERY_BIN=$(realpath "${CHANCERY_BIN:-$(dirname "$0")/../target/optimized/debug/chancery}")
 export CHANCERY_BIN
 [ "${2:-}" = benchmark ] || export MAVEN_OPTS="${MAVEN_OPTS:-} -XX:TieredStopAtLevel=1"

@@ -51,7 +51,7 @@ class Endpoint:
                 head = f"HTTP/1.1 {self.reports_status} -\r\ncontent-length: 0\r\n\r\n"
                 connection.sendall(head.encode())
             elif path == "/lease":
-                say(connection, 404, {})  # As an older workload agent does.
+                say(connection, 404, {})  # The service then uses `/verify`.
             elif path == "/throttle":
                 self.counts.append(json.loads(request.partition("\r\n\r\n")[2])["count"])
                 head = f"HTTP/1.1 {self.throttle_status} -\r\nretry-after: 7\r\n"

@@ -219,7 +219,7 @@ def test_a_service_replaces_its_own_token_once_if_a_node_refuses_it(nodes: Nodes
 def test_errors_say_when_the_cluster_is_too_old(
     nodes: Nodes, caplog: pytest.LogCaptureFixture
 ) -> None:
-    """The scripted responses imitate release 0.11.0, and a node that ignores `tool`."""
+    """The scripted responses imitate an old node, and a node that ignores `tool`."""
     token = 200, {"access_token": "wide", "expires_in": 100}
     nodes.script = [(400, {"error": "invalid_request"}), token]
     for _ in range(2):

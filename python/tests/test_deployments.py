@@ -77,11 +77,3 @@ def test_a_request_bound_token_has_a_limit_on_its_body(endpoint: Endpoint) -> No
     assert not endpoint.requests
 
 
-@pytest.mark.parametrize(("require", "status"), [(None, 401), ("single_use", 503)])
-def test_an_older_workload_agent_accepts_no_request_bound_token(
-    endpoint: Endpoint, require: Any, status: int
-) -> None:
-    app = protect(refusing(endpoint), URL, require=require, socket=endpoint.path)
-    endpoint.answer = lambda connection, _: say(connection, 422, {})
-    answer = TestClient(app).post("/mcp", headers={"authorization": f"Bearer {BOUND}"})
-    assert answer.status_code == status

@@ -138,14 +138,14 @@ def test_reports_queue_while_the_workload_agent_is_down_and_overflow_is_counted(
     assert max(len(json.dumps(batch)) for batch in endpoint.reports) <= 65536
 
 
-@pytest.mark.parametrize(("status", "dropped"), [(404, 0), (500, 1)])
-def test_a_batch_is_never_sent_twice(endpoint: Endpoint, status: int, dropped: int) -> None:
+@pytest.mark.parametrize("status", [404, 500])
+def test_a_batch_is_never_sent_twice(endpoint: Endpoint, status: int) -> None:
     reporter = Reporter(_endpoint.Endpoint.at(endpoint.path))
     for endpoint.reports_status, method in ((status, "PUT"), (204, "GET")):
         reporter.add(Call(URL, "a", method))
         reporter.flush()
     assert [call["method"] for call in endpoint.calls()] == ["PUT", "GET"]
-    assert endpoint.reports[-1]["dropped"] == dropped
+    assert endpoint.reports[-1]["dropped"] == 1
 
 
 def test_a_batch_waits_for_a_workload_agent_that_is_starting(endpoint: Endpoint) -> None:

@@ -19,7 +19,7 @@ BATCH = f"[{pay(1)}, {pay(2, 2)}, {pay(3, 3)}]"
     ("answer", "status", "reasons"),
     [
         (204, 200, [None] * 3),
-        (404, 200, [None] * 3),
+        (404, 503, ["STALE"] * 3),
         (429, 429, ["AGENT_THROTTLED"]),
         (503, 503, ["STALE"] * 3),
     ],

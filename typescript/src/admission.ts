@@ -60,7 +60,7 @@ export class Admission {
       throw error;
     });
     const verdict = await this.#verifier.verify({ resource, scope: scopes, require, ...shown }, exchange);
-    if ("status" in verdict) throw this.#refusalOf(verdict, shown);
+    if ("status" in verdict) throw this.#refusalOf(verdict);
     const { caller, recorder } = verdict;
     const token = shown.token ?? "";
     const report = new RequestReport(recorder, { resource, token, method: shown.method });
@@ -120,27 +120,21 @@ export class Admission {
       token,
       count,
     });
-    // An older workload agent has no `/throttle`.
-    if (status === 204 || status === 404) return;
+    if (status === 204) return;
     if (status !== 429) throw new Unavailable(`/throttle returned ${status}`);
     const why = "the agent is throttled: try again later, with fewer calls in one request";
     throw new Refusal(429, "throttled", why, { "retry-after": headers["retry-after"] ?? "1" });
   }
 
-  #refusalOf({ status, headers, said }: Answer, shown: Evidence): Refusal {
-    const { require, log } = this.#policy;
+  #refusalOf({ status, headers, said }: Answer): Refusal {
+    const { log } = this.#policy;
     const code = String(said.error ?? "invalid_token");
     const why = String(said.error_description ?? `/verify returned ${status}`);
     if (status === 429) return new Refusal(429, code, why, { "retry-after": headers["retry-after"] ?? "1" });
     if ([400, 401, 403].includes(status)) {
       return new Refusal(status, code, why, { "www-authenticate": headers["www-authenticate"] ?? "Bearer" });
     }
-    const isTooOld = status === 422 && /unknown field `(require|body_sha256)`/.test(why);
-    if (isTooOld && shown.body_sha256 && !require) {
-      return invalidToken("this service does not accept request-bound tokens");
-    }
-    const cause = isTooOld ? "the `require` option needs a newer workload agent: upgrade it" : why;
-    log(`a request was refused, since its token cannot be checked: ${cause}`);
+    log(`a request was refused, since its token cannot be checked: ${why}`);
     return unavailable(headers["retry-after"]);
   }
 

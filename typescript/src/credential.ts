@@ -64,8 +64,8 @@ async function importKey(pem: string): Promise<{ alg: string; key: CryptoKey }> 
 }
 
 /**
- * Authenticates with an identity provider's token. The token is sent as a JWT grant (RFC 7523 §2.1), which
- * release 0.11.0 requires. In a token exchange, it is sent as a client assertion instead.
+ * Authenticates with an identity provider's token. The token is sent as a JWT grant (RFC 7523 §2.1).
+ * In a token exchange, it is sent as a client assertion instead.
  */
 export function platformCredential(source: Source, isFile: boolean): Credential {
   const get = isFile ? () => read(source) : reusing(source);

@@ -125,8 +125,7 @@ const EXCHANGE = {
 };
 
 export function tooOld(verb: string): TokenRefused {
-  const remedy = "upgrade it, or use the workload agent";
-  return new TokenRefused(`the cluster is older than 0.12.0, and cannot ${verb}: ${remedy}`);
+  return new TokenRefused(`the cluster is older than 0.12.0, and cannot ${verb}: upgrade the nodes first`);
 }
 
 function checkUsable({ resource, tools, dpop }: Mint, { status, said }: Answer): void {

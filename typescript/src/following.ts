@@ -20,7 +20,7 @@ const detachedBound = new Set<Following>();
 
 /**
  * Verifies one token, and monitors it while work continues. It uses the process's `/lease` connection.
- * It opens a `/verify` connection of its own with an older workload agent, and after the shared one has closed.
+ * It opens a `/verify` connection of its own if the shared one cannot be opened or has closed.
  */
 export class Following {
   readonly #endpoint: Endpoint;

@@ -87,9 +87,8 @@ export class Reporter implements Recorder {
       // The workload agent is starting, and has recorded nothing.
       if (status === 503) this.#unsent = batch;
       if (this.#unsent) return;
-      // 404: this workload agent records no calls. Any other failure may have been recorded, so it is
-      // not sent again.
-      if (status !== 204 && status !== 404) {
+      // Any other failure may have been recorded, so it is not sent again.
+      if (status !== 204) {
         this.#dropped += batch.count;
         return;
       }

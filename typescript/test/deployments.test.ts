@@ -64,18 +64,3 @@ test("a second guard adds its requirements without verifying the token again", a
   assert.equal(questions.length, asked + 4);
 });
 
-test("bound tokens are refused if the workload agent does not support them", async () => {
-  const { socket } = await endpoint((_, response) =>
-    response.writeHead(422).end('{"error_description":"unknown field `body_sha256`"}'),
-  );
-  const logged: string[] = [];
-  const optional = protect(URL_OF_SERVICE, "", { socket });
-  assert.equal((await post(await service(optional), BOUND, "")).status, 401);
-  const required = protect(URL_OF_SERVICE, "", {
-    socket,
-    require: "single_use",
-    log: (it) => logged.push(it),
-  });
-  assert.equal((await post(await service(required), BOUND, "")).status, 503);
-  assert.match(logged.join(), /newer workload agent/);
-});

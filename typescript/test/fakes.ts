@@ -24,7 +24,7 @@ type Answer = (request: IncomingMessage, response: ServerResponse) => unknown;
 
 export async function serve(at: string | number, answer: Answer): Promise<Server> {
   const server = createServer((request, response) => void answer(request, response));
-  // As an older workload agent answers `/lease`.
+  // Without `/lease`, the service uses `/verify`.
   server.on("upgrade", (_, socket) =>
     socket
       .on("error", () => {})

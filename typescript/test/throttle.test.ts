@@ -18,7 +18,7 @@ async function start() {
 
 for (const [answer, status, reported] of [
   [204, 200, Array(3).fill("accepted")],
-  [404, 200, Array(3).fill("accepted")],
+  [404, 503, Array(3).fill("refused STALE")],
   [429, 429, ["refused AGENT_THROTTLED"]],
   [503, 503, Array(3).fill("refused STALE")],
 ] as const) {

@@ -122,8 +122,7 @@ class Cluster:
         else:
             return {}
         if not self._key and not is_exchange:
-            # Send the identity provider's token as the grant, because release 0.11.0 does not
-            # accept it as a client assertion.
+            # The identity provider's token is the grant (RFC 7523 §2.1).
             return {"grant_type": "urn:ietf:params:oauth:grant-type:jwt-bearer", "assertion": token}
         kind = "urn:ietf:params:oauth:client-assertion-type:jwt-bearer"
         return {"client_assertion_type": kind, "client_assertion": token}
@@ -139,7 +138,9 @@ def _pem(source: Source, what: str) -> str:
 
 def _read(path: Source, what: str) -> str:
     try:
-        return Path(path).read_text(errors="replace").strip()
+        return Path(path).read_text(encoding="utf-8-sig").strip()
+    except UnicodeDecodeError:
+        raise ValueError(f"the file of the {what} is not text: save it as UTF-8") from None
     except OSError as error:
         # Keep the path out of the message, because the caller may have passed a secret instead of a
         # path by mistake.

@@ -57,7 +57,7 @@ class Direct:
         if answer.status in (429, 503):
             raise Unavailable(why)
         # A 404, or a 200 without the expected fields, means that the node is too old. So does a 400
-        # without a reason code, which is how release 0.11.0 refuses the service's token request.
+        # without a reason code, in response to the service's token request.
         if answer.status in (200, 404) or (answer.status == 400 and "reason" not in said):
             raise Misconfigured(f"{self.path} cannot check tokens, because {TOO_OLD}")
         raise Misconfigured(f"the cluster refuses this service: {why}")

@@ -24,7 +24,7 @@ class Following:
     """Verifies one token, and monitors it for revocation while the request is handled.
 
     It uses the event loop's `/lease` connection. It opens a `/verify` connection of its own under
-    Trio, with an older workload agent, and after the shared connection has closed.
+    Trio, and if the shared connection cannot be opened or has closed.
     """
 
     verdict: Verdict | None = None

@@ -141,8 +141,7 @@ class Minter:
                 break
         if said.get("error") in ("invalid_client", "invalid_dpop_proof"):
             self._issuer = ""  # It may have been changed.
-        # Detect a node that does not support tool limits, such as release 0.11.0: its answers have
-        # neither a reason code nor `authorization_details`.
+        # A node that ignores tool limits sends neither a reason code nor `authorization_details`.
         is_known = said.keys() & {"reason", "authorization_details"} or answer.status == 429
         if "tool" in asked and not is_known:
             raise TokenRefused(f"no token with tool limits, because {TOO_OLD}")

@@ -27,7 +27,7 @@ from ._lease import now
 ATTEMPT_SECONDS = 2.0
 FAILOVER_SECONDS = 10.0
 MAX_THREADS = 64
-TOO_OLD = "the cluster is older than 0.12.0: upgrade it, or use the workload agent"
+TOO_OLD = "the cluster is older than 0.12.0: upgrade the nodes first"
 _limiters: RunVar[dict[str, anyio.CapacityLimiter]] = RunVar("chancery.limiters")
 
 

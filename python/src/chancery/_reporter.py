@@ -136,8 +136,7 @@ class Reporter:
             if answer.status == 503:
                 calls.extendleft(reversed(taken))
                 taken = []
-            # An older workload agent has no `/calls`.
-            if answer.status not in (204, 404):
+            if answer.status != 204:
                 why = answer.json().get("error_description")
                 raise ConnectionError(why or f"it returned {answer.status}")
         except OSError as error:

@@ -275,11 +275,7 @@ class _Protect:
             return None
         if isinstance(answer, dict):
             return answer
-        if answer.status == 422 and "body_sha256" in question and not self.require:
-            # An older workload agent knows no request-bound tokens. Retrying would not help.
-            await refuse(401, "invalid_token", "this request-bound token is not accepted")
-        else:
-            await refuse.as_answered(answer)
+        await refuse.as_answered(answer)
         return None
 
     async def _serve_metadata(self, refuse: Refusal) -> None:

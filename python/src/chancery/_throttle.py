@@ -45,8 +45,7 @@ class Throttle:
         try:
             request = Request.json("/throttle", question)
             answer = await self.endpoint.call_async(request, retry_for=UNKNOWN_SECONDS)
-            # An older workload agent has no `/throttle`.
-            if answer.status not in (204, 404, 429):
+            if answer.status not in (204, 429):
                 raise Unavailable(f"{self.endpoint.path} returned {answer.status}")
         except Unavailable as error:
             log.error("a call was refused, since its throttle cannot be checked: %s", error)

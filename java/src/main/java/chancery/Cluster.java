@@ -127,10 +127,7 @@ public final class Cluster {
 
     /**
      * Returns the form parameters that send a JWT (RFC 7523): as a client assertion if {@code asClient} is
-     * true, and otherwise as the authorization grant.
-     *
-     * Release 0.11.0 accepts an identity provider's token only as the grant. A token exchange needs the
-     * client assertion form, so it does not work with such a token on that release.
+     * true, and otherwise as the authorization grant. A token exchange needs the client assertion form.
      */
     private static Map<String, String> asserting(String token, boolean asClient) {
         return asClient
@@ -177,7 +174,7 @@ public final class Cluster {
     }
 
     ChanceryException tooOld() {
-        return new ChanceryException(Kind.REFUSED, "", "the cluster at " + nodes + " is older than 0.12.0: upgrade it");
+        return new ChanceryException(Kind.REFUSED, "", "the cluster at " + nodes + " is older than 0.12.0: upgrade the nodes first");
     }
 
     @Override

@@ -215,7 +215,7 @@ public final class TokenSource {
         String token = answer.text("access_token");
         if (token.isEmpty() || !(answer.body().get("expires_in") instanceof Number seconds)) {
             cluster.issuer = ""; // The cause may be a changed issuer URL.
-            // A 400 without a reason code comes from an older node, which cannot issue the tokens that
+            // A 400 without a reason code comes from a node that is too old, and cannot issue the tokens that
             // services use for verification.
             boolean isOld = answer.status() == 400 && answer.text("reason").isEmpty();
             throw isOld && audience.equals("urn:chancery:checks") ? cluster.tooOld() : answer.toException();

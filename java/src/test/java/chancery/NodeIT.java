@@ -24,10 +24,7 @@ import org.junit.jupiter.api.Tag;
 import org.junit.jupiter.api.Test;
 import org.junit.jupiter.api.io.TempDir;
 
-/**
- * Tests against a real node, started from CHANCERY_BIN. Tests with the tag `released` need the binary of
- * release 0.11.0.
- */
+/** Tests against a real node, started from CHANCERY_BIN. */
 class NodeIT {
     private static final String LEDGER = "https://ledger.example";
     @TempDir static Path home;
@@ -116,7 +113,6 @@ class NodeIT {
     }
 
     @Test
-    @Tag("released")
     void aTokenWithoutItsTenantIsNotUsed() {
         var tokens = new TokenSource(withProfile(), LEDGER).forTenant("acme");
         var error = assertThrows(ChanceryException.class, () -> tokens.headers("GET", URI.create(LEDGER)));
@@ -131,17 +127,5 @@ class NodeIT {
         chancery("agent update billing --grant", LEDGER + " read bearer");
         String token = new TokenSource(withProfile(), LEDGER).bearer().current(Nodes.FAILOVER);
         Benchmark.run(home.resolve("ledger"), "https://127.0.0.1:" + port, LEDGER, token);
-    }
-
-    @Test
-    @Tag("released")
-    void anOldClusterIsNamedAsTheCause() {
-        var withKey = Cluster.from(Map.of(
-                "CHANCERY_KEY", home.resolve("billing/identity.key").toString(), "CHANCERY_CLIENT_ID", "billing",
-                "CHANCERY_URL", "https://127.0.0.1:" + port, "CHANCERY_ROOT", home.resolve("billing/root.pem").toString()));
-        for (Cluster cluster : List.of(withProfile(), withKey)) {
-            var error = assertThrows(ChanceryException.class, () -> cluster.ask("/v1/verify", Map.of("resource", LEDGER), Nodes.FAILOVER));
-            assertTrue(error.getMessage().contains("older than 0.12.0"), error.getMessage());
-        }
     }
 }
