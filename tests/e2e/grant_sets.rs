@@ -144,7 +144,7 @@ async fn narrowing_a_grant_set_revokes_its_tokens_unless_they_are_kept() {
     let wide = world.mint("ledger:close", 1).await.unwrap();
     assert_eq!(sets_of(&wide), [SET]);
 
-    assert!(!world.put("ledger:read", &["--keep-held"]));
+    assert!(!world.put("ledger:read", &["--keep-tokens"]));
     assert_eq!(world.refusal(&wide).await, None, "kept");
     let refused = world.mint("ledger:close", 0).await.unwrap_err();
     assert_eq!(refused.reason(), Some("NOT_GRANTED"), "{refused}");

@@ -211,7 +211,7 @@ async fn the_last_responder_is_removed_only_with_an_explicit_option() {
     add_operator(&home, "visitor", &["responder"], &["--expires", "30d"]);
     add_operator(&home, "clerk", &["registrar"], &[]);
     // `guard` remains as a responder.
-    command(&["operator", "update", "root", "--role", "keeper"]);
+    command(&["operator", "update", "root", "--role", "admin"]);
 
     let remove = |name: &'static str| vec!["operator", "remove", name, "--reason", "a test"];
     let refusal = |arguments: &[&str]| refusal(&home, &as_root(arguments));

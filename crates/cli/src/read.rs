@@ -16,7 +16,7 @@ use crate::{
 pub struct ReadArgs {
     /// Consistency token printed by an earlier command. The result will include that command's
     /// change and all earlier changes
-    #[arg(long, alias = "min-revision", value_name = "TOKEN")]
+    #[arg(long, value_name = "TOKEN")]
     at_least_as_fresh: Option<String>,
 }
 

@@ -99,7 +99,7 @@ async fn terminal_control_characters_in_user_text_are_escaped_in_output_and_logs
     for wrong in [
         &["agent", "get", &unknown][..],
         &["suspend", "owner", HOSTILE, "--reason", "a test"],
-        &["epoch", "show", "--min-revision", HOSTILE],
+        &["epoch", "show", "--at-least-as-fresh", HOSTILE],
         &["agent", "get", HOSTILE],
     ] {
         for output in both_forms(&home, &[wrong, &operator].concat()) {

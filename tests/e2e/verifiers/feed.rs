@@ -164,7 +164,14 @@ async fn a_verifier_gets_new_terms_when_the_limit_of_its_max_age_is_lowered() {
 
     let mut watch = Watch::begin(&operator, 4_900).await;
     assert_eq!(watch.terms.max_age_ms, 4_900);
-    let set = ["settings", "set", "--v-default", "3s", "--v-max", "4s"];
+    let set = [
+        "settings",
+        "set",
+        "--verifier-default-age",
+        "3s",
+        "--verifier-max-age",
+        "4s",
+    ];
     let set = [&set[..], &["--profile", "profile", "--reason", "a test"]].concat();
     succeed(&cluster.path(), &set);
     // The new terms come without a request.

@@ -9,8 +9,8 @@ pub const SHORT: [&str; 10] = [
     "60s",
     "--jwks-max-age",
     "2s",
-    "--v-default",
+    "--verifier-default-age",
     "3s",
-    "--v-max",
+    "--verifier-max-age",
     "4s",
 ];

@@ -55,7 +55,7 @@ pub struct PutArgs {
     #[arg(long = "grant", value_name = "GRANT")]
     grants: Vec<Grant>,
     /// Keep the tokens minted under the set valid, even if this change removes access
-    #[arg(long, alias = "keep-held")]
+    #[arg(long)]
     keep_tokens: bool,
     #[command(flatten)]
     write: WriteArgs,

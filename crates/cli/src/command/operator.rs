@@ -118,7 +118,6 @@ pub enum RoleName {
     /// Suspends, resumes and revokes
     Responder,
     /// Manages keys, nodes, settings and operators
-    #[value(alias = "keeper")]
     Admin,
     /// Reads everything, changes nothing
     Auditor,

@@ -48,7 +48,7 @@ pub struct UpdateArgs {
     /// Agent name, such as `billing`, or its full SPIFFE ID
     id: String,
     /// Keep the agent's existing tokens valid, even if this change removes access
-    #[arg(long, alias = "keep-held")]
+    #[arg(long)]
     keep_tokens: bool,
     #[command(flatten)]
     update: UpdateOnlyArgs,

@@ -66,15 +66,11 @@ pub(super) struct ChangeArgs {
     /// How long an in-process verifier may keep accepting tokens after its revocation data was last
     /// known to be current, unless the verifier requests another limit. It must be between 1.223
     /// times --freshness and --verifier-max-age. Initially 5s
-    #[arg(
-        long = "verifier-default-age",
-        alias = "v-default",
-        value_name = "DURATION"
-    )]
+    #[arg(long = "verifier-default-age", value_name = "DURATION")]
     v_default: Option<DurationArg>,
     /// The highest limit that an in-process verifier may request for the age of its revocation data
     /// (V). It must be at least --verifier-default-age. Initially 5s
-    #[arg(long = "verifier-max-age", alias = "v-max", value_name = "DURATION")]
+    #[arg(long = "verifier-max-age", value_name = "DURATION")]
     v_max: Option<DurationArg>,
     /// What a node does when its issuance log cannot keep up with minting. Initially `refuse`
     #[arg(long, value_enum)]
