@@ -1,6 +1,6 @@
 //! Decodes text, whichever program saved it.
 
-use encoding_rs::{DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+use encoding_rs::{DecoderResult, Encoding, UTF_8};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
@@ -19,14 +19,14 @@ pub enum NotText {
     Binary,
 }
 
-/// The text in `bytes`: UTF-8 or UTF-16, in either byte order, with a byte order mark or
-/// without one. Byte order marks are dropped, also between files that were joined, and every
+/// The text in `bytes`: UTF-8, or UTF-16 with a byte order mark.
+/// Byte order marks are dropped, also between files that were joined, and every
 /// line ends with a line feed. The text may be a secret, and is wiped when dropped.
 ///
 /// # Errors
 /// The bytes are binary, or the named line is in neither encoding.
 pub fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, NotText> {
-    let encoding = encoding_of(bytes);
+    let encoding = Encoding::for_bom(bytes).map_or(UTF_8, |(encoding, _)| encoding);
     let mut decoder = encoding.new_decoder_with_bom_removal();
     let room = decoder
         .max_utf8_buffer_length_without_replacement(bytes.len())
@@ -49,19 +49,6 @@ pub fn decode(bytes: &[u8]) -> Result<Zeroizing<String>, NotText> {
         });
     }
     Ok(plain_lines(text))
-}
-
-/// The encoding by the byte order mark, or else by the position of a zero byte in the first
-/// character.
-fn encoding_of(bytes: &[u8]) -> &'static Encoding {
-    if let Some((encoding, _)) = Encoding::for_bom(bytes) {
-        return encoding;
-    }
-    match bytes {
-        [first, 0, ..] if *first != 0 => UTF_16LE,
-        [0, second, ..] if *second != 0 => UTF_16BE,
-        _ => UTF_8,
-    }
 }
 
 /// Removes byte order marks at the beginning of lines, and makes every line end a line feed.
