@@ -7,10 +7,13 @@ use chancery_proxy::{HostPattern, REGISTRIES, is_key};
 use regex_lite::{Captures, Regex};
 use yaml_serde::{Mapping, Value};
 
-use super::table::{Format, Tool, in_home, is_match};
+use super::{
+    maven,
+    table::{Format, Tool, in_home, is_match},
+};
 
 const CREDENTIALS: &str = "credentials";
-const SECRET_KEYS: &str = "*auth *authident *key *keyfile *passphrase *password *secret *token *username \
+pub(super) const SECRET_KEYS: &str = "*auth *authident *key *keyfile *passphrase *password *secret *token *username \
     //* *credential *credentialcommand";
 /// Proxy settings are left out of the copy, because the run sets its own proxy.
 const PROXY_KEYS: &str = "proxy http-proxy https-proxy no-proxy";
@@ -68,7 +71,7 @@ impl<'a> Filter<'a> {
             Format::Yaml => {
                 yaml_serde::to_string(&self.document(yaml_serde::from_str(text).ok()?)).ok()
             }
-            Format::Maven => self.maven(text),
+            Format::Maven => maven::filter(text, self),
             Format::Opaque => None,
         }
     }
@@ -132,34 +135,6 @@ impl<'a> Filter<'a> {
             Value::Tagged(tagged) => self.tree(key, tagged.value),
             other => self.setting(key, "").map(|_| other),
         }
-    }
-
-    /// Filters Maven's `settings.xml`, or returns `None` if it cannot. The schema is fixed, so it
-    /// is enough to remove the elements that can hold secrets and to clean the URLs.
-    fn maven(&mut self, text: &str) -> Option<String> {
-        let mut text = Regex::new("(?s)<!--.*?-->")
-            .ok()?
-            .replace_all(text, "")
-            .into_owned();
-        let url = Regex::new(r"(?s)<url\s*>(.*?)</url\s*>").ok()?;
-        let with_values = |it: &Captures<'_>| with_properties(it, &text).unwrap_or_default();
-        text = url.replace_all(&text, with_values).into_owned();
-        for name in ["servers", "proxies", "properties", "localRepository"] {
-            let element = Regex::new(&format!(r"(?s)<{name}\s*>(.*?)</{name}\s*>")).ok()?;
-            if element
-                .captures_iter(&text)
-                .any(|it| !group(&it, 1).trim().is_empty())
-            {
-                self.left_out.insert(format!("<{name}>"));
-            }
-            text = element.replace_all(&text, "").into_owned();
-        }
-        let text = url.replace_all(&text, |it: &Captures<'_>| {
-            let kept = self.setting("url", group(it, 1));
-            format!("<url>{}</url>", kept.unwrap_or_default())
-        });
-        let is_clean = text.contains("</settings") && !text.contains("<pass");
-        is_clean.then(|| text.into_owned())
     }
 
     /// Filters one setting. Returns its text without credentials, or `None` if the setting is left
@@ -261,26 +236,6 @@ impl<'a> Filter<'a> {
     }
 }
 
-/// Expands each `${name}` in a Maven URL, using the properties defined in the settings file `text`.
-/// This is needed because the sandbox's copy of the file omits the properties. Secret properties
-/// are not expanded, and neither are those defined elsewhere, such as `${user.home}`.
-fn with_properties(url: &Captures<'_>, text: &str) -> Option<String> {
-    let profile = text.get(..url.get(0)?.start())?.rfind("<profile>");
-    let scopes = [text.get(profile.unwrap_or(0)..)?, text];
-    let reference = Regex::new(r"\$\{([^}]*)\}").ok()?;
-    let replaced = reference.replace_all(group(url, 0), |found: &Captures<'_>| {
-        let name = group(found, 1);
-        let rest = scopes
-            .iter()
-            .find_map(|it| it.split_once(&format!("<{name}>")));
-        let value = rest
-            .and_then(|it| it.1.split('<').next())
-            .filter(|_| !has_key(SECRET_KEYS, name));
-        value.unwrap_or_else(|| group(found, 0)).trim().to_owned()
-    });
-    Some(replaced.into_owned())
-}
-
 /// Whether the setting name `key` matches one of the space-separated `patterns`.
 pub(super) fn has_key(patterns: &str, key: &str) -> bool {
     let key = normalized(key);
@@ -374,36 +329,5 @@ mod tests {
             let expected = line(if is_kept { part } else { "removed" });
             assert_eq!(filtered("npm", &line(part)).0, expected);
         }
-    }
-
-    #[test]
-    fn a_maven_url_is_expanded_with_its_profiles_properties_except_secrets() {
-        let profile = |properties: &str, url: &str| {
-            format!("<profile><url>{url}</url>{properties}</profile>")
-        };
-        let own = |host| format!("<properties><nexus>https://ada:pass@{host}</nexus></properties>");
-        let token = "<properties><repo.token>short</repo.token></properties>";
-        let cases = [
-            (own("a.test"), "${nexus}/all", "https://a.test/all"),
-            (own("b.test"), "${nexus}/all", "https://b.test/all"),
-            (
-                token.into(),
-                "https://c.test/${repo.token}",
-                "https://c.test/${repo.token}",
-            ),
-            (
-                String::new(),
-                "file://${user.home}/m2",
-                "file://${user.home}/m2",
-            ),
-        ];
-        let before = String::from_iter(cases.iter().map(|it| profile(&it.0, it.1)));
-        let after = String::from_iter(cases.iter().map(|it| profile("", it.2)));
-        let (text, hosts, _) = filtered("maven", &format!("{before}</settings>"));
-        assert_eq!(text, format!("{after}</settings>"));
-        assert_eq!(hosts, ["a.test", "b.test", "c.test"]);
-
-        let text = "<url>${env.MIRROR}</url></settings>";
-        assert_eq!(filtered("maven", text), (text.to_owned(), Vec::new(), true));
     }
 }

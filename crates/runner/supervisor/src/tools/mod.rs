@@ -4,6 +4,7 @@
 //! Everything is derived again at each start, from files that no agent can write.
 
 mod filter;
+mod maven;
 mod pnpm;
 mod questions;
 mod table;
@@ -134,7 +135,9 @@ impl IsolationOptions {
             ));
         }
         if let Some(store) = &setup.pnpm_store {
-            pnpm::set_store(store, &setup.home, plan);
+            for name in pnpm::set_store(store, &setup.home, plan) {
+                notes.note_always(&format!("warning: the agent's ~/{name} is not valid UTF-8, so pnpm may use another store. Delete that file in a run"));
+            }
         }
         // The copy of Maven's settings is mounted over a file in the agent's home, and that file
         // outlasts the run. By default it would be empty, which Maven rejects, so create it with
@@ -283,17 +286,18 @@ impl<'a> Setup<'a> {
                 "{name} stays outside, because an agent could have made a link on the way to it. If you made the link, replace it with a copy"
             ));
         };
-        let bytes = read_regular(&real).ok();
-        let Some(text) = bytes.as_deref().map(String::from_utf8_lossy) else {
+        let Ok(bytes) = read_regular(&real) else {
             return;
         };
+        let text = str::from_utf8(&bytes).ok();
         let mut filter = Filter::new(tool);
-        let filtered = filter.file(&text);
+        let filtered = text.and_then(|text| filter.file(text));
         if filtered.is_none() {
             let has_url = |word: &str| word.contains("://") && names_private_source(word);
             filter.is_replaced |= tool.format != Format::Opaque
-                || text.contains(&tool.replaces)
-                || text.split_whitespace().any(has_url);
+                || text.is_none_or(|text| {
+                    text.contains(&tool.replaces) || text.split_whitespace().any(has_url)
+                });
         }
         filter.store.take_if(|_| plan.projects.contains(&real));
         if plan.projects.contains(&real) && !filter.hosts.is_empty() {
@@ -313,21 +317,22 @@ impl<'a> Setup<'a> {
         }
         let named = Vec::from_iter(plan.readable.iter().filter_map(|it| it.canonicalize().ok()));
         let is_toolchain = self.survey.is_toolchain(&real);
-        let copy = match filtered {
-            _ if is_in(&real, &named) => text.into_owned(),
-            None => {
-                self.differ(format!(
-                    "{name} stays outside, because Chancery cannot filter it. To share it with any credentials in it, pass --allow-read {word}"
-                ));
+        let copy = match (text, filtered) {
+            (Some(text), _) if is_in(&real, &named) => text.to_owned(),
+            (_, None) => {
+                self.differ(match text {
+Some(_) => format!("{name} stays outside, because Chancery cannot filter it. To share it with any credentials in it, pass --allow-read {word}"),
+None => format!("{name} stays outside, because it is not valid UTF-8. Save it as UTF-8"),
+});
                 match is_toolchain {
                     true => String::new(),
                     false => return,
                 }
             }
-            Some(_) if !is_toolchain && !self.applies(tool) => {
+            _ if !is_toolchain && !self.applies(tool) => {
                 return self.unapplied.extend(filter.has_settings.then_some(name));
             }
-            Some(filtered) => {
+            (_, Some(filtered)) => {
                 if !filter.left_out.is_empty() {
                     self.differ(format!(
                         "{name} is copied without {}. To share the whole file, with any credentials in it, pass --allow-read {word}",
@@ -366,13 +371,18 @@ impl<'a> Setup<'a> {
             else {
                 continue;
             };
+            let name = self.shown(&path);
+            let Ok(text) = str::from_utf8(&bytes) else {
+                self.differ(format!("{name} is not valid UTF-8, so the registries in it cannot be checked. Save it as UTF-8"));
+                self.tools.replaced.extend(tool.registry.clone());
+                continue;
+            };
             let mut filter = Filter::new(tool);
-            filter.file(&String::from_utf8_lossy(&bytes));
+            filter.file(text);
             let is_allowed = |host: &String| {
                 self.tools.hosts.contains(host)
                     || self.options.hosts.iter().any(|it| it.to_string() == *host)
             };
-            let name = self.shown(&path);
             let is_hidden = self.options.hides(&real) || self.options.hides(&path);
             if is_hidden && !filter.hosts.is_empty() {
                 self.differ(format!(

@@ -78,7 +78,9 @@ impl Setup<'_> {
 
 /// Configures pnpm in the sandbox to use `store`. Writes the path into the sandbox's copy of each
 /// pnpm settings file. If there is no copy, writes it to the settings file in the agent's home.
-pub(super) fn set_store(store: &Path, home: &Path, plan: &mut SandboxSpec) {
+/// Returns the names of the files there that it left unchanged, because they are not valid UTF-8.
+pub(super) fn set_store(store: &Path, home: &Path, plan: &mut SandboxSpec) -> Vec<&'static str> {
+    let mut unreadable = Vec::new();
     let path = serde_json::Value::from(store.to_string_lossy());
     for (name, start) in SETTINGS {
         let with_store = |text: &str| {
@@ -91,10 +93,15 @@ pub(super) fn set_store(store: &Path, home: &Path, plan: &mut SandboxSpec) {
             *text = with_store(text);
         } else if let Some((_, private)) = &plan.home
             && let Ok(file) = HomeFile::at(private, Path::new(name))
-            && let text = String::from_utf8_lossy(&file.read().unwrap_or_default())
-            && with_store(&text) != text
         {
-            let _ = file.write(with_store(&text).as_bytes());
+            match String::from_utf8(file.read().unwrap_or_default()) {
+                Ok(text) if with_store(&text) != text => {
+                    drop(file.write(with_store(&text).as_bytes()))
+                }
+                Ok(_) => {}
+                Err(_) => unreadable.push(name),
+            }
         }
     }
+    unreadable
 }
