@@ -34,10 +34,9 @@ pub(crate) struct SetUp {
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Shown {
-    /// The format version: 0 if release 0.11.0 created the plan, otherwise 1. That release shared
-    /// fewer of pnpm's files with the sandbox. A version 0 plan does not share the additional files
-    /// until the user runs `chancery run --review`.
-    version: u32,
+    /// Stored as the plan's format version, which is how release 0.12.0 reads it.
+    #[serde(rename = "version")]
+    pnpm_files: Consent,
     reads: BTreeSet<String>,
     /// The scripts and prompt files that the user's settings refer to, such as hook scripts.
     /// Symbolic links in these paths are resolved.
@@ -50,6 +49,56 @@ pub(crate) struct Shown {
     /// run has checked. Later runs skip them, so that the user is warned only once about an entry
     /// that has no effect.
     pub(crate) checked: BTreeSet<String>,
+}
+
+/// Whether the user has agreed to share pnpm's `auth.ini` and global packages with the sandbox.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(from = "u32", into = "u32")]
+enum Consent {
+    /// The plan did not show these files. `chancery run --review` asks for them.
+    #[default]
+    Missing,
+    Given,
+}
+
+impl From<u32> for Consent {
+    fn from(version: u32) -> Self {
+        match version {
+            0 => Self::Missing,
+            _ => Self::Given,
+        }
+    }
+}
+
+impl From<Consent> for u32 {
+    fn from(consent: Consent) -> Self {
+        Self::from(consent == Consent::Given)
+    }
+}
+
+impl Shown {
+    /// Converts a plan of format version 0, which lists the settings that a copy omits in other
+    /// words. The start of such a description, up to the list, then counts as seen.
+    pub(crate) fn convert(&mut self) {
+        if self.pnpm_files == Consent::Missing {
+            let start = |text: &String| {
+                let mut words = [" without ", "credentials: "].into_iter();
+                Some(
+                    words
+                        .find_map(|it| text.get(..text.find(it)? + it.len()))?
+                        .to_owned(),
+                )
+            };
+            let starts = Vec::from_iter(self.differences.iter().filter_map(start));
+            self.differences.extend(starts);
+        }
+    }
+
+    /// Whether the user has seen this description of how a tool differs in the sandbox.
+    fn has_difference(&self, text: &str) -> bool {
+        let is_start = |it: &str| it.ends_with(' ') && text.starts_with(it);
+        self.differences.iter().any(|it| it == text || is_start(it))
+    }
 }
 
 impl SetUp {
@@ -77,7 +126,7 @@ impl Request<'_> {
     pub(crate) fn shown(&self) -> Shown {
         let previous = self.previous().filter(|_| !self.options.review);
         let mut shown = previous.and_then(|it| it.shown.clone()).unwrap_or_default();
-        shown.version = u32::from(!self.has_earlier_plan());
+        shown.pnpm_files = self.pnpm_files();
         let set_up = &self.set_up;
         shown.reads.extend(set_up.reads().cloned());
         shown
@@ -91,9 +140,11 @@ impl Request<'_> {
         shown
     }
 
-    fn has_earlier_plan(&self) -> bool {
-        let shown = self.previous().and_then(|it| it.shown.as_ref());
-        !self.options.review && shown.is_some_and(|it| it.version == 0)
+    /// A plan that is shown in full asks for pnpm's files. Otherwise the previous answer stands.
+    fn pnpm_files(&self) -> Consent {
+        let previous = self.previous().filter(|_| !self.options.review);
+        let shown = previous.and_then(|it| it.shown.as_ref());
+        shown.map_or(Consent::Given, |it| it.pnpm_files)
     }
 
     /// Returns one sentence for each change to the user's API keys, git remotes, settings files or
@@ -125,7 +176,7 @@ impl Request<'_> {
             .hosts
             .iter()
             .filter(|_| !plan.choices.has_no_registries);
-        // An older release's plan has no `shown` list, so every readable file and tool limitation
+        // If a plan has no `shown` list, every readable file and tool limitation
         // would look new. Do not report them as changes for such a plan. Its runs warn about tool
         // limitations separately.
         let is_listed = plan.shown.is_some();
@@ -149,19 +200,12 @@ impl Request<'_> {
         ] {
             changes.extend((!names.is_empty()).then(|| format!("{what}: {}", names.join(", "))));
         }
-        // Do not report a sandbox limitation as new just because release 0.11.0 worded it
-        // differently. For that release's plans, compare each description only up to `" without "`
-        // or `"credentials: "`, after which the wording differs.
-        let is_reworded = |text: &String| {
-            let words = [" without ", "credentials: "].into_iter();
-            let mut starts = words.filter_map(|it| text.get(..text.find(it)? + it.len()));
-            let is_known = |start| shown.differences.iter().any(|it| it.starts_with(start));
-            shown.version == 0 && starts.any(is_known)
-        };
-        changes.extend(new(
-            &mut (set_up.tools.differences.iter()).filter(|it| is_listed && !is_reworded(it)),
-            &shown.differences,
-        ));
+        let differences = set_up.tools.differences.iter();
+        changes.extend(
+            differences
+                .filter(|it| is_listed && !shown.has_difference(it))
+                .cloned(),
+        );
         changes
     }
 
@@ -256,7 +300,7 @@ impl Request<'_> {
         isolation.projects = projects.cloned().collect();
         let keys = self.plans.iter().flat_map(|it| it.keys.values());
         isolation.key_digests = keys.map(|it| it.1.clone()).collect();
-        isolation.has_earlier_plan = self.has_earlier_plan();
+        isolation.withholds_pnpm_files = self.pnpm_files() == Consent::Missing;
         isolation
     }
 
@@ -285,5 +329,38 @@ impl Request<'_> {
             questions: (plan.shown.as_ref()).map(|_| self.set_up.tools.questions.clone()),
             ..isolation
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Written by `chancery run --yes claude` of release 0.11.0.
+    const VERSION_0: &[u8] = include_bytes!("../testdata/plan-version-0.json");
+
+    #[test]
+    fn a_plan_of_version_0_never_gains_consent_to_pnpms_files() {
+        let plan = Plan::from_json(VERSION_0).unwrap();
+        let saved = serde_json::to_value(&plan).unwrap();
+        assert_eq!(saved["shown"]["version"], 0);
+        let loaded = Plan::from_json(saved.to_string().as_bytes()).unwrap();
+        assert!(loaded == plan);
+        assert_eq!(loaded.shown.unwrap().pnpm_files, Consent::Missing);
+    }
+
+    #[test]
+    fn only_a_plan_of_version_0_knows_a_difference_by_its_start() {
+        let reworded = "~/.npmrc is copied without credentials, cache. To share the whole file";
+        let shown = Plan::from_json(VERSION_0).unwrap().shown.unwrap();
+        assert!(shown.has_difference(reworded));
+        assert!(!shown.has_difference("~/.yarnrc is copied without credentials"));
+
+        let mut current: serde_json::Value = serde_json::from_slice(VERSION_0).unwrap();
+        current["shown"]["version"] = 1.into();
+        let current = Plan::from_json(current.to_string().as_bytes()).unwrap();
+        let shown = current.shown.unwrap();
+        assert_eq!(shown.pnpm_files, Consent::Given);
+        assert!(!shown.has_difference(reworded));
     }
 }

@@ -183,8 +183,7 @@ pub fn writable() -> Result<Writable, Failure> {
 }
 
 /// Returns the directories that agents can write to, or could in the past: the saved list, plus the
-/// directories of `plans`. Those are added because release 0.11.0 and earlier did not put a plan's
-/// directories in the saved list.
+/// directories of `plans`. Those are added because the saved list can be newer than a plan.
 fn writable_for(plans: &[Plan]) -> Result<Writable, Failure> {
     let mut writable = recorded()?;
     writable.add(plans.iter().flat_map(Plan::directories));

@@ -149,13 +149,19 @@ impl Plan {
             .chain(self.registries())
     }
 
+    /// Reads a saved plan, and converts it if it has an earlier format.
+    pub(crate) fn from_json(bytes: &[u8]) -> serde_json::Result<Self> {
+        let mut plan: Self = serde_json::from_slice(bytes)?;
+        plan.shown.iter_mut().for_each(Shown::convert);
+        Ok(plan)
+    }
+
     pub(crate) fn load_all() -> Result<Vec<Self>, Failure> {
         let entries = directory()?.read_dir().into_iter().flatten().flatten();
         let files = entries.map(|it| it.path());
         let load = |file: PathBuf| {
             let bytes = fs::read(&file).map_err(|it| it.to_string());
-            let plan =
-                bytes.and_then(|it| serde_json::from_slice(&it).map_err(|it| it.to_string()));
+            let plan = bytes.and_then(|it| Self::from_json(&it).map_err(|it| it.to_string()));
             plan.map_err(|why| {
                 Failure::local(format_args!("the plan `{}`: {why}", file.display()))
                     .next("delete the file. Its project then gets a new plan")

@@ -90,10 +90,9 @@ pub struct IsolationOptions {
     /// the plan that `chancery run` asked them to confirm. If false, the run prints those
     /// differences as warnings.
     pub is_planned: bool,
-    /// Whether the user confirmed this project's plan with release 0.11.0. If so, the run does not
-    /// share the pnpm files that only later releases share, because the user has not agreed to
-    /// them.
-    pub has_earlier_plan: bool,
+    /// Whether pnpm's `auth.ini` and global packages stay outside, because the user has not agreed to
+    /// share them.
+    pub withholds_pnpm_files: bool,
     /// Runs the user's package managers to find out which registries they use. A public registry in
     /// `hosts` is then blocked if a package manager might ask it for one of the user's private
     /// packages.

@@ -70,7 +70,7 @@ impl Writable {
     ///
     /// Otherwise, a link in an agent-writable directory must pass two tests. First, it must predate
     /// the agents' write access. Second, its target must be inside that directory. The first test
-    /// alone is not enough, because release 0.11.0 and earlier did not record when agents got write
+    /// alone is not enough, because it was not always recorded when agents got write
     /// access.
     pub(crate) fn trusts(&self, resolved: &Resolved) -> bool {
         let is_left = |directory: &PathBuf| {

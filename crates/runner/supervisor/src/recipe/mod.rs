@@ -58,7 +58,7 @@ pub struct Recipe {
     share: Vec<String>,
     moved_by: BTreeMap<String, String>,
     settings: BTreeMap<String, Settings>,
-    // Recipes for release 0.11.0 may have these keys, which have no effect.
+    // Users' recipes may have these keys, which have no effect.
     watch: Option<IgnoredAny>,
     watch_env: Option<IgnoredAny>,
     ignore: Option<IgnoredAny>,

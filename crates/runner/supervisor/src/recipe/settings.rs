@@ -107,7 +107,7 @@ pub(super) struct Settings {
     pub(super) keep: Vec<String>,
     omit: Vec<String>,
     commands: Vec<String>,
-    /// Recipes for release 0.11.0 may have this key, which has no effect.
+    /// Users' recipes may have this key, which has no effect.
     pub(super) in_project: Option<IgnoredAny>,
     files: Vec<String>,
     /// The settings tables that configure MCP servers. They are never copied into the sandbox, even

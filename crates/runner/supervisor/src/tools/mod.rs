@@ -267,7 +267,7 @@ impl<'a> Setup<'a> {
                 files.extend(found.map(|it| (it.clone(), it)));
             }
         }
-        files.retain(|it| !(self.options.has_earlier_plan && it.1.ends_with(PNPM_LOGINS)));
+        files.retain(|it| !(self.options.withholds_pnpm_files && it.1.ends_with(PNPM_LOGINS)));
         files
     }
 
@@ -389,7 +389,7 @@ None => format!("{name} stays outside, because it is not valid UTF-8. Save it as
                     "{name} is hidden, so the registries in it do not apply"
                 ));
                 self.tools.replaced.extend(tool.registry.clone());
-            } else if !self.options.has_earlier_plan && !filter.hosts.iter().all(is_allowed) {
+            } else if !filter.hosts.iter().all(is_allowed) {
                 self.refuse_registries(&name);
                 let replaced = tool.registry.clone().filter(|_| filter.is_replaced);
                 self.tools.replaced.extend(replaced);

@@ -55,7 +55,7 @@ impl Setup<'_> {
         if !real.exists() && (is_shared || plan.projects.command("pnpm").is_none()) {
             return None;
         }
-        if data.join("global").exists() && (is_shared || !self.options.has_earlier_plan) {
+        if data.join("global").exists() && (is_shared || !self.options.withholds_pnpm_files) {
             let mut packages = matches(&store.join("*/links"));
             packages.insert(data.join("global"));
             packages.retain(|it| it.is_absolute() && plan.projects.follow(it).is_some());

@@ -172,7 +172,7 @@ impl Questions {
         let inside = ask(View::Run).map_err(|it| unasked("the run's", &it))?;
         let lost = BTreeSet::from_iter(outside.difference(&inside).map(|it| shown_key(&it.0)));
         if !lost.is_empty() {
-            let review = match self.options.has_earlier_plan && name == "pnpm" {
+            let review = match self.options.withholds_pnpm_files && name == "pnpm" {
                 true => "A new plan copies more of them: run `chancery run --review`. ",
                 false => "",
             };
