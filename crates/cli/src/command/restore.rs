@@ -158,7 +158,7 @@ impl NewClusterView {
             ),
             None => "warning: every responder in the restored data can resume the cluster, even a \
                  responder who was removed later. Block their access to the node until you have \
-                 removed them again. From cluster version 12, --profile lets only that profile's \
+                 removed them again. --profile lets only that profile's \
                  operator resume the cluster, provided that the operator is a responder with no \
                  owner restriction and no expiry date. If no operator has a key any more, see \
                  --replace-admin-key in `chancery recover --help`."

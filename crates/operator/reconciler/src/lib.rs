@@ -88,7 +88,7 @@ impl ChangeSet {
         }
         let mut planned = plan::plan(&desired, &found);
         removed_keys::mark(client, &mut planned).await?;
-        operations.extend(&desired, &mut planned, notes).await?;
+        operations.extend(&desired, &mut planned, notes)?;
         operations::warn_of_grants(client, &planned, &found, notes).await;
         check_tenants(&desired, &found)?;
         audiences::extend(client, &desired, &mut planned).await?;

@@ -58,14 +58,14 @@ impl Operations {
     }
 
     /// Checks the planned grants, and puts the changes of route files before them.
-    pub async fn extend(
+    pub fn extend(
         self,
         desired: &DesiredState,
         planned: &mut Vec<Planned>,
         notes: Notes,
     ) -> Result<(), Failure> {
-        let written = || planned.iter().flat_map(Planned::grants);
-        grants::check_against(&self.catalog, written(), notes)?;
+        let written = planned.iter().flat_map(Planned::grants);
+        grants::check_against(&self.catalog, written, notes)?;
         for name in desired.routes.keys() {
             if let Some(api) = self.catalog.api(name)? {
                 warn(name, &api, notes);

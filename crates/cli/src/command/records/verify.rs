@@ -217,7 +217,7 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
     match args.log {
         true if !has_heads => output.note_always(
             "the files were not compared with the cluster's Raft log, because it has no hashes of \
-             these records; from cluster version 9, each node commits a hash every minute, which \
+             these records; each node commits a hash every minute, which \
              is kept for `history_days`",
         ),
         true => {}

@@ -327,8 +327,6 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     }
     let client = args.cluster.client()?;
     let former = current(&client, String::new()).await?;
-    // Refuse `--server-name` if the cluster version is too low. An older node would silently ignore
-    // the server names, and apply only the other settings.
     let write = args.write.request()?;
     let request = api::SetSettingsRequest {
         change: Some(change),
