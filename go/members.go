@@ -41,7 +41,7 @@ type node struct {
 	failed    time.Time // When a call or a probe last failed there.
 	roundTrip time.Duration
 	repeats   int       // How often a successful probe was repeated.
-	version   *uint64   // The version of the members at the last contact.  Nil if the node listed none.
+	version   *uint64   // The version of the members at the last contact. Nil if the node listed none.
 	confirmed time.Time // When a stream last announced that version.
 }
 

@@ -18,6 +18,7 @@ use crate::{
     error::{Error, Refusal},
     identity::Identity,
     retry::RetryPolicy,
+    version,
 };
 
 /// How long to retry an enrolment with an unknown outcome. The cluster remembers request ids for a
@@ -194,7 +195,11 @@ impl Client {
             let request = request.clone();
             async move { InstanceServiceClient::new(attempt).begin_run(request).await }
         });
-        answer.await.map(drop)
+        if !answer.await?.exclusive && !request.exclusive_sha256.is_empty() {
+            let what = "the node did not give this process exclusive use of the instance's key";
+            return Err(Error::Refused(version::too_old(what)));
+        }
+        Ok(())
     }
 
     /// Removes an instance. Its key is no longer accepted, and its tokens are revoked. An instance

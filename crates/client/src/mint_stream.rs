@@ -1,6 +1,6 @@
 //! Many mints over one stream: one authentication, answers in request order.
 
-use std::sync::Arc;
+use std::{collections::VecDeque, sync::Arc};
 
 use chancery_wire::{
     api::{self, token_service_client::TokenServiceClient},
@@ -66,6 +66,8 @@ pub struct MintStream {
     next: u64,
     trace: TraceSource,
     tenant: Option<Arc<str>>,
+    /// The tenant of each request that has no answer yet, oldest first.
+    requested_tenants: VecDeque<Option<String>>,
 }
 
 impl MintStream {
@@ -99,6 +101,7 @@ impl MintStream {
             next: 0,
             trace,
             tenant,
+            requested_tenants: VecDeque::new(),
         })
     }
 
@@ -110,13 +113,13 @@ impl MintStream {
     pub async fn send(&mut self, request: MintRequest) -> Result<u64, Error> {
         let sequence = self.next;
         self.next += 1;
+        let request = self.endpoints.seen.add_to_mint(request).0;
+        let request = tenant::request_for(self.tenant.as_deref(), request);
+        let tenant = request.tenant.clone();
         self.requests
             .send(api::MintStreamRequest {
                 sequence,
-                request: Some(tenant::request_for(
-                    self.tenant.as_deref(),
-                    self.endpoints.seen.add_to_mint(request).0,
-                )),
+                request: Some(request),
                 traceparent: self
                     .trace
                     .current()
@@ -126,6 +129,7 @@ impl MintStream {
             })
             .await
             .map_err(|_| Error::StreamEnded("the node closed the stream".to_owned()))?;
+        self.requested_tenants.push_back(tenant);
         Ok(sequence)
     }
 
@@ -146,10 +150,11 @@ impl MintStream {
                 _ => Error::Refused(Refusal::of(&status)),
             })?
             .ok_or_else(|| Error::StreamEnded("the node closed the stream".to_owned()))?;
+        let tenant = self.requested_tenants.pop_front().flatten();
         let outcome = match answer.outcome {
             Some(Outcome::Response(response)) => {
                 self.endpoints.minted(&self.node, &response);
-                tenant::checked(self.tenant.as_deref(), response)
+                tenant::checked(tenant.as_deref(), response)
             }
             Some(Outcome::Refusal(refusal)) => Err(self.endpoints.check_refusal(Refusal {
                 code: Code::from_i32(refusal.code),

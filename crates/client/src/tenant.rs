@@ -1,13 +1,12 @@
 //! Tokens for a tenant that the agent chooses.
 
 use chancery_credential::UnverifiedToken;
-use chancery_wire::{reasons, v1};
-use tonic::Code;
+use chancery_wire::v1;
 
 use crate::{
     client::{Client, Minted},
     error::Refusal,
-    version::UPGRADE_FIRST,
+    version::too_old,
 };
 
 impl Client {
@@ -41,13 +40,8 @@ pub(crate) fn checked(tenant: Option<&str>, response: v1::MintResponse) -> Resul
     let token = || UnverifiedToken::parse(&response.token);
     match tenant.filter(|_| !token().is_ok_and(|it| it.extra_claims().tenant() == tenant)) {
         None => Ok(response.into()),
-        Some(tenant) => Err(Refusal {
-            remedy: UPGRADE_FIRST.to_owned(),
-            ..Refusal::new(
-                Code::FailedPrecondition,
-                reasons::VERSION_TOO_LOW,
-                format!("the node returned a token that is not for the tenant `{tenant}`"),
-            )
-        }),
+        Some(tenant) => Err(too_old(format!(
+            "the node returned a token that is not for the tenant `{tenant}`"
+        ))),
     }
 }

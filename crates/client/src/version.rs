@@ -83,15 +83,19 @@ fn behind() -> Status {
     })
 }
 
-fn too_low(version: u32) -> Refusal {
-    let message = format!(
-        "the nodes are too old for this program: the cluster version is {version}, and at least \
-         {MIN_CLUSTER_VERSION} is needed; nothing was changed"
-    );
+/// The refusal of a node that ignores, or would ignore, a part of a request.
+pub(crate) fn too_old(message: impl Into<String>) -> Refusal {
     Refusal {
         remedy: UPGRADE_FIRST.to_owned(),
         ..Refusal::new(Code::FailedPrecondition, reasons::VERSION_TOO_LOW, message)
     }
+}
+
+fn too_low(version: u32) -> Refusal {
+    too_old(format!(
+        "the nodes are too old for this program: the cluster version is {version}, and at least \
+         {MIN_CLUSTER_VERSION} is needed; nothing was changed"
+    ))
 }
 
 #[cfg(test)]
