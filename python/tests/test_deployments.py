@@ -75,5 +75,3 @@ def test_a_request_bound_token_has_a_limit_on_its_body(endpoint: Endpoint) -> No
     client = TestClient(app, headers={"authorization": f"Bearer {BOUND}"})
     assert client.post("/mcp", content=b"x" * 11).status_code == 413
     assert not endpoint.requests
-
-

@@ -2,7 +2,7 @@
 
 import type { Caller } from "./caller.ts";
 import { NotAllowed, Unavailable } from "./errors.ts";
-import { type Evidence, evidence } from "./evidence.ts";
+import { evidence } from "./evidence.ts";
 import type { Body, Exchange, Incoming } from "./exchange.ts";
 import { declaresJson, jsonOf } from "./json-body.ts";
 import { authInfo, type Message, mayBeMcp, messagesOf } from "./mcp.ts";

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import express from "express";
 import { protect } from "../src/index.ts";
-import { acceptingEndpoint, BOUND, endpoint, post, service } from "./fakes.ts";
+import { acceptingEndpoint, BOUND, post, service } from "./fakes.ts";
 
 const URL_OF_SERVICE = "https://gateway.example/bank/mcp";
 const METADATA = "/.well-known/oauth-protected-resource/bank/mcp";
@@ -63,4 +63,3 @@ test("a second guard adds its requirements without verifying the token again", a
   assert.equal((await post(`${origin}/once`, BOUND, "{}")).status, 401);
   assert.equal(questions.length, asked + 4);
 });
-
