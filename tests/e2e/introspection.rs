@@ -4,7 +4,7 @@
 
 use std::{collections::BTreeMap, fs};
 
-use chancery_client::{Identity, api, v1};
+use chancery_client::{Identity, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, add_owner, mint_request, register},
     calls,
@@ -142,7 +142,7 @@ async fn a_services_introspections_are_recorded_once_and_survive_a_shutdown() {
     assert!(is_active(&cluster, 0, &own, &token).await);
     assert!(is_active(&cluster, 0, &agent.identity(), &token).await);
     assert!(is_active(&cluster, 0, &cluster.operator_identity(), &token).await);
-    let verify = api::VerifyRequest {
+    let verify = v1::VerifyRequest {
         token: token.clone(),
         audience: AUDIENCE.to_owned(),
         ..Default::default()
@@ -454,9 +454,9 @@ async fn apply_sets_the_listed_introspection_settings_and_keeps_the_others() {
         assert_eq!(declared(&cluster), expected);
         assert!(!printed(&cluster, "diff -f services.toml").contains("checks: "));
     }
-    let request = api::UpdateServiceRequest {
+    let request = v1::UpdateServiceRequest {
         name: "ledger".to_owned(),
-        introspection: Some(api::IntrospectionSettings {
+        introspection: Some(v1::IntrospectionSettings {
             checks: None,
             calls: Some(9),
         }),

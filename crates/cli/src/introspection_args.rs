@@ -1,7 +1,7 @@
 //! The options that say what nodes enforce when a service introspects a token.
 
 use chancery_admin::{Failure, introspection};
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 
 #[derive(Debug, Args)]
@@ -21,7 +21,7 @@ pub struct IntrospectionArgs {
 
 impl IntrospectionArgs {
     /// The introspection settings from these options, or `None` if neither option is given.
-    pub fn settings(&self) -> Result<Option<api::IntrospectionSettings>, Failure> {
+    pub fn settings(&self) -> Result<Option<v1::IntrospectionSettings>, Failure> {
         introspection::parse(self.checks.as_deref(), self.calls.as_deref()).map_err(Failure::usage)
     }
 }

@@ -4,7 +4,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use chancery_admin::time::Moment;
-use chancery_client::api;
+use chancery_client::v1;
 use serde_json::{Value, json};
 
 const VERSION: &str = "1.3.0";
@@ -13,7 +13,7 @@ const CLASS: (u64, &str) = (2004, "Detection Finding");
 
 /// Converts a finding to an OCSF Detection Finding. `changed` is when an already reported finding
 /// was seen to change.
-pub fn detection_finding(finding: &api::Finding, changed: Option<SystemTime>) -> Value {
+pub fn detection_finding(finding: &v1::Finding, changed: Option<SystemTime>) -> Value {
     let changed = changed.and_then(|at| at.duration_since(UNIX_EPOCH).ok());
     let changed_ms = changed.and_then(|since| u64::try_from(since.as_millis()).ok());
     let (activity_id, activity, time) = match (finding.closed_ms, changed_ms) {

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use chancery_admin::Failure;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_credential::InstanceNumber;
 use clap::{Args, ValueEnum};
 
@@ -66,8 +66,8 @@ impl SubjectArgs {
         self.given_kind() == Some(SubjectKind::Tenant)
     }
 
-    pub fn subject(&self) -> Result<api::Subject, Failure> {
-        use api::subject::Subject;
+    pub fn subject(&self) -> Result<v1::Subject, Failure> {
+        use v1::subject::Subject;
         if self.is_bare_name() && self.name.is_some() {
             return Err(
                 Failure::usage(format_args!("`{}` is not a kind of subject", self.kind)).next(
@@ -106,7 +106,7 @@ impl SubjectArgs {
                 .next("give the name or number after the kind, as in `agent billing`"));
             }
         };
-        Ok(api::Subject {
+        Ok(v1::Subject {
             subject: Some(subject),
         })
     }
@@ -132,8 +132,8 @@ impl fmt::Display for SubjectArgs {
 }
 
 /// The text of a subject in a node's answer.
-pub fn subject_text(subject: Option<api::Subject>) -> String {
-    use api::subject::Subject;
+pub fn subject_text(subject: Option<v1::Subject>) -> String {
+    use v1::subject::Subject;
     match subject.and_then(|subject| subject.subject) {
         Some(Subject::Agent(id)) => id,
         Some(Subject::Owner(name)) => format!("owner {name}"),

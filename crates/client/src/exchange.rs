@@ -1,9 +1,6 @@
 //! Token exchange, and redemption of single-use tokens.
 
-use chancery_wire::{
-    api,
-    v1::{self, token_service_client::TokenServiceClient},
-};
+use chancery_wire::v1::{self, token_service_client::TokenServiceClient};
 
 use crate::{
     call::Idempotence,

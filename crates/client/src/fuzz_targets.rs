@@ -3,7 +3,7 @@
 
 use chancery_credential::{Lineage, Revision};
 use chancery_revocation::{Change, View};
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message;
 use tonic::{Code, Status};
 
@@ -44,7 +44,7 @@ pub fn identity(input: &[u8]) -> bool {
 
 /// Fuzzes decoding a revocation feed's `ViewDelta` and applying it to a view.
 pub fn told_changes(input: &[u8]) -> bool {
-    let Ok(delta) = api::ViewDelta::decode(input) else {
+    let Ok(delta) = v1::ViewDelta::decode(input) else {
         return false;
     };
     let sent = delta.changes.len();

@@ -97,9 +97,9 @@ pub use calls::CallReporting;
 pub use calls::PolicyGate;
 pub use certificate::CertifiedKey;
 pub use chancery_enforcement::tool_limit::{ToolLimit, rule_message};
+pub use chancery_enforcement::tool_limit::{rule_needs_approval, set_rule_approval};
 #[doc(hidden)]
 pub use chancery_wire::cluster_version;
-pub use chancery_enforcement::tool_limit::{rule_needs_approval, set_rule_approval};
 pub use client::{Client, Config, Minted};
 pub use clock::SystemClock;
 pub use command::{draw_request_id, meta};
@@ -129,6 +129,6 @@ pub use chancery_credential::{DpopError, ExtraClaims, ToolCall, ToolCallRefusal,
 pub use chancery_revocation::{BootTime, Clock, Now, Proof, Reason, Standing};
 
 #[doc(hidden)]
-pub use chancery_wire::{UNKNOWN_OPERATION, api};
+pub use chancery_wire::UNKNOWN_OPERATION;
 pub use chancery_wire::{headers, reasons, v1};
 pub use tonic::transport::Channel;

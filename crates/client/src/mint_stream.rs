@@ -2,9 +2,9 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use chancery_wire::{
-    api::{self, token_service_client::TokenServiceClient},
-    v1::{MintRequest, MintStreamResponse, mint_stream_response::Outcome},
+use chancery_wire::v1::{
+    self, MintRequest, MintStreamResponse, mint_stream_response::Outcome,
+    token_service_client::TokenServiceClient,
 };
 use futures::{Stream, StreamExt as _};
 use tokio::sync::mpsc;
@@ -27,7 +27,7 @@ const WINDOW: usize = 128;
 
 /// The responses of a mint stream. What they announce about the members is passed on.
 pub(crate) struct Responses {
-    stream: Streaming<api::MintStreamResponse>,
+    stream: Streaming<v1::MintStreamResponse>,
     announcements: Arc<Announcements>,
 }
 
@@ -35,7 +35,7 @@ impl Responses {
     pub(crate) async fn open(
         channel: Channel,
         announcements: Arc<Announcements>,
-        requests: impl Stream<Item = api::MintStreamRequest> + Send + 'static,
+        requests: impl Stream<Item = v1::MintStreamRequest> + Send + 'static,
     ) -> Result<Self, Status> {
         let opened = TokenServiceClient::new(channel)
             .mint_stream(requests)
@@ -61,7 +61,7 @@ impl Responses {
 pub struct MintStream {
     endpoints: Arc<Endpoints>,
     node: Arc<Node>,
-    requests: mpsc::Sender<api::MintStreamRequest>,
+    requests: mpsc::Sender<v1::MintStreamRequest>,
     answers: Responses,
     next: u64,
     trace: TraceSource,
@@ -117,7 +117,7 @@ impl MintStream {
         let request = tenant::request_for(self.tenant.as_deref(), request);
         let tenant = request.tenant.clone();
         self.requests
-            .send(api::MintStreamRequest {
+            .send(v1::MintStreamRequest {
                 sequence,
                 request: Some(request),
                 traceparent: self

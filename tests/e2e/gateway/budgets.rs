@@ -13,10 +13,7 @@ use std::{
 };
 
 use axum::body::Body;
-use chancery_client::{
-    api,
-    v1::{self, budget_key::Subject},
-};
+use chancery_client::v1::{self, budget_key::Subject};
 use chancery_connection::GatewayStatus;
 use chancery_tests::{
     agent::Agent,
@@ -56,12 +53,12 @@ fn monthly(connection: &str, subject: Subject, unit: v1::BudgetUnit) -> v1::Budg
 /// Sets a budget, and waits until every gateway has it. One of tokens reserves what a call requests,
 /// which makes every charge a known number.
 async fn put(deployment: &Deployment, key: &v1::BudgetKey, limit: u64) {
-    let request = api::PutBudgetRequest {
+    let request = v1::PutBudgetRequest {
         meta: None,
         key: Some(key.clone().into()),
         limit,
         reservation: (key.unit() == v1::BudgetUnit::Tokens)
-            .then_some(api::ReservationRule::Requested.into()),
+            .then_some(v1::ReservationRule::Requested.into()),
     };
     let response = deployment.cluster.operator().send(request).await;
     let committed = response.unwrap().committed.unwrap();

@@ -1,6 +1,6 @@
 //! Gateways and connections in the registry, through the SDK. No gateway process runs here.
 
-use chancery_client::{Client, Error, Identity, api, v1};
+use chancery_client::{Client, Error, Identity, v1};
 use chancery_connection::{Authority, SealingKey};
 use chancery_credential::UnverifiedToken;
 use chancery_tests::{
@@ -131,17 +131,17 @@ pub(super) fn assert_refused<T>(outcome: Result<T, Error>, reason: &str) -> Erro
 }
 
 /// A gateway's stream of connections and budgets.
-pub(super) struct Watch(tonic::Streaming<api::WatchConfigurationResponse>);
+pub(super) struct Watch(tonic::Streaming<v1::WatchConfigurationResponse>);
 
 impl Watch {
     pub(super) async fn open(client: &Client) -> Result<Self, Error> {
         client
-            .send(api::WatchConfigurationRequest::default())
+            .send(v1::WatchConfigurationRequest::default())
             .await
             .map(Self)
     }
 
-    pub(super) async fn next(&mut self) -> api::WatchConnectionsResponse {
+    pub(super) async fn next(&mut self) -> v1::WatchConnectionsResponse {
         self.0.message().await.unwrap().unwrap().registry.unwrap()
     }
 }
@@ -149,7 +149,7 @@ impl Watch {
 /// Checks that the connection's secret decrypts, and that a gateway would accept the token's
 /// revision.
 #[track_caller]
-fn assert_usable(message: &api::WatchConnectionsResponse, key: &SealingKey, token: &str) {
+fn assert_usable(message: &v1::WatchConnectionsResponse, key: &SealingKey, token: &str) {
     let [connection] = &message.connections[..] else {
         panic!("{message:?}");
     };

@@ -4,7 +4,7 @@ use std::fs;
 
 use chancery_client::{
     Client, MEMBERS_FILE,
-    api::{
+    v1::{
         self, revocation_service_client::RevocationServiceClient,
         token_service_client::TokenServiceClient,
     },
@@ -24,7 +24,7 @@ async fn mints(client: &Client) -> Versions {
     let (requests, sent) = mpsc::unbounded();
     let mut service = TokenServiceClient::new(client.channel().unwrap());
     let responses = service.mint_stream(sent).await.unwrap().into_inner();
-    let request = api::MintStreamRequest {
+    let request = v1::MintStreamRequest {
         request: Some(mint_request().into()),
         ..Default::default()
     };
@@ -39,17 +39,17 @@ async fn mints(client: &Client) -> Versions {
 async fn watch(client: &Client) -> Versions {
     let (requests, sent) = mpsc::unbounded();
     requests
-        .unbounded_send(api::WatchRequest::default())
+        .unbounded_send(v1::WatchRequest::default())
         .unwrap();
     let mut service = RevocationServiceClient::new(client.channel().unwrap());
     let responses = service.watch(sent).await.unwrap().into_inner();
     let mut is_ping_due = true;
     let versions = responses.map(move |response| {
         let response = response.unwrap();
-        is_ping_due |= matches!(response.event, Some(api::watch_response::Event::Pong(_)));
+        is_ping_due |= matches!(response.event, Some(v1::watch_response::Event::Pong(_)));
         if std::mem::take(&mut is_ping_due) {
-            let ping = api::WatchRequest {
-                ping: Some(api::Ping::default()),
+            let ping = v1::WatchRequest {
+                ping: Some(v1::Ping::default()),
                 ..Default::default()
             };
             requests.unbounded_send(ping).unwrap();
@@ -70,7 +70,7 @@ async fn announced(versions: &mut Versions, is_wanted: impl Fn(u64) -> bool) -> 
 }
 
 async fn listed(client: &Client) -> u64 {
-    let response = client.send(api::ListMembersRequest::default()).await;
+    let response = client.send(v1::ListMembersRequest::default()).await;
     response.unwrap().version.unwrap()
 }
 

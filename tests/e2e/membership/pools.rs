@@ -7,7 +7,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-use chancery_client::{Client, Config, api};
+use chancery_client::{Client, Config, v1};
 use chancery_testing::Process;
 use chancery_tests::{
     agent::{Agent, mint},
@@ -92,7 +92,7 @@ async fn a_stopped_replica_hands_over_its_issuance_log_and_a_killed_one_leaves_a
     );
     let listed = cluster
         .operator()
-        .send(api::ListMembersRequest::default())
+        .send(v1::ListMembersRequest::default())
         .await
         .unwrap();
     assert_eq!(

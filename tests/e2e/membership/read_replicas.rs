@@ -3,7 +3,7 @@
 
 use std::net::IpAddr;
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_tests::{
     agent::{Agent, mint},
     calls::{counted_model_calls, model_call, now_ms},
@@ -30,7 +30,7 @@ fn run_at(cluster: &Cluster, position: usize, line: &str) -> Value {
 }
 
 async fn record_model_call(cluster: &Cluster, position: usize, agent: &Agent, sequence: u64) {
-    let mut report = api::RecordCallsRequest::default();
+    let mut report = v1::RecordCallsRequest::default();
     (report.process, report.sequence, report.time_ms) = (1, sequence, now_ms());
     report.tokens = vec![model_call(&agent.id, "token")];
     cluster.operator_at(position).send(report).await.unwrap();
@@ -39,7 +39,7 @@ async fn record_model_call(cluster: &Cluster, position: usize, agent: &Agent, se
 async fn until_counted(cluster: &Cluster, position: usize, mints: u64, model_calls: u64) {
     let operator = cluster.operator_at(position);
     until("the node knew all mints and model calls", async || {
-        let request = api::ListActivityRequest {
+        let request = v1::ListActivityRequest {
             agent: "spiffe://test.example/billing".to_owned(),
             ..Default::default()
         };

@@ -3,7 +3,7 @@
 
 use std::{fs, time::Duration};
 
-use chancery_client::{Client, Expectations, Proof, Verifier, VerifierConfig, api};
+use chancery_client::{Client, Expectations, Proof, Verifier, VerifierConfig, v1};
 use chancery_credential::{ConsistencyToken, Revision};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, add_owner, mint},
@@ -29,7 +29,7 @@ async fn change_much(cluster: &Cluster, prefix: &str) {
 }
 
 async fn poll(client: &Client, since: &str) -> Result<String, chancery_client::Error> {
-    let request = api::ListChangesRequest {
+    let request = v1::ListChangesRequest {
         since: since.to_owned(),
     };
     Ok(client.send(request).await?.next)

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use chancery_client::{
-    Client, Error, Idempotence, api,
+    Client, Error, Idempotence,
     v1::{self, call_service_client::CallServiceClient},
 };
 
@@ -39,22 +39,22 @@ pub fn entry(agent: &str, token_id: &str, tool: &str) -> v1::TokenCalls {
 
 /// Builds a call log entry for one call of `agent` to a model, dated now.
 #[must_use]
-pub fn model_call(agent: &str, token_id: &str) -> api::DetailedCalls {
-    let mut usage = api::CallUsage::default();
+pub fn model_call(agent: &str, token_id: &str) -> v1::DetailedCalls {
+    let mut usage = v1::CallUsage::default();
     (usage.model, usage.input_tokens, usage.output_tokens) = ("gpt-5".to_owned(), 1_000, 300);
-    api::DetailedCalls {
-        token: Some(api::CallToken {
+    v1::DetailedCalls {
+        token: Some(v1::CallToken {
             audience: "connection:models".to_owned(),
             token_id: token_id.to_owned(),
             subject: agent.to_owned(),
             ..api::CallToken::default()
         }),
-        calls: vec![api::DetailedCall {
+        calls: vec![v1::DetailedCall {
             time_ms: now_ms(),
             count: 1,
             method: "POST".to_owned(),
-            outcome: api::CallOutcome::Accepted.into(),
-            details: Some(api::CallDetails {
+            outcome: v1::CallOutcome::Accepted.into(),
+            details: Some(v1::CallDetails {
                 host: "api.example".to_owned(),
                 path: "/v1/chat/completions".to_owned(),
                 usage: Some(usage),
@@ -67,7 +67,7 @@ pub fn model_call(agent: &str, token_id: &str) -> api::DetailedCalls {
 
 /// The number of model calls in the spending totals; `None` if the node cannot answer yet.
 pub async fn counted_model_calls(operator: &Client) -> Option<u64> {
-    let sums = operator.send(api::ListSpendingRequest::default()).await;
+    let sums = operator.send(v1::ListSpendingRequest::default()).await;
     Some(sums.ok()?.total.map_or(0, |total| total.calls))
 }
 

@@ -4,7 +4,7 @@
 use std::{fmt::Write as _, fs, path::Path, time::Duration};
 
 use chancery_benches::ratio::{Bound::AtMost, Ratio, table};
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_tests::{calls::now_ms, cluster::Cluster};
 use futures::{StreamExt as _, stream};
 use tokio::time::sleep;
@@ -90,7 +90,7 @@ async fn fill_tables(cluster: &Cluster) {
             cluster.client(&[it], Some(cluster.operator_identity()), Default::default())
         }));
     let send = async |sequence: u64| {
-        let mut report = api::RecordCallsRequest::default();
+        let mut report = v1::RecordCallsRequest::default();
         (report.process, report.sequence, report.time_ms) = (1, sequence, now_ms());
         operators[sequence as usize % VOTERS]
             .send(report)

@@ -16,9 +16,8 @@ use std::{
 use chancery_benches::WAIT_TIMEOUT;
 use chancery_client::{
     CallReporting, Client, Config, Error, Idempotence, Identity, RetryPolicy, Verifier,
-    VerifierConfig,
-    api::{self, call_service_client::CallServiceClient},
-    meta, v1,
+    VerifierConfig, meta,
+    v1::{self, call_service_client::CallServiceClient},
 };
 use chancery_load::{Turn, offer};
 use chancery_tests::{
@@ -83,7 +82,7 @@ struct Caller {
 
 struct Reporter {
     client: Client,
-    records: Mutex<Vec<api::DetailedCalls>>,
+    records: Mutex<Vec<v1::DetailedCalls>>,
     _verifier: Option<Verifier>,
 }
 
@@ -113,20 +112,20 @@ fn client(cluster: &Cluster, identity: Identity, number: usize) -> Client {
     Client::new(config).unwrap().following_membership(None)
 }
 
-fn tool_call(agent: &str, token_id: String, audience: &str) -> api::DetailedCalls {
-    api::DetailedCalls {
-        token: Some(api::CallToken {
+fn tool_call(agent: &str, token_id: String, audience: &str) -> v1::DetailedCalls {
+    v1::DetailedCalls {
+        token: Some(v1::CallToken {
             audience: audience.to_owned(),
             token_id,
             subject: agent.to_owned(),
             ..api::CallToken::default()
         }),
-        calls: vec![api::DetailedCall {
+        calls: vec![v1::DetailedCall {
             time_ms: now_ms(),
             count: 1,
             method: "tools/call".to_owned(),
             tool: "read_ledger".to_owned(),
-            outcome: api::CallOutcome::Accepted.into(),
+            outcome: v1::CallOutcome::Accepted.into(),
             ..api::DetailedCall::default()
         }],
     }
@@ -214,7 +213,7 @@ impl Load {
 
     /// Sends a service's records every second, one report at a time, and a heartbeat every fourth.
     async fn report(self: Arc<Self>, reporter: Arc<Reporter>) {
-        let mut report = api::RecordCallsRequest::default();
+        let mut report = v1::RecordCallsRequest::default();
         (report.process, report.is_open) = (fastrand::u64(..), true);
         for round in 0..u64::MAX {
             // The jitter keeps services from reporting together after they were frozen.

@@ -21,7 +21,7 @@ mod usage;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use chancery_wire::api::{OverdraftClaim, OverdraftState, SliceLease, SliceReport};
+use chancery_wire::v1::{OverdraftClaim, OverdraftState, SliceLease, SliceReport};
 
 use self::overdraft::Overdraft;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_wire::api::{OverdraftClaim, OverdraftState};
+use chancery_wire::v1::{OverdraftClaim, OverdraftState};
 
 use crate::{LocalBudget, Reservation, Shortage};
 

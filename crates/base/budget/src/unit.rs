@@ -1,6 +1,6 @@
 //! What a budget counts, and how its amounts are written.
 
-use chancery_wire::api::{BudgetKey, BudgetUnit, ExtendedBudgetUnit};
+use chancery_wire::v1::{BudgetKey, BudgetUnit, ExtendedBudgetUnit};
 
 /// The `connection` of a money budget that covers all model APIs.
 pub const ALL_CONNECTIONS: &str = "*";

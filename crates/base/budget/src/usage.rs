@@ -1,6 +1,6 @@
 //! What a model call uses, independently of the provider's format.
 
-use chancery_wire::api::PriceItem as Item;
+use chancery_wire::v1::PriceItem as Item;
 
 /// The usage that a response reports, or an estimate of it. `input`, `cached`, `cache_write` and
 /// `output` do not overlap.

@@ -1,6 +1,6 @@
 //! Encodes the buffer's contents as the `tokens` of `ReportCallsRequest`s that a node accepts.
 
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::{
     Message as _,
     encoding::{WireType, encode_key, encode_varint},
@@ -35,7 +35,7 @@ impl BufferedCalls {
         let (mut full, mut batch) = (Vec::new(), Batch::default());
         // One `TokenCalls` and one `CallCount`, as they are being encoded.
         let (mut entry, mut count) = (Vec::new(), Vec::new());
-        let (mut records, mut times) = (Vec::new(), api::CallCount::default());
+        let (mut records, mut times) = (Vec::new(), v1::CallCount::default());
         for token in &self.tokens {
             records.extend(self.records_of(token));
             let token = self.bytes.get(token.encoded.clone()).unwrap_or_default();
@@ -84,9 +84,9 @@ fn move_field(number: u32, message: &mut Vec<u8>, out: &mut Vec<u8>) {
 #[cfg(test)]
 impl BufferedCalls {
     /// Encodes the buffered calls into batches and decodes them again, as a node would.
-    pub(super) fn decoded(&self) -> Vec<api::TokenCalls> {
+    pub(super) fn decoded(&self) -> Vec<v1::TokenCalls> {
         let decode = |batch: Batch| {
-            api::ReportCallsRequest::decode(&*batch.encoded)
+            v1::ReportCallsRequest::decode(&*batch.encoded)
                 .unwrap()
                 .tokens
         };

@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_credential::{Audience, Claims, InstanceNumber, TokenId};
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message as _;
 
 use super::Entry;
@@ -40,7 +40,7 @@ pub struct Buffer {
     index: foldhash::HashMap<Key, usize>,
     anonymous: usize,
     /// Reused for encoding.
-    scratch: (api::CallToken, api::CallCount),
+    scratch: (v1::CallToken, v1::CallCount),
 }
 
 /// The contents of the buffer. Its texts are already encoded, so a call needs no allocation.
@@ -239,7 +239,7 @@ impl BufferedCalls {
     }
 }
 
-fn encode_attributes(entry: Entry<'_>, scratch: &mut api::CallCount, out: &mut Vec<u8>) {
+fn encode_attributes(entry: Entry<'_>, scratch: &mut v1::CallCount, out: &mut Vec<u8>) {
     label(entry.method, 64)
         .as_ref()
         .clone_into(&mut scratch.method);
@@ -259,7 +259,7 @@ fn encode_attributes(entry: Entry<'_>, scratch: &mut api::CallCount, out: &mut V
 fn encode_token(
     audience: &Audience,
     token: Option<&Claims>,
-    scratch: &mut api::CallToken,
+    scratch: &mut v1::CallToken,
     out: &mut Vec<u8>,
 ) {
     scratch.clear();
@@ -302,7 +302,7 @@ mod tests {
         Entry::at(time_ms, "POST", tool)
     }
 
-    fn records(taken: &BufferedCalls) -> impl Iterator<Item = api::CallCount> {
+    fn records(taken: &BufferedCalls) -> impl Iterator<Item = v1::CallCount> {
         taken.decoded().into_iter().flat_map(|token| token.calls)
     }
 

@@ -1,9 +1,6 @@
 //! The fields of a call log entry, other than the call's token.
 
-use chancery_wire::{
-    api::{CallDetails, CallOutcome},
-    v1,
-};
+use chancery_wire::v1::{self, CallDetails, CallOutcome};
 
 use crate::Rejected;
 

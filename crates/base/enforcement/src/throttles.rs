@@ -8,7 +8,7 @@ use std::{
 
 use chancery_credential::{Claims, GrantSetName, SpiffeId};
 use chancery_revocation::Now;
-use chancery_wire::api;
+use chancery_wire::v1;
 use parking_lot::Mutex;
 
 /// The period of a throttle's limit.
@@ -40,7 +40,7 @@ struct Throttle {
 impl Throttles {
     /// Replaces all throttles. An agent whose throttles are unchanged keeps the state of its token
     /// bucket. Returns true if any agent is throttled that was not before.
-    pub fn replace(&self, throttles: &[api::CallThrottle]) -> bool {
+    pub fn replace(&self, throttles: &[v1::CallThrottle]) -> bool {
         let mut next = HashMap::<SpiffeId, Throttle>::new();
         for throttle in throttles {
             if let Ok(agent) = throttle.agent.parse() {
@@ -176,8 +176,8 @@ mod tests {
 
     use super::*;
 
-    fn throttle(agent: &str, calls: u64, until_s: u64) -> api::CallThrottle {
-        api::CallThrottle {
+    fn throttle(agent: &str, calls: u64, until_s: u64) -> v1::CallThrottle {
+        v1::CallThrottle {
             agent: format!("spiffe://a.b/{agent}"),
             calls,
             until_ms: until_s * 1_000,

@@ -1,6 +1,6 @@
 //! Reads the fields of a call's details that some stored records lack.
 
-use crate::api::{CallDetails, CallOperation};
+use crate::v1::{CallDetails, CallOperation};
 
 impl CallDetails {
     /// Whether it is not known for certain what the call does. If the record does not say,

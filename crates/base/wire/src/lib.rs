@@ -13,9 +13,9 @@
 mod call_details;
 #[doc(hidden)]
 pub mod cause;
+mod check_stream;
 #[doc(hidden)]
 pub mod cluster_version;
-mod check_stream;
 pub mod headers;
 pub mod reasons;
 mod redaction;
@@ -39,8 +39,6 @@ mod chancery {
     }
 }
 
-#[doc(hidden)]
-pub use chancery::v1 as api;
 pub use chancery::{log::v1 as log, peer::v1 as peer, v1};
 #[doc(hidden)]
 pub use check_stream::EncodedCheckStreamRequest;

@@ -5,7 +5,7 @@ use chancery_admin::{
     caller::agent_id,
     time::{DurationArg, instant, now},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -123,7 +123,7 @@ pub async fn run(args: &ActivityArgs, output: Output) -> Result<(), Failure> {
         Some(agent) => agent_id(&client, agent).await?,
         None => String::new(),
     };
-    let mut request = api::ListActivityRequest {
+    let mut request = v1::ListActivityRequest {
         min_revision: args.read.min_revision(),
         agent,
         owner: args.owner.clone().unwrap_or_default(),
@@ -150,7 +150,7 @@ pub async fn run(args: &ActivityArgs, output: Output) -> Result<(), Failure> {
             ));
         }
     }
-    let late = |node: &&api::ReportingNode| node.reported_ms.is_none_or(|ms| ms > LATE_MS);
+    let late = |node: &&v1::ReportingNode| node.reported_ms.is_none_or(|ms| ms > LATE_MS);
     let late: Vec<_> = nodes
         .iter()
         .filter(late)
@@ -191,7 +191,7 @@ fn show(args: &ActivityArgs, agents: &[AgentView], output: Output) -> Result<(),
 }
 
 impl AgentView {
-    fn of(agent: api::AgentActivity) -> Self {
+    fn of(agent: v1::AgentActivity) -> Self {
         Self {
             agent: agent.agent,
             owners: agent.owners,
@@ -219,7 +219,7 @@ impl AgentView {
 }
 
 impl UseView {
-    fn of(used: api::AgentUse) -> Self {
+    fn of(used: v1::AgentUse) -> Self {
         let is_called = matches!(used.kind.as_str(), "audience" | "grant");
         Self {
             kind: used.kind,
@@ -243,13 +243,13 @@ mod tests {
 
     #[test]
     fn zero_calls_are_distinguished_from_unreported_calls() {
-        let entry = |kind: &str, calls_reported| api::AgentUse {
+        let entry = |kind: &str, calls_reported| v1::AgentUse {
             kind: kind.to_owned(),
             calls_reported,
             ..api::AgentUse::default()
         };
-        let shown = json!(AgentView::of(api::AgentActivity {
-            calls: Some(api::CallActivity::default()),
+        let shown = json!(AgentView::of(v1::AgentActivity {
+            calls: Some(v1::CallActivity::default()),
             uses: vec![
                 entry("grant", true),
                 entry("grant", false),

@@ -5,7 +5,7 @@ use chancery_admin::{
     grant::GrantView,
     time::{Moment, instant},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -141,14 +141,14 @@ pub async fn run(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
     let client = args.cluster.client()?;
     let (committed, done) = if args.decline {
-        let request = api::DeclineRequest {
+        let request = v1::DeclineRequest {
             number,
             ..Default::default()
         };
         let declined = write.send(client.send(request)).await?;
         (declined.committed, "declined")
     } else {
-        let request = api::ApproveRequest {
+        let request = v1::ApproveRequest {
             number,
             ..Default::default()
         };
@@ -161,7 +161,7 @@ pub async fn run(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
 
 async fn list(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let listed = client.send(api::ListPendingRequest::default()).await?;
+    let listed = client.send(v1::ListPendingRequest::default()).await?;
     let views: Vec<_> = listed.commands.into_iter().map(PendingView::of).collect();
     if output.is_json() {
         return output.list(&views, &COLUMNS);
@@ -190,7 +190,7 @@ async fn list(args: &ApproveArgs, output: Output) -> Result<(), Failure> {
 }
 
 impl PendingView {
-    fn of(pending: api::PendingCommand) -> Self {
+    fn of(pending: v1::PendingCommand) -> Self {
         Self {
             number: pending.number,
             sent: Moment::format(pending.sent_ms),
@@ -206,7 +206,7 @@ impl PendingView {
 }
 
 impl GainView {
-    fn of(gain: api::Gain) -> Self {
+    fn of(gain: v1::Gain) -> Self {
         Self {
             subject: gain.subject,
             kind: gain.kind,

@@ -6,7 +6,7 @@ use chancery_admin::{
     caller::agent_id,
     time::DurationArg,
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_credential::{ClaimRule, OnwardRule};
 use clap::{Args, Subcommand, ValueEnum};
 
@@ -146,7 +146,7 @@ impl AudienceCommand {
 /// Fails unless the audience has an agent, because `--checks` and `--calls` apply only to that
 /// agent's introspection requests.
 async fn require_agent(client: &chancery_client::Client, audience: &str) -> Result<(), Failure> {
-    let listed = client.send(api::ListAudiencesRequest::default()).await?;
+    let listed = client.send(v1::ListAudiencesRequest::default()).await?;
     let mut audiences = listed.audiences.iter();
     if audiences.any(|it| it.audience == audience && !it.agent().is_empty()) {
         return Ok(());
@@ -162,10 +162,10 @@ async fn require_agent(client: &chancery_client::Client, audience: &str) -> Resu
 async fn removed_rules(
     client: &chancery_client::Client,
     audience: &str,
-    claims: &Option<api::AudienceRules>,
-    onward: &Option<api::AudienceRules>,
+    claims: &Option<v1::AudienceRules>,
+    onward: &Option<v1::AudienceRules>,
 ) -> Result<Vec<String>, Failure> {
-    let listed = client.send(api::ListAudiencesRequest::default()).await?;
+    let listed = client.send(v1::ListAudiencesRequest::default()).await?;
     let current = listed
         .audiences
         .into_iter()
@@ -184,7 +184,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         let listed = args
             .cluster
             .client()?
-            .send(api::ListAudiencesRequest::default())
+            .send(v1::ListAudiencesRequest::default())
             .await?;
         let exists = listed
             .audiences
@@ -198,7 +198,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         Some(Algorithm::EdDsa) => "EdDSA",
         None => "",
     };
-    let mut request = api::PutAudienceRequest {
+    let mut request = v1::PutAudienceRequest {
         ..api::PutAudienceRequest::default()
     };
     let (audience, algorithm) = (args.audience.clone(), algorithm.to_owned());
@@ -222,7 +222,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
     let has_rules = claims.is_some() || onward.is_some() || ttl_seconds.is_some();
     let removed = removed_rules(&client, &audience, &claims, &onward).await?;
     if status_list.is_some() || is_about_agent || has_rules {
-        request.change = Some(api::AudienceChange {
+        request.change = Some(v1::AudienceChange {
             audience,
             algorithm,
             status_list,
@@ -233,7 +233,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
             ttl_seconds,
         });
     } else {
-        request.settings = Some(api::AudienceSettings {
+        request.settings = Some(v1::AudienceSettings {
             audience,
             algorithm,
             ..api::AudienceSettings::default()
@@ -248,7 +248,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
-    let request = api::ListAudiencesRequest {
+    let request = v1::ListAudiencesRequest {
         min_revision: args.read.min_revision(),
         ..Default::default()
     };
@@ -263,7 +263,7 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::RemoveAudienceRequest {
+    let request = v1::RemoveAudienceRequest {
         audience: args.audience.clone(),
         ..Default::default()
     };

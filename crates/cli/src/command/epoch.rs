@@ -1,7 +1,7 @@
 //! `chancery epoch`: signing keys and their epochs.
 
 use chancery_admin::{Failure, write::CommittedView};
-use chancery_client::api::{self, issuer::State, revoke_key_request::Keys};
+use chancery_client::v1::{self, issuer::State, revoke_key_request::Keys};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -150,13 +150,13 @@ impl EpochCommand {
 }
 
 async fn show(args: &QueryArgs, output: Output) -> Result<(), Failure> {
-    let request = api::ListKeysRequest {
+    let request = v1::ListKeysRequest {
         min_revision: args.read.min_revision(),
         ..Default::default()
     };
     let keys = args.cluster.client()?.send(request).await?;
     let newest = keys.epoch;
-    let view = |issuer: api::Issuer| IssuerView {
+    let view = |issuer: v1::Issuer| IssuerView {
         newest_epoch: issuer.epoch == newest,
         state: match State::try_from(issuer.state) {
             Ok(State::Open) => "open",
@@ -188,7 +188,7 @@ async fn show(args: &QueryArgs, output: Output) -> Result<(), Failure> {
 
 async fn rotate(args: &RotateArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::RotateRequest {
+    let request = v1::RotateRequest {
         emergency: args.emergency,
         ..Default::default()
     };
@@ -222,10 +222,10 @@ pub(super) async fn note_revoked_shared_key(
     output: Output,
     is_affected: impl Fn(u32) -> bool,
 ) {
-    let listed = client.send(api::ListKeysRequest::default()).await;
+    let listed = client.send(v1::ListKeysRequest::default()).await;
     let revoked = (listed.iter().flat_map(|listed| &listed.issuers))
         .filter(|key| key.node == 0 && key.state() == State::Revoked && is_affected(key.number));
-    let (standbys, released): (Vec<&api::Issuer>, Vec<_>) = revoked.partition(|key| key.standby);
+    let (standbys, released): (Vec<&v1::Issuer>, Vec<_>) = revoked.partition(|key| key.standby);
     let new_tokens = match standbys.is_empty() {
         // A revoked standby key may already have been dropped from the key list. An empty
         // `standbys` is therefore inconclusive, so the message lists the cases in which new tokens
@@ -247,7 +247,7 @@ pub(super) async fn note_revoked_shared_key(
 
 async fn revoke(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.stop(&args.cluster, output)?;
-    let request = api::RevokeKeyRequest {
+    let request = v1::RevokeKeyRequest {
         keys: args.keys.keys(),
         ..Default::default()
     };
@@ -262,14 +262,14 @@ async fn revoke(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
     };
     output.record(&view, &REVOKE_COLUMNS)?;
     note_revoked_shared_key(&client, output, |key| view.issuers.contains(&key)).await;
-    let status = client.send(api::StatusRequest::default());
+    let status = client.send(v1::StatusRequest::default());
     let nodes = match args.keys.node {
         Some(_) => status.await.map(|it| it.nodes).unwrap_or_default(),
         None => Vec::new(),
     };
     let replica =
         (nodes.iter()).find(|it| Some(it.number) == args.keys.node && !it.pool.is_empty());
-    if let Some(api::Node { pool, .. }) = replica {
+    if let Some(v1::Node { pool, .. }) = replica {
         output.note(&format!(
             "\nnext: the replica is quarantined, and its secret admits no more replicas. Create another with\n  \
              chancery pool replace-secret {pool} --secret FILE\n\

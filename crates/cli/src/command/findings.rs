@@ -12,7 +12,7 @@ use chancery_admin::{
     time::{DurationArg, Moment},
     write::CommittedView,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -166,7 +166,7 @@ const SLOW_COLUMNS: [Column; 5] = [
 ];
 
 impl FindingView {
-    fn of(finding: &api::Finding) -> Self {
+    fn of(finding: &v1::Finding) -> Self {
         Self {
             number: finding.number,
             raised: Moment::format(finding.raised_ms),
@@ -184,8 +184,8 @@ impl FindingView {
     }
 }
 
-async fn list(args: &FindingsArgs, client: &Client) -> Result<Vec<api::Finding>, Failure> {
-    let request = api::ListFindingsRequest {
+async fn list(args: &FindingsArgs, client: &Client) -> Result<Vec<v1::Finding>, Failure> {
+    let request = v1::ListFindingsRequest {
         min_revision: args.read.min_revision(),
         closed: args.all,
         ..Default::default()
@@ -251,7 +251,7 @@ pub async fn run(args: &FindingsArgs, output: Output) -> Result<(), Failure> {
 
 async fn close_finding(args: &CloseArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::CloseFindingRequest {
+    let request = v1::CloseFindingRequest {
         number: args.number,
         safe: args.safe,
         ..Default::default()
@@ -263,9 +263,9 @@ async fn close_finding(args: &CloseArgs, output: Output) -> Result<(), Failure> 
 
 /// Whether an agent is throttled. `false` if that cannot be read.
 pub async fn is_throttled(client: &Client, agent: &str) -> bool {
-    let listed = client.send(api::ListFindingsRequest::default());
+    let listed = client.send(v1::ListFindingsRequest::default());
     let now_ms = Moment::Ago(Duration::ZERO).milliseconds(SystemTime::now());
-    let throttles = |finding: &api::Finding| {
+    let throttles = |finding: &v1::Finding| {
         finding.agent == agent && finding.slowed_until_ms.is_some_and(|until| until > now_ms)
     };
     (listed.await).is_ok_and(|listed| listed.findings.iter().any(throttles))
@@ -274,7 +274,7 @@ pub async fn is_throttled(client: &Client, agent: &str) -> bool {
 pub async fn slow(args: &SlowArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let write = args.write.request()?;
-    let request = api::SlowAgentRequest {
+    let request = v1::SlowAgentRequest {
         agent: agent_id(&client, &args.agent).await?,
         tokens: args.to.unwrap_or(0),
         lasts: args.lasts.0.try_into().ok(),
@@ -282,7 +282,7 @@ pub async fn slow(args: &SlowArgs, output: Output) -> Result<(), Failure> {
     };
     let slowed = write.send(client.send(request.clone())).await?;
     let committed = write.committed(slowed.committed).await?;
-    let subject = api::subject::Subject::Agent(request.agent.clone());
+    let subject = v1::subject::Subject::Agent(request.agent.clone());
     let view = SlowView {
         agent: request.agent,
         not_covered: coverage::not_covered(&client, subject, None, Promise::Throttling).await,

@@ -7,7 +7,7 @@ use chancery_admin::{
     pages, stop,
     write::CommittedView,
 };
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, reasons, v1};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::json;
@@ -138,8 +138,8 @@ const PUT_COLUMNS: [Column; 5] = [
     ("consistency token", "/committed/consistency_token"),
 ];
 
-impl From<api::GrantSet> for GrantSetView {
-    fn from(set: api::GrantSet) -> Self {
+impl From<v1::GrantSet> for GrantSetView {
+    fn from(set: v1::GrantSet) -> Self {
         Self {
             name: set.name,
             suspended: set.suspended,
@@ -164,7 +164,7 @@ impl GrantSetCommand {
 }
 
 async fn check(verb: Verb, args: &PutArgs) -> Result<(), Failure> {
-    let request = api::GetGrantSetRequest {
+    let request = v1::GetGrantSetRequest {
         name: args.name.clone(),
         ..Default::default()
     };
@@ -187,7 +187,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         check(verb, args).await?;
     }
     let write = args.write.request()?;
-    let mut request = api::PutGrantSetRequest {
+    let mut request = v1::PutGrantSetRequest {
         name: args.name.clone(),
         grants: args.grants.iter().map(|grant| grant.0.clone()).collect(),
         keep_held: args.keep_tokens,
@@ -208,7 +208,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
 
 async fn share(args: &ShareArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::ShareGrantSetRequest {
+    let request = v1::ShareGrantSetRequest {
         name: args.name.clone(),
         owners: args.owners.clone(),
         ..Default::default()
@@ -228,8 +228,8 @@ async fn grant_set(
     client: &Client,
     name: &str,
     min_revision: String,
-) -> Result<api::GrantSet, Failure> {
-    let request = api::GetGrantSetRequest {
+) -> Result<v1::GrantSet, Failure> {
+    let request = v1::GetGrantSetRequest {
         name: name.to_owned(),
         min_revision,
         ..Default::default()
@@ -243,7 +243,7 @@ async fn grant_set(
 async fn list(args: &QueryArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut views = Vec::new();
-    let request = api::ListGrantSetsRequest {
+    let request = v1::ListGrantSetsRequest {
         min_revision: args.read.min_revision(),
         ..Default::default()
     };
@@ -254,7 +254,7 @@ async fn list(args: &QueryArgs, output: Output) -> Result<(), Failure> {
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
-    let request = api::RemoveGrantSetRequest {
+    let request = v1::RemoveGrantSetRequest {
         name: args.name.clone(),
         ..Default::default()
     };

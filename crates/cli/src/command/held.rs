@@ -12,7 +12,7 @@ use chancery_admin::{
     plain::plain_lines,
     time::{DurationArg, Moment},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_signin::login::person::confirm_approver;
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -148,7 +148,7 @@ const MORE_COLUMNS: [Column; 11] = [
 ];
 
 impl Listed {
-    fn of(call: &api::HeldCall) -> Self {
+    fn of(call: &v1::HeldCall) -> Self {
         let now_ms = Moment::Ago(Duration::ZERO).milliseconds(std::time::SystemTime::now());
         let left_ms = held_call::seconds_left(call).saturating_mul(1_000);
         Self {
@@ -180,7 +180,7 @@ pub async fn run(args: &HeldArgs, output: Output) -> Result<(), Failure> {
     };
     let (client, write) = (call.cluster.client()?, write.request()?);
     let span = lasts.map(|it| it.0.try_into()).transpose();
-    let request = api::AnswerHeldCallRequest {
+    let request = v1::AnswerHeldCallRequest {
         number: call.number,
         approve,
         lasts: span.map_err(|_| Failure::usage("--for must be between 1m and 4h"))?,
@@ -240,7 +240,7 @@ async fn show(args: &CallArgs, output: Output) -> Result<(), Failure> {
         ..Listed::of(&call)
     };
     output.record(&listed, &[&COLUMNS[..], &MORE_COLUMNS].concat())?;
-    if output.is_json() || call.state() != api::HeldCallState::Pending {
+    if output.is_json() || call.state() != v1::HeldCallState::Pending {
         return Ok(());
     }
     match &listed.preview {
@@ -302,7 +302,7 @@ async fn poll(
     client: &Client,
     revision: &mut String,
     output: Output,
-) -> Result<Option<Vec<api::HeldCall>>, Failure> {
+) -> Result<Option<Vec<v1::HeldCall>>, Failure> {
     tokio::time::sleep(FOLLOW_EVERY).await;
     match held_call::list_since(client, true, revision)
         .await
@@ -316,8 +316,8 @@ async fn poll(
     }
 }
 
-fn is_pending(call: &api::HeldCall) -> bool {
-    call.state() == api::HeldCallState::Pending
+fn is_pending(call: &v1::HeldCall) -> bool {
+    call.state() == v1::HeldCallState::Pending
 }
 
 /// What is reported about a call. Claiming an approval, and returning the claim, are not.
@@ -330,11 +330,11 @@ enum Stage {
 }
 
 impl Stage {
-    fn of(call: &api::HeldCall) -> Self {
+    fn of(call: &v1::HeldCall) -> Self {
         match call.state() {
-            api::HeldCallState::Unspecified | api::HeldCallState::Superseded => Self::Closed,
-            api::HeldCallState::Pending => Self::Held,
-            api::HeldCallState::Declined => Self::Declined,
+            v1::HeldCallState::Unspecified | v1::HeldCallState::Superseded => Self::Closed,
+            v1::HeldCallState::Pending => Self::Held,
+            v1::HeldCallState::Declined => Self::Declined,
             _ => Self::Approved,
         }
     }
@@ -342,20 +342,20 @@ impl Stage {
 
 /// The previous listing.
 #[derive(Default)]
-struct Seen(BTreeMap<u64, api::HeldCall>);
+struct Seen(BTreeMap<u64, v1::HeldCall>);
 
 impl Seen {
     /// Returns the calls that are new or newly answered, and the requests that have gone.
-    fn update<'a>(&mut self, calls: impl Iterator<Item = &'a api::HeldCall>) -> Vec<api::HeldCall> {
+    fn update<'a>(&mut self, calls: impl Iterator<Item = &'a v1::HeldCall>) -> Vec<v1::HeldCall> {
         let listed = calls.map(|it| (it.number, it.clone())).collect();
         let mut before = std::mem::replace(&mut self.0, listed);
-        let is_changed = |it: &&api::HeldCall| {
+        let is_changed = |it: &&v1::HeldCall| {
             before.remove(&it.number).as_ref().map(Stage::of) != Some(Stage::of(it))
         };
         let mut changed = Vec::from_iter(self.0.values().filter(is_changed).cloned());
         let gone = before.into_values().filter(is_pending);
-        changed.extend(gone.map(|it| api::HeldCall {
-            state: api::HeldCallState::Unspecified.into(),
+        changed.extend(gone.map(|it| v1::HeldCall {
+            state: v1::HeldCallState::Unspecified.into(),
             ..it
         }));
         changed
@@ -363,7 +363,7 @@ impl Seen {
 }
 
 /// The webhook's event. It does not depend on when it is made, so a receiver can drop a repetition.
-fn event(call: &api::HeldCall) -> Value {
+fn event(call: &v1::HeldCall) -> Value {
     let view = HeldCallView::of(call);
     let kind = match Stage::of(call) {
         Stage::Held => "call.held",
@@ -375,7 +375,7 @@ fn event(call: &api::HeldCall) -> Value {
 
 #[cfg(test)]
 mod tests {
-    use api::HeldCallState::{Approved, Claimed, Declined, Pending, Superseded, Unspecified};
+    use v1::HeldCallState::{Approved, Claimed, Declined, Pending, Superseded, Unspecified};
 
     use super::*;
 
@@ -393,7 +393,7 @@ mod tests {
             (3, Pending, &[(3, Pending), (2, Unspecified)]),
             (3, Superseded, &[(3, Superseded)]),
         ] {
-            let call = api::HeldCall {
+            let call = v1::HeldCall {
                 number,
                 state: state.into(),
                 ..Default::default()

@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use chancery_admin::{Failure, caller::agent_id, time::Moment};
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -99,7 +99,7 @@ const COLUMNS: [Column; 9] = [
 ];
 
 impl EntryView {
-    fn of(entry: api::HistoryEntry) -> Self {
+    fn of(entry: v1::HistoryEntry) -> Self {
         let request_id = entry.request_id.unwrap_or_default();
         Self {
             revision: entry.revision,
@@ -179,13 +179,13 @@ fn brief(details: &str) -> String {
 }
 
 impl HistoryArgs {
-    fn request(&self, now: SystemTime) -> api::ListHistoryRequest {
+    fn request(&self, now: SystemTime) -> v1::ListHistoryRequest {
         let moment = |when: Option<Moment>| when.map_or(0, |when| when.milliseconds(now));
         let page = match u32::try_from(self.limit) {
             Ok(0) | Err(_) => PAGE,
             Ok(limit) => limit.min(PAGE),
         };
-        api::ListHistoryRequest {
+        v1::ListHistoryRequest {
             min_revision: self.read.min_revision(),
             actor: self.actor.clone().unwrap_or_default(),
             about: self.about.as_deref().map(subject).unwrap_or_default(),

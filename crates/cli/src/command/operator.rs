@@ -6,7 +6,7 @@ use chancery_admin::{
     Failure,
     time::{Ending, Expiry, instant},
 };
-use chancery_client::api::{self, principal::Kind, remove_principal_request::Principal as Removed};
+use chancery_client::v1::{self, principal::Kind, remove_principal_request::Principal as Removed};
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
@@ -126,10 +126,10 @@ pub enum RoleName {
 impl RoleName {
     pub fn role(self) -> i32 {
         let role = match self {
-            Self::Registrar => api::Role::Registrar,
-            Self::Responder => api::Role::Responder,
-            Self::Admin => api::Role::Keeper,
-            Self::Auditor => api::Role::Auditor,
+            Self::Registrar => v1::Role::Registrar,
+            Self::Responder => v1::Role::Responder,
+            Self::Admin => v1::Role::Keeper,
+            Self::Auditor => v1::Role::Auditor,
         };
         role.into()
     }
@@ -137,19 +137,19 @@ impl RoleName {
 
 /// The name of a role on the command line.
 pub fn role_name(role: i32) -> &'static str {
-    match api::Role::try_from(role) {
-        Ok(api::Role::Keeper) => "admin",
+    match v1::Role::try_from(role) {
+        Ok(v1::Role::Keeper) => "admin",
         _ => api_role_name(role),
     }
 }
 
 /// The name of a role in the API, which JSON output shows.
 pub fn api_role_name(role: i32) -> &'static str {
-    match api::Role::try_from(role) {
-        Ok(api::Role::Registrar) => "registrar",
-        Ok(api::Role::Responder) => "responder",
-        Ok(api::Role::Keeper) => "keeper",
-        Ok(api::Role::Auditor) => "auditor",
+    match v1::Role::try_from(role) {
+        Ok(v1::Role::Registrar) => "registrar",
+        Ok(v1::Role::Responder) => "responder",
+        Ok(v1::Role::Keeper) => "keeper",
+        Ok(v1::Role::Auditor) => "auditor",
         _ => "?",
     }
 }
@@ -193,7 +193,7 @@ impl OperatorCommand {
 
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::AddOperatorRequest {
+    let request = v1::AddOperatorRequest {
         name: args.name.clone(),
         roles: args.roles.iter().map(|role| role.role()).collect(),
         public_keys: args.keys.read()?,
@@ -208,7 +208,7 @@ async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
-    let limit = (args.all_owners || !args.owners.is_empty()).then(|| api::OwnerLimit {
+    let limit = (args.all_owners || !args.owners.is_empty()).then(|| v1::OwnerLimit {
         owners: args.owners.clone(),
     });
     let is_unchanged = args.roles.is_empty() && args.keys.is_empty() && args.expires.is_none();
@@ -219,7 +219,7 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         ));
     }
     let write = args.write.request()?;
-    let request = api::UpdateOperatorRequest {
+    let request = v1::UpdateOperatorRequest {
         name: args.name.clone(),
         roles: args.roles.iter().map(|role| role.role()).collect(),
         added_public_keys: args.keys.added()?,

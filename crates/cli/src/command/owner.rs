@@ -3,7 +3,7 @@
 use chancery_admin::{Failure, agent, pages, write::SECOND_PERSON_NEEDED};
 use chancery_client::{
     Client,
-    api::{self, subject::Subject},
+    v1::{self, subject::Subject},
 };
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -109,7 +109,7 @@ impl OwnerCommand {
 
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let (client, write) = (args.cluster.client()?, args.write.request()?);
-    let request = api::AddOwnerRequest {
+    let request = v1::AddOwnerRequest {
         tenant: args.tenant.then_some(true),
         name: args.name.clone(),
         description: args.description.clone(),
@@ -148,8 +148,8 @@ pub async fn check_is_tenant(client: &Client, name: &str) -> Result<(), Failure>
 }
 
 /// Fetches all owners, reading every page of the list.
-async fn owners(client: &Client, min_revision: String) -> Result<Vec<api::Owner>, Failure> {
-    let request = api::ListOwnersRequest {
+async fn owners(client: &Client, min_revision: String) -> Result<Vec<v1::Owner>, Failure> {
+    let request = v1::ListOwnersRequest {
         min_revision,
         ..Default::default()
     };
@@ -177,7 +177,7 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
     }
     let client = args.cluster.client()?;
     check_is_known(&client, &args.name).await?;
-    let is_tenant = |it: &api::Owner| it.tenant() && [&args.name, &args.to].contains(&&it.name);
+    let is_tenant = |it: &v1::Owner| it.tenant() && [&args.name, &args.to].contains(&&it.name);
     if owners(&client, String::new()).await?.iter().any(is_tenant) {
         return Err(Failure::refused(
             "this transfer would change the tenant of the agents' tokens",
@@ -185,7 +185,7 @@ async fn leave(args: &LeaveArgs, output: Output) -> Result<(), Failure> {
         .next("if you mean that, move each agent with `chancery agent update --owner`"));
     }
     let agents = of_owner(&client, &args.name).await?;
-    let is_suspended = |agent: &api::Agent| {
+    let is_suspended = |agent: &v1::Agent| {
         let mut causes = agent
             .suspensions
             .iter()

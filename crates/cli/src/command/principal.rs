@@ -3,7 +3,7 @@
 use chancery_admin::{Failure, pages, stop};
 use chancery_client::{
     Client,
-    api::{self, principal::Kind, remove_principal_request::Principal as Removed},
+    v1::{self, principal::Kind, remove_principal_request::Principal as Removed},
 };
 use clap::Args;
 
@@ -21,12 +21,12 @@ pub struct RemoveArgs {
 }
 
 /// Reads all operators and services, page by page.
-pub async fn principals(args: &ListArgs) -> Result<Vec<api::Principal>, Failure> {
+pub async fn principals(args: &ListArgs) -> Result<Vec<v1::Principal>, Failure> {
     all(&args.cluster.client()?, args.read.min_revision()).await
 }
 
-async fn all(client: &Client, min_revision: String) -> Result<Vec<api::Principal>, Failure> {
-    let request = api::ListPrincipalsRequest {
+async fn all(client: &Client, min_revision: String) -> Result<Vec<v1::Principal>, Failure> {
+    let request = v1::ListPrincipalsRequest {
         min_revision,
         ..Default::default()
     };
@@ -42,12 +42,12 @@ pub async fn remove(
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
-    let request = api::RemovePrincipalRequest {
+    let request = v1::RemovePrincipalRequest {
         principal: Some(removed.clone()),
         leave_no_responder,
         ..Default::default()
     };
-    let is_removed = |principal: &api::Principal| match (&principal.kind, &removed) {
+    let is_removed = |principal: &v1::Principal| match (&principal.kind, &removed) {
         (Some(Kind::Operator(operator)), Removed::Operator(name)) => operator.name == *name,
         (Some(Kind::Service(service)), Removed::Service(name)) => service.name == *name,
         _ => false,

@@ -8,7 +8,7 @@ use chancery_admin::{
     new_file::check_is_new,
     time::{DurationArg, instant},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_credential::TokenId;
 use chancery_files::managed::write_new_public;
 use chancery_transparency::{Head, Mint, MintProof, TlogProof};
@@ -164,10 +164,10 @@ async fn find(
     nodes: &[(String, Client)],
     patient: &[(String, Client)],
     token: TokenId,
-) -> Result<api::ProveMintResponse, Failure> {
+) -> Result<v1::ProveMintResponse, Failure> {
     let (mut unknown, mut failed) = (None, None);
     for ((node, quick), (_, client)) in nodes.iter().zip(patient) {
-        if let Err(away) = ask(quick, &api::GetCheckpointRequest::default()).await
+        if let Err(away) = ask(quick, &v1::GetCheckpointRequest::default()).await
             && away.kind == Kind::Outage
         {
             let message = format!(
@@ -179,7 +179,7 @@ async fn find(
         }
         let token_id = token.to_string();
         match client
-            .send(api::ProveMintRequest {
+            .send(v1::ProveMintRequest {
                 token_id,
                 ..Default::default()
             })
@@ -212,7 +212,7 @@ async fn find_at_replicas(
     nodes: &[(String, Client)],
     patient: &[(String, Client)],
     token: TokenId,
-) -> Option<api::ProveMintResponse> {
+) -> Option<v1::ProveMintResponse> {
     for ((_, quick), (_, client)) in nodes.iter().zip(patient) {
         let Ok(status) = chancery_admin::membership::status(quick).await else {
             continue;
@@ -220,9 +220,9 @@ async fn find_at_replicas(
         let replicas = status
             .nodes
             .iter()
-            .filter(|it| !it.pool.is_empty() && it.standing() == api::node::Standing::Learner);
+            .filter(|it| !it.pool.is_empty() && it.standing() == v1::node::Standing::Learner);
         for replica in replicas {
-            let request = api::ProveMintRequest {
+            let request = v1::ProveMintRequest {
                 token_id: token.to_string(),
                 node: replica.number,
             };

@@ -1,7 +1,7 @@
 //! `chancery service`: the services that verify tokens, and their audiences.
 
 use chancery_admin::{Failure, introspection::IntrospectionView};
-use chancery_client::api::{self, principal::Kind, remove_principal_request::Principal as Removed};
+use chancery_client::v1::{self, principal::Kind, remove_principal_request::Principal as Removed};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -116,7 +116,7 @@ impl ServiceCommand {
 
 async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::AddServiceRequest {
+    let request = v1::AddServiceRequest {
         name: args.name.clone(),
         audiences: args.audiences.clone(),
         public_keys: args.keys.read()?,
@@ -143,7 +143,7 @@ async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
         ));
     }
     let write = args.write.request()?;
-    let request = api::UpdateServiceRequest {
+    let request = v1::UpdateServiceRequest {
         name: args.name.clone(),
         audiences: args.audiences.clone(),
         added_public_keys: args.keys.added()?,

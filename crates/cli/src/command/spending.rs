@@ -4,7 +4,7 @@ use std::time::{Duration, SystemTime};
 
 use chancery_admin::{Failure, caller::agent_id, time::Moment};
 use chancery_budget::Unit;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::digest::{Totals, cost};
 use clap::Args;
 use serde_json::{Value, json};
@@ -82,7 +82,7 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
             .into_iter()
             .filter(|it| args.by.iter().any(|by| by == it.0)),
     );
-    let mut request = api::ListSpendingRequest::default();
+    let mut request = v1::ListSpendingRequest::default();
     (request.since_ms, request.until_ms) = (since_ms, until_ms.unwrap_or(0));
     request.owner = args.owner.clone().unwrap_or_default();
     request.connection = args
@@ -172,7 +172,7 @@ pub async fn run(args: &SpendingArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-fn view(sum: &api::Spending, output: Output) -> Value {
+fn view(sum: &v1::Spending, output: Output) -> Value {
     let is_priced = sum.calls == 0 || sum.unpriced_calls < sum.calls;
     let mut view = json!({
         "day": (sum.day_ms != 0).then(|| date(sum.day_ms)),

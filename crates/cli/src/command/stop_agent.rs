@@ -11,9 +11,8 @@ use chancery_admin::{
     stop::{Stop, agent_id_to_stop},
 };
 use chancery_client::{
-    Client,
-    api::{self, subject::Subject},
-    reasons,
+    Client, reasons,
+    v1::{self, subject::Subject},
 };
 use chancery_signin::login::person::is_person;
 use clap::Args;
@@ -66,9 +65,9 @@ async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
         return Ok(());
     };
     // Unlike `Get`, `Can` recognizes a recently expired agent, for any audience.
-    let request = api::CanRequest {
+    let request = v1::CanRequest {
         agent: id.to_owned(),
-        request: Some(api::MintRequest {
+        request: Some(v1::MintRequest {
             audience: "any".to_owned(),
             ..api::MintRequest::default()
         }),
@@ -95,14 +94,14 @@ pub async fn run(args: &StopArgs, output: Output) -> Result<(), Failure> {
 async fn end_own_runs(args: &StopArgs, output: Output) -> Result<(), Failure> {
     let until_done = !(args.write.is_bounded() || args.cluster.is_bounded());
     let client = args.cluster.client()?;
-    let mut request = api::ListInstancesRequest::default();
+    let mut request = v1::ListInstancesRequest::default();
     if let Some(name) = &args.agent {
         request.agent = agent_id(&client, name).await?;
     }
     let (mut ended, mut last) = (Vec::new(), None);
     for run in pages::all(&client, request).await? {
         let write = args.write.stop(until_done, output)?;
-        let request = api::EndInstanceRequest {
+        let request = v1::EndInstanceRequest {
             number: run.number,
             ..Default::default()
         };

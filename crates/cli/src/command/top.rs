@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, time::DurationArg};
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_doctor::{NodeReport, examine};
 use clap::Args;
 use futures::future::join_all;
@@ -130,7 +130,7 @@ fn headline(nodes: &[NodeReport]) -> String {
     let Some(status) = answered.max_by_key(|status| status.revision) else {
         return "no node is reachable\n".to_owned();
     };
-    let api::StatusResponse {
+    let v1::StatusResponse {
         trust_domain,
         agents,
         epoch,
@@ -195,7 +195,7 @@ fn row(node: &NodeReport, before: &mut BTreeMap<String, Counts>) -> Row {
     }
 }
 
-const fn role(status: &api::StatusResponse) -> &'static str {
+const fn role(status: &v1::StatusResponse) -> &'static str {
     match status {
         it if it.draining => "draining",
         it if !it.fresh => "stale",

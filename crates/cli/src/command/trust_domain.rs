@@ -7,7 +7,7 @@ use chancery_admin::{
     federated_status::{TIMEOUT, asking},
     time::instant,
 };
-use chancery_client::api;
+use chancery_client::v1;
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -151,7 +151,7 @@ async fn check(verb: Verb, args: &PutArgs) -> Result<(), Failure> {
     let listed = args
         .cluster
         .client()?
-        .send(api::ListTrustDomainsRequest::default())
+        .send(v1::ListTrustDomainsRequest::default())
         .await?;
     let mut known = listed
         .trust_domains
@@ -171,8 +171,8 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
             .map(chancery_files::managed::read)
             .transpose()
     };
-    let request = api::PutTrustDomainRequest {
-        trust_domain: Some(api::TrustDomain {
+    let request = v1::PutTrustDomainRequest {
+        trust_domain: Some(v1::TrustDomain {
             name: args.name.clone(),
             bundle_url: args.bundle_url.clone(),
             endpoint_id: args.endpoint_id.clone().unwrap_or_default(),
@@ -192,7 +192,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn views(read: &ReadArgs, cluster: &ClusterAccess) -> Result<Vec<TrustDomainView>, Failure> {
-    let request = api::ListTrustDomainsRequest {
+    let request = v1::ListTrustDomainsRequest {
         min_revision: read.min_revision(),
         ..Default::default()
     };
@@ -205,7 +205,7 @@ async fn views(read: &ReadArgs, cluster: &ClusterAccess) -> Result<Vec<TrustDoma
     Ok(views)
 }
 
-fn view(status: api::TrustDomainStatus) -> TrustDomainView {
+fn view(status: v1::TrustDomainStatus) -> TrustDomainView {
     let domain = status.trust_domain.unwrap_or_default();
     TrustDomainView {
         name: domain.name,
@@ -236,7 +236,7 @@ async fn show(args: &ShowArgs, output: Output) -> Result<(), Failure> {
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::RemoveTrustDomainRequest {
+    let request = v1::RemoveTrustDomainRequest {
         name: args.name.clone(),
         ..Default::default()
     };

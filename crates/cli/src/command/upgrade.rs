@@ -5,7 +5,7 @@ use std::time::Duration;
 use chancery_admin::{
     Failure, membership::is_member, people, time::DurationArg, write::CommittedView,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use clap::{Args, Subcommand};
 use futures::future::join_all;
 use serde::Serialize;
@@ -82,7 +82,7 @@ async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
         .filter(|it| is_member(it));
     // Without a version, a node of the previous release would confirm that release's version.
     let newest = members.filter_map(|it| it.knows_version).max();
-    let request = api::UpgradeRequest {
+    let request = v1::UpgradeRequest {
         version: args.version.or(newest).unwrap_or(0),
         ..Default::default()
     };
@@ -102,9 +102,9 @@ async fn upgrade(args: &UpgradeArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// The statuses of the nodes that answer.
-async fn statuses(cluster: &ClusterArgs) -> Result<Vec<api::StatusResponse>, Failure> {
+async fn statuses(cluster: &ClusterArgs) -> Result<Vec<v1::StatusResponse>, Failure> {
     let clients = cluster.refreshed().await?.client_per_node(TIMEOUT)?;
-    let ask = |client: &Client| client.send(api::StatusRequest::default()).into_future();
+    let ask = |client: &Client| client.send(v1::StatusRequest::default()).into_future();
     let answers = join_all(clients.iter().map(|(_, client)| ask(client))).await;
     Ok(answers.into_iter().flatten().collect())
 }

@@ -12,9 +12,8 @@ use chancery_admin::{
     write::CommittedView,
 };
 use chancery_client::{
-    Client, ClusterId,
-    api::{self, subject::Subject},
-    reasons,
+    Client, ClusterId, reasons,
+    v1::{self, subject::Subject},
 };
 use chancery_credential::InstanceNumber;
 use clap::Args;
@@ -174,7 +173,7 @@ async fn subject_to_stop(
     if let Subject::Agent(name) = &mut subject {
         if args.subject.is_person() {
             let platforms = write
-                .retry(client.send(api::ListPlatformsRequest::default()))
+                .retry(client.send(v1::ListPlatformsRequest::default()))
                 .await?;
             for other in namesakes(&platforms, name) {
                 output.note_always(&format!(
@@ -195,8 +194,8 @@ async fn subject_to_stop(
     Ok((subject, shown))
 }
 
-fn message(subject: &Subject) -> Option<api::Subject> {
-    Some(api::Subject {
+fn message(subject: &Subject) -> Option<v1::Subject> {
+    Some(v1::Subject {
         subject: Some(subject.clone()),
     })
 }
@@ -211,7 +210,7 @@ pub async fn suspend_subject(
     name: String,
     output: Output,
 ) -> Result<bool, Failure> {
-    let request = api::SuspendRequest {
+    let request = v1::SuspendRequest {
         subject: message(&subject),
         ..Default::default()
     };
@@ -295,7 +294,7 @@ async fn resume_subject(
     let mut subject = named.subject()?;
     if let Some(Subject::Agent(name)) = &mut subject.subject {
         *name = if named.is_person() {
-            let platforms = client.send(api::ListPlatformsRequest::default()).await?;
+            let platforms = client.send(v1::ListPlatformsRequest::default()).await?;
             person_id(&platforms, name)?
         } else {
             agent_id(&client, name).await?
@@ -309,7 +308,7 @@ async fn resume_subject(
         Some(agent) => is_throttled(&client, agent).await,
         None => false,
     };
-    let request = api::ResumeRequest {
+    let request = v1::ResumeRequest {
         subject: Some(subject),
         guarded: !args.force,
         ..Default::default()
@@ -337,7 +336,7 @@ async fn resume_subject(
     }
     let lifted = answer.lifted.into_iter();
     view.lifted =
-        (lifted.map(|api::SuspendedBy { actor, reason }| LiftedView { actor, reason })).collect();
+        (lifted.map(|v1::SuspendedBy { actor, reason }| LiftedView { actor, reason })).collect();
     view.show(output)?;
     if !view.lifted.is_empty() {
         let each = view
@@ -371,7 +370,7 @@ pub async fn revoke_tokens(args: &VerbArgs, output: Output) -> Result<(), Failur
     let write = args.write.stop(&args.cluster, output)?;
     let client = args.cluster.client()?;
     let (subject, name) = subject_to_stop(args, &client, &write, output).await?;
-    let request = api::RevokeHeldRequest {
+    let request = v1::RevokeHeldRequest {
         subject: message(&subject),
         ..Default::default()
     };
@@ -405,7 +404,7 @@ fn or_suspend(failure: Failure) -> Failure {
 
 /// Warns that resuming an agent reactivates its instances, whose keys may have been stolen.
 async fn note_instances(client: &Client, agent: &str, output: Output) {
-    let request = api::ListInstancesRequest {
+    let request = v1::ListInstancesRequest {
         agent: agent.to_owned(),
         page_size: 1,
         ..api::ListInstancesRequest::default()

@@ -9,8 +9,10 @@ use chancery_admin::{
 };
 use chancery_client::{
     Idempotence,
-    api::revocation_service_client::RevocationServiceClient,
-    api::{self, view_change::Change, watch_response::Event},
+    v1::{
+        self, revocation_service_client::RevocationServiceClient, view_change::Change,
+        watch_response::Event,
+    },
 };
 use chancery_credential::{ConsistencyToken, TokenId};
 use clap::Args;
@@ -69,7 +71,7 @@ pub async fn run(args: &WatchArgs, output: Output) -> Result<(), Failure> {
         output,
     };
     loop {
-        let request = api::WatchRequest {
+        let request = v1::WatchRequest {
             max_age_ms: max_age.unwrap_or(0),
             since: state.since.clone(),
             ..Default::default()
@@ -91,16 +93,13 @@ struct WatchState {
     /// The consistency token of the last change that was shown; empty at first.
     since: String,
     /// The parts of a snapshot that have arrived.
-    snapshot: Vec<api::ViewChange>,
+    snapshot: Vec<v1::ViewChange>,
     output: Output,
 }
 
 impl WatchState {
     /// Shows a feed until it ends, and returns why it ended.
-    async fn follow(
-        &mut self,
-        feed: &mut Streaming<api::WatchResponse>,
-    ) -> Result<String, Failure> {
+    async fn follow(&mut self, feed: &mut Streaming<v1::WatchResponse>) -> Result<String, Failure> {
         self.snapshot.clear();
         loop {
             match feed.message().await {
@@ -115,12 +114,12 @@ impl WatchState {
     }
 
     /// Whether a delta follows directly on the last change that was shown.
-    fn continues(&self, delta: &api::ViewDelta) -> bool {
+    fn continues(&self, delta: &v1::ViewDelta) -> bool {
         let reached: Option<ConsistencyToken> = self.since.parse().ok();
         reached.is_none_or(|reached| reached.revision.0 == delta.previous)
     }
 
-    fn show(&mut self, response: api::WatchResponse) -> Result<(), Failure> {
+    fn show(&mut self, response: v1::WatchResponse) -> Result<(), Failure> {
         match response.event {
             Some(Event::Snapshot(part)) => {
                 self.snapshot.extend(part.changes);
@@ -163,7 +162,7 @@ fn ended(status: &Status) -> Failure {
         .next("run `chancery whoami` to check your identity and roles")
 }
 
-fn show(revision: u64, changes: Vec<api::ViewChange>, output: Output) -> Result<(), Failure> {
+fn show(revision: u64, changes: Vec<v1::ViewChange>, output: Output) -> Result<(), Failure> {
     for change in changes {
         // Log time changes each second, and is of no use in a table.
         if !output.is_json() && matches!(change.change, Some(Change::Time(_))) {

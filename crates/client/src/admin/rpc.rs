@@ -1,6 +1,6 @@
 //! One typed call for every RPC.
 
-use chancery_wire::api;
+use chancery_wire::v1;
 use futures::future::BoxFuture;
 use prost::Message;
 use tonic::Streaming;
@@ -43,8 +43,8 @@ impl Client {
 
 macro_rules! implement {
     (Call, $request:ident, $response:ident, $path:literal) => {
-        impl Rpc for api::$request {
-            type Prepared = Call<api::$response>;
+        impl Rpc for v1::$request {
+            type Prepared = Call<v1::$response>;
 
             #[inline]
             fn prepare(self, client: &Client) -> Self::Prepared {
@@ -54,8 +54,8 @@ macro_rules! implement {
         }
     };
     (Command, $request:ident, $response:ident, $path:literal) => {
-        impl Rpc for api::$request {
-            type Prepared = Command<api::$response>;
+        impl Rpc for v1::$request {
+            type Prepared = Command<v1::$response>;
 
             #[inline]
             fn prepare(mut self, client: &Client) -> Self::Prepared {
@@ -69,8 +69,8 @@ macro_rules! implement {
         }
     };
     (Stream, $request:ident, $response:ident, $path:literal) => {
-        impl Rpc for api::$request {
-            type Prepared = BoxFuture<'static, Result<Streaming<api::$response>, Error>>;
+        impl Rpc for v1::$request {
+            type Prepared = BoxFuture<'static, Result<Streaming<v1::$response>, Error>>;
 
             #[inline]
             fn prepare(self, client: &Client) -> Self::Prepared {
@@ -80,8 +80,8 @@ macro_rules! implement {
         }
     };
     (Duplex, $request:ident, $response:ident, $path:literal) => {
-        impl Rpc for api::$request {
-            type Prepared = BoxFuture<'static, Result<Duplex<Self, api::$response>, Error>>;
+        impl Rpc for v1::$request {
+            type Prepared = BoxFuture<'static, Result<Duplex<Self, v1::$response>, Error>>;
 
             #[inline]
             fn prepare(self, client: &Client) -> Self::Prepared {

@@ -166,10 +166,10 @@ impl Calls {
 
     /// Drains the buffer, and returns its calls decoded.
     #[cfg(test)]
-    pub(crate) fn take(&self) -> Vec<chancery_wire::api::TokenCalls> {
+    pub(crate) fn take(&self) -> Vec<chancery_wire::v1::TokenCalls> {
         use prost::Message as _;
         let batches = self.buffer.lock().take().batches();
-        let decode = |bytes: &[u8]| chancery_wire::api::ReportCallsRequest::decode(bytes).unwrap();
+        let decode = |bytes: &[u8]| chancery_wire::v1::ReportCallsRequest::decode(bytes).unwrap();
         (batches.iter().flat_map(|it| decode(&it.encoded).tokens)).collect()
     }
 }

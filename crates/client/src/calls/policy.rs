@@ -2,7 +2,7 @@
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
-use chancery_wire::api::{self, call_service_client::CallServiceClient};
+use chancery_wire::v1::{self, call_service_client::CallServiceClient};
 use tonic::{Status, transport::Channel};
 
 use super::{Calls, Phase};
@@ -24,7 +24,7 @@ impl Calls {
 
     async fn stream_policy(&self, channel: Channel) -> Result<(), Status> {
         let mut client = CallServiceClient::new(channel);
-        let request = api::WatchCallPolicyRequest::default();
+        let request = v1::WatchCallPolicyRequest::default();
         let mut policies = client.watch_call_policy(request).await?.into_inner();
         while let Some(policy) = policies.message().await? {
             self.set_policy(&policy);
@@ -32,7 +32,7 @@ impl Calls {
         Ok(())
     }
 
-    pub(crate) fn set_policy(&self, policy: &api::WatchCallPolicyResponse) {
+    pub(crate) fn set_policy(&self, policy: &v1::WatchCallPolicyResponse) {
         let state = policy.consistency_token.parse().ok();
         // A node that lags must not undo a throttle that this verifier has acknowledged.
         if state.is_some_and(|state| self.throttles_gate.is_past(state)) {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use chancery_enforcement::{Batch, BufferedCalls};
-use chancery_wire::api;
+use chancery_wire::v1;
 use parking_lot::Mutex;
 use prost::Message;
 use tonic::Code;
@@ -169,7 +169,7 @@ impl Reporter<'_> {
     pub(super) fn encode(&self, mut tokens: Vec<u8>, dropped: u64, unconfirmed: u64) -> Vec<u8> {
         let mut sequence = self.sequence.lock();
         *sequence += 1;
-        let mut head = api::RecordCallsRequest::default();
+        let mut head = v1::RecordCallsRequest::default();
         (head.process, head.sequence, head.time_ms) = (self.process, *sequence, now_ms());
         (head.dropped, head.unconfirmed) = (dropped, unconfirmed);
         head.is_open = self.calls.is_open.load(Ordering::SeqCst);
@@ -193,13 +193,13 @@ impl Reporter<'_> {
     }
 
     /// Sends one batch until a node stores or refuses it.
-    pub(super) async fn record(&self, batch: &[u8]) -> Result<api::RecordCallsResponse, Refusal> {
+    pub(super) async fn record(&self, batch: &[u8]) -> Result<v1::RecordCallsResponse, Refusal> {
         loop {
             let answer = Call::new(
                 self.client.clone(),
                 "/chancery.v1.CallService/RecordCalls",
                 Ok(batch.to_vec()),
-                api::RecordCallsResponse::decode,
+                v1::RecordCallsResponse::decode,
             );
             match answer.await {
                 Ok(stored) => return Ok(stored),

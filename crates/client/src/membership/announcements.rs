@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chancery_revocation::BootTime;
-use chancery_wire::api;
+use chancery_wire::v1;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -23,7 +23,7 @@ pub(crate) struct Announcements {
 
 /// The latest poll at the node.
 struct Poll {
-    report: api::ListMembersRequest,
+    report: v1::ListMembersRequest,
     version: u64,
     confirmed: Option<BootTime>,
 }
@@ -47,7 +47,7 @@ impl Announcements {
     }
 
     /// Records a poll that sent `report`. A caller that gets no members gets no version.
-    pub(super) fn polled(&self, report: api::ListMembersRequest, version: Option<u64>) {
+    pub(super) fn polled(&self, report: v1::ListMembersRequest, version: Option<u64>) {
         *self.poll.lock() = version.map(|version| Poll {
             report,
             version,
@@ -56,7 +56,7 @@ impl Announcements {
     }
 
     /// Whether a poll with `report` would tell neither side anything new.
-    pub(super) fn replace_poll(&self, report: &api::ListMembersRequest, now: BootTime) -> bool {
+    pub(super) fn replace_poll(&self, report: &v1::ListMembersRequest, now: BootTime) -> bool {
         self.poll.lock().as_ref().is_some_and(|poll| {
             let is_recent = |at: BootTime| now < at.plus(CONFIRMATION_LIFETIME);
             poll.confirmed.is_some_and(is_recent) && poll.report == *report
@@ -75,8 +75,8 @@ mod tests {
 
     use super::*;
 
-    fn reached(addresses: &[&str]) -> api::ListMembersRequest {
-        api::ListMembersRequest {
+    fn reached(addresses: &[&str]) -> v1::ListMembersRequest {
+        v1::ListMembersRequest {
             reachable: addresses.iter().map(ToString::to_string).collect(),
             ..Default::default()
         }

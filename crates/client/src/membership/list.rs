@@ -7,7 +7,7 @@ use std::{
 
 use chancery_credential::ConsistencyToken;
 use chancery_files::{MAX_KEY_FILE, durable, read};
-use chancery_wire::api;
+use chancery_wire::v1;
 use serde::{Deserialize, Serialize};
 
 use crate::pin::ClusterId;
@@ -36,7 +36,7 @@ pub(super) struct MemberList {
 
 impl MemberList {
     /// Builds the list from a node's response; `None` if that has no valid consistency token.
-    pub(super) fn new(seeds: &[String], response: api::ListMembersResponse) -> Option<Self> {
+    pub(super) fn new(seeds: &[String], response: v1::ListMembersResponse) -> Option<Self> {
         let state: ConsistencyToken = response.consistency_token.parse().ok()?;
         let members = response.members.into_iter().map(|member| Member {
             address: member.address,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use chancery_revocation::BootTime;
-use chancery_wire::api::{self, membership_service_client::MembershipServiceClient};
+use chancery_wire::v1::{self, membership_service_client::MembershipServiceClient};
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::{
     sync::Notify,
@@ -53,7 +53,7 @@ const NEARBY_MEMBERS: usize = 3;
 /// The outcome of `ListMembers` at one node.
 enum Reply {
     /// The member list, and the round-trip time of the request.
-    Members(api::ListMembersResponse, Duration),
+    Members(v1::ListMembersResponse, Duration),
     /// The node did not reply in time. It may be overloaded or unreachable.
     TimedOut,
     Failed,
@@ -402,10 +402,10 @@ impl Tracker {
         }
     }
 
-    fn report(&self) -> api::ListMembersRequest {
+    fn report(&self) -> v1::ListMembersRequest {
         let addresses = self.contacts.keys().cloned();
         let (reachable, unreachable) = addresses.partition(|address| self.is_reachable(address));
-        api::ListMembersRequest {
+        v1::ListMembersRequest {
             reachable,
             unreachable,
             ..Default::default()
@@ -436,7 +436,7 @@ impl Tracker {
 
 /// Requests the members from a node, twice if it is serving, because the first round-trip time
 /// includes the handshake.
-async fn probe(node: Option<Arc<Node>>, report: api::ListMembersRequest) -> Reply {
+async fn probe(node: Option<Arc<Node>>, report: v1::ListMembersRequest) -> Reply {
     let Some(node) = node else {
         return Reply::Failed;
     };
@@ -446,7 +446,7 @@ async fn probe(node: Option<Arc<Node>>, report: api::ListMembersRequest) -> Repl
     }
 }
 
-async fn ask(node: &Node, report: api::ListMembersRequest) -> Reply {
+async fn ask(node: &Node, report: v1::ListMembersRequest) -> Reply {
     let mut service = MembershipServiceClient::new(node.channel.clone());
     let began = SystemClock::boot();
     node.announcements.forget();

@@ -4,7 +4,7 @@ use std::{convert::Infallible, time::Duration};
 
 use chancery_credential::{Claims, ToolCall};
 use chancery_revocation::Change;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tower::{ServiceExt, service_fn};
 
 use super::*;
@@ -52,7 +52,7 @@ async fn call(
 /// Drains the buffered call records, as sorted lines of `count agent tool outcome reason`.
 fn recorded(fixture: &Fixture) -> Vec<String> {
     let mut lines = Vec::new();
-    for api::TokenCalls { token, calls } in fixture.verifier.calls().take() {
+    for v1::TokenCalls { token, calls } in fixture.verifier.calls().take() {
         let subject = token.unwrap().subject;
         let agent = subject.rsplit('/').next().unwrap();
         for it in calls {
@@ -128,9 +128,9 @@ async fn a_slow_request_is_recorded_while_it_runs() {
 #[tokio::test]
 async fn a_throttled_agent_gets_retry_after_even_with_reporting_off() {
     let (fixture, good) = (Fixture::strict(), token(&claims()));
-    (fixture.verifier.calls()).set_policy(&api::WatchCallPolicyResponse {
+    (fixture.verifier.calls()).set_policy(&v1::WatchCallPolicyResponse {
         consistency_token: String::new(),
-        throttles: vec![api::CallThrottle {
+        throttles: vec![v1::CallThrottle {
             agent: claims().sub.to_string(),
             calls: 10,
             until_ms: (WALL + 600) * 1_000,

@@ -7,7 +7,7 @@ use std::sync::{
 
 use chancery_credential::{Audience, Claims, SpiffeId};
 use chancery_revocation::{ExpectationsRef, Reason, SignedToken};
-use chancery_wire::{api, reasons, v1};
+use chancery_wire::{reasons, v1};
 
 use super::{Accepted, Expectations, IncomingCall, Presented, RecordCall, Rejected, Verifier};
 use crate::calls::{CallReporting, Calls, Entry, now_ms};
@@ -181,7 +181,7 @@ impl Verifier {
 
     /// For gateways: like [`record`](Self::record), with details that a node accepts.
     #[doc(hidden)]
-    pub fn record_detailed(&self, token: &Accepted, call: &api::DetailedCall) {
+    pub fn record_detailed(&self, token: &Accepted, call: &v1::DetailedCall) {
         self.calls()
             .record(&token.aud, Some(&**token), detailed(call));
     }
@@ -192,7 +192,7 @@ impl Verifier {
     pub async fn record_in_advance(
         &self,
         token: &Accepted,
-        call: &api::DetailedCall,
+        call: &v1::DetailedCall,
         is_required: bool,
     ) -> bool {
         self.calls()
@@ -275,7 +275,7 @@ impl Verifier {
     }
 }
 
-fn detailed(call: &api::DetailedCall) -> Entry<'_> {
+fn detailed(call: &v1::DetailedCall) -> Entry<'_> {
     Entry {
         outcome: call.outcome(),
         reason: &call.reason,

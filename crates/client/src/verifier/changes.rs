@@ -6,7 +6,7 @@ use chancery_credential::{
     Subject, TokenId,
 };
 use chancery_revocation::Change;
-use chancery_wire::api::{self, view_change::Change as Wire};
+use chancery_wire::v1::{self, view_change::Change as Wire};
 use thiserror::Error;
 
 /// A change that this build cannot read.
@@ -18,11 +18,11 @@ use thiserror::Error;
 pub(crate) struct Unreadable(&'static str);
 
 /// Decodes changes in order. Fails if any of them is unreadable.
-pub(crate) fn decode_changes(changes: Vec<api::ViewChange>) -> Result<Vec<Change>, Unreadable> {
+pub(crate) fn decode_changes(changes: Vec<v1::ViewChange>) -> Result<Vec<Change>, Unreadable> {
     changes.into_iter().map(decode_change).collect()
 }
 
-fn decode_change(change: api::ViewChange) -> Result<Change, Unreadable> {
+fn decode_change(change: v1::ViewChange) -> Result<Change, Unreadable> {
     let change = change.change.ok_or(Unreadable("its kind"))?;
     Ok(match change {
         Wire::IssuerOpened(opened) => Change::IssuerOpened {
@@ -50,7 +50,7 @@ fn decode_change(change: api::ViewChange) -> Result<Change, Unreadable> {
     })
 }
 
-fn decode_keys(opened: &api::IssuerOpened) -> Result<IssuerKeys, Unreadable> {
+fn decode_keys(opened: &v1::IssuerOpened) -> Result<IssuerKeys, Unreadable> {
     let unreadable = |_| Unreadable("an issuer's key");
     let p256 = Some(&opened.p256).filter(|key| !key.is_empty());
     Ok(IssuerKeys {
@@ -61,8 +61,8 @@ fn decode_keys(opened: &api::IssuerOpened) -> Result<IssuerKeys, Unreadable> {
     })
 }
 
-fn decode_subject(subject: Option<api::Subject>) -> Result<Subject, Unreadable> {
-    use api::subject::Subject as Wire;
+fn decode_subject(subject: Option<v1::Subject>) -> Result<Subject, Unreadable> {
+    use v1::subject::Subject as Wire;
     let subject = subject.and_then(|subject| subject.subject);
     Ok(match subject.ok_or(Unreadable("a subject"))? {
         Wire::Agent(id) => Subject::Agent(id.parse().map_err(|_| Unreadable("an agent"))?),

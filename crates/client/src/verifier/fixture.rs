@@ -5,7 +5,7 @@ use chancery_credential::{
     SigningKey, TokenId,
 };
 use chancery_revocation::{BootTime, Change, Limits, SignedTokens, View};
-use chancery_wire::api;
+use chancery_wire::v1;
 use parking_lot::Mutex;
 
 use super::*;
@@ -55,9 +55,9 @@ pub(crate) fn opening(number: u32) -> Change {
 }
 
 /// The protobuf change that adds signing key `number`.
-pub(crate) fn opened(number: u32) -> api::ViewChange {
-    api::ViewChange {
-        change: Some(api::view_change::Change::IssuerOpened(api::IssuerOpened {
+pub(crate) fn opened(number: u32) -> v1::ViewChange {
+    v1::ViewChange {
+        change: Some(v1::view_change::Change::IssuerOpened(v1::IssuerOpened {
             number,
             node: 1,
             epoch: 1,

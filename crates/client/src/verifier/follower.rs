@@ -14,7 +14,7 @@ use std::{sync::Arc, time::Duration};
 
 use chancery_credential::{ConsistencyToken, Revision};
 use chancery_revocation::{BootTime, Change, Snapshot, View};
-use chancery_wire::api::{self, watch_response::Event};
+use chancery_wire::v1::{self, watch_response::Event};
 use thiserror::Error;
 
 use super::{
@@ -171,7 +171,7 @@ impl Follower {
     }
 
     /// Resets the state for a new feed stream, keeping the view. Returns the opening request.
-    pub(super) fn begin(&mut self) -> api::WatchRequest {
+    pub(super) fn begin(&mut self) -> v1::WatchRequest {
         self.end();
         let view = self.view.as_ref();
         let state = view.map(|view| view.consistency_token());
@@ -179,7 +179,7 @@ impl Follower {
         self.stage = Stage::AwaitingTerms {
             since: since.map(|state| state.revision),
         };
-        api::WatchRequest {
+        v1::WatchRequest {
             max_age_ms: self.max_age_ms,
             since: since.map_or_else(String::new, |state| state.to_string()),
             ping: None,
@@ -219,7 +219,7 @@ impl Follower {
         }
     }
 
-    fn receive_terms(&mut self, terms: &api::Terms) -> Result<(), FeedError> {
+    fn receive_terms(&mut self, terms: &v1::Terms) -> Result<(), FeedError> {
         let mut terms = Terms::of(terms).ok_or(FeedError::Terms)?;
         if self.max_age_ms > 0 {
             terms.max_age = terms.max_age.min(Duration::from_millis(self.max_age_ms));
@@ -268,7 +268,7 @@ impl Follower {
         }
     }
 
-    fn receive_part(&mut self, part: api::ViewSnapshot) -> Result<(), FeedError> {
+    fn receive_part(&mut self, part: v1::ViewSnapshot) -> Result<(), FeedError> {
         let Stage::AwaitingView { parts, .. } = &mut self.stage else {
             return Err(FeedError::OutOfOrder);
         };
@@ -298,7 +298,7 @@ impl Follower {
         Ok(())
     }
 
-    fn receive_delta(&mut self, delta: api::ViewDelta) -> Result<(), FeedError> {
+    fn receive_delta(&mut self, delta: v1::ViewDelta) -> Result<(), FeedError> {
         let (previous, revision) = (Revision(delta.previous), Revision(delta.revision));
         let at = match &self.stage {
             Stage::Live { at } => *at,
@@ -336,7 +336,7 @@ impl Follower {
         Ok(())
     }
 
-    fn receive_pong(&mut self, pong: &api::Pong) -> Result<Answered, FeedError> {
+    fn receive_pong(&mut self, pong: &v1::Pong) -> Result<Answered, FeedError> {
         let Stage::Live { at } = self.stage else {
             return Err(FeedError::OutOfOrder);
         };
@@ -362,7 +362,7 @@ impl Follower {
 
     /// The ping to send now, if the interval has passed, a change needs acknowledging, or a call
     /// needs a freshness proof later than `wanted`.
-    pub(super) fn ping(&mut self, now: BootTime, wanted: Option<BootTime>) -> Option<api::Ping> {
+    pub(super) fn ping(&mut self, now: BootTime, wanted: Option<BootTime>) -> Option<v1::Ping> {
         if self.ping_in(now, wanted)? > Duration::ZERO {
             return None;
         }
@@ -376,7 +376,7 @@ impl Follower {
         self.last_ping = Some(now);
         self.has_unreported_change = false;
         self.reported = revision;
-        Some(api::Ping {
+        Some(v1::Ping {
             sent: now.0,
             revision: revision.0,
         })

@@ -13,8 +13,8 @@ use arc_swap::ArcSwapOption;
 use chancery_credential::Revision;
 use chancery_revocation::{BootTime, Clock, Limits, View};
 use chancery_wire::{
-    api::{self, revocation_service_client::RevocationServiceClient},
     reasons,
+    v1::{self, revocation_service_client::RevocationServiceClient},
 };
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
@@ -145,7 +145,7 @@ impl Shared {
     }
 
     /// Waits for the policies that a message requires, and returns whether they arrived in time.
-    async fn has_policies(&self, required: Option<api::PolicyRevisions>) -> bool {
+    async fn has_policies(&self, required: Option<v1::PolicyRevisions>) -> bool {
         let Some((required, view)) = required.zip(self.view()) else {
             return true;
         };
@@ -267,7 +267,7 @@ async fn stream(
         follower.report_soon(shared.policy_revision());
         if let Some(ping) = follower.ping(now, wanted) {
             is_goodbye = ping.revision == GOODBYE;
-            let request = api::WatchRequest {
+            let request = v1::WatchRequest {
                 ping: Some(ping),
                 ..api::WatchRequest::default()
             };
@@ -278,7 +278,7 @@ async fn stream(
         let idle = follower.next_action_in(now, wanted).min(MAX_SLEEP);
         tokio::select! {
             message = feed.message() => {
-                let api::WatchResponse { event, policy, members_version } = match message {
+                let v1::WatchResponse { event, policy, members_version } = match message {
                     Ok(Some(message)) => message,
                     Ok(None) => return "the node closed the revocation stream".to_owned(),
                     Err(status) => return shared.record_status(&status),
@@ -322,14 +322,11 @@ async fn stream(
     }
 }
 
-type OpenFeed = (
-    mpsc::Sender<api::WatchRequest>,
-    Streaming<api::WatchResponse>,
-);
+type OpenFeed = (mpsc::Sender<v1::WatchRequest>, Streaming<v1::WatchResponse>);
 
 async fn open(
     shared: &Shared,
-    first: api::WatchRequest,
+    first: v1::WatchRequest,
     node: &Node,
     retry: RetryPolicy,
 ) -> Result<OpenFeed, String> {

@@ -44,7 +44,7 @@ impl Verifier {
 #[cfg(test)]
 mod tests {
     use chancery_credential::{Claims, SpiffeId};
-    use chancery_wire::api;
+    use chancery_wire::v1;
 
     use super::*;
     use crate::verifier::{
@@ -74,8 +74,8 @@ mod tests {
         });
         let (verifier, own) = (&fixture.verifier, fixture.accepted(&claims()));
         let added = verifier.throttles_added();
-        let mut policy = api::WatchCallPolicyResponse::default();
-        policy.throttles.push(api::CallThrottle {
+        let mut policy = v1::WatchCallPolicyResponse::default();
+        policy.throttles.push(v1::CallThrottle {
             agent: actor.to_string(),
             calls: 1,
             until_ms: u64::MAX,

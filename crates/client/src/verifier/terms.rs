@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use chancery_credential::{ConsistencyToken, Lineage};
 use chancery_revocation::{BootTime, Limits};
-use chancery_wire::api;
+use chancery_wire::v1;
 
 /// The subscription parameters that a node sends, such as the maximum age of the view.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ pub(super) struct Terms {
 
 impl Terms {
     /// Reads the terms that a node sent; `None` when they are invalid.
-    pub(super) fn of(terms: &api::Terms) -> Option<Self> {
+    pub(super) fn of(terms: &v1::Terms) -> Option<Self> {
         let state: ConsistencyToken = terms.consistency_token.parse().ok()?;
         let is_valid = terms.max_age_ms > 0 && terms.rho_percent < 100;
         is_valid.then(|| Self {
@@ -51,8 +51,8 @@ impl Terms {
 mod tests {
     use super::*;
 
-    fn wire() -> api::Terms {
-        api::Terms {
+    fn wire() -> v1::Terms {
+        v1::Terms {
             max_age_ms: 5_000,
             rho_percent: 10,
             leeway_s: 2,
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn invalid_subscription_terms_are_rejected() {
-        let without = |change: fn(&mut api::Terms)| {
+        let without = |change: fn(&mut v1::Terms)| {
             let mut terms = wire();
             change(&mut terms);
             Terms::of(&terms)

@@ -4,7 +4,7 @@
 
 use std::{fmt, time::SystemTime};
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_oauth::{OAuthClient, Reply};
 use http::Uri;
 use serde::{Deserialize, Serialize};
@@ -24,8 +24,8 @@ const HEADER_BYTES: usize = PREFIX.len() + 32;
 /// The secret of a `PutConnection` that lets gateways reseal an account to `key`. It has no tokens,
 /// so it can wait for approval while they are refreshed.
 #[must_use]
-pub fn key_change(key: &PublicSealingKey) -> api::SealedSecret {
-    api::SealedSecret {
+pub fn key_change(key: &PublicSealingKey) -> v1::SealedSecret {
+    v1::SealedSecret {
         key_id: key.id(),
         ciphertext: PREFIX.to_vec(),
     }
@@ -33,7 +33,7 @@ pub fn key_change(key: &PublicSealingKey) -> api::SealedSecret {
 
 /// Whether a connection signs in with OAuth.
 #[must_use]
-pub fn has_account(spec: &api::ConnectionSpec) -> bool {
+pub fn has_account(spec: &v1::ConnectionSpec) -> bool {
     Kind::of(spec) == Some(Kind::Account)
 }
 
@@ -56,8 +56,8 @@ pub fn now_ms() -> u64 {
 
 /// A step that applies only while the account is at the same position.
 #[must_use]
-pub fn update_request(account: &api::Account, step: api::AccountStep) -> api::UpdateAccountRequest {
-    let mut request = api::UpdateAccountRequest::default();
+pub fn update_request(account: &v1::Account, step: v1::AccountStep) -> v1::UpdateAccountRequest {
+    let mut request = v1::UpdateAccountRequest::default();
     request.connection.clone_from(&account.connection);
     request.sign_in = account.sign_in;
     request.generation = account.generation;
@@ -152,21 +152,17 @@ pub struct Binding<'a> {
     /// The cluster's trust domain.
     pub trust_domain: &'a str,
     /// The connection, with its endpoints.
-    pub spec: &'a api::ConnectionSpec,
-    /// See [`api::Account::sign_in`].
+    pub spec: &'a v1::ConnectionSpec,
+    /// See [`v1::Account::sign_in`].
     pub sign_in: u64,
-    /// See [`api::Account::generation`].
+    /// See [`v1::Account::generation`].
     pub generation: u64,
 }
 
 impl<'a> Binding<'a> {
     /// The binding of an account's current tokens.
     #[must_use]
-    pub fn of(
-        trust_domain: &'a str,
-        spec: &'a api::ConnectionSpec,
-        account: &api::Account,
-    ) -> Self {
+    pub fn of(trust_domain: &'a str, spec: &'a v1::ConnectionSpec, account: &v1::Account) -> Self {
         Self {
             trust_domain,
             spec,
@@ -191,7 +187,7 @@ impl<'a> Binding<'a> {
         &self,
         key: &PublicSealingKey,
         mut tokens: Tokens,
-    ) -> Result<api::SealedSecret, SealError> {
+    ) -> Result<v1::SealedSecret, SealError> {
         if tokens.sign_in_secret.is_empty() {
             tokens.sign_in_secret = vec![0; 32];
             aws_lc_rs::rand::fill(&mut tokens.sign_in_secret)
@@ -219,7 +215,7 @@ impl<'a> Binding<'a> {
     pub fn open(
         &self,
         keys: &[SealingKey],
-        sealed: &api::SealedSecret,
+        sealed: &v1::SealedSecret,
     ) -> Result<(Tokens, PublicSealingKey), String> {
         let key = keys.iter().find(|it| it.public().id() == sealed.key_id);
         let key = key.ok_or_else(|| format!("sealing key {} is missing", sealed.key_id))?;
@@ -228,7 +224,7 @@ impl<'a> Binding<'a> {
             .ciphertext
             .split_at_checked(HEADER_BYTES)
             .ok_or(unknown)?;
-        let inner = api::SealedSecret {
+        let inner = v1::SealedSecret {
             key_id: sealed.key_id.clone(),
             ciphertext: ciphertext.to_vec(),
         };
@@ -275,7 +271,7 @@ mod tests {
     fn tokens_open_only_as_their_own_sign_in_and_generation() {
         let (keys, spec) = (
             [SealingKey::generate().unwrap()],
-            api::ConnectionSpec::default(),
+            v1::ConnectionSpec::default(),
         );
         let at = |sign_in, generation| Binding {
             trust_domain: "a.org",

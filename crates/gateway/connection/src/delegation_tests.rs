@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, LazyLock};
 
-use chancery_client::{ToolLimit, api};
+use chancery_client::{ToolLimit, v1};
 use chancery_credential::{RuleKind, ToolCalls};
 use proptest::{collection::vec, prelude::*, sample::select};
 use serde_json::json;
@@ -27,7 +27,7 @@ static API: LazyLock<Arc<Api>> = LazyLock::new(|| {
     let routes = OPERATIONS.map(|name| {
         format!("[operations.'{name}']\nroutes = ['GET /{name}']\narguments.key = {{}}\narguments.n = {{ type = 'number' }}\n")
     });
-    Api::of(&api::ConnectionSpec::default(), &routes.concat()).unwrap()
+    Api::of(&v1::ConnectionSpec::default(), &routes.concat()).unwrap()
 });
 
 fn rule(text: &str) -> ToolCalls {

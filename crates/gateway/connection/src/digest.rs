@@ -3,7 +3,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use chancery_client::{Client, Error, api};
+use chancery_client::{Client, Error, v1};
 
 /// Reads one page of the call log.
 ///
@@ -11,10 +11,10 @@ use chancery_client::{Client, Error, api};
 /// As [`Client::search_calls`].
 pub async fn search(
     client: &Client,
-    query: api::ListCallsRequest,
-    filter: api::CallFilter,
-) -> Result<api::SearchCallsResponse, Error> {
-    let mut request = api::SearchCallsRequest::default();
+    query: v1::ListCallsRequest,
+    filter: v1::CallFilter,
+) -> Result<v1::SearchCallsResponse, Error> {
+    let mut request = v1::SearchCallsRequest::default();
     (request.query, request.filter) = (Some(query), Some(filter));
     client.send(request).await
 }
@@ -33,9 +33,9 @@ pub enum Effect {
 }
 
 impl Effect {
-    fn of(calls: &api::CallCount, details: Option<&api::CallDetails>) -> Self {
+    fn of(calls: &v1::CallCount, details: Option<&v1::CallDetails>) -> Self {
         match details {
-            _ if calls.outcome() != api::CallOutcome::Accepted => Self::Refusal,
+            _ if calls.outcome() != v1::CallOutcome::Accepted => Self::Refusal,
             Some(details) if details.is_change => Self::Change,
             Some(_) => Self::Read,
             None => Self::Unknown,
@@ -103,7 +103,7 @@ pub struct Digest {
 
 impl Digest {
     /// Adds a record. The order does not matter.
-    pub fn add(&mut self, record: &api::DetailedRecord) {
+    pub fn add(&mut self, record: &v1::DetailedRecord) {
         let (Some(token), Some(calls)) = (&record.token, &record.calls) else {
             return;
         };
@@ -114,7 +114,7 @@ impl Digest {
             Some(details) if !details.error.is_empty() => details.error.clone(),
             Some(details) if details.status == 0 => "result unknown".to_owned(),
             Some(details) => format!("HTTP {}", details.status),
-            None if calls.reason.is_empty() && calls.outcome() == api::CallOutcome::Throttled => {
+            None if calls.reason.is_empty() && calls.outcome() == v1::CallOutcome::Throttled => {
                 "throttled".to_owned()
             }
             None => calls.reason.clone(),
@@ -169,7 +169,7 @@ impl Totals {
     }
 
     /// Adds the calls of one record.
-    pub fn add(&mut self, calls: &api::CallCount, details: Option<&api::CallDetails>) {
+    pub fn add(&mut self, calls: &v1::CallCount, details: Option<&v1::CallDetails>) {
         let effect = Effect::of(calls, details);
         if self.calls == 0 || calls.time_ms < self.first_ms {
             self.first_ms = calls.time_ms;
@@ -184,7 +184,7 @@ impl Totals {
         }
         self.pending += u64::from(details.is_some_and(|it| it.is_pending));
         self.unclassified += u64::from(
-            effect != Effect::Refusal && details.is_some_and(api::CallDetails::is_unclassified),
+            effect != Effect::Refusal && details.is_some_and(v1::CallDetails::is_unclassified),
         );
         if let Some(usage) = details.and_then(|it| it.usage.as_ref()) {
             self.model_calls += 1;
@@ -209,7 +209,7 @@ impl Totals {
 
 /// A call's operations, or else its method and host, or its tool. An agent chooses parts of this text.
 #[must_use]
-pub fn action(call: &api::CallCount, details: Option<&api::CallDetails>) -> String {
+pub fn action(call: &v1::CallCount, details: Option<&v1::CallDetails>) -> String {
     let (method, tool) = (&call.method, &call.tool);
     match details {
         Some(details) if details.all_operations().next().is_some() => {
@@ -229,7 +229,7 @@ pub fn action(call: &api::CallCount, details: Option<&api::CallDetails>) -> Stri
 
 /// Describes each operation of a call, and then the probable ones.
 #[must_use]
-pub fn describe_all(details: &api::CallDetails) -> Vec<String> {
+pub fn describe_all(details: &v1::CallDetails) -> Vec<String> {
     let probable = details
         .probable_operations
         .iter()
@@ -247,7 +247,7 @@ pub fn describe_all(details: &api::CallDetails) -> Vec<String> {
 
 /// `pulls.merge(repo=acme/app)`. A `?` follows a value that is not exact.
 #[must_use]
-pub fn describe(operation: &api::CallOperation) -> String {
+pub fn describe(operation: &v1::CallOperation) -> String {
     let resources = Vec::from_iter(operation.resources.iter().map(|it| {
         let (name, value, mark) = (&it.name, &it.value, if it.is_inexact { "?" } else { "" });
         match value.contains([' ', ',', '(', ')', '?', '"']) {

@@ -1,6 +1,6 @@
 //! A fuzz target for each parser of this crate (see `chancery-fuzzing`).
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_oauth::OAuthClient;
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -76,7 +76,7 @@ pub fn sealing_key(input: &[u8]) -> bool {
 /// Every operation of an accepted file can be named in a grant.
 pub fn route_file(input: &[u8]) -> bool {
     let Ok(api) = Api::of(
-        &api::ConnectionSpec::default(),
+        &v1::ConnectionSpec::default(),
         &String::from_utf8_lossy(input),
     ) else {
         return false;
@@ -114,9 +114,9 @@ fn check_classification(input: &[u8]) -> Option<()> {
         ))
     };
     let headers: http::HeaderMap = words.filter_map(header).collect();
-    let spec = api::ConnectionSpec {
+    let spec = v1::ConnectionSpec {
         error_format: format.to_owned(),
-        provider: Some(api::Provider {
+        provider: Some(v1::Provider {
             kind: format.to_owned(),
             settings: Vec::new(),
         }),

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::api;
+use chancery_client::v1;
 use http::{HeaderName, HeaderValue, Response, StatusCode, header};
 use serde_json::{Value, json};
 
@@ -59,7 +59,7 @@ impl Refusal {
     /// A JSON-RPC request that is not allowed gets status 200 with a JSON-RPC error, because MCP
     /// clients end their session at other statuses.
     #[must_use]
-    pub fn response(&self, spec: Option<&api::ConnectionSpec>) -> Response<Bytes> {
+    pub fn response(&self, spec: Option<&v1::ConnectionSpec>) -> Response<Bytes> {
         let mut response = Response::new(Bytes::from(self.body(spec).to_string()));
         if self.request_id.is_none() || self.status != StatusCode::FORBIDDEN {
             *response.status_mut() = self.status;
@@ -117,7 +117,7 @@ impl Refusal {
         format!("event: error\ndata: {event}\n\n")
     }
 
-    fn body(&self, spec: Option<&api::ConnectionSpec>) -> Value {
+    fn body(&self, spec: Option<&v1::ConnectionSpec>) -> Value {
         let message = self.marked_message();
         let (reason, code) = (&self.reason, self.reason.to_ascii_lowercase());
         let kind = match self.status.as_u16() {
@@ -167,7 +167,7 @@ impl Refusal {
     }
 }
 
-fn is_microsoft_graph(spec: &api::ConnectionSpec) -> bool {
+fn is_microsoft_graph(spec: &v1::ConnectionSpec) -> bool {
     (spec.upstreams.iter()).any(|it| it.host.starts_with("graph.microsoft."))
 }
 
@@ -200,7 +200,7 @@ mod tests {
             ("", "/mcp", "/error/message"),
             ("unknown", "", "/message"),
         ] {
-            let response = refusal.response(Some(&api::ConnectionSpec {
+            let response = refusal.response(Some(&v1::ConnectionSpec {
                 error_format: format.to_owned(),
                 mcp_path: mcp_path.to_owned(),
                 ..api::ConnectionSpec::default()

@@ -5,7 +5,7 @@
 
 use std::borrow::Cow;
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_credential::{
     ArgumentLimit, ArgumentValues, ToolCall, ToolCallRefusal, ToolCalls, check_tool_call,
 };
@@ -249,8 +249,8 @@ impl HttpCall<'_> {
 
 /// Converts a grant's rule from its protobuf message. Returns `None` if the rule is malformed.
 #[must_use]
-pub fn rule_from_message(limit: &api::ToolCalls) -> Option<ToolCalls> {
-    let argument = |it: &api::ArgumentLimit| ArgumentLimit {
+pub fn rule_from_message(limit: &v1::ToolCalls) -> Option<ToolCalls> {
+    let argument = |it: &v1::ArgumentLimit| ArgumentLimit {
         name: it.name.clone(),
         values: match it.one_of.is_empty() {
             true => ArgumentValues::Between(it.minimum, it.maximum),

@@ -5,7 +5,7 @@
 use std::{fmt, str::FromStr};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use chancery_client::api;
+use chancery_client::v1;
 use prost::Message;
 use rustls::crypto::{
     aws_lc_rs::hpke::DH_KEM_X25519_HKDF_SHA256_CHACHA20_POLY1305 as SUITE,
@@ -64,16 +64,16 @@ impl PublicSealingKey {
     pub fn seal(
         &self,
         trust_domain: &str,
-        spec: &api::ConnectionSpec,
+        spec: &v1::ConnectionSpec,
         secret: &[u8],
-    ) -> Result<api::SealedSecret, SealError> {
+    ) -> Result<v1::SealedSecret, SealError> {
         if !(1..=MAX_SECRET_BYTES).contains(&secret.len()) {
             return Err(SealError::Length);
         }
         let (data, key) = (associated_data(trust_domain, spec), self.0.to_vec());
         let sealed = SUITE.seal(INFO, &data, secret, &HpkePublicKey(key));
         let (encapsulated, ciphertext) = sealed.map_err(library)?;
-        Ok(api::SealedSecret {
+        Ok(v1::SealedSecret {
             key_id: self.id(),
             ciphertext: [encapsulated.0, ciphertext].concat(),
         })
@@ -133,7 +133,7 @@ impl SealingKey {
                 public: PublicSealingKey(public.try_into().ok()?),
             };
             // Check that the private and public keys match, by sealing and decrypting a message.
-            let spec = api::ConnectionSpec::default();
+            let spec = v1::ConnectionSpec::default();
             let sealed = key.public.seal("", &spec, b"check").ok()?;
             key.open("", &spec, &sealed).is_ok().then_some(key)
         };
@@ -161,8 +161,8 @@ impl SealingKey {
     pub fn open(
         &self,
         trust_domain: &str,
-        spec: &api::ConnectionSpec,
-        sealed: &api::SealedSecret,
+        spec: &v1::ConnectionSpec,
+        sealed: &v1::SealedSecret,
     ) -> Result<Zeroizing<Vec<u8>>, SealError> {
         let parts = sealed.ciphertext.split_at_checked(KEY_BYTES);
         let (encapsulated, ciphertext) = parts.ok_or(SealError::Mismatch)?;
@@ -181,7 +181,7 @@ impl fmt::Debug for SealingKey {
 
 /// The trust domain, a zero byte, and the connection in protobuf with its fields in order. A gateway
 /// drops fields that it does not know, so it cannot open the secret of a connection that uses them.
-fn associated_data(trust_domain: &str, spec: &api::ConnectionSpec) -> Vec<u8> {
+fn associated_data(trust_domain: &str, spec: &v1::ConnectionSpec) -> Vec<u8> {
     [trust_domain.as_bytes(), &[0], &spec.encode_to_vec()].concat()
 }
 
@@ -193,13 +193,13 @@ fn library(error: rustls::Error) -> SealError {
 mod tests {
     use super::*;
 
-    fn spec(host: &str) -> api::ConnectionSpec {
-        api::ConnectionSpec {
+    fn spec(host: &str) -> v1::ConnectionSpec {
+        v1::ConnectionSpec {
             name: "api".to_owned(),
-            upstreams: vec![api::Upstream {
+            upstreams: vec![v1::Upstream {
                 host: host.to_owned(),
                 port: 443,
-                credential: Some(api::upstream::Credential::BasicUser(String::new())),
+                credential: Some(v1::upstream::Credential::BasicUser(String::new())),
             }],
             ..api::ConnectionSpec::default()
         }

@@ -1,6 +1,6 @@
 //! Reads the properties of a connection that have no field of their own in its description.
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_credential::ApiKind;
 
 /// The prefix of a host that is reached without TLS.
@@ -8,7 +8,7 @@ pub const PLAIN_HTTP_PREFIX: &str = "http://";
 
 /// The kind of a connection's API.
 #[must_use]
-pub fn api_kind(spec: &api::ConnectionSpec) -> ApiKind {
+pub fn api_kind(spec: &v1::ConnectionSpec) -> ApiKind {
     if let Some(stated) = &spec.api_kind {
         // A kind of a later release has no operations that this one knows.
         return stated.parse().unwrap_or_default();
@@ -23,26 +23,26 @@ pub fn api_kind(spec: &api::ConnectionSpec) -> ApiKind {
 
 /// Gives a connection this kind. It is stated only if the other fields imply another, so that older
 /// nodes and gateways can serve every connection that they would understand.
-pub fn set_api_kind(spec: &mut api::ConnectionSpec, kind: ApiKind) {
+pub fn set_api_kind(spec: &mut v1::ConnectionSpec, kind: ApiKind) {
     spec.api_kind = None;
     spec.api_kind = (api_kind(spec) != kind).then(|| kind.to_string());
 }
 
 /// Whether a server is reached without TLS.
 #[must_use]
-pub fn is_plain_http(upstream: &api::Upstream) -> bool {
+pub fn is_plain_http(upstream: &v1::Upstream) -> bool {
     upstream.host.starts_with(PLAIN_HTTP_PREFIX)
 }
 
 /// Whether the connection's servers receive a credential.
 #[must_use]
-pub fn has_credential(spec: &api::ConnectionSpec) -> bool {
+pub fn has_credential(spec: &v1::ConnectionSpec) -> bool {
     spec.upstreams.iter().any(|it| it.credential.is_some())
 }
 
 /// Each entry of `upstreams`, with the index of the secret that it receives. A server that takes
 /// several secret headers has an entry for each. The secrets are sealed together, one on each line.
-pub fn secret_indexes(spec: &api::ConnectionSpec) -> impl Iterator<Item = (&api::Upstream, usize)> {
+pub fn secret_indexes(spec: &v1::ConnectionSpec) -> impl Iterator<Item = (&v1::Upstream, usize)> {
     spec.upstreams.iter().enumerate().map(|(at, upstream)| {
         let earlier = spec.upstreams.iter().take(at);
         let same = earlier.filter(|it| it.host == upstream.host && it.port == upstream.port);
@@ -52,7 +52,7 @@ pub fn secret_indexes(spec: &api::ConnectionSpec) -> impl Iterator<Item = (&api:
 
 /// The number of secrets that are sealed together, if the connection has any.
 #[must_use]
-pub fn secret_count(spec: &api::ConnectionSpec) -> usize {
+pub fn secret_count(spec: &v1::ConnectionSpec) -> usize {
     secret_indexes(spec)
         .map(|(_, index)| index + 1)
         .max()

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::{Identity, api, cluster_version};
+use chancery_client::{Identity, cluster_version, v1};
 use http::{Request, Response, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper_util::rt::TokioIo;
@@ -73,7 +73,7 @@ impl GatewayStatus {
     ///
     /// # Errors
     /// Why it did not answer.
-    pub async fn fetch(gateway: &api::Gateway, address: &str) -> Result<Self, String> {
+    pub async fn fetch(gateway: &v1::Gateway, address: &str) -> Result<Self, String> {
         let request = Request::new(Bytes::new());
         let response = send(gateway, address, None, request, TIMEOUT, MAX_BYTES).await?;
         serde_json::from_slice(response.body()).map_err(|error| error.to_string())
@@ -82,8 +82,8 @@ impl GatewayStatus {
 
 /// A gateway's request for the connections, budgets and prices.
 #[must_use]
-pub fn configuration_request() -> api::WatchConfigurationRequest {
-    let mut request = api::WatchConfigurationRequest::default();
+pub fn configuration_request() -> v1::WatchConfigurationRequest {
+    let mut request = v1::WatchConfigurationRequest::default();
     request.capabilities.extend(cluster_version::capabilities());
     request
 }
@@ -92,7 +92,7 @@ pub fn configuration_request() -> api::WatchConfigurationRequest {
 #[derive(Clone, Copy)]
 pub struct GatewayCaller<'a> {
     /// The gateway.
-    pub gateway: &'a api::Gateway,
+    pub gateway: &'a v1::Gateway,
     /// One of its addresses.
     pub address: &'a str,
     /// The agent's identity.
@@ -190,7 +190,7 @@ pub fn error_message(body: &[u8]) -> Option<String> {
 }
 
 async fn send(
-    gateway: &api::Gateway,
+    gateway: &v1::Gateway,
     address: &str,
     identity: Option<&Identity>,
     mut request: Request<Bytes>,

@@ -3,7 +3,7 @@
 //! The agent chooses the request, and an operator pastes the suggestion into a shell. So a value that
 //! cannot be written safely becomes a placeholder, and never a wider rule.
 
-use chancery_client::{ToolLimit, api};
+use chancery_client::{ToolLimit, v1};
 use chancery_credential::{Alternative, MAX_TOOL_CALLS, Scope, ToolCalls};
 use serde_json::{Map, Value};
 
@@ -239,7 +239,7 @@ fn operation_rules(
     Some(suggested)
 }
 
-fn limit(name: &str, value: Option<&Value>) -> api::ArgumentLimit {
+fn limit(name: &str, value: Option<&Value>) -> v1::ArgumentLimit {
     match value {
         None => one_of(name, Alternative::Absent),
         Some(Value::String(text)) => one_of(name, Alternative::Literal(text)),
@@ -250,23 +250,23 @@ fn limit(name: &str, value: Option<&Value>) -> api::ArgumentLimit {
     }
 }
 
-fn one_of(name: &str, value: Alternative<'_>) -> api::ArgumentLimit {
+fn one_of(name: &str, value: Alternative<'_>) -> v1::ArgumentLimit {
     let value = if value.is_valid() {
         value
     } else {
         Alternative::Literal(PLACEHOLDER)
     };
-    api::ArgumentLimit {
+    v1::ArgumentLimit {
         name: name.to_owned(),
         one_of: vec![value.encode()],
         ..api::ArgumentLimit::default()
     }
 }
 
-fn text(tool: &str, arguments: Vec<api::ArgumentLimit>) -> String {
+fn text(tool: &str, arguments: Vec<v1::ArgumentLimit>) -> String {
     format!(
         "tool={}",
-        ToolLimit(api::ToolCalls {
+        ToolLimit(v1::ToolCalls {
             tool: tool.to_owned(),
             arguments,
             ..api::ToolCalls::default()

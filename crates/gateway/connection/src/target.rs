@@ -3,7 +3,7 @@
 
 use std::{borrow::Cow, fmt, net::Ipv4Addr, str::FromStr};
 
-use chancery_client::api;
+use chancery_client::v1;
 use percent_encoding::percent_decode_str;
 use thiserror::Error;
 
@@ -55,7 +55,7 @@ impl Authority {
     ///
     /// # Errors
     /// [`InvalidTarget::Host`].
-    pub fn of(upstream: &api::Upstream) -> Result<Self, InvalidTarget> {
+    pub fn of(upstream: &v1::Upstream) -> Result<Self, InvalidTarget> {
         let host = upstream.host.strip_prefix(crate::PLAIN_HTTP_PREFIX);
         format!("{}:{}", host.unwrap_or(&upstream.host), upstream.port).parse()
     }

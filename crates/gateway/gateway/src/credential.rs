@@ -1,7 +1,7 @@
 //! Encodes a connection's secret for an upstream server.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
-use chancery_client::api::upstream::Credential as Placement;
+use chancery_client::v1::upstream::Credential as Placement;
 use http::{HeaderName, HeaderValue, header::AUTHORIZATION};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
 use zeroize::Zeroizing;
@@ -69,7 +69,7 @@ fn basic(user: &str, secret: &[u8]) -> Zeroizing<Vec<u8>> {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::api::HeaderCredential;
+    use chancery_client::v1::HeaderCredential;
 
     use super::*;
 

@@ -16,7 +16,7 @@ use chancery_admin::{
     time::DurationArg,
     write::WriteRequest,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::GatewayStatus;
 use chancery_files::managed;
 use chancery_provision::gateway::{check_roots, create};
@@ -263,7 +263,7 @@ impl DevGateway {
         &self,
         client: &Client,
         directory: &Path,
-    ) -> Result<(api::Gateway, SocketAddr), Failure> {
+    ) -> Result<(v1::Gateway, SocketAddr), Failure> {
         let identity = read_identity(&directory.join(IDENTITY_FILE))?;
         let gateways = Registry::read(client, String::new()).await?.gateways;
         let known = gateways.iter().find(|it| it.name == NAME);
@@ -275,14 +275,14 @@ impl DevGateway {
                 .and_then(|listener| listener.local_addr())
                 .map_err(Failure::local)?,
         };
-        let gateway = api::Gateway {
+        let gateway = v1::Gateway {
             name: NAME.to_owned(),
             key_thumbprints: vec![identity.key_thumbprint().to_string()],
             addresses: vec![address.to_string()],
         };
         if known != Some(&gateway) {
             let write = WriteRequest::step("chancery dev")?;
-            let request = api::PutGatewayRequest {
+            let request = v1::PutGatewayRequest {
                 name: gateway.name.clone(),
                 public_keys: vec![identity.public_key().to_vec()],
                 addresses: gateway.addresses.clone(),
@@ -314,7 +314,7 @@ impl DevGateway {
     }
 }
 
-async fn until_ready(gateway: &api::Gateway, address: SocketAddr) {
+async fn until_ready(gateway: &v1::Gateway, address: SocketAddr) {
     let address = address.to_string();
     while !(GatewayStatus::fetch(gateway, &address).await).is_ok_and(|status| status.ready) {
         sleep(POLL_INTERVAL).await;

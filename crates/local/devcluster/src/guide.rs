@@ -9,7 +9,7 @@ use chancery_admin::{
     ClusterAccess, Failure, caller::who_am_i, membership::members, shell::shell_word,
     time::DurationArg, write::WriteRequest,
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_provision::workload_root::certify_nodes;
 
 use crate::{
@@ -74,7 +74,7 @@ async fn try_guide(
     if !personal::is_personal(&profile) {
         steps.push(format!("export CHANCERY_PROFILE={}", shell_word(&profile)));
     }
-    let agents = client.send(api::ListRequest::default()).await;
+    let agents = client.send(v1::ListRequest::default()).await;
     if agents.is_ok_and(|it| it.agents.is_empty()) {
         steps.extend(FIRST_STEPS.map(str::to_owned));
     }

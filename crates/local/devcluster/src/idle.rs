@@ -15,7 +15,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, pages, time::DurationArg};
-use chancery_client::api::{self, principal::Kind};
+use chancery_client::v1::{self, principal::Kind};
 use tokio::time::{Instant, sleep};
 
 const VARIABLE: &str = "CHANCERY_IDLE_TIMEOUT";
@@ -90,9 +90,9 @@ pub(crate) async fn until_idle(directory: &Path, port: u16, timeout: Duration) {
 /// the cluster again.
 async fn has_workloads(directory: &Path) -> Result<bool, Failure> {
     let client = ClusterAccess::for_profile(&directory.join("profile"), CALL_TIMEOUT).client()?;
-    let principals = pages::all(&client, api::ListPrincipalsRequest::default()).await?;
-    let agents = pages::all(&client, api::ListRequest::default()).await?;
-    let is_service = |it: &api::Principal| matches!(it.kind, Some(Kind::Service(_)));
+    let principals = pages::all(&client, v1::ListPrincipalsRequest::default()).await?;
+    let agents = pages::all(&client, v1::ListRequest::default()).await?;
+    let is_service = |it: &v1::Principal| matches!(it.kind, Some(Kind::Service(_)));
     Ok(principals.iter().any(is_service) || agents.iter().any(|it| !it.key_thumbprints.is_empty()))
 }
 

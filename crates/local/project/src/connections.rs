@@ -21,7 +21,7 @@ use chancery_admin::{
 };
 use chancery_client::{
     Client,
-    api::{self, budget_key::Subject},
+    v1::{self, budget_key::Subject},
 };
 use chancery_connection::audience;
 use chancery_files::managed::replace_public;
@@ -37,7 +37,7 @@ const NO_KEY: &str = "removed-by-chancery";
 /// Adds the connection or replaces its key, and returns its revision.
 pub(crate) async fn store_key(
     access: &ClusterAccess,
-    (spec, key): &(api::ConnectionSpec, Key),
+    (spec, key): &(v1::ConnectionSpec, Key),
     notes: &dyn Reporter,
 ) -> Result<u64, Failure> {
     let sealing_key = Some(sealing_key::choose(None, access)?);
@@ -63,7 +63,7 @@ pub(crate) async fn copy_settings(
     let connection = || to.to_owned();
     if !registry.routes(from).is_empty() {
         let routes = registry.routes(from).to_owned();
-        let request = api::PutRoutesRequest {
+        let request = v1::PutRoutesRequest {
             connection: connection(),
             routes,
             ..Default::default()
@@ -72,7 +72,7 @@ pub(crate) async fn copy_settings(
     }
     if registry.recording(from) != registry.recording(to) {
         let recording = registry.recording(from);
-        let request = api::PutRecordingRequest {
+        let request = v1::PutRecordingRequest {
             connection: connection(),
             recording,
             ..Default::default()
@@ -80,7 +80,7 @@ pub(crate) async fn copy_settings(
         write()?.send(client.send(request)).await?;
     }
     if registry.requires_provider_grants(from) {
-        let request = api::PutProviderPolicyRequest {
+        let request = v1::PutProviderPolicyRequest {
             connection: connection(),
             requires_grants: Some(true),
             ..Default::default()
@@ -106,7 +106,7 @@ pub(crate) async fn move_agent(
     from: &str,
     to: &str,
 ) -> Result<(), Failure> {
-    let request = api::ListBudgetsRequest {
+    let request = v1::ListBudgetsRequest {
         connection: from.to_owned(),
         ..Default::default()
     };
@@ -153,8 +153,8 @@ pub(crate) async fn move_agent(
 
 /// The IDs of the agents, and the names of the grant sets, that have a grant for a connection.
 pub(crate) async fn users_of(client: &Client, connection: &str) -> Result<Vec<String>, Failure> {
-    let agents = pages::all(client, api::ListRequest::default()).await?;
-    let sets = pages::all(client, api::ListGrantSetsRequest::default()).await?;
+    let agents = pages::all(client, v1::ListRequest::default()).await?;
+    let sets = pages::all(client, v1::ListGrantSetsRequest::default()).await?;
     let agents = agents
         .into_iter()
         .filter_map(|it| it.spec)

@@ -10,7 +10,7 @@ use chancery_admin::connection::{
     definition::{Definition, hosts_of, presets},
     secret::SecretInput,
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_supervisor::{outside::Writable, recipe::short};
 use zeroize::Zeroizing;
 
@@ -39,7 +39,7 @@ pub(crate) struct Payer {
     /// Text that tells the user where the connection's key comes from.
     pub(crate) description: String,
     /// The connection's settings and the key to store in it, if the key is not stored yet.
-    pub(crate) import: Option<(api::ConnectionSpec, Key)>,
+    pub(crate) import: Option<(v1::ConnectionSpec, Key)>,
     /// The connection that the project has used so far, if this one replaces it.
     pub(crate) previous: Option<String>,
 }
@@ -110,7 +110,7 @@ impl Request<'_> {
         records.find(|it| it.1.0 == revision)
     }
 
-    fn user_key(&self, spec: &api::ConnectionSpec, may_ask_gh: bool) -> Option<Key> {
+    fn user_key(&self, spec: &v1::ConnectionSpec, may_ask_gh: bool) -> Option<Key> {
         let hosts = hosts_of(spec);
         if other_base_url(&spec.name, hosts.first()?).is_some() {
             return None;
@@ -141,7 +141,7 @@ impl Request<'_> {
 
     /// The user's current key for this API, if it differs from the key that a plan stored in the
     /// connection.
-    fn other_key(&self, spec: &api::ConnectionSpec) -> Option<Key> {
+    fn other_key(&self, spec: &v1::ConnectionSpec) -> Option<Key> {
         let name = spec.name.as_str();
         // The comparison needs the digest of the stored key, but no plan has that digest after
         // `chancery connection rotate`. In that case, compare with the last key that a plan stored.
@@ -170,7 +170,7 @@ impl Request<'_> {
         let keys = specs
             .filter(|it| !is_chosen(&it.name))
             .filter_map(|it| Some((it, self.other_key(it)?)));
-        let sentence = |(spec, key): (&api::ConnectionSpec, Key)| {
+        let sentence = |(spec, key): (&v1::ConnectionSpec, Key)| {
             format!(
                 "{} differs from the stored key of `{}`",
                 key.source(),
@@ -193,7 +193,7 @@ impl Request<'_> {
         };
         let preset = preset.completed().spec(name)?;
         let host = hosts_of(&preset).into_iter().next().unwrap_or_default();
-        let is_imported = |spec: &&api::ConnectionSpec| {
+        let is_imported = |spec: &&v1::ConnectionSpec| {
             self.importers(&spec.name).next().is_some() && hosts_of(spec).contains(&host)
         };
         let granted = self.previous().into_iter().flat_map(Plan::grants);
@@ -254,7 +254,7 @@ impl Request<'_> {
                     .into_iter()
                     .find(|it| self.cluster.connection(it).is_none())
                     .unwrap_or_default();
-                api::ConnectionSpec {
+                v1::ConnectionSpec {
                     name,
                     ..held.unwrap_or(&preset).clone()
                 }
@@ -271,7 +271,7 @@ impl Request<'_> {
         })
     }
 
-    fn has_key(&self, spec: &api::ConnectionSpec, key: &Key) -> bool {
+    fn has_key(&self, spec: &v1::ConnectionSpec, key: &Key) -> bool {
         self.stored_key(&spec.name)
             .is_some_and(|it| it.1.1 == digest(&key.value))
     }
@@ -301,7 +301,7 @@ impl Request<'_> {
 
     /// Builds the `Payer` for an existing connection whose stored API key stays in use. `key` is
     /// the user's current key for that API, and only affects the text that is shown to the user.
-    pub(crate) fn stored_payer(&self, spec: &api::ConnectionSpec, key: Option<Key>) -> Payer {
+    pub(crate) fn stored_payer(&self, spec: &v1::ConnectionSpec, key: Option<Key>) -> Payer {
         let mut description = format!("the connection `{}`", spec.name);
         match (key, self.stored_key(&spec.name)) {
             (Some(key), _) if self.has_key(spec, &key) => description = key.source(),

@@ -33,7 +33,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Kind, Notes, agent::get_agent, plain::plain};
-use chancery_client::api::subject::Subject;
+use chancery_client::v1::subject::Subject;
 use chancery_supervisor::{
     IsolationOptions, check_isolation,
     outside::Writable,

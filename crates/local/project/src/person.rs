@@ -2,7 +2,7 @@
 //! confirms only the project's directory and the hosts.
 
 use chancery_admin::{Failure, Notes};
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_supervisor::check_isolation;
 
 use crate::{
@@ -13,7 +13,7 @@ use crate::{
 
 pub(crate) fn plan(
     request: &mut Request<'_>,
-    person: &api::Person,
+    person: &v1::Person,
     notes: Notes,
 ) -> Result<Plan, Failure> {
     let plan = draft(request, person)?;
@@ -31,7 +31,7 @@ pub(crate) fn plan(
 }
 
 /// The plan that the options and the previous plan call for.
-fn draft(request: &Request<'_>, person: &api::Person) -> Result<Plan, Failure> {
+fn draft(request: &Request<'_>, person: &v1::Person) -> Result<Plan, Failure> {
     let (options, recipe, previous) = (request.options, &request.recipe, request.previous());
     if !options.model_apis.is_empty()
         || options.budget.is_some()
@@ -75,7 +75,7 @@ fn draft(request: &Request<'_>, person: &api::Person) -> Result<Plan, Failure> {
 }
 
 /// The agent that is named, was used here before, is the only one, or is named like the program.
-pub(crate) fn choose_agent(request: &Request<'_>, person: &api::Person) -> Result<String, Failure> {
+pub(crate) fn choose_agent(request: &Request<'_>, person: &v1::Person) -> Result<String, Failure> {
     let path = |id: &str| id.splitn(4, '/').last().unwrap_or_default().to_owned();
     let names = Vec::from_iter(person.agents.iter().map(|it| path(it)));
     let listed = |name: &String| names.contains(name).then(|| name.clone());

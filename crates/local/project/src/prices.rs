@@ -14,7 +14,7 @@ use chancery_budget::{
         edit::{self, Overlay},
     },
 };
-use chancery_client::{Client, api::PriceItem};
+use chancery_client::{Client, v1::PriceItem};
 
 /// The fallback prices per million input tokens and per million output tokens. Few models cost
 /// more.

@@ -8,7 +8,7 @@ use chancery_admin::{
     connection::{grants::check_against, operations::Catalog},
     grant::Grant as GrantText,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::rule_from_message;
 use chancery_supervisor::recipe::Recipe;
 
@@ -335,7 +335,7 @@ fn check_grant(catalog: &Catalog, grant: &Grant) -> Result<(), Failure> {
 
 /// Fails unless the caller may register an agent and give it grants, which a team's registrar may not.
 async fn check_role(client: &Client) -> Result<(), Failure> {
-    let (who, registrar) = (who_am_i(client).await?, api::Role::Registrar.into());
+    let (who, registrar) = (who_am_i(client).await?, v1::Role::Registrar.into());
     let is_limited = who
         .operator
         .is_some_and(|it| match it.role_limits.is_empty() {

@@ -14,7 +14,7 @@ use chancery_admin::{
     connection::delivery,
     write::{Stage, WriteOptions, WriteRequest},
 };
-use chancery_client::api::budget_key::Subject;
+use chancery_client::v1::budget_key::Subject;
 use chancery_devcluster::personal;
 
 use crate::{

@@ -11,7 +11,7 @@ use chancery_admin::{
 use chancery_budget::ALL_CONNECTIONS;
 use chancery_client::{
     Client,
-    api::{self, budget_key::Subject},
+    v1::{self, budget_key::Subject},
 };
 use chancery_connection::{ApiKind, api_kind};
 use chancery_devcluster::personal;
@@ -21,11 +21,11 @@ use chancery_supervisor::{logged_in, outside::Writable};
 use crate::{connections::spare, directory::GITHUB};
 
 /// The key of an agent's daily budget for all models.
-pub(crate) fn budget_key(agent: String) -> Result<api::BudgetKey, Failure> {
+pub(crate) fn budget_key(agent: String) -> Result<v1::BudgetKey, Failure> {
     daily_budget_key(Subject::Agent(agent))
 }
 
-pub(crate) fn daily_budget_key(subject: Subject) -> Result<api::BudgetKey, Failure> {
+pub(crate) fn daily_budget_key(subject: Subject) -> Result<v1::BudgetKey, Failure> {
     let measure: Measure = "usd/day".parse().map_err(Failure::local)?;
     Ok(measure.key(subject, ALL_CONNECTIONS))
 }
@@ -40,7 +40,7 @@ pub(crate) struct ClusterState {
     /// another key. Maps each connection's name to the revision at which its key was deleted.
     spare: BTreeMap<String, u64>,
     /// The person who is logged in. They cannot read the registry.
-    pub(crate) person: Option<api::Person>,
+    pub(crate) person: Option<v1::Person>,
 }
 
 impl ClusterState {
@@ -101,7 +101,7 @@ impl ClusterState {
 
     /// The connection with this name. `None` if it does not exist, or is spare (its key was
     /// deleted).
-    pub(crate) fn connection(&self, name: &str) -> Option<&api::ConnectionSpec> {
+    pub(crate) fn connection(&self, name: &str) -> Option<&v1::ConnectionSpec> {
         self.registry
             .spec(name)
             .ok()
@@ -109,7 +109,7 @@ impl ClusterState {
     }
 
     /// The connection for a host, preferably the one called `name`.
-    pub(crate) fn connection_for(&self, host: &str, name: &str) -> Option<&api::ConnectionSpec> {
+    pub(crate) fn connection_for(&self, host: &str, name: &str) -> Option<&v1::ConnectionSpec> {
         let specs = self
             .registry
             .specs()

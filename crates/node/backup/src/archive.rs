@@ -3,7 +3,7 @@
 use std::io::{self, Read, Write};
 
 use chancery_consensus::{Row, TallyBuilder};
-use chancery_wire::api::{BackupEnd, BackupHead, BackupPart, BackupRow, backup_part::Part};
+use chancery_wire::v1::{BackupEnd, BackupHead, BackupPart, BackupRow, backup_part::Part};
 use prost::Message;
 
 use crate::error::BackupError;

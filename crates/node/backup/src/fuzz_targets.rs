@@ -30,7 +30,7 @@ pub fn backup_place(input: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use chancery_consensus::{Row, TallyBuilder};
-    use chancery_wire::api::{BackupEnd, BackupHead, BackupPart, BackupRow, BackupRows};
+    use chancery_wire::v1::{BackupEnd, BackupHead, BackupPart, BackupRow, BackupRows};
 
     use crate::ArchiveWriter;
 
@@ -38,7 +38,7 @@ mod tests {
 
     #[test]
     fn the_fuzz_corpus_has_a_backup_and_locations() {
-        use chancery_wire::api::backup_part::Part;
+        use chancery_wire::v1::backup_part::Part;
         let row = Row {
             table: 6,
             key: b"payments".as_slice().into(),

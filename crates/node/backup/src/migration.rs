@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_consensus::{MigratedSnapshot, StartError, TallyBuilder};
-use chancery_wire::api::{
+use chancery_wire::v1::{
     BackupEnd, BackupHead, BackupPart, BackupRow, BackupRows, backup_part::Part,
 };
 

@@ -13,7 +13,7 @@ use chancery_consensus::{
 };
 use chancery_credential::{Lineage, PrincipalName};
 use chancery_files::durable;
-use chancery_wire::api::BackupHead;
+use chancery_wire::v1::BackupHead;
 
 use crate::{
     archive::Archive,

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use chancery_transparency::sha256;
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message;
 
 /// The largest encoded batch: twice the largest report.
@@ -34,7 +34,7 @@ pub struct Batch {
     /// The position of the first of `tokens` within the report.
     #[prost(uint32, tag = "6")]
     pub first_token: u32,
-    /// Encoded [`api::DetailedCalls`]. An entry that was refused is empty, so that positions are the
+    /// Encoded [`v1::DetailedCalls`]. An entry that was refused is empty, so that positions are the
     /// same at every node.
     #[prost(bytes = "bytes", repeated, tag = "7")]
     pub tokens: Vec<Bytes>,
@@ -63,7 +63,7 @@ pub struct Gap {
 impl Batch {
     /// The [id](Self::id) and the encoding of the batch for a report from `reporter`.
     #[must_use]
-    pub fn encode_report(reporter: String, report: &api::RecordCallsRequest) -> (u128, Bytes) {
+    pub fn encode_report(reporter: String, report: &v1::RecordCallsRequest) -> (u128, Bytes) {
         let count = report.dropped.saturating_add(report.unconfirmed);
         let cause = match report.dropped {
             0 => {
@@ -99,8 +99,8 @@ impl Batch {
 
     /// The batch's gap, as the API lists it.
     #[must_use]
-    pub fn listed_gap(&self) -> Option<api::CallGap> {
-        self.gap.as_ref().map(|gap| api::CallGap {
+    pub fn listed_gap(&self) -> Option<v1::CallGap> {
+        self.gap.as_ref().map(|gap| v1::CallGap {
             id: format!("{:032x}", self.id()),
             time_ms: self.time_ms,
             count: gap.count,

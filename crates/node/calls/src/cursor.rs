@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message;
 
 pub(crate) const DAY_MS: u64 = 86_400_000;
@@ -26,7 +26,7 @@ pub(crate) struct Cursor {
     #[prost(uint64, tag = "2")]
     pub read_until_ms: u64,
     #[prost(btree_map = "uint64, message", tag = "3")]
-    positions: BTreeMap<u64, api::CallLogPosition>,
+    positions: BTreeMap<u64, v1::CallLogPosition>,
     /// By process id and reporter.
     #[prost(btree_map = "string, message", tag = "4")]
     processes: BTreeMap<String, Process>,
@@ -46,7 +46,7 @@ struct Process {
 
 impl Process {
     /// Returns whether the report is new.
-    fn add(&mut self, report: &api::StoredReport) -> bool {
+    fn add(&mut self, report: &v1::StoredReport) -> bool {
         let sequence = report.sequence;
         let first = match self.seen.range(..=sequence).next_back() {
             Some((_, last)) if *last >= sequence => return false,
@@ -80,8 +80,8 @@ impl Cursor {
         }
     }
 
-    pub(crate) fn request(&self) -> api::ReadCallLogsRequest {
-        api::ReadCallLogsRequest {
+    pub(crate) fn request(&self) -> v1::ReadCallLogsRequest {
+        v1::ReadCallLogsRequest {
             since_ms: self.since_ms,
             positions: self.positions.values().cloned().collect(),
             ..Default::default()
@@ -96,7 +96,7 @@ impl Cursor {
     }
 
     /// Moves past a response, and removes from it the reports that were seen before.
-    pub(crate) fn advance(&mut self, response: &mut api::ReadCallLogsResponse) {
+    pub(crate) fn advance(&mut self, response: &mut v1::ReadCallLogsResponse) {
         self.positions
             .extend(response.positions.iter().map(|it| (it.node, it.clone())));
         response.reports.retain(|report| {
@@ -115,11 +115,11 @@ impl Cursor {
     }
 
     /// A gap for each reporter that has fallen silent. It disappears if the process reports again.
-    pub(crate) fn silent_reporters(&self) -> impl Iterator<Item = api::CallGap> {
+    pub(crate) fn silent_reporters(&self) -> impl Iterator<Item = v1::CallGap> {
         self.processes.iter().filter_map(move |(key, process)| {
             let time_ms = process.received_ms.saturating_add(SILENCE_MS);
             let (id, reporter) = key.split_once(' ')?;
-            (process.is_open && time_ms <= self.read_until_ms).then(|| api::CallGap {
+            (process.is_open && time_ms <= self.read_until_ms).then(|| v1::CallGap {
                 id: format!("{SILENT_PREFIX}{id}-{time_ms}"),
                 time_ms,
                 count: 0,

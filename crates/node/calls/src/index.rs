@@ -11,7 +11,7 @@
 use std::{fs::File, io, os::unix::fs::FileExt as _};
 
 use bytes::{Buf as _, BufMut as _, Bytes};
-use chancery_wire::api::CallOutcome;
+use chancery_wire::v1::CallOutcome;
 use prost::Message;
 
 use crate::{
@@ -57,7 +57,7 @@ impl Term {
     }
 }
 
-/// The indexed fields of `api::TokenCalls`, which are decoded without copying.
+/// The indexed fields of `v1::TokenCalls`, which are decoded without copying.
 #[derive(Message)]
 struct IndexedCalls {
     #[prost(message, optional, tag = "1")]

@@ -12,7 +12,7 @@ use std::{
 };
 
 use chancery_files::durable;
-use chancery_wire::api;
+use chancery_wire::v1;
 use parking_lot::RwLock;
 use prost::Message;
 
@@ -131,7 +131,7 @@ impl Ledger {
 
     /// The next read of the logs.
     #[must_use]
-    pub fn request(&self) -> api::ReadCallLogsRequest {
+    pub fn request(&self) -> v1::ReadCallLogsRequest {
         let mut request = self.state.read().cursor.request();
         request.only_usage = true;
         request
@@ -141,7 +141,7 @@ impl Ledger {
     /// delegated token is a person.
     pub fn advance(
         &self,
-        mut response: api::ReadCallLogsResponse,
+        mut response: v1::ReadCallLogsResponse,
         is_person: impl Fn(&str) -> bool,
     ) {
         let mut state = self.state.write();
@@ -158,7 +158,7 @@ impl Ledger {
                 state.day(report.received_ms).has_gaps = true;
             }
             for encoded in report.tokens.iter().filter(|it| !it.is_empty()) {
-                let entry = api::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
+                let entry = v1::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
                 let token = entry.token.unwrap_or_default();
                 let is_for_person = !token.actors.is_empty() && is_person(&token.subject);
                 for call in entry.calls {
@@ -293,9 +293,9 @@ impl Ledger {
 
     /// The gaps of the reporters that fell silent in a query's period.
     #[must_use]
-    pub fn silent_reporters(&self, query: &Query) -> Vec<api::CallGap> {
+    pub fn silent_reporters(&self, query: &Query) -> Vec<v1::CallGap> {
         let state = self.state.read();
-        let overlaps = |gap: &api::CallGap| {
+        let overlaps = |gap: &v1::CallGap| {
             let start_ms = gap
                 .time_ms
                 .saturating_sub(SILENCE_MS)
@@ -307,7 +307,7 @@ impl Ledger {
 
     /// Adds up the days that overlap a request's period. A damaged day counts as a gap.
     #[must_use]
-    pub fn spending(&self, request: &api::ListSpendingRequest) -> api::ListSpendingResponse {
+    pub fn spending(&self, request: &v1::ListSpendingRequest) -> v1::ListSpendingResponse {
         let days = request.since_ms / DAY_MS..=request.until_ms.wrapping_sub(1) / DAY_MS;
         let mut sums = Sums::default();
         let state = self.state.read();

@@ -5,7 +5,7 @@
 
 use std::{cmp::Reverse, collections::BTreeMap};
 
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message as _;
 
 use crate::{Query, cursor::SILENT_PREFIX, record::is_pending};
@@ -62,10 +62,10 @@ impl Key {
 /// Builds a page from `records`, newest first. Stops when it is full, or at keys below `end`.
 pub(crate) fn fill(
     query: &Query,
-    records: impl Iterator<Item = (Key, api::DetailedRecord)>,
+    records: impl Iterator<Item = (Key, v1::DetailedRecord)>,
     mut end: Option<Key>,
-) -> api::SearchCallsResponse {
-    let mut page = api::SearchCallsResponse::default();
+) -> v1::SearchCallsResponse {
+    let mut page = v1::SearchCallsResponse::default();
     let (mut bytes, mut last) = (0, None);
     for (key, record) in records {
         if end.is_some_and(|end| key < end) {
@@ -88,7 +88,7 @@ pub(crate) fn fill(
 /// Merges the pages that several nodes returned for `query`, without duplicates. After the last
 /// merge, keep only the records that [`Query::matches`].
 #[must_use]
-pub fn merge(query: &Query, pages: Vec<api::SearchCallsResponse>) -> api::SearchCallsResponse {
+pub fn merge(query: &Query, pages: Vec<v1::SearchCallsResponse>) -> v1::SearchCallsResponse {
     let (mut records, mut gaps, mut unanswered) = (BTreeMap::new(), Vec::new(), Vec::new());
     let mut end = None;
     for page in pages {
@@ -114,7 +114,7 @@ pub fn merge(query: &Query, pages: Vec<api::SearchCallsResponse>) -> api::Search
     gaps.truncate(MAX_GAPS);
     unanswered.sort();
     unanswered.dedup();
-    api::SearchCallsResponse {
+    v1::SearchCallsResponse {
         gaps,
         unanswered_nodes: unanswered,
         ..fill(query, records.into_iter().rev(), end)
@@ -124,7 +124,7 @@ pub fn merge(query: &Query, pages: Vec<api::SearchCallsResponse>) -> api::Search
 /// Returns a key that is the same for all nodes' reports of one gap in the call log, so that the
 /// gap is listed once. The ID of a gap for a silent reporter ends in a timestamp that differs
 /// between nodes, so the key omits that timestamp.
-fn event_of(gap: &api::CallGap) -> &str {
+fn event_of(gap: &v1::CallGap) -> &str {
     match gap.id.rsplit_once('-') {
         Some((process, _)) if process.starts_with(SILENT_PREFIX) => process,
         _ => &gap.id,

@@ -2,7 +2,7 @@
 
 use chancery_wire::{
     UNKNOWN_OPERATION,
-    api::{self, CallOutcome},
+    v1::{self, CallOutcome},
 };
 use thiserror::Error;
 
@@ -28,8 +28,8 @@ pub struct InvalidQuery {
 /// A validated search of the call log: its filters, page size and starting position.
 #[derive(Debug, Clone)]
 pub struct Query {
-    pub(crate) request: api::ListCallsRequest,
-    filter: api::CallFilter,
+    pub(crate) request: v1::ListCallsRequest,
+    filter: v1::CallFilter,
     pub(crate) page_size: usize,
     /// Only records with a lower key are listed.
     pub(crate) before: Key,
@@ -40,7 +40,7 @@ impl Query {
     ///
     /// # Errors
     /// The first invalid field.
-    pub fn new(mut request: api::ListCallsRequest, now_ms: u64) -> Result<Self, InvalidQuery> {
+    pub fn new(mut request: v1::ListCallsRequest, now_ms: u64) -> Result<Self, InvalidQuery> {
         let invalid = |field, why| Err(InvalidQuery { field, why });
         let page_size = match request.page_size as usize {
             0 => DEFAULT_PAGE,
@@ -72,7 +72,7 @@ impl Query {
         }
         Ok(Self {
             request,
-            filter: api::CallFilter::default(),
+            filter: v1::CallFilter::default(),
             page_size,
             before,
         })
@@ -80,14 +80,14 @@ impl Query {
 
     /// Adds filters on the details.
     #[must_use]
-    pub fn with_filter(mut self, filter: api::CallFilter) -> Self {
+    pub fn with_filter(mut self, filter: v1::CallFilter) -> Self {
         self.filter = filter;
         self
     }
 
     /// The filters on the details.
     #[must_use]
-    pub const fn filter(&self) -> &api::CallFilter {
+    pub const fn filter(&self) -> &v1::CallFilter {
         &self.filter
     }
 
@@ -99,7 +99,7 @@ impl Query {
 
     /// Whether a record is in the period, and passes every filter.
     #[must_use]
-    pub fn matches(&self, record: &api::DetailedRecord) -> bool {
+    pub fn matches(&self, record: &v1::DetailedRecord) -> bool {
         let Some(token) = &record.token else {
             return false;
         };
@@ -113,7 +113,7 @@ impl Query {
 
     /// The validated request with `since_ms` filled in, to be forwarded to other nodes.
     #[must_use]
-    pub const fn request(&self) -> &api::ListCallsRequest {
+    pub const fn request(&self) -> &v1::ListCallsRequest {
         &self.request
     }
 
@@ -151,7 +151,7 @@ impl Query {
         Some((Term::new(field, value.as_bytes()), value))
     }
 
-    pub(crate) fn matches_token(&self, token: &api::CallToken) -> bool {
+    pub(crate) fn matches_token(&self, token: &v1::CallToken) -> bool {
         let request = &self.request;
         (is_unset_or(&request.principal, &token.subject)
             || token.actors.contains(&request.principal))
@@ -163,9 +163,9 @@ impl Query {
     /// can still be refused.
     pub(crate) fn is_candidate(
         &self,
-        token: &api::CallToken,
-        call: &api::CallCount,
-        details: Option<&api::CallDetails>,
+        token: &v1::CallToken,
+        call: &v1::CallCount,
+        details: Option<&v1::CallDetails>,
     ) -> bool {
         let was_pending = details.is_some_and(|it| it.number != 0);
         call.time_ms >= self.request.since_ms
@@ -184,9 +184,9 @@ impl Query {
         self.request.outcomes.is_empty() || self.request.outcomes.contains(&outcome)
     }
 
-    fn matches_details(&self, details: Option<&api::CallDetails>) -> bool {
+    fn matches_details(&self, details: Option<&v1::CallDetails>) -> bool {
         let filter = &self.filter;
-        let is_match = |operation: &api::CallOperation| {
+        let is_match = |operation: &v1::CallOperation| {
             (filter.operation.is_empty() || matches_pattern(&filter.operation, &operation.name))
                 && filter.resources.iter().all(|wanted| {
                     operation.resources.iter().any(|it| {
@@ -201,15 +201,15 @@ impl Query {
     /// Whether an accepted call could match the operation and the resources, if all were known.
     fn may_match(
         &self,
-        token: &api::CallToken,
-        call: &api::CallCount,
-        details: Option<&api::CallDetails>,
+        token: &v1::CallToken,
+        call: &v1::CallCount,
+        details: Option<&v1::CallDetails>,
     ) -> bool {
         let Some(details) = details else {
             return may_be_change(token, call);
         };
         let filter = &self.filter;
-        let may_have = |operation: &api::CallOperation, wanted: &api::CallResource| {
+        let may_have = |operation: &v1::CallOperation, wanted: &v1::CallResource| {
             let found = operation.resources.iter().find(|it| it.name == wanted.name);
             found.map_or(operation.name == UNKNOWN_OPERATION, |it| {
                 let known = format!("{}*", it.value);
@@ -217,7 +217,7 @@ impl Query {
                     || it.is_inexact && matches_pattern(&known, &wanted.value)
             })
         };
-        let may_be = |operation: &api::CallOperation| {
+        let may_be = |operation: &v1::CallOperation| {
             (filter.operation.is_empty()
                 || operation.name == UNKNOWN_OPERATION
                 || matches_pattern(&filter.operation, &operation.name))
@@ -233,7 +233,7 @@ impl Query {
 }
 
 /// Judges a call without details by its method.
-fn may_be_change(token: &api::CallToken, call: &api::CallCount) -> bool {
+fn may_be_change(token: &v1::CallToken, call: &v1::CallCount) -> bool {
     let is_read = match call.method.as_str() {
         "GET" | "HEAD" | "OPTIONS" | "initialize" | "ping" => true,
         method => method.contains('/') && method != "tools/call",

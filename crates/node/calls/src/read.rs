@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fs::File, io, path::Path};
 
 use bytes::Bytes;
 use chancery_files::durable::if_present;
-use chancery_wire::api;
+use chancery_wire::v1;
 use memchr::memmem::Finder;
 use prost::Message as _;
 use zstd::bulk::Decompressor;
@@ -36,9 +36,9 @@ const REWIND_MS: u64 = 60_000;
 /// A file cannot be read.
 pub fn read_log(
     directory: &Path,
-    request: &api::ReadCallLogsRequest,
+    request: &v1::ReadCallLogsRequest,
     is_original: bool,
-) -> io::Result<api::ReadCallLogsResponse> {
+) -> io::Result<v1::ReadCallLogsResponse> {
     read_log_with(&UsageCache::default(), directory, request, is_original)
 }
 
@@ -49,9 +49,9 @@ pub fn read_log(
 pub fn read_log_with(
     cache: &UsageCache,
     directory: &Path,
-    request: &api::ReadCallLogsRequest,
+    request: &v1::ReadCallLogsRequest,
     is_original: bool,
-) -> io::Result<api::ReadCallLogsResponse> {
+) -> io::Result<v1::ReadCallLogsResponse> {
     let numbers = if_present(files::segments(directory))?.unwrap_or_default();
     let header_of = |number: &u64| open(directory, *number).ok().flatten().map(|it| it.1);
     let Some(newest) = numbers.iter().rev().find_map(header_of) else {
@@ -59,7 +59,7 @@ pub fn read_log_with(
             Some(first) => {
                 open(directory, *first).and(Err(io::Error::other("no segment has a valid header")))
             }
-            None => Ok(api::ReadCallLogsResponse::default()),
+            None => Ok(v1::ReadCallLogsResponse::default()),
         };
     };
     let saved = request.positions.iter().find(|it| it.node == newest.node);
@@ -71,10 +71,10 @@ pub fn read_log_with(
     {
         let oldest = numbers.iter().find_map(header_of);
         if !is_original && oldest.is_none_or(|it| it.created_ms <= position.received_ms) {
-            return Ok(api::ReadCallLogsResponse::default());
+            return Ok(v1::ReadCallLogsResponse::default());
         }
         since_ms = since_ms.max(position.received_ms.saturating_sub(REWIND_MS));
-        position = api::CallLogPosition::default();
+        position = v1::CallLogPosition::default();
     }
     position.node = newest.node;
     let start = match position.segment {
@@ -91,7 +91,7 @@ pub fn read_log_with(
         position,
         text: Finder::new(&request.containing),
         decompressor: Decompressor::new()?,
-        page: api::ReadCallLogsResponse::default(),
+        page: v1::ReadCallLogsResponse::default(),
         bytes: 0,
         work: 0,
     };
@@ -117,9 +117,9 @@ pub fn read_log_with(
 /// the one that was read furthest without a gap.
 #[must_use]
 pub fn merge_reads(
-    mut reads: Vec<api::ReadCallLogsResponse>,
+    mut reads: Vec<v1::ReadCallLogsResponse>,
     now_ms: u64,
-) -> api::ReadCallLogsResponse {
+) -> v1::ReadCallLogsResponse {
     reads.sort_by_key(|read| {
         let end = read.positions.first().map(|it| (it.segment, it.offset));
         (
@@ -135,7 +135,7 @@ pub fn merge_reads(
     }
     let mut reads = Vec::from_iter(best.into_values());
     reads.sort_by_key(|it| it.read_until_ms);
-    let (mut merged, mut bytes) = (api::ReadCallLogsResponse::default(), 0);
+    let (mut merged, mut bytes) = (v1::ReadCallLogsResponse::default(), 0);
     merged.read_until_ms = now_ms;
     for read in reads {
         bytes += read.encoded_len();
@@ -167,7 +167,7 @@ fn open(directory: &Path, segment: u64) -> io::Result<Option<(File, Header)>> {
     Ok(header.map(|header| (file, header)))
 }
 
-fn contains(directory: &Path, position: &api::CallLogPosition) -> io::Result<bool> {
+fn contains(directory: &Path, position: &v1::CallLogPosition) -> io::Result<bool> {
     let is_possible = (HEADER_BYTES as u64..=u64::from(u32::MAX)).contains(&position.offset);
     let Some((file, _)) = open(directory, position.segment)?.filter(|_| is_possible) else {
         return Ok(false);
@@ -186,15 +186,15 @@ fn read_within(file: &File, offset: u64, length: usize) -> io::Result<Option<Vec
 
 struct Reader<'a> {
     cache: &'a UsageCache,
-    request: &'a api::ReadCallLogsRequest,
+    request: &'a v1::ReadCallLogsRequest,
     since_ms: u64,
-    position: api::CallLogPosition,
+    position: v1::CallLogPosition,
     /// The hash of the last whole frame, which the next segment continues. It is past `position` if
     /// a crash has cut a batch.
     last_hash: Vec<u8>,
     text: Finder<'a>,
     decompressor: Decompressor<'static>,
-    page: api::ReadCallLogsResponse,
+    page: v1::ReadCallLogsResponse,
     bytes: usize,
     work: usize,
 }
@@ -215,7 +215,7 @@ impl Reader<'_> {
         let (node, segment) = (self.position.node, self.position.segment);
         let id = format!("unread-{node}-{segment}-{time_ms}");
         if self.page.gaps.last().is_none_or(|it| it.id != id) {
-            self.page.gaps.push(api::CallGap {
+            self.page.gaps.push(v1::CallGap {
                 id,
                 time_ms,
                 cause: format!(
@@ -282,7 +282,7 @@ impl Reader<'_> {
             true => entry.to_vec(),
             false => Vec::new(),
         };
-        let mut report = api::StoredReport::default();
+        let mut report = v1::StoredReport::default();
         (report.process, report.sequence) = (batch.process, batch.sequence);
         (report.received_ms, report.is_open) = (batch.received_ms, batch.is_open);
         report.tokens = batch.tokens.iter().map(filtered).collect();

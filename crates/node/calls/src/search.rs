@@ -11,7 +11,7 @@ use std::{
     rc::Rc,
 };
 
-use chancery_wire::api;
+use chancery_wire::v1;
 use memchr::memmem::Finder;
 use parking_lot::RwLock;
 use prost::Message as _;
@@ -38,7 +38,7 @@ const READ_WORK: usize = 2 << 10;
 #[derive(Debug)]
 pub struct Found {
     /// The records, the gaps and the next page's token.
-    pub page: api::SearchCallsResponse,
+    pub page: v1::SearchCallsResponse,
     /// Whether a damaged file may hide matching calls.
     pub is_damaged: bool,
     /// Calls that arrived before this time have been deleted.
@@ -101,7 +101,7 @@ pub(crate) fn find(
 }
 
 impl Reader<'_> {
-    fn records(&mut self) -> io::Result<api::SearchCallsResponse> {
+    fn records(&mut self) -> io::Result<v1::SearchCallsResponse> {
         let query = self.query;
         let (term, text) = query.term().unzip();
         let mut matches = Matches {
@@ -133,7 +133,7 @@ impl Reader<'_> {
             .into_iter()
             .rev()
             .map(|(key, (source, call, details))| {
-                let record = api::DetailedRecord {
+                let record = v1::DetailedRecord {
                     id: key.id(),
                     token: Some(source.token.clone()),
                     calls: Some(call),
@@ -145,7 +145,7 @@ impl Reader<'_> {
         Ok(page::fill(query, records, end))
     }
 
-    fn gaps(&mut self) -> Vec<api::CallGap> {
+    fn gaps(&mut self) -> Vec<v1::CallGap> {
         let term = Some(Term::new(Field::Gap, b""));
         let (mut unread, mut gaps) = (self.start(term), Vec::new());
         self.work = 0;
@@ -234,7 +234,7 @@ impl Reader<'_> {
 
 /// What the records of one token share.
 struct Source {
-    token: api::CallToken,
+    token: v1::CallToken,
     reporter: String,
 }
 
@@ -243,7 +243,7 @@ struct Matches<'a> {
     query: &'a Query,
     /// A substring search for a filter's value, which skips most tokens without decoding them.
     text: Finder<'a>,
-    newest: BTreeMap<Key, (Rc<Source>, api::CallCount, Option<api::CallDetails>)>,
+    newest: BTreeMap<Key, (Rc<Source>, v1::CallCount, Option<v1::CallDetails>)>,
 }
 
 impl Matches<'_> {
@@ -259,7 +259,7 @@ impl Matches<'_> {
             if self.text.find(encoded).is_none() {
                 continue;
             }
-            let entry = api::DetailedCalls::decode(&**encoded).unwrap_or_default();
+            let entry = v1::DetailedCalls::decode(&**encoded).unwrap_or_default();
             let Some(token) = entry.token.filter(|token| self.query.matches_token(token)) else {
                 continue;
             };

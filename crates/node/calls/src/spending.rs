@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message;
 
 /// Beyond this many rows in a day, further calls are counted without their agent and model.
@@ -18,15 +18,15 @@ pub(crate) struct Day {
     /// The key is the agent, the connection, the model and each owner, on separate lines. Nodes accept
     /// no line break in any of them. Only the amounts of a value are set.
     #[prost(btree_map = "string, message", tag = "1")]
-    rows: BTreeMap<String, api::Spending>,
+    rows: BTreeMap<String, v1::Spending>,
     #[prost(bool, tag = "2")]
     pub has_gaps: bool,
     /// The same calls again, for each agent that delegated their token, with that agent in the key.
     #[prost(btree_map = "string, message", tag = "3")]
-    delegated: BTreeMap<String, api::Spending>,
+    delegated: BTreeMap<String, v1::Spending>,
     /// The calls for people again. The key is the person and the key in `rows`, on separate lines.
     #[prost(btree_map = "string, message", tag = "4")]
-    people: BTreeMap<String, api::Spending>,
+    people: BTreeMap<String, v1::Spending>,
 }
 
 impl Day {
@@ -41,9 +41,9 @@ impl Day {
 
     pub(crate) fn add(
         &mut self,
-        token: &api::CallToken,
+        token: &v1::CallToken,
         owners: &[String],
-        usage: &api::CallUsage,
+        usage: &v1::CallUsage,
         is_for_person: bool,
     ) {
         let Some(connection) = token.audience.strip_prefix("connection:") else {
@@ -58,7 +58,7 @@ impl Day {
             key = format!("\n{connection}\n\n{owners}");
             self.has_gaps = true;
         }
-        let mut call = api::Spending::default();
+        let mut call = v1::Spending::default();
         (call.input_tokens, call.output_tokens) = (usage.input_tokens, usage.output_tokens);
         (call.cached_tokens, call.cache_write_tokens) =
             (usage.cached_tokens, usage.cache_write_tokens);
@@ -88,7 +88,7 @@ impl Day {
 
 impl Day {
     /// The rows with their people, where `""` stands for the calls without one.
-    fn rows_by_person(&self) -> Vec<(&str, &str, api::Spending)> {
+    fn rows_by_person(&self) -> Vec<(&str, &str, v1::Spending)> {
         let mut others: BTreeMap<_, _> = self
             .rows
             .iter()
@@ -108,11 +108,11 @@ impl Day {
     }
 }
 
-fn add_amounts(sum: &mut api::Spending, more: &api::Spending) {
+fn add_amounts(sum: &mut v1::Spending, more: &v1::Spending) {
     combine(sum, more, u64::saturating_add);
 }
 
-fn combine(sum: &mut api::Spending, more: &api::Spending, operation: fn(u64, u64) -> u64) {
+fn combine(sum: &mut v1::Spending, more: &v1::Spending, operation: fn(u64, u64) -> u64) {
     for (sum, more) in [
         (&mut sum.calls, more.calls),
         (&mut sum.input_tokens, more.input_tokens),
@@ -132,12 +132,12 @@ fn combine(sum: &mut api::Spending, more: &api::Spending, operation: fn(u64, u64
 
 #[derive(Default)]
 pub(crate) struct Sums {
-    groups: BTreeMap<(u64, [String; 5]), api::Spending>,
-    pub response: api::ListSpendingResponse,
+    groups: BTreeMap<(u64, [String; 5]), v1::Spending>,
+    pub response: v1::ListSpendingResponse,
 }
 
 impl Sums {
-    pub(crate) fn add(&mut self, request: &api::ListSpendingRequest, day_ms: u64, day: &Day) {
+    pub(crate) fn add(&mut self, request: &v1::ListSpendingRequest, day_ms: u64, day: &Day) {
         let is_grouped = |by: &str| request.group_by.iter().any(|it| it == by);
         let passes = |filter: &str, value: &str| filter.is_empty() || filter == value;
         self.response.has_gaps |= day.has_gaps;
@@ -197,7 +197,7 @@ impl Sums {
         }
     }
 
-    pub(crate) fn finish(self) -> api::ListSpendingResponse {
+    pub(crate) fn finish(self) -> v1::ListSpendingResponse {
         let mut response = self.response;
         for ((day_ms, names), mut group) in self.groups {
             group.day_ms = day_ms;

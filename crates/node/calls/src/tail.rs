@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message;
 
 use crate::{
@@ -24,7 +24,7 @@ pub struct Tail {
     cursor: Cursor,
     /// The calls that wait for their results, by id.
     #[prost(btree_map = "string, message", tag = "2")]
-    pending: BTreeMap<String, api::DetailedRecord>,
+    pending: BTreeMap<String, v1::DetailedRecord>,
     /// The ids of the gaps and calls that were yielded and may come again, with a time for expiry.
     #[prost(btree_map = "string, uint64", tag = "3")]
     yielded: BTreeMap<String, u64>,
@@ -37,9 +37,9 @@ pub struct Tail {
 #[derive(Debug, Default)]
 pub struct TailPage {
     /// The calls, roughly in the order in which nodes received them.
-    pub records: Vec<api::DetailedRecord>,
+    pub records: Vec<v1::DetailedRecord>,
     /// The gaps.
-    pub gaps: Vec<api::CallGap>,
+    pub gaps: Vec<v1::CallGap>,
 }
 
 impl Tail {
@@ -54,7 +54,7 @@ impl Tail {
 
     /// The next request.
     #[must_use]
-    pub fn request(&self) -> api::ReadCallLogsRequest {
+    pub fn request(&self) -> v1::ReadCallLogsRequest {
         self.cursor.request()
     }
 
@@ -69,7 +69,7 @@ impl Tail {
     /// becomes a gap. A silent reporter's gap is held back too, for at most two minutes.
     pub fn advance(
         &mut self,
-        mut response: api::ReadCallLogsResponse,
+        mut response: v1::ReadCallLogsResponse,
         max_wait: Duration,
     ) -> TailPage {
         let before_ms = self.cursor.read_until_ms;
@@ -103,12 +103,12 @@ impl Tail {
     }
 
     /// Yields the gaps that are held back, for a reader that stops at the end of the logs.
-    pub fn take_gaps(&mut self) -> Vec<api::CallGap> {
+    pub fn take_gaps(&mut self) -> Vec<v1::CallGap> {
         let gaps = self.cursor.silent_reporters().collect();
         self.only_new(gaps)
     }
 
-    fn only_new(&mut self, mut gaps: Vec<api::CallGap>) -> Vec<api::CallGap> {
+    fn only_new(&mut self, mut gaps: Vec<v1::CallGap>) -> Vec<v1::CallGap> {
         let now_ms = self.cursor.read_until_ms;
         gaps.retain(|gap| {
             // An id that contains a node's number can recur after a restore.
@@ -119,7 +119,7 @@ impl Tail {
     }
 
     /// Yields the calls that began before `before_ms`, and still wait for their results.
-    pub fn take_pending(&mut self, before_ms: u64) -> Vec<api::DetailedRecord> {
+    pub fn take_pending(&mut self, before_ms: u64) -> Vec<v1::DetailedRecord> {
         let mut records = Vec::new();
         self.pending.retain(|id, record| {
             let is_waiting = record
@@ -135,16 +135,16 @@ impl Tail {
         records
     }
 
-    fn add(&mut self, report: &api::StoredReport, page: &mut TailPage) {
+    fn add(&mut self, report: &v1::StoredReport, page: &mut TailPage) {
         let origin = Origin::new(&report.reporter, report.process, report.sequence);
         for (number, encoded) in (0..=u32::from(u16::MAX)).zip(&report.tokens) {
-            let entry = api::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
+            let entry = v1::DetailedCalls::decode(encoded.as_slice()).unwrap_or_default();
             for (position, call) in (0..=u16::MAX).zip(entry.calls) {
                 let id = origin.key(number, position, &call).id();
                 let (call, details) = record::split(call);
                 page.records.extend(self.pair(
                     &mut page.gaps,
-                    api::DetailedRecord {
+                    v1::DetailedRecord {
                         id,
                         token: entry.token.clone(),
                         calls: Some(call),
@@ -159,15 +159,15 @@ impl Tail {
     /// Lets one of a call's two records pass. They can arrive in either order.
     fn pair(
         &mut self,
-        gaps: &mut Vec<api::CallGap>,
-        record: api::DetailedRecord,
-    ) -> Option<api::DetailedRecord> {
+        gaps: &mut Vec<v1::CallGap>,
+        record: v1::DetailedRecord,
+    ) -> Option<v1::DetailedRecord> {
         if record.details.as_ref().is_none_or(|it| it.number == 0) {
             return Some(record);
         }
         if self.yielded.remove(&record.id).is_some() {
             if !record::is_pending(record.details.as_ref()) {
-                gaps.push(api::CallGap {
+                gaps.push(v1::CallGap {
                     id: format!("late-{}", record.id),
                     time_ms: self.cursor.read_until_ms,
                     count: 0,

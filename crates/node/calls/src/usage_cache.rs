@@ -120,18 +120,18 @@ fn has_usage(entry: &Bytes) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use chancery_wire::api;
+    use chancery_wire::v1;
 
     use super::*;
 
     fn entry(has_usage: bool) -> Bytes {
-        let details = api::CallDetails {
-            usage: has_usage.then(api::CallUsage::default),
+        let details = v1::CallDetails {
+            usage: has_usage.then(v1::CallUsage::default),
             ..api::CallDetails::default()
         };
-        let entry = api::DetailedCalls {
+        let entry = v1::DetailedCalls {
             token: None,
-            calls: vec![api::DetailedCall {
+            calls: vec![v1::DetailedCall {
                 details: Some(details),
                 ..api::DetailedCall::default()
             }],

@@ -2,7 +2,7 @@
 
 use std::{fs::File, io, path::Path};
 
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message as _;
 
 use crate::{
@@ -136,7 +136,7 @@ impl Verified {
         let missing = part.gap.as_ref().map_or(0, |gap| gap.count);
         self.missing_calls = self.missing_calls.saturating_add(missing);
         for encoded in &part.tokens {
-            let calls = api::DetailedCalls::decode(&**encoded)
+            let calls = v1::DetailedCalls::decode(&**encoded)
                 .unwrap_or_default()
                 .calls;
             for call in calls

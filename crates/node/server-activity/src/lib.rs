@@ -36,7 +36,7 @@ use chancery_consensus::{PeerContext, PeerHandler};
 use chancery_credential::{KeyThumbprint, NodeNumber, SpiffeId};
 use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, Clock as _};
-use chancery_wire::{api, peer as pb};
+use chancery_wire::{peer as pb, v1};
 use parking_lot::{Mutex, RwLock};
 use tracing::{info, warn};
 
@@ -113,13 +113,13 @@ impl AgentsActivity {
 
     /// Counts a batch of calls. Call it once per batch, at the node that accepted the batch from a
     /// service, and only with audiences that the service may report for.
-    pub fn add_calls(&self, batch: &api::ReportCallsRequest) {
+    pub fn add_calls(&self, batch: &v1::ReportCallsRequest) {
         self.calls.lock().add(batch);
     }
 
     /// Records which audiences were used in a call batch that a peer replicated here, without
     /// counting the calls. The peer counts them, but may crash before it shares the counts.
-    pub fn add_copied_calls(&self, tokens: &[api::TokenCalls]) {
+    pub fn add_copied_calls(&self, tokens: &[v1::TokenCalls]) {
         let mut sums = self.calls.lock();
         tokens.iter().for_each(|entry| sums.add_copy(entry));
     }

@@ -9,7 +9,7 @@ use chancery_server_replica::{
     feed::{polling::Since, watch},
     parse,
 };
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message;
 use tonic::Status;
 use tonic_types::StatusExt;
@@ -109,8 +109,8 @@ pub fn subject_message(input: &[u8]) -> bool {
 /// Fuzzes the parser of `TokenFacts` messages, and checks that it preserves their IDs and owners.
 /// Whatever the direct decoder accepts must equal the result of parsing the message.
 pub fn token_facts(input: &[u8]) -> bool {
-    let mut message = api::TokenFacts::default();
-    let facts = read(input, |read: api::TokenFacts| {
+    let mut message = v1::TokenFacts::default();
+    let facts = read(input, |read: v1::TokenFacts| {
         message = read;
         StatedFacts::parse(&message)
     });
@@ -118,10 +118,10 @@ pub fn token_facts(input: &[u8]) -> bool {
         assert_eq!(Some(decoded), facts);
     }
     if let Some(encoded) = encoded_facts(input)
-        && let Ok(inner) = api::TokenFacts::decode(encoded)
+        && let Ok(inner) = v1::TokenFacts::decode(encoded)
     {
-        let whole = api::Credential::decode(input).unwrap().credential;
-        assert_eq!(whole, Some(api::credential::Credential::Facts(inner)));
+        let whole = v1::Credential::decode(input).unwrap().credential;
+        assert_eq!(whole, Some(v1::credential::Credential::Facts(inner)));
     }
     let Some(facts) = facts else {
         return false;
@@ -145,7 +145,7 @@ pub fn token_facts(input: &[u8]) -> bool {
 
 /// Fuzzes the parsing of a `CommandMeta` message's request ID and timeout.
 pub fn command_meta(input: &[u8]) -> bool {
-    let read = read(input, |meta: api::CommandMeta| {
+    let read = read(input, |meta: v1::CommandMeta| {
         let wait = command::wait_at_most(&meta)?;
         let wire = parse::required("meta.request_id", meta.request_id.clone())?;
         let request = command::request_id(&wire, u64::MAX)?;
@@ -162,7 +162,7 @@ pub fn command_meta(input: &[u8]) -> bool {
 
 /// Fuzzes the parser of operator roles, and checks that accepted roles round-trip.
 pub fn roles(input: &[u8]) -> bool {
-    let roles = read(input, |message: api::Operator| {
+    let roles = read(input, |message: v1::Operator| {
         principals::roles(&message.roles)
     });
     let Some(roles) = roles else {
@@ -238,12 +238,12 @@ mod corpus {
         rcgen::PublicKeyData::subject_public_key_info(&key)
     }
 
-    fn agent() -> api::AgentSpec {
-        api::AgentSpec {
+    fn agent() -> v1::AgentSpec {
+        v1::AgentSpec {
             id: AGENT.to_owned(),
             owners: vec!["payments".to_owned()],
             public_keys: vec![spki()],
-            grants: vec![api::Grant {
+            grants: vec![v1::Grant {
                 audience: "https://ledger.example/*".to_owned(),
                 scopes: vec!["ledger:*".to_owned(), "health".to_owned()],
                 max_ttl_seconds: 60,
@@ -251,7 +251,7 @@ mod corpus {
                 ..api::Grant::default()
             }],
             grant_sets: vec!["readers".to_owned()],
-            limits: Some(api::Limits {
+            limits: Some(v1::Limits {
                 rate: 7,
                 people_only: None,
                 any_tenant: None,
@@ -264,10 +264,10 @@ mod corpus {
 
     #[test]
     fn every_message_is_in_the_corpus() {
-        use api::subject::Subject;
+        use v1::subject::Subject;
         let message = |target: &str, name: &str, bytes: Vec<u8>| keep(target, name, &bytes);
         message("agent_spec", "ok-whole", agent().encode_to_vec());
-        let nobody = api::AgentSpec {
+        let nobody = v1::AgentSpec {
             id: "billing".to_owned(),
             ..agent()
         };
@@ -279,12 +279,12 @@ mod corpus {
             ("ok-everything", Subject::Everything(true)),
             ("bad-nothing", Subject::Everything(false)),
         ] {
-            let subject = api::Subject {
+            let subject = v1::Subject {
                 subject: Some(subject),
             };
             message("subject_message", name, subject.encode_to_vec());
         }
-        let facts = api::TokenFacts {
+        let facts = v1::TokenFacts {
             token_id: TOKEN.to_owned(),
             revision: 7,
             agents: vec![AGENT.to_owned(), format!("{AGENT}/helper")],
@@ -296,13 +296,13 @@ mod corpus {
             key_id: KEY.to_owned(),
         };
         message("token_facts", "ok-whole", facts.encode_to_vec());
-        let of_nobody = api::TokenFacts {
+        let of_nobody = v1::TokenFacts {
             agents: Vec::new(),
             ..facts
         };
         message("token_facts", "bad-of-nobody", of_nobody.encode_to_vec());
-        let meta = api::CommandMeta {
-            request_id: Some(api::RequestId {
+        let meta = v1::CommandMeta {
+            request_id: Some(v1::RequestId {
                 time_ms: 1,
                 random: vec![9; 16],
             }),
@@ -314,7 +314,7 @@ mod corpus {
             ..api::CommandMeta::default()
         };
         message("command_meta", "ok-whole", meta.encode_to_vec());
-        let backwards = api::CommandMeta {
+        let backwards = v1::CommandMeta {
             wait_at_most: Some(prost_types::Duration {
                 seconds: -5,
                 nanos: 1,
@@ -322,8 +322,8 @@ mod corpus {
             ..meta
         };
         message("command_meta", "bad-wait", backwards.encode_to_vec());
-        let operator = api::Operator {
-            roles: vec![api::Role::Keeper.into(), api::Role::Auditor.into()],
+        let operator = v1::Operator {
+            roles: vec![v1::Role::Keeper.into(), v1::Role::Auditor.into()],
             ..api::Operator::default()
         };
         message("roles", "ok-two", operator.encode_to_vec());

@@ -86,10 +86,10 @@ impl<R> Found<R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use chancery_wire::api;
+    use chancery_wire::v1;
 
-    fn owner(name: &&str) -> api::Owner {
-        api::Owner {
+    fn owner(name: &&str) -> v1::Owner {
+        v1::Owner {
             name: (*name).to_owned(),
             suspended: true,
             ..api::Owner::default()

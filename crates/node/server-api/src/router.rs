@@ -7,7 +7,7 @@ use chancery_authority::Command;
 use chancery_revocation::SignedTokens;
 use chancery_server_listener::listener::Limits;
 use chancery_server_replica::{feed::RevocationFeed, instance_renewal::Batch};
-use chancery_wire::api::{
+use chancery_wire::v1::{
     activity_service_server::ActivityServiceServer, agent_service_server::AgentServiceServer,
     approval_service_server::ApprovalServiceServer, audience_service_server::AudienceServiceServer,
     backup_service_server::BackupServiceServer, budget_service_server::BudgetServiceServer,

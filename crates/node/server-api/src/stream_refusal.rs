@@ -1,14 +1,14 @@
 //! Converts an error into a stream message, so that one request fails and the stream continues.
 
 use chancery_server_listener::caller::cause_of;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 use tonic_types::StatusExt;
 
 /// Converts a gRPC status and its error details into a `Refusal` message.
-pub(crate) fn refusal(status: &Status) -> api::Refusal {
+pub(crate) fn refusal(status: &Status) -> v1::Refusal {
     let details = status.get_error_details();
-    api::Refusal {
+    v1::Refusal {
         code: status.code().into(),
         reason: details
             .error_info()

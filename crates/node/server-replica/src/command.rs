@@ -10,7 +10,7 @@ use chancery_credential::Revision;
 use chancery_machine::SystemClock;
 use chancery_revocation::Clock;
 use chancery_server_listener::caller::{Caller, refuse};
-use chancery_wire::{api, reasons};
+use chancery_wire::{reasons, v1};
 use tonic::{Code, Status};
 
 use crate::{Replica, enforcement, parse, reason};
@@ -40,7 +40,7 @@ impl Replica {
     pub async fn command(
         &self,
         caller: &Caller,
-        meta: Option<api::CommandMeta>,
+        meta: Option<v1::CommandMeta>,
         command: Command,
     ) -> Result<CommittedCommand, Status> {
         let actor = caller.actor()?;
@@ -52,9 +52,9 @@ impl Replica {
     pub async fn commit(
         &self,
         caller: &Caller,
-        meta: Option<api::CommandMeta>,
+        meta: Option<v1::CommandMeta>,
         command: Command,
-    ) -> Result<Option<api::Committed>, Status> {
+    ) -> Result<Option<v1::Committed>, Status> {
         let done = self.command(caller, meta, command).await?;
         Ok(Some(self.committed(&done)))
     }
@@ -66,7 +66,7 @@ impl Replica {
         caller: &Caller,
         actor: Actor,
         evidence: Evidence,
-        meta: Option<api::CommandMeta>,
+        meta: Option<v1::CommandMeta>,
         command: Command,
     ) -> Result<CommittedCommand, Status> {
         let meta = meta.unwrap_or_default();
@@ -134,8 +134,8 @@ impl Replica {
     }
 
     /// Builds the `Committed` message of a response: consistency token and enforcement state.
-    pub fn committed(&self, done: &CommittedCommand) -> api::Committed {
-        api::Committed {
+    pub fn committed(&self, done: &CommittedCommand) -> v1::Committed {
+        v1::Committed {
             consistency_token: self.token_for(done.revision),
             enforcement: Some(self.enforcement_message(done.revision, &done.enforcement)),
             reason_cut: done.reason_cut,
@@ -151,7 +151,7 @@ pub fn answered_within(caller: &Caller) -> Duration {
 
 /// Validates a caller's request id against `now_ms`. A suspension or revocation may have any
 /// timestamp: if the log rejects it, the command is proposed again with log time.
-pub fn request_id(wire: &api::RequestId, now_ms: u64) -> Result<RequestId, Status> {
+pub fn request_id(wire: &v1::RequestId, now_ms: u64) -> Result<RequestId, Status> {
     let random = wire
         .random
         .as_slice()
@@ -171,7 +171,7 @@ pub fn request_id(wire: &api::RequestId, now_ms: u64) -> Result<RequestId, Statu
     })
 }
 
-pub fn wait_at_most(wire: &api::CommandMeta) -> Result<Duration, Status> {
+pub fn wait_at_most(wire: &v1::CommandMeta) -> Result<Duration, Status> {
     wait_limit("meta.wait_at_most", wire.wait_at_most)
 }
 
@@ -262,7 +262,7 @@ mod tests {
     fn a_request_id_that_is_far_ahead_is_refused_at_once() {
         let now_ms = SystemClock::wall_ms();
         let at = |time_ms| {
-            let wire = api::RequestId {
+            let wire = v1::RequestId {
                 time_ms,
                 random: vec![7; 16],
             };

@@ -7,7 +7,7 @@ use chancery_authority::{Command, DefaultWait};
 use chancery_consensus::{Enforcement, EnforcementState, Wait};
 use chancery_credential::{PrincipalName, Revision};
 use chancery_machine::SystemClock;
-use chancery_wire::api;
+use chancery_wire::v1;
 use metrics::histogram;
 use tonic::Status;
 
@@ -50,7 +50,7 @@ impl Replica {
         &self,
         revision: Revision,
         enforcement: &Enforcement,
-    ) -> api::Enforcement {
+    ) -> v1::Enforcement {
         // A node that lacks the change may also lack a gateway that was registered before it.
         let may_have_gateways = self.consensus.view().revision() < revision
             || (self.consensus)
@@ -74,11 +74,11 @@ pub(crate) fn wait_of(wire: i32, command: &Command) -> Result<Wait, Status> {
 
 /// Parses the enforcement stage that a caller asks to wait for; `None` if it is unspecified.
 pub fn read_wait(wire: i32) -> Result<Option<Wait>, Status> {
-    match api::Wait::try_from(wire) {
-        Ok(api::Wait::Unspecified) => Ok(None),
-        Ok(api::Wait::Committed) => Ok(Some(Wait::Committed)),
-        Ok(api::Wait::Nodes) => Ok(Some(Wait::Nodes)),
-        Ok(api::Wait::Verifiers) => Ok(Some(Wait::Verifiers)),
+    match v1::Wait::try_from(wire) {
+        Ok(v1::Wait::Unspecified) => Ok(None),
+        Ok(v1::Wait::Committed) => Ok(Some(Wait::Committed)),
+        Ok(v1::Wait::Nodes) => Ok(Some(Wait::Nodes)),
+        Ok(v1::Wait::Verifiers) => Ok(Some(Wait::Verifiers)),
         Err(_) => Err(parse::invalid(
             "wait",
             format!("this node does not recognize the `Wait` value {wire}"),
@@ -90,15 +90,15 @@ fn message(
     enforcement: &Enforcement,
     may_have_gateways: bool,
     ahead: &[PrincipalName],
-) -> api::Enforcement {
+) -> v1::Enforcement {
     let state = match enforcement.state {
-        EnforcementState::Unknown => api::EnforcementState::Unknown,
-        EnforcementState::Committed => api::EnforcementState::Committed,
-        EnforcementState::Enforced => api::EnforcementState::Enforced,
+        EnforcementState::Unknown => v1::EnforcementState::Unknown,
+        EnforcementState::Committed => v1::EnforcementState::Committed,
+        EnforcementState::Enforced => v1::EnforcementState::Enforced,
     };
     let numbers = |nodes: &[chancery_credential::NodeNumber]| nodes.iter().map(|n| n.0).collect();
     let span = |span: Option<Duration>| span.and_then(|span| span.try_into().ok());
-    api::Enforcement {
+    v1::Enforcement {
         state: state.into(),
         waited_out: numbers(&enforcement.waited_out),
         waiting_for: numbers(&enforcement.waiting_for),
@@ -117,7 +117,7 @@ mod tests {
     #[test]
     fn destructive_commands_wait_for_enforcement_by_default_and_additive_ones_do_not() {
         let suspend = Command::Suspend(chancery_credential::Subject::Everything);
-        let unspecified = api::Wait::Unspecified.into();
+        let unspecified = v1::Wait::Unspecified.into();
         assert_eq!(wait_of(unspecified, &suspend).unwrap(), Wait::Nodes);
         let add = Command::AddOwner {
             name: "team".parse().unwrap(),
@@ -125,7 +125,7 @@ mod tests {
             is_tenant: false,
         };
         assert_eq!(wait_of(unspecified, &add).unwrap(), Wait::Committed);
-        let verifiers = api::Wait::Verifiers.into();
+        let verifiers = v1::Wait::Verifiers.into();
         assert_eq!(wait_of(verifiers, &add).unwrap(), Wait::Verifiers);
         assert!(
             wait_of(77, &suspend).is_err(),

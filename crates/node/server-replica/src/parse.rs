@@ -5,7 +5,7 @@ use std::{fmt::Display, str::FromStr};
 
 use chancery_credential::{KeyThumbprint, Subject};
 use chancery_server_listener::caller::refuse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::{Code, Status};
 
 /// The largest public key that is accepted, DER bytes.
@@ -100,8 +100,8 @@ pub fn public_key(der: &[u8]) -> Result<KeyThumbprint, String> {
 }
 
 /// Parses the target of a suspension or revocation: an agent, owner, grant set or everything.
-pub fn subject(message: Option<api::Subject>) -> Result<Subject, Status> {
-    use api::subject::Subject as Wire;
+pub fn subject(message: Option<v1::Subject>) -> Result<Subject, Status> {
+    use v1::subject::Subject as Wire;
     match required("subject", message.and_then(|subject| subject.subject))? {
         Wire::Agent(id) => Ok(Subject::Agent(field("subject.agent", &id)?)),
         Wire::Owner(name) => Ok(Subject::Owner(field("subject.owner", &name)?)),

@@ -1,6 +1,6 @@
 //! Reads, compares and replaces agents' registrations.
 
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, reasons, v1};
 use chancery_credential::KeyThumbprint;
 use prost::Message;
 
@@ -16,7 +16,7 @@ pub const MAX_AGENTS: usize = 256;
 pub const MAX_BYTES: usize = 64 << 10;
 
 /// Normalizes a registration for comparison: sorts its lists, and replaces keys with thumbprints.
-pub fn normalized(mut spec: api::AgentSpec) -> api::AgentSpec {
+pub fn normalized(mut spec: v1::AgentSpec) -> v1::AgentSpec {
     let sort = |words: &mut Vec<String>| {
         words.sort_unstable();
         words.dedup();
@@ -46,8 +46,8 @@ pub async fn get_agent(
     client: &Client,
     id: &str,
     min_revision: String,
-) -> Result<api::Agent, Failure> {
-    let request = api::GetRequest {
+) -> Result<v1::Agent, Failure> {
+    let request = v1::GetRequest {
         id: agent_id(client, id).await?,
         min_revision,
         ..Default::default()
@@ -71,7 +71,7 @@ pub async fn own_name(client: &Client) -> Result<String, Failure> {
 
 /// Registers the owner if it is missing. Returns true if it was created.
 pub async fn add_owner(write: &WriteRequest, client: &Client, name: &str) -> Result<bool, Failure> {
-    let request = api::AddOwnerRequest {
+    let request = v1::AddOwnerRequest {
         name: name.to_owned(),
         ..Default::default()
     };
@@ -86,11 +86,11 @@ pub async fn add_owner(write: &WriteRequest, client: &Client, name: &str) -> Res
 pub async fn update(
     client: &Client,
     write: &WriteRequest,
-    spec: api::AgentSpec,
+    spec: v1::AgentSpec,
     changed_at: u64,
     keeps_tokens: bool,
-) -> Result<api::UpdateResponse, Failure> {
-    let request = api::UpdateRequest {
+) -> Result<v1::UpdateResponse, Failure> {
+    let request = v1::UpdateRequest {
         agent: Some(spec),
         keep_held: keeps_tokens,
         changed_at,

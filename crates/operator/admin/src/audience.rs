@@ -2,7 +2,7 @@
 
 use std::{fmt::Display, str::FromStr};
 
-use chancery_client::api;
+use chancery_client::v1;
 use serde::Serialize;
 
 use crate::{Failure, introspection::IntrospectionView, time::DurationArg};
@@ -21,8 +21,8 @@ pub struct AudienceView {
     pub ttl_seconds: Option<u32>,
 }
 
-impl From<api::AudienceSettings> for AudienceView {
-    fn from(settings: api::AudienceSettings) -> Self {
+impl From<v1::AudienceSettings> for AudienceView {
+    fn from(settings: v1::AudienceSettings) -> Self {
         Self {
             audience: settings.audience,
             algorithm: settings.algorithm,
@@ -41,7 +41,7 @@ impl From<api::AudienceSettings> for AudienceView {
 /// `ClaimRule` or `OnwardRule`.
 pub fn rules<R: FromStr<Err = String> + Display>(
     texts: &[String],
-) -> Result<api::AudienceRules, String> {
+) -> Result<v1::AudienceRules, String> {
     let spelt = |text: &String| match text.parse::<R>() {
         Ok(rule) => Ok(rule.to_string()),
         Err(why) => Err(format!(
@@ -50,7 +50,7 @@ pub fn rules<R: FromStr<Err = String> + Display>(
         )),
     };
     let rules = texts.iter().map(spelt).collect::<Result<_, _>>()?;
-    Ok(api::AudienceRules { rules })
+    Ok(v1::AudienceRules { rules })
 }
 
 /// Converts an audience's default token lifetime to seconds. `what` is the name of the option or

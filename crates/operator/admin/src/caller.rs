@@ -1,12 +1,12 @@
 //! Looks up the caller's identity, and expands short agent names to SPIFFE IDs.
 
-use chancery_client::{Client, Error, api};
+use chancery_client::{Client, Error, v1};
 
 use crate::Failure;
 
 /// Asks the cluster which principal it identifies the caller as.
-pub async fn who_am_i(client: &Client) -> Result<api::WhoAmIResponse, Error> {
-    client.send(api::WhoAmIRequest::default()).await
+pub async fn who_am_i(client: &Client) -> Result<v1::WhoAmIResponse, Error> {
+    client.send(v1::WhoAmIRequest::default()).await
 }
 
 /// The SPIFFE ID of an agent. `billing` is the agent of that name in the cluster's trust domain.

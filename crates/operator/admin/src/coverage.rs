@@ -8,7 +8,7 @@ use std::{
 
 use chancery_client::{
     Client,
-    api::{self, IntrospectedCalls, subject::Subject},
+    v1::{self, IntrospectedCalls, subject::Subject},
 };
 use serde::Serialize;
 
@@ -94,11 +94,11 @@ pub async fn not_covered(
 pub async fn list(
     client: &Client,
     subject: Subject,
-) -> Result<api::ListCoverageResponse, chancery_client::Error> {
-    let subject = Some(api::Subject {
+) -> Result<v1::ListCoverageResponse, chancery_client::Error> {
+    let subject = Some(v1::Subject {
         subject: Some(subject),
     });
-    client.send(api::ListCoverageRequest { subject }).await
+    client.send(v1::ListCoverageRequest { subject }).await
 }
 
 fn unknown(why: &str) -> NotCovered {
@@ -110,7 +110,7 @@ fn unknown(why: &str) -> NotCovered {
     }
 }
 
-fn classify(listed: &api::ListCoverageResponse, promise: Promise) -> Vec<NotCovered> {
+fn classify(listed: &v1::ListCoverageResponse, promise: Promise) -> Vec<NotCovered> {
     let mut kinds = BTreeMap::new();
     let mut add = |kind: Kind, audience: &str, verifier: Option<&String>| {
         let entry = kinds.entry(kind).or_insert_with(|| NotCovered {
@@ -147,7 +147,7 @@ fn classify(listed: &api::ListCoverageResponse, promise: Promise) -> Vec<NotCove
     all
 }
 
-fn kind_of(verifier: &api::VerifierUse, promise: Promise) -> Option<Kind> {
+fn kind_of(verifier: &v1::VerifierUse, promise: Promise) -> Option<Kind> {
     let is_subscribed = match promise {
         Promise::Revocation => verifier.watches_revocations,
         Promise::Recording | Promise::Throttling => verifier.watches_call_policy,
@@ -243,11 +243,11 @@ mod tests {
     #[test]
     fn verifiers_are_classified_by_why_revocation_throttling_or_recording_may_miss_them() {
         let kinds = |[revocations, policy, introspects]: [bool; 3], calls: IntrospectedCalls| {
-            let verifier = api::VerifierUse {
+            let verifier = v1::VerifierUse {
                 watches_revocations: revocations,
                 watches_call_policy: policy,
                 introspects,
-                introspection: Some(api::IntrospectionSettings {
+                introspection: Some(v1::IntrospectionSettings {
                     checks: None,
                     calls: Some(calls.into()),
                 }),

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use futures::future::join_all;
 use serde::Serialize;
 use tokio::time::Instant;
@@ -112,10 +112,10 @@ async fn last_polls(clients: &[(String, Client)], agent: &str) -> BTreeMap<Strin
 /// The polls that each node has received from federated clusters: trust domain, age and agents.
 async fn received_polls(
     clients: &[(String, Client)],
-) -> Vec<(String, Duration, Vec<api::AgentElsewhere>)> {
+) -> Vec<(String, Duration, Vec<v1::AgentElsewhere>)> {
     let listing = clients.iter().map(|(_, client)| {
         client
-            .send(api::ListTrustDomainsRequest::default())
+            .send(v1::ListTrustDomainsRequest::default())
             .into_future()
     });
     let answers = join_all(listing).await;

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr, time::SystemTime};
 
-use chancery_client::{ToolLimit, api, rule_needs_approval, set_rule_approval};
+use chancery_client::{ToolLimit, rule_needs_approval, set_rule_approval, v1};
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_credential::MAX_TOOL_CALLS;
 use serde::Serialize;
@@ -19,7 +19,7 @@ const MAX_TYPOS: usize = 1;
 /// A grant parsed from one argument, `AUDIENCE SCOPE... [OPTION...]`. A scope that looks like an
 /// option needs the prefix `scope=`. A grant for a connection has rules in place of scopes.
 #[derive(Debug, Clone)]
-pub struct Grant(pub api::Grant);
+pub struct Grant(pub v1::Grant);
 
 impl FromStr for Grant {
     type Err = String;
@@ -37,7 +37,7 @@ impl FromStr for Grant {
             false => Vec::new(),
         };
         let has_http_rules = !tool_calls.is_empty();
-        let mut grant = api::Grant {
+        let mut grant = v1::Grant {
             audience,
             tool_calls,
             ..api::Grant::default()
@@ -115,7 +115,7 @@ impl FromStr for Grant {
     }
 }
 
-fn check_rules(grant: &api::Grant, has_http_rules: bool) -> Result<(), String> {
+fn check_rules(grant: &v1::Grant, has_http_rules: bool) -> Result<(), String> {
     if grant.tool_calls.is_empty() && grant.scopes.is_empty() {
         Err(
             "a grant for a connection needs at least one rule: `connection:NAME GET /PATH/`, or \
@@ -133,7 +133,7 @@ fn check_rules(grant: &api::Grant, has_http_rules: bool) -> Result<(), String> {
     }
 }
 
-fn require_approval(grant: &mut api::Grant, has_option: bool) -> Result<(), String> {
+fn require_approval(grant: &mut v1::Grant, has_option: bool) -> Result<(), String> {
     let rules = &mut grant.tool_calls;
     if !grant.audience.starts_with(AUDIENCE_PREFIX)
         || grant.audience.contains('*')
@@ -153,12 +153,12 @@ fn require_approval(grant: &mut api::Grant, has_option: bool) -> Result<(), Stri
 }
 
 /// Whether the grant has `approval=required`.
-pub fn needs_approval(grant: &api::Grant) -> bool {
+pub fn needs_approval(grant: &v1::Grant) -> bool {
     grant.tool_calls.iter().any(rule_needs_approval)
 }
 
 /// The same grant with or without `approval=required`.
-pub fn with_approval(mut grant: api::Grant, is_needed: bool) -> api::Grant {
+pub fn with_approval(mut grant: v1::Grant, is_needed: bool) -> v1::Grant {
     for rule in &mut grant.tool_calls {
         set_rule_approval(rule, is_needed);
     }
@@ -171,14 +171,14 @@ pub(crate) fn is_like_limit(word: &str) -> bool {
 }
 
 /// Puts each rule's arguments in the order in which nodes store them.
-pub(crate) fn sort_arguments(grant: &mut api::Grant) {
+pub(crate) fn sort_arguments(grant: &mut v1::Grant) {
     for rule in &mut grant.tool_calls {
         rule.arguments.sort_by(|a, b| a.name.cmp(&b.name));
     }
 }
 
-fn without_conditions(grant: &api::Grant) -> api::Grant {
-    api::Grant {
+fn without_conditions(grant: &v1::Grant) -> v1::Grant {
+    v1::Grant {
         audience: grant.audience.clone(),
         scopes: grant.scopes.clone(),
         max_ttl_seconds: grant.max_ttl_seconds,
@@ -188,7 +188,7 @@ fn without_conditions(grant: &api::Grant) -> api::Grant {
 }
 
 /// The audience of a grant, with or without conditions.
-pub fn audience(grant: &api::Grant) -> &str {
+pub fn audience(grant: &v1::Grant) -> &str {
     match grant.audience.as_str() {
         "" => &grant.limited_audience,
         audience => audience,
@@ -286,8 +286,8 @@ impl fmt::Display for GrantView {
     }
 }
 
-impl From<api::Grant> for GrantView {
-    fn from(mut grant: api::Grant) -> Self {
+impl From<v1::Grant> for GrantView {
+    fn from(mut grant: v1::Grant) -> Self {
         let approval = (needs_approval(&grant) && grant.tool_calls.iter().all(rule_needs_approval))
             .then_some("required");
         if approval.is_some() {

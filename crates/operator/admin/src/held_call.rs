@@ -1,6 +1,6 @@
 //! Reads the calls that gateways hold for approval.
 
-use chancery_client::{Client, Error, api};
+use chancery_client::{Client, Error, v1};
 use serde::Serialize;
 
 use crate::time::Moment;
@@ -17,7 +17,7 @@ pub struct Preview {
     /// The request as text. `None` if no node has it, or if the caller may not approve or decline
     /// the call.
     pub text: Option<String>,
-    state: Option<api::PreviewState>,
+    state: Option<v1::PreviewState>,
 }
 
 impl Preview {
@@ -26,8 +26,8 @@ impl Preview {
     pub fn gap(&self) -> Option<&'static str> {
         match (&self.text, self.state) {
             (None, _) => Some("there is no preview of the request until the agent retries"),
-            (_, Some(api::PreviewState::Cut)) => Some(CUT),
-            (_, Some(api::PreviewState::Unreadable)) => {
+            (_, Some(v1::PreviewState::Cut)) => Some(CUT),
+            (_, Some(v1::PreviewState::Unreadable)) => {
                 Some("the request's body cannot be shown as text")
             }
             _ => None,
@@ -38,7 +38,7 @@ impl Preview {
 /// Describes an earlier attempt at the same call, and its outcome, for the approver. `None` if
 /// there was no earlier attempt.
 #[must_use]
-pub fn earlier_attempt(call: &api::HeldCall) -> Option<String> {
+pub fn earlier_attempt(call: &v1::HeldCall) -> Option<String> {
     let earlier = call.earlier.as_ref()?;
     let headers = Some(earlier.differing_headers.join(", ")).filter(|it| !it.is_empty());
     let headers = headers.map(|it| format!(
@@ -48,8 +48,8 @@ pub fn earlier_attempt(call: &api::HeldCall) -> Option<String> {
     let number = earlier.number;
     let outcome = match (earlier.api_status, earlier.state()) {
         (Some(status), _) => format!(". The API answered call {number} with status {status}"),
-        (_, api::HeldCallState::Claimed) => format!(". Call {number} may have been executed"),
-        (_, api::HeldCallState::Declined) => format!(". Call {number} was declined"),
+        (_, v1::HeldCallState::Claimed) => format!(". Call {number} may have been executed"),
+        (_, v1::HeldCallState::Declined) => format!(". Call {number} was declined"),
         _ => String::new(),
     };
     Some(format!(
@@ -85,19 +85,19 @@ pub struct HeldCallView {
 impl HeldCallView {
     /// Converts the API's message.
     #[must_use]
-    pub fn of(call: &api::HeldCall) -> Self {
+    pub fn of(call: &v1::HeldCall) -> Self {
         let some = |text: &String| (!text.is_empty()).then(|| text.clone());
         Self {
             number: call.number,
             held: Moment::format(call.asked_ms),
             state: match call.state() {
-                api::HeldCallState::Pending => "pending",
-                api::HeldCallState::Approved => "approved",
-                api::HeldCallState::Claimed => "claimed",
-                api::HeldCallState::ApprovedForATime => "approved-for-a-time",
-                api::HeldCallState::Declined => "declined",
-                api::HeldCallState::Superseded => "superseded",
-                api::HeldCallState::Unspecified => "closed",
+                v1::HeldCallState::Pending => "pending",
+                v1::HeldCallState::Approved => "approved",
+                v1::HeldCallState::Claimed => "claimed",
+                v1::HeldCallState::ApprovedForATime => "approved-for-a-time",
+                v1::HeldCallState::Declined => "declined",
+                v1::HeldCallState::Superseded => "superseded",
+                v1::HeldCallState::Unspecified => "closed",
             },
             agent: call.agent.clone(),
             person: some(&call.person),
@@ -117,7 +117,7 @@ impl HeldCallView {
 
 /// The time until the call's state expires, in seconds.
 #[must_use]
-pub fn seconds_left(call: &api::HeldCall) -> u64 {
+pub fn seconds_left(call: &v1::HeldCall) -> u64 {
     let seconds = call.ends_in.map_or(0, |it| it.seconds);
     seconds.try_into().unwrap_or(0)
 }
@@ -126,7 +126,7 @@ pub fn seconds_left(call: &api::HeldCall) -> u64 {
 ///
 /// # Errors
 /// The API call failed.
-pub async fn list(client: &Client, with_answered: bool) -> Result<Vec<api::HeldCall>, Error> {
+pub async fn list(client: &Client, with_answered: bool) -> Result<Vec<v1::HeldCall>, Error> {
     list_since(client, with_answered, &mut String::new()).await
 }
 
@@ -138,8 +138,8 @@ pub async fn list_since(
     client: &Client,
     with_answered: bool,
     revision: &mut String,
-) -> Result<Vec<api::HeldCall>, Error> {
-    let mut request = api::ListHeldCallsRequest {
+) -> Result<Vec<v1::HeldCall>, Error> {
+    let mut request = v1::ListHeldCallsRequest {
         with_answered,
         page_size: 1_000,
         ..Default::default()
@@ -161,8 +161,8 @@ pub async fn list_since(
 ///
 /// # Errors
 /// The API call failed, or there is no such call.
-pub async fn get(client: &Client, number: u64) -> Result<(api::HeldCall, Preview), Error> {
-    let request = api::ListHeldCallsRequest {
+pub async fn get(client: &Client, number: u64) -> Result<(v1::HeldCall, Preview), Error> {
+    let request = v1::ListHeldCallsRequest {
         number,
         ..Default::default()
     };

@@ -3,7 +3,7 @@
 
 use std::str::FromStr;
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{Authority, Target, WEBSOCKET};
 use chancery_credential::{ScopeError, ScopePattern};
 
@@ -15,7 +15,7 @@ const METHODS: [&str; 8] = [
 
 /// An HTTP rule parsed from one argument, `METHODS PATH`.
 #[derive(Debug, Clone)]
-pub struct HttpRule(pub api::ToolCalls);
+pub struct HttpRule(pub v1::ToolCalls);
 
 impl FromStr for HttpRule {
     type Err = String;
@@ -45,7 +45,7 @@ pub fn is_path(word: &str) -> bool {
 }
 
 /// Removes each list of methods and the paths after it from `words`, and returns them as rules.
-pub fn take_rules(words: &mut Vec<&str>) -> Result<Vec<api::ToolCalls>, String> {
+pub fn take_rules(words: &mut Vec<&str>) -> Result<Vec<v1::ToolCalls>, String> {
     let mut rules = Vec::new();
     let mut rest = std::mem::take(words).into_iter().peekable();
     while let Some(word) = rest.next() {
@@ -60,7 +60,7 @@ pub fn take_rules(words: &mut Vec<&str>) -> Result<Vec<api::ToolCalls>, String> 
     Ok(rules)
 }
 
-fn rule(methods: &str, url: &str) -> Result<api::ToolCalls, String> {
+fn rule(methods: &str, url: &str) -> Result<v1::ToolCalls, String> {
     // A location names only a host and a port. The connection decides whether TLS is used.
     let plain = url.strip_prefix("http://");
     let (host, path) = match plain.or_else(|| url.strip_prefix("https://")) {
@@ -74,7 +74,7 @@ fn rule(methods: &str, url: &str) -> Result<api::ToolCalls, String> {
         }
         None => (None, url),
     };
-    Ok(api::ToolCalls {
+    Ok(v1::ToolCalls {
         tool: pattern(path).map_err(|why| format!("`{url}`: {why}"))?,
         actions: actions(methods)?,
         locations: host.iter().map(|host| format!("https://{host}")).collect(),
@@ -137,7 +137,7 @@ fn pattern(path: &str) -> Result<String, String> {
 }
 
 /// A tool limit as an HTTP rule; `None` if that syntax cannot express it.
-pub fn text(limit: &api::ToolCalls) -> Option<String> {
+pub fn text(limit: &v1::ToolCalls) -> Option<String> {
     let methods = match limit.actions.is_empty() {
         true => ANY.to_owned(),
         false => limit.actions.join(","),

@@ -1,12 +1,12 @@
 //! The syntax of a service's introspection settings, on the command line and in files.
 
-use chancery_client::api;
+use chancery_client::v1;
 use serde::Serialize;
 
-const CALLS: [(&str, api::IntrospectedCalls); 3] = [
-    ("record", api::IntrospectedCalls::Record),
-    ("throttle", api::IntrospectedCalls::Throttle),
-    ("self-reported", api::IntrospectedCalls::SelfReported),
+const CALLS: [(&str, v1::IntrospectedCalls); 3] = [
+    ("record", v1::IntrospectedCalls::Record),
+    ("throttle", v1::IntrospectedCalls::Throttle),
+    ("self-reported", v1::IntrospectedCalls::SelfReported),
 ];
 
 /// Parses a service's introspection settings. `checks` lists the token restrictions that the
@@ -15,22 +15,22 @@ const CALLS: [(&str, api::IntrospectedCalls); 3] = [
 pub fn parse(
     checks: Option<&[String]>,
     calls: Option<&str>,
-) -> Result<Option<api::IntrospectionSettings>, String> {
+) -> Result<Option<v1::IntrospectionSettings>, String> {
     let calls = calls.map(|word| {
         let known = CALLS.iter().find(|it| it.0 == word).map(|it| it.1.into());
         known.ok_or_else(|| {
             format!("calls must be `record`, `throttle` or `self-reported`, not `{word}`")
         })
     });
-    let settings = api::IntrospectionSettings {
+    let settings = v1::IntrospectionSettings {
         checks: checks.map(parse_checks).transpose()?,
         calls: calls.transpose()?,
     };
-    Ok(Some(settings).filter(|it| *it != api::IntrospectionSettings::default()))
+    Ok(Some(settings).filter(|it| *it != v1::IntrospectionSettings::default()))
 }
 
-fn parse_checks(words: &[String]) -> Result<api::ServiceChecks, String> {
-    let mut checks = api::ServiceChecks::default();
+fn parse_checks(words: &[String]) -> Result<v1::ServiceChecks, String> {
+    let mut checks = v1::ServiceChecks::default();
     for word in words {
         match word.as_str() {
             "binding" => checks.binding = true,
@@ -56,7 +56,7 @@ pub struct IntrospectionView {
 }
 
 impl IntrospectionView {
-    pub fn of(settings: Option<api::IntrospectionSettings>) -> Self {
+    pub fn of(settings: Option<v1::IntrospectionSettings>) -> Self {
         let settings = settings.unwrap_or_default();
         let checks = settings
             .checks

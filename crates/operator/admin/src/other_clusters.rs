@@ -5,12 +5,11 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use chancery_client::{
-    Channel, ClusterId,
-    api::{
+    Channel, ClusterId, headers,
+    v1::{
         self, cluster_service_client::ClusterServiceClient, node::Standing,
         principal_service_client::PrincipalServiceClient,
     },
-    headers,
 };
 use futures::future::join_all;
 use serde::Serialize;
@@ -50,7 +49,7 @@ pub async fn probe(
 
 async fn ask(endpoint: &str, channel: Channel) -> Option<ProbedNode> {
     let mut nodes = ClusterServiceClient::new(channel.clone());
-    if let Ok(status) = nodes.status(api::StatusRequest::default()).await {
+    if let Ok(status) = nodes.status(v1::StatusRequest::default()).await {
         let status = status.into_inner();
         let removed = (status.nodes.into_iter()).filter(|it| it.standing() == Standing::Removed);
         return Some(ProbedNode {
@@ -63,7 +62,7 @@ async fn ask(endpoint: &str, channel: Channel) -> Option<ProbedNode> {
     // The node may not know the caller's key. This call is open to anyone, and needs a read lease.
     let mut principals = PrincipalServiceClient::new(channel);
     let answer = principals
-        .list_sign_ins(api::ListSignInsRequest::default())
+        .list_sign_ins(v1::ListSignInsRequest::default())
         .await;
     let metadata = match &answer {
         Ok(response) => response.metadata(),

@@ -1,6 +1,6 @@
 //! Reads every page of a paginated list.
 
-use chancery_client::{Client, Error, api};
+use chancery_client::{Client, Error, v1};
 
 /// The request of a paginated RPC.
 pub trait ListRequest: Clone {
@@ -16,8 +16,8 @@ pub type Page<R> = (Vec<<R as ListRequest>::Item>, Option<R>);
 
 macro_rules! list_request {
     ($request:ident, $method:ident, $items:ident: $item:ident) => {
-        impl ListRequest for api::$request {
-            type Item = api::$item;
+        impl ListRequest for v1::$request {
+            type Item = v1::$item;
 
             async fn page(mut self, client: &Client) -> Result<Page<Self>, Error> {
                 let page = client.$method(self.clone()).await?;

@@ -3,28 +3,28 @@
 
 use std::collections::BTreeSet;
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_credential::SpiffeId;
 
 use crate::{Failure, caller::who_am_i};
 
 /// The IDs that a rule gives to people: `spiffe://example.org/staff/{tid}/{sub}`.
 struct Pattern<'a> {
-    rule: &'a api::PlatformRule,
+    rule: &'a v1::PlatformRule,
     /// The names of the claims in the ID pattern, in order.
     claims: Vec<&'a str>,
     /// The ID with `{}` for each claim, whose name may contain a slash.
     shape: String,
 }
 
-fn patterns(platforms: &api::ListPlatformsResponse) -> impl Iterator<Item = Pattern<'_>> {
+fn patterns(platforms: &v1::ListPlatformsResponse) -> impl Iterator<Item = Pattern<'_>> {
     let platforms = platforms.platforms.iter();
     let rules = platforms.flat_map(|it| it.platform.iter().flat_map(|platform| &platform.rules));
     rules.filter(|rule| rule.people.is_some()).map(Pattern::of)
 }
 
 impl<'a> Pattern<'a> {
-    fn of(rule: &'a api::PlatformRule) -> Self {
+    fn of(rule: &'a v1::PlatformRule) -> Self {
         let (mut claims, mut shape, mut rest) = (Vec::new(), String::new(), rule.agent.as_str());
         while let Some((before, (claim, after))) =
             (rest.split_once('{')).and_then(|(before, it)| Some((before, it.split_once('}')?)))
@@ -90,7 +90,7 @@ impl<'a> Pattern<'a> {
 }
 
 /// Respells `id` for each rule that matches it when the case of the rule's literal text is ignored.
-pub fn spellings(platforms: &api::ListPlatformsResponse, id: &str) -> BTreeSet<String> {
+pub fn spellings(platforms: &v1::ListPlatformsResponse, id: &str) -> BTreeSet<String> {
     let spelt = patterns(platforms).filter_map(|pattern| pattern.respell(id));
     spelt.collect()
 }
@@ -100,7 +100,7 @@ pub async fn find_person(client: &Client, name: &str) -> Result<String, Failure>
     let who = who_am_i(client).await?;
     let Some(own) = who.principal.strip_prefix("person:") else {
         return person_id(
-            &client.send(api::ListPlatformsRequest::default()).await?,
+            &client.send(v1::ListPlatformsRequest::default()).await?,
             name,
         );
     };
@@ -116,14 +116,14 @@ pub async fn find_person(client: &Client, name: &str) -> Result<String, Failure>
 
 /// Resolves a person's SPIFFE ID from a full ID, its path, or their name at the identity provider.
 /// A person whom the provider has renamed is found by either name.
-pub fn person_id(platforms: &api::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
+pub fn person_id(platforms: &v1::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
     let id = id_by_rules(platforms, name)?;
     Ok(platforms.renamed_people.get(&id).cloned().unwrap_or(id))
 }
 
 /// Returns the SPIFFE IDs of the other people who have `name` at their identity provider. The
 /// person that [`person_id`] resolves `name` to is excluded.
-pub fn namesakes(platforms: &api::ListPlatformsResponse, name: &str) -> BTreeSet<String> {
+pub fn namesakes(platforms: &v1::ListPlatformsResponse, name: &str) -> BTreeSet<String> {
     let (shared, found) = (
         id_by_rules(platforms, name).ok(),
         person_id(platforms, name).ok(),
@@ -137,7 +137,7 @@ pub fn namesakes(platforms: &api::ListPlatformsResponse, name: &str) -> BTreeSet
         .collect()
 }
 
-fn id_by_rules(platforms: &api::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
+fn id_by_rules(platforms: &v1::ListPlatformsResponse, name: &str) -> Result<String, Failure> {
     if name.starts_with("spiffe://") {
         return Ok(name.to_owned());
     }
@@ -177,26 +177,26 @@ mod tests {
     const DOMAIN: &str = "spiffe://example.org/";
 
     /// Builds an identity provider from rules of the form `PATH` or `PATH claim=value`.
-    fn platforms(rules: &[&str]) -> api::ListPlatformsResponse {
+    fn platforms(rules: &[&str]) -> v1::ListPlatformsResponse {
         let rule = |text: &&str| {
             let (path, claim) = text.split_once(' ').unwrap_or((text, ""));
             let claim = claim.split_once('=');
-            api::PlatformRule {
+            v1::PlatformRule {
                 agent: format!("{DOMAIN}{path}"),
                 claims: claim
                     .map(|(a, b)| (a.into(), b.into()))
                     .into_iter()
                     .collect(),
-                people: Some(api::People::default()),
+                people: Some(v1::People::default()),
                 ..api::PlatformRule::default()
             }
         };
-        let platform = Some(api::Platform {
+        let platform = Some(v1::Platform {
             rules: rules.iter().map(rule).collect(),
             ..api::Platform::default()
         });
-        api::ListPlatformsResponse {
-            platforms: vec![api::PlatformStatus {
+        v1::ListPlatformsResponse {
+            platforms: vec![v1::PlatformStatus {
                 platform,
                 ..api::PlatformStatus::default()
             }],

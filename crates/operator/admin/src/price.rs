@@ -6,7 +6,7 @@ use chancery_budget::{
     ALL_CONNECTIONS, Unit,
     prices::{Prices, edit, import::Catalog, snapshot},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::api_kind;
 
 use crate::{
@@ -65,7 +65,7 @@ impl Source {
     }
 
     /// The provider that serves one of a connection's hosts.
-    pub fn provider_of(&self, spec: &api::ConnectionSpec) -> Option<&str> {
+    pub fn provider_of(&self, spec: &v1::ConnectionSpec) -> Option<&str> {
         let mut urls = spec
             .upstreams
             .iter()
@@ -77,7 +77,7 @@ impl Source {
     pub fn import(
         &self,
         provider: &str,
-        list: &mut api::PriceList,
+        list: &mut v1::PriceList,
         notes: &dyn Reporter,
     ) -> Result<Vec<(String, String)>, Failure> {
         // With a fixed time, the same source always gives the same list.
@@ -109,8 +109,8 @@ impl Source {
 }
 
 /// The bundled prices of a connection's provider, from which a manual price takes what it leaves out.
-pub fn reference(spec: &api::ConnectionSpec) -> Result<Prices, Failure> {
-    let (source, mut list) = (Source::bundled()?, api::PriceList::default());
+pub fn reference(spec: &v1::ConnectionSpec) -> Result<Prices, Failure> {
+    let (source, mut list) = (Source::bundled()?, v1::PriceList::default());
     if let Some(provider) = source
         .provider_of(spec)
         .filter(|_| api_kind(spec).is_model_api())
@@ -131,7 +131,7 @@ pub fn date(seconds: u64) -> String {
 
 /// The prices of a connection, as the cluster has them.
 pub struct Stored {
-    pub list: api::PriceList,
+    pub list: v1::PriceList,
 }
 
 impl Stored {
@@ -140,7 +140,7 @@ impl Stored {
         connection: &str,
         min_revision: String,
     ) -> Result<Self, Failure> {
-        let request = api::GetPricesRequest {
+        let request = v1::GetPricesRequest {
             connection: connection.to_owned(),
             min_revision,
         };
@@ -156,16 +156,16 @@ impl Stored {
     /// `None` if nothing would change. It warns about each model that stops costing anything.
     pub fn request(
         &self,
-        mut next: api::PriceList,
+        mut next: v1::PriceList,
         notes: &dyn Reporter,
-    ) -> Result<Option<api::PutPricesRequest>, Failure> {
+    ) -> Result<Option<v1::PutPricesRequest>, Failure> {
         next.as_of.take_if(|_| next.models.is_empty());
         Prices::new(&next.models).map_err(Failure::usage)?;
         let free = edit::made_free(&self.list.models, &next.models, now());
         if !free.is_empty() {
             notes.note_always(&format!("warning: at {}, money budgets will no longer limit the input and output of these models, which become free: {}", next.connection, some_of(&free)));
         }
-        Ok((next != self.list).then_some(api::PutPricesRequest {
+        Ok((next != self.list).then_some(v1::PutPricesRequest {
             meta: None,
             prices: Some(next),
         }))
@@ -183,7 +183,7 @@ pub fn some_of(names: &[&str]) -> String {
 
 /// The connections, or [`ALL_CONNECTIONS`], that have a money budget.
 pub async fn budgeted_connections(client: &Client) -> Result<Vec<String>, Failure> {
-    let budgets = list_budgets(client, api::ListBudgetsRequest::default()).await?;
+    let budgets = list_budgets(client, v1::ListBudgetsRequest::default()).await?;
     let keys = budgets.into_iter().filter_map(|status| status.budget?.key);
     let mut names = Vec::from_iter(
         keys.filter(|key| Unit::of(key) == Unit::Nanodollars)
@@ -197,7 +197,7 @@ pub async fn budgeted_connections(client: &Client) -> Result<Vec<String>, Failur
 /// Whether removing all prices of a connection takes it out of a budget across all connections.
 pub async fn is_covered_only_by_prices(
     client: &Client,
-    spec: &api::ConnectionSpec,
+    spec: &v1::ConnectionSpec,
 ) -> Result<bool, Failure> {
     Ok(!api_kind(spec).is_model_api()
         && budgeted_connections(client)
@@ -208,7 +208,7 @@ pub async fn is_covered_only_by_prices(
 
 /// Imports the bundled prices at each of these connections that has none, because a money budget would
 /// refuse every call there. It only warns if that fails, as it does for a team's registrar.
-pub async fn import_missing(client: &Client, specs: &[&api::ConnectionSpec], notes: &dyn Reporter) {
+pub async fn import_missing(client: &Client, specs: &[&v1::ConnectionSpec], notes: &dyn Reporter) {
     for spec in specs {
         let name = &spec.name;
         let advice = match import_if_missing(client, spec, notes).await {
@@ -225,7 +225,7 @@ pub async fn import_missing(client: &Client, specs: &[&api::ConnectionSpec], not
 /// Like [`import_missing`], for those of some new connections that a budget across all covers.
 pub async fn import_if_budgeted(
     client: &Client,
-    specs: &[&api::ConnectionSpec],
+    specs: &[&v1::ConnectionSpec],
     notes: &dyn Reporter,
 ) {
     let specs = Vec::from_iter(
@@ -244,7 +244,7 @@ pub async fn import_if_budgeted(
 }
 
 /// The connections that a money budget at `connection` covers.
-pub fn covered_by<'a>(registry: &'a Registry, connection: &str) -> Vec<&'a api::ConnectionSpec> {
+pub fn covered_by<'a>(registry: &'a Registry, connection: &str) -> Vec<&'a v1::ConnectionSpec> {
     let is_covered = |name: &str| {
         name == connection || connection == ALL_CONNECTIONS && registry.is_model_api(name)
     };
@@ -254,7 +254,7 @@ pub fn covered_by<'a>(registry: &'a Registry, connection: &str) -> Vec<&'a api::
 /// Returns whether a money budget can now admit calls.
 async fn import_if_missing(
     client: &Client,
-    spec: &api::ConnectionSpec,
+    spec: &v1::ConnectionSpec,
     notes: &dyn Reporter,
 ) -> Result<bool, Failure> {
     let stored = Stored::read(client, &spec.name, String::new()).await?;

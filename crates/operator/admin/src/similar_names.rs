@@ -4,9 +4,8 @@
 use std::time::Duration;
 
 use chancery_client::{
-    Client,
-    api::{self, subject::Subject},
-    reasons,
+    Client, reasons,
+    v1::{self, subject::Subject},
 };
 
 use crate::{Failure, pages, person};
@@ -32,7 +31,7 @@ pub async fn look_up(client: &Client, subject: &Subject) -> Result<Unregistered,
         Subject::Everything(_) => return Ok(Unregistered::default()),
         Subject::Agent(id) => return look_up_id(client, id).await,
         Subject::Owner(name) => {
-            let request = api::ListOwnersRequest {
+            let request = v1::ListOwnersRequest {
                 page_size: PAGE,
                 ..api::ListOwnersRequest::default()
             };
@@ -40,7 +39,7 @@ pub async fn look_up(client: &Client, subject: &Subject) -> Result<Unregistered,
             name
         }
         Subject::GrantSet(name) => {
-            let request = api::ListGrantSetsRequest {
+            let request = v1::ListGrantSetsRequest {
                 page_size: PAGE,
                 ..api::ListGrantSetsRequest::default()
             };
@@ -60,7 +59,7 @@ fn is_similar(one: &str, other: &str) -> bool {
 }
 
 async fn look_up_id(client: &Client, id: &str) -> Result<Unregistered, Failure> {
-    let platforms = client.send(api::ListPlatformsRequest::default());
+    let platforms = client.send(v1::ListPlatformsRequest::default());
     let people = match platforms.await {
         Ok(platforms) => person::spellings(&platforms, id),
         // The first release has no identity providers.
@@ -96,7 +95,7 @@ async fn similar_agents(client: &Client, id: &str) -> Result<Vec<String>, Failur
     let mut next = next_spelling(path, "");
     while let Some(spelling) = next.take() {
         let spelling = format!("{prefix}{spelling}");
-        let request = api::GetRequest {
+        let request = v1::GetRequest {
             id: spelling.clone(),
             ..api::GetRequest::default()
         };
@@ -105,7 +104,7 @@ async fn similar_agents(client: &Client, id: &str) -> Result<Vec<String>, Failur
             Err(error) if error.reason() == Some(reasons::AGENT_UNKNOWN) => {}
             Err(error) => return Err(error.into()),
         }
-        let request = api::ListRequest {
+        let request = v1::ListRequest {
             page_size: 100,
             page_token: spelling,
             ..api::ListRequest::default()

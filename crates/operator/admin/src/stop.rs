@@ -4,7 +4,7 @@
 
 use std::{cell::RefCell, future::pending, ops::ControlFlow, pin::pin, time::Duration};
 
-use chancery_client::{Call, Client, Command, Error, Rpc, api, reasons};
+use chancery_client::{Call, Client, Command, Error, Rpc, reasons, v1};
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::{
@@ -91,7 +91,7 @@ impl Stop {
 
     /// Converts a committed change for display, without waiting for it to be enforced. Warns if the
     /// audit reason was truncated, and names the nodes that delay enforcement.
-    pub fn view(&self, committed: Option<api::Committed>) -> Result<CommittedView, Failure> {
+    pub fn view(&self, committed: Option<v1::Committed>) -> Result<CommittedView, Failure> {
         if committed
             .as_ref()
             .is_some_and(|committed| committed.reason_cut)
@@ -116,7 +116,7 @@ impl Stop {
     /// nodes or verifiers returns the stage reached.
     pub async fn committed(
         &self,
-        committed: Option<api::Committed>,
+        committed: Option<v1::Committed>,
     ) -> Result<CommittedView, Failure> {
         let answered = self.view(committed.clone())?;
         let committed = committed.unwrap_or_default();
@@ -218,7 +218,7 @@ impl Stop {
 async fn retry_removal<T>(
     client: &Client,
     begin: impl Fn() -> Result<Stop, Failure>,
-    send: impl AsyncFn(&Stop) -> Result<(Option<api::Committed>, T), Failure>,
+    send: impl AsyncFn(&Stop) -> Result<(Option<v1::Committed>, T), Failure>,
     is_gone: impl AsyncFn() -> Result<bool, Failure>,
 ) -> Result<(CommittedView, Option<T>), Failure> {
     loop {
@@ -270,20 +270,20 @@ pub async fn agent_id_to_stop(
         return Ok(name.to_owned());
     }
     let who = write
-        .retry(client.send(api::WhoAmIRequest::default()))
+        .retry(client.send(v1::WhoAmIRequest::default()))
         .await?;
     in_domain(&who.trust_domain, name)
 }
 
 /// The response of an RPC that removes an object.
 pub trait Removal: Default + Send + 'static {
-    fn committed(&self) -> Option<api::Committed>;
+    fn committed(&self) -> Option<v1::Committed>;
 }
 
 macro_rules! removals {
     ($($response:ident),*) => {$(
-        impl Removal for api::$response {
-            fn committed(&self) -> Option<api::Committed> {
+        impl Removal for v1::$response {
+            fn committed(&self) -> Option<v1::Committed> {
                 self.committed.clone()
             }
         }
@@ -345,7 +345,7 @@ mod tests {
         let send = async |stop: &Stop| {
             sent.set(sent.get() + 1);
             if sent.get() > 1 {
-                return Ok((Some(api::Committed::default()), ()));
+                return Ok((Some(v1::Committed::default()), ()));
             }
             assert!(stop.report_retry(&error).is_continue());
             let mut too_old = Failure::refused("the request id is too old");

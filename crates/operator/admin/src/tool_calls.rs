@@ -1,9 +1,9 @@
 //! Formats tool limits in the syntax of grants.
 
-use chancery_client::{ToolLimit, api};
+use chancery_client::{ToolLimit, v1};
 
 /// Formats a tool limit in command-line syntax.
-pub fn text(calls: &api::ToolCalls) -> String {
+pub fn text(calls: &v1::ToolCalls) -> String {
     ToolLimit(calls.clone()).to_string()
 }
 

@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Call, Client, Command, Error, Idempotence, api, draw_request_id};
+use chancery_client::{Call, Client, Command, Error, Idempotence, draw_request_id, v1};
 use serde::Serialize;
 
 use crate::{Failure, Kind};
@@ -67,12 +67,12 @@ pub enum Stage {
 }
 
 impl Stage {
-    pub const fn wire(self) -> api::Wait {
+    pub const fn wire(self) -> v1::Wait {
         match self {
-            Self::Committed => api::Wait::Committed,
+            Self::Committed => v1::Wait::Committed,
             // Waiting for gateways uses a separate RPC, `AwaitGateways`.
-            Self::Nodes | Self::Gateways => api::Wait::Nodes,
-            Self::Verifiers => api::Wait::Verifiers,
+            Self::Nodes | Self::Gateways => v1::Wait::Nodes,
+            Self::Verifiers => v1::Wait::Verifiers,
         }
     }
 }
@@ -80,7 +80,7 @@ impl Stage {
 /// The request ID, audit reason and wait options of one write to the cluster.
 #[derive(Debug, Clone)]
 pub struct WriteRequest {
-    meta: api::CommandMeta,
+    meta: v1::CommandMeta,
     id: RequestId,
     idempotence: Idempotence,
     until: Option<Stage>,
@@ -121,12 +121,12 @@ impl WriteRequest {
             Some(id) => (id.clone(), Idempotence::Repeated),
             None => (RequestId(draw_request_id()?), Idempotence::Repeatable),
         };
-        let meta = api::CommandMeta {
+        let meta = v1::CommandMeta {
             request_id: Some(id.0.clone()),
             reason: reason.to_owned(),
             wait: waits
                 .until
-                .map_or(api::Wait::Unspecified, Stage::wire)
+                .map_or(v1::Wait::Unspecified, Stage::wire)
                 .into(),
             wait_at_most: within.try_into().ok(),
         };
@@ -161,7 +161,7 @@ impl WriteRequest {
     }
 
     /// The request ID, audit reason and wait options that [`Self::send`] puts in the message.
-    pub fn meta(&self) -> Option<api::CommandMeta> {
+    pub fn meta(&self) -> Option<v1::CommandMeta> {
         Some(self.meta.clone())
     }
 
@@ -189,7 +189,7 @@ impl WriteRequest {
     /// gateway may not enforce the change by then.
     pub async fn committed(
         &self,
-        committed: Option<api::Committed>,
+        committed: Option<v1::Committed>,
     ) -> Result<CommittedView, Failure> {
         let committed = committed.ok_or_else(|| Failure::unexpected("commitment"))?;
         let mut gateways = self.gateway_wait(&committed).may_remove_caller();
@@ -199,14 +199,14 @@ impl WriteRequest {
 
     /// Creates the tracker for gateway enforcement. It is already complete if this command need not
     /// wait for gateways.
-    pub fn gateway_wait(&self, committed: &api::Committed) -> GatewayWait<'_> {
+    pub fn gateway_wait(&self, committed: &v1::Committed) -> GatewayWait<'_> {
         let reported = committed.enforcement.clone().unwrap_or_default();
         let is_wanted = match self.until {
             Some(stage) => matches!(stage, Stage::Gateways | Stage::Verifiers),
             // The cluster waits for the nodes if the command changes something that exists.
             None => {
                 self.is_stop
-                    || reported.state() == api::EnforcementState::Enforced
+                    || reported.state() == v1::EnforcementState::Enforced
                     || !reported.waiting_for.is_empty()
             }
         };
@@ -223,19 +223,19 @@ impl WriteRequest {
     /// the stage reached. Call it after waiting for gateways.
     pub async fn stage_reached(
         &self,
-        mut committed: api::Committed,
+        mut committed: v1::Committed,
         gateways: &GatewayWait<'_>,
     ) -> Result<CommittedView, Failure> {
         let reported = committed.enforcement.clone().unwrap_or_default();
         let wait = match self.meta.wait() {
             // Without `--until` the cluster chooses. It waits for the nodes when it lists any.
-            api::Wait::Unspecified if !reported.waiting_for.is_empty() => api::Wait::Nodes,
+            v1::Wait::Unspecified if !reported.waiting_for.is_empty() => v1::Wait::Nodes,
             wait => wait,
         };
         let is_settled = match wait {
-            api::Wait::Unspecified | api::Wait::Committed => true,
-            api::Wait::Nodes => reported.state() == api::EnforcementState::Enforced,
-            api::Wait::Verifiers => reported.verifiers || !reported.services_ahead.is_empty(),
+            v1::Wait::Unspecified | v1::Wait::Committed => true,
+            v1::Wait::Nodes => reported.state() == v1::EnforcementState::Enforced,
+            v1::Wait::Verifiers => reported.verifiers || !reported.services_ahead.is_empty(),
         };
         let left = self.time_left();
         if let (false, false, Some(client)) = (is_settled, left.is_zero(), self.client.get()) {
@@ -247,20 +247,20 @@ impl WriteRequest {
                 Err(error) => return Err(error.into()),
             }
         }
-        if wait == api::Wait::Verifiers {
+        if wait == v1::Wait::Verifiers {
             self.check_no_service_is_ahead(&committed).await?;
         }
         let view = CommittedView::of(Some(committed))?.with_gateways(gateways);
         Ok(match wait {
-            api::Wait::Verifiers => view.with_verifiers(),
-            api::Wait::Nodes => view.with_nodes(),
-            api::Wait::Unspecified | api::Wait::Committed => view,
+            v1::Wait::Verifiers => view.with_verifiers(),
+            v1::Wait::Nodes => view.with_nodes(),
+            v1::Wait::Unspecified | v1::Wait::Committed => view,
         })
     }
 
     /// Fails if the change cannot reach all verifiers, because a service has seen revisions that
     /// the cluster has lost, as after a revert to a snapshot.
-    async fn check_no_service_is_ahead(&self, committed: &api::Committed) -> Result<(), Failure> {
+    async fn check_no_service_is_ahead(&self, committed: &v1::Committed) -> Result<(), Failure> {
         let mut reported = committed.enforcement.clone().unwrap_or_default();
         // If verifiers have not confirmed the change, ask the node which services have seen
         // revisions that the cluster has lost.
@@ -268,9 +268,9 @@ impl WriteRequest {
             && reported.services_ahead.is_empty()
             && let Some(client) = self.client.get()
         {
-            let asked = client.send(api::AwaitEnforcedRequest {
+            let asked = client.send(v1::AwaitEnforcedRequest {
                 consistency_token: committed.consistency_token.clone(),
-                wait: api::Wait::Committed.into(),
+                wait: v1::Wait::Committed.into(),
                 wait_at_most: Duration::from_secs(1).try_into().ok(),
             });
             if let Ok(Ok(answer)) = tokio::time::timeout(Duration::from_secs(1), asked).await {
@@ -321,7 +321,7 @@ impl WriteRequest {
 
 /// A request id: `<milliseconds since 1970>-<32 hex digits>`.
 #[derive(Debug, Clone)]
-pub struct RequestId(api::RequestId);
+pub struct RequestId(v1::RequestId);
 
 impl RequestId {
     pub fn text(&self) -> String {
@@ -340,7 +340,7 @@ impl FromStr for RequestId {
         let (time_ms, random) = text.split_once('-').ok_or_else(form)?;
         let time_ms = time_ms.parse().map_err(|_| form())?;
         let random = hex::decode(random).ok().filter(|random| random.len() == 16);
-        Ok(Self(api::RequestId {
+        Ok(Self(v1::RequestId {
             time_ms,
             random: random.ok_or_else(form)?,
         }))
@@ -375,13 +375,13 @@ pub struct CommittedView {
 }
 
 impl CommittedView {
-    pub fn of(committed: Option<api::Committed>) -> Result<Self, Failure> {
+    pub fn of(committed: Option<v1::Committed>) -> Result<Self, Failure> {
         let committed = committed.ok_or_else(|| Failure::unexpected("commitment"))?;
         let enforcement = committed.enforcement.unwrap_or_default();
         let state = match enforcement.state() {
-            api::EnforcementState::Enforced => "enforced",
-            api::EnforcementState::Committed => "committed",
-            api::EnforcementState::Unknown => "unknown",
+            v1::EnforcementState::Enforced => "enforced",
+            v1::EnforcementState::Committed => "committed",
+            v1::EnforcementState::Unknown => "unknown",
         };
         Ok(Self {
             state,
@@ -452,9 +452,9 @@ mod tests {
 
     #[tokio::test]
     async fn the_result_reports_when_a_node_does_not_enforce_the_change_yet() {
-        let committed = api::Committed {
-            enforcement: Some(api::Enforcement {
-                state: api::EnforcementState::Committed.into(),
+        let committed = v1::Committed {
+            enforcement: Some(v1::Enforcement {
+                state: v1::EnforcementState::Committed.into(),
                 waiting_for: vec![3],
                 at_most: Duration::from_millis(1_250).try_into().ok(),
                 ..api::Enforcement::default()
@@ -483,9 +483,9 @@ mod tests {
         });
         write.client.set(unused.unwrap()).unwrap();
         for may_have_gateways in [false, true] {
-            let committed = api::Committed {
-                enforcement: Some(api::Enforcement {
-                    state: api::EnforcementState::Enforced.into(),
+            let committed = v1::Committed {
+                enforcement: Some(v1::Enforcement {
+                    state: v1::EnforcementState::Enforced.into(),
                     may_have_gateways,
                     ..api::Enforcement::default()
                 }),

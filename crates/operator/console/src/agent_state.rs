@@ -1,6 +1,6 @@
 //! The state of an agent, as lists and its own page show it.
 
-use chancery_client::api::{self, subject::Subject};
+use chancery_client::v1::{self, subject::Subject};
 
 use crate::{
     pulse::Level,
@@ -12,7 +12,7 @@ use crate::{
 const EXPIRES_SOON_S: u64 = 14 * 86_400;
 
 /// The badges of an agent, most severe first. `findings` may include those of other agents.
-pub(crate) fn badges(agent: &api::Agent, findings: &[api::Finding], now: u64) -> Vec<Badge> {
+pub(crate) fn badges(agent: &v1::Agent, findings: &[v1::Finding], now: u64) -> Vec<Badge> {
     let id = id(agent);
     let mut open = (findings.iter()).filter(|it| it.agent == id && it.closed_ms.is_none());
     let warning = |text: &str| Badge::new(Level::Warning, text);
@@ -31,13 +31,13 @@ pub(crate) fn badges(agent: &api::Agent, findings: &[api::Finding], now: u64) ->
     badges
 }
 
-pub(crate) fn id(agent: &api::Agent) -> &str {
+pub(crate) fn id(agent: &v1::Agent) -> &str {
     agent.spec.as_ref().map_or("", |spec| &spec.id)
 }
 
 /// Whether a suspension blocks all of the agent's mints. A grant set's suspension does not count.
-pub(crate) fn is_suspended(agent: &api::Agent) -> bool {
-    let blocks_all = |it: &api::Subject| !matches!(it.subject, Some(Subject::GrantSet(_)));
+pub(crate) fn is_suspended(agent: &v1::Agent) -> bool {
+    let blocks_all = |it: &v1::Subject| !matches!(it.subject, Some(Subject::GrantSet(_)));
     agent.suspended || agent.suspensions.iter().any(blocks_all)
 }
 
@@ -55,14 +55,14 @@ pub(crate) fn expiry(at: u64, now: u64) -> Option<Badge> {
 }
 
 /// When the agent's active throttles end, in Unix seconds. `None` if it is not throttled.
-pub(crate) fn throttled_until(id: &str, findings: &[api::Finding], now: u64) -> Option<u64> {
+pub(crate) fn throttled_until(id: &str, findings: &[v1::Finding], now: u64) -> Option<u64> {
     let open = (findings.iter()).filter(|it| it.agent == id && it.closed_ms.is_none());
     let ends = open.filter_map(|finding| Some(finding.slowed_until_ms? / 1_000));
     ends.max().filter(|until| *until > now)
 }
 
 /// The subjects of the suspensions that affect an agent.
-pub(crate) fn suspensions(agent: &api::Agent) -> Vec<String> {
+pub(crate) fn suspensions(agent: &v1::Agent) -> Vec<String> {
     let name = |subject: &Subject| match subject {
         Subject::Agent(own) if own == id(agent) => "the agent itself".to_owned(),
         Subject::Agent(template) => format!("its template {}", short(template)),
@@ -80,10 +80,10 @@ mod tests {
 
     const NOW: u64 = 1_000_000;
 
-    fn state(suspension: Option<Subject>, expires_at: u64, findings: &[api::Finding]) -> String {
-        let suspension = suspension.map(|it| api::Subject { subject: Some(it) });
-        let agent = api::Agent {
-            spec: Some(api::AgentSpec {
+    fn state(suspension: Option<Subject>, expires_at: u64, findings: &[v1::Finding]) -> String {
+        let suspension = suspension.map(|it| v1::Subject { subject: Some(it) });
+        let agent = v1::Agent {
+            spec: Some(v1::AgentSpec {
                 id: "a".to_owned(),
                 expires_at,
                 ..api::AgentSpec::default()
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn badges_show_an_agents_suspension_expiry_and_active_throttle() {
-        let throttle = |agent: &str, until: u64| api::Finding {
+        let throttle = |agent: &str, until: u64| v1::Finding {
             agent: agent.to_owned(),
             slowed_until_ms: Some(until * 1_000),
             ..api::Finding::default()

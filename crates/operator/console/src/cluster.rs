@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::{connection::Registry, held_call};
-use chancery_client::{Client, RetryPolicy, api, reasons};
+use chancery_client::{Client, RetryPolicy, reasons, v1};
 use chancery_connection::digest;
 
 use crate::{grant, problem::Problem, text::grouped};
@@ -37,12 +37,12 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn who_am_i(&self) -> Result<api::WhoAmIResponse, Problem> {
-        Ok(self.reads.send(api::WhoAmIRequest::default()).await?)
+    pub(crate) async fn who_am_i(&self) -> Result<v1::WhoAmIResponse, Problem> {
+        Ok(self.reads.send(v1::WhoAmIRequest::default()).await?)
     }
 
-    pub(crate) async fn findings(&self, closed: bool) -> Result<Vec<api::Finding>, Problem> {
-        let request = api::ListFindingsRequest {
+    pub(crate) async fn findings(&self, closed: bool) -> Result<Vec<v1::Finding>, Problem> {
+        let request = v1::ListFindingsRequest {
             closed,
             ..api::ListFindingsRequest::default()
         };
@@ -51,14 +51,14 @@ impl Cluster {
 
     pub(crate) async fn activity(
         &self,
-        request: api::ListActivityRequest,
-    ) -> Result<api::ListActivityResponse, Problem> {
+        request: v1::ListActivityRequest,
+    ) -> Result<v1::ListActivityResponse, Problem> {
         Ok(self.reads.send(request).await?)
     }
 
     /// Fetches one agent's activity, including the audiences, grants, keys and networks it used.
-    pub(crate) async fn activity_of(&self, agent: &str) -> Result<api::AgentActivity, Problem> {
-        let request = api::ListActivityRequest {
+    pub(crate) async fn activity_of(&self, agent: &str) -> Result<v1::AgentActivity, Problem> {
+        let request = v1::ListActivityRequest {
             agent: agent.to_owned(),
             ..api::ListActivityRequest::default()
         };
@@ -71,13 +71,13 @@ impl Cluster {
 
     pub(crate) async fn agents(
         &self,
-        request: api::ListRequest,
-    ) -> Result<api::ListResponse, Problem> {
+        request: v1::ListRequest,
+    ) -> Result<v1::ListResponse, Problem> {
         Ok(self.reads.send(request).await?)
     }
 
-    pub(crate) async fn agent(&self, id: &str) -> Result<api::Agent, Problem> {
-        let request = api::GetRequest {
+    pub(crate) async fn agent(&self, id: &str) -> Result<v1::Agent, Problem> {
+        let request = v1::GetRequest {
             id: id.to_owned(),
             ..api::GetRequest::default()
         };
@@ -85,8 +85,8 @@ impl Cluster {
         Ok(found.agent.unwrap_or_default())
     }
 
-    pub(crate) async fn runs_for(&self, person: &str) -> Result<Vec<api::Instance>, Problem> {
-        let request = api::ListInstancesRequest {
+    pub(crate) async fn runs_for(&self, person: &str) -> Result<Vec<v1::Instance>, Problem> {
+        let request = v1::ListInstancesRequest {
             person: Some(person.to_owned()),
             page_size: 256,
             ..api::ListInstancesRequest::default()
@@ -100,8 +100,8 @@ impl Cluster {
         agent: &str,
         first: u64,
         count: u32,
-    ) -> Result<api::ListInstancesResponse, Problem> {
-        let request = api::ListInstancesRequest {
+    ) -> Result<v1::ListInstancesResponse, Problem> {
+        let request = v1::ListInstancesRequest {
             agent: agent.to_owned(),
             page_size: count,
             page_token: if first > 1 {
@@ -118,8 +118,8 @@ impl Cluster {
         Ok(listed)
     }
 
-    pub(crate) async fn owners(&self, after: &str) -> Result<api::ListOwnersResponse, Problem> {
-        let request = api::ListOwnersRequest {
+    pub(crate) async fn owners(&self, after: &str) -> Result<v1::ListOwnersResponse, Problem> {
+        let request = v1::ListOwnersRequest {
             page_size: PAGE_SIZE,
             page_token: after.to_owned(),
             ..api::ListOwnersRequest::default()
@@ -129,7 +129,7 @@ impl Cluster {
 
     /// Looks up the tenant called `name`. `None` if there is no such tenant, or if listing the
     /// owners fails.
-    pub(crate) async fn tenant(&self, name: &str) -> Option<api::Owner> {
+    pub(crate) async fn tenant(&self, name: &str) -> Option<v1::Owner> {
         // Owners are listed in name order, starting after a given name. Start after a prefix of
         // `name`, to skip most of the owners that sort before it.
         let mut after = name
@@ -145,18 +145,18 @@ impl Cluster {
         }
     }
 
-    pub(crate) async fn audiences(&self) -> Result<Vec<api::AudienceSettings>, Problem> {
+    pub(crate) async fn audiences(&self) -> Result<Vec<v1::AudienceSettings>, Problem> {
         Ok(self
             .reads
-            .send(api::ListAudiencesRequest::default())
+            .send(v1::ListAudiencesRequest::default())
             .await?
             .audiences)
     }
 
     pub(crate) async fn history(
         &self,
-        request: api::ListHistoryRequest,
-    ) -> Result<api::ListHistoryResponse, Problem> {
+        request: v1::ListHistoryRequest,
+    ) -> Result<v1::ListHistoryResponse, Problem> {
         let mut page = self.reads.send(request).await?;
         for entry in &mut page.entries {
             entry.details = grant::retype(&entry.details);
@@ -166,9 +166,9 @@ impl Cluster {
 
     pub(crate) async fn calls(
         &self,
-        request: api::ListCallsRequest,
-        filter: api::CallFilter,
-    ) -> Result<api::SearchCallsResponse, Problem> {
+        request: v1::ListCallsRequest,
+        filter: v1::CallFilter,
+    ) -> Result<v1::SearchCallsResponse, Problem> {
         let client = self.reads.with_retry(RetryPolicy {
             try_timeout: CALL_LOG_TIMEOUT,
             ..RetryPolicy::default()
@@ -179,14 +179,14 @@ impl Cluster {
     /// Spending totals.
     pub(crate) async fn spending(
         &self,
-        request: api::ListSpendingRequest,
-    ) -> Result<api::ListSpendingResponse, Problem> {
+        request: v1::ListSpendingRequest,
+    ) -> Result<v1::ListSpendingResponse, Problem> {
         Ok(self.reads.send(request).await?)
     }
 
     /// The connections and gateways.
-    pub(crate) async fn connections(&self) -> Result<api::ListConnectionsResponse, Problem> {
-        let request = api::ListConnectionsRequest::default();
+    pub(crate) async fn connections(&self) -> Result<v1::ListConnectionsResponse, Problem> {
+        let request = v1::ListConnectionsRequest::default();
         Ok(self.reads.send(request).await?)
     }
 
@@ -196,23 +196,23 @@ impl Cluster {
         registry.unwrap_or_default()
     }
 
-    pub(crate) async fn accounts(&self) -> Result<Vec<api::Account>, Problem> {
+    pub(crate) async fn accounts(&self) -> Result<Vec<v1::Account>, Problem> {
         Ok(self
             .reads
-            .send(api::ListAccountsRequest::default())
+            .send(v1::ListAccountsRequest::default())
             .await?
             .accounts)
     }
 
     pub(crate) async fn budgets(
         &self,
-        request: api::ListBudgetsRequest,
-    ) -> Result<api::ListBudgetStatusesResponse, Problem> {
+        request: v1::ListBudgetsRequest,
+    ) -> Result<v1::ListBudgetStatusesResponse, Problem> {
         Ok(self.reads.budget_page(request).await?)
     }
 
-    pub(crate) async fn grant_set(&self, name: &str) -> Result<api::GrantSet, Problem> {
-        let request = api::GetGrantSetRequest {
+    pub(crate) async fn grant_set(&self, name: &str) -> Result<v1::GrantSet, Problem> {
+        let request = v1::GetGrantSetRequest {
             name: name.to_owned(),
             ..api::GetGrantSetRequest::default()
         };
@@ -220,35 +220,33 @@ impl Cluster {
         Ok(found.grant_set.unwrap_or_default())
     }
 
-    pub(crate) async fn pending(&self) -> Result<Vec<api::PendingCommand>, Problem> {
-        let request = api::ListPendingRequest::default();
+    pub(crate) async fn pending(&self) -> Result<Vec<v1::PendingCommand>, Problem> {
+        let request = v1::ListPendingRequest::default();
         Ok(self.reads.send(request).await?.commands)
     }
 
     pub(crate) async fn held_calls(
         &self,
         with_answered: bool,
-    ) -> Result<Vec<api::HeldCall>, Problem> {
+    ) -> Result<Vec<v1::HeldCall>, Problem> {
         Ok(held_call::list(&self.reads, with_answered).await?)
     }
 
     pub(crate) async fn held_call(
         &self,
         number: u64,
-    ) -> Result<(api::HeldCall, held_call::Preview), Problem> {
+    ) -> Result<(v1::HeldCall, held_call::Preview), Problem> {
         Ok(held_call::get(&self.reads, number).await?)
     }
 
-    pub(crate) async fn identity_providers(&self) -> Result<Vec<api::PlatformStatus>, Problem> {
-        let request = api::ListPlatformsRequest::default();
+    pub(crate) async fn identity_providers(&self) -> Result<Vec<v1::PlatformStatus>, Problem> {
+        let request = v1::ListPlatformsRequest::default();
         Ok(self.reads.send(request).await?.platforms)
     }
 
     /// Lists the operators and services. Also returns a note if the list was truncated.
-    pub(crate) async fn principals(
-        &self,
-    ) -> Result<(Vec<api::Principal>, Option<String>), Problem> {
-        let mut request = api::ListPrincipalsRequest {
+    pub(crate) async fn principals(&self) -> Result<(Vec<v1::Principal>, Option<String>), Problem> {
+        let mut request = v1::ListPrincipalsRequest {
             page_size: PAGE_SIZE,
             ..api::ListPrincipalsRequest::default()
         };

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use askama::{Template, filters::HtmlSafe};
-use chancery_client::api;
+use chancery_client::v1;
 use futures::future::join_all;
 
 use crate::text::{AgentLink, When};
@@ -32,9 +32,9 @@ pub(crate) struct Delegator {
 impl HtmlSafe for Delegator {}
 
 /// Builds a childless tree node for each delegator in an agent's activity.
-fn named(uses: &[api::AgentUse], now: u64) -> Vec<Delegator> {
+fn named(uses: &[v1::AgentUse], now: u64) -> Vec<Delegator> {
     let uses = uses.iter().filter(|used| used.kind == "delegator");
-    let delegator = |used: &api::AgentUse| Delegator {
+    let delegator = |used: &v1::AgentUse| Delegator {
         id: used.name.clone(),
         agent: (used.name.starts_with("spiffe://")).then(|| AgentLink(used.name.clone())),
         minted: used.minted,
@@ -49,13 +49,13 @@ fn named(uses: &[api::AgentUse], now: u64) -> Vec<Delegator> {
 /// each level is fetched concurrently.
 pub(crate) async fn tree<F, Fut>(
     agent: &str,
-    uses: &[api::AgentUse],
+    uses: &[v1::AgentUse],
     now: u64,
     uses_of: F,
 ) -> Vec<Delegator>
 where
     F: Fn(String) -> Fut,
-    Fut: Future<Output = Vec<api::AgentUse>>,
+    Fut: Future<Output = Vec<v1::AgentUse>>,
 {
     let mut tree = named(uses, now);
     let mut shown = BTreeSet::from([agent.to_owned()]);
@@ -93,8 +93,8 @@ mod tests {
 
     use super::*;
 
-    fn acts_for(names: &[&str]) -> Vec<api::AgentUse> {
-        let used = |name: &&str| api::AgentUse {
+    fn acts_for(names: &[&str]) -> Vec<v1::AgentUse> {
+        let used = |name: &&str| v1::AgentUse {
             kind: "delegator".to_owned(),
             name: (*name).to_owned(),
             minted: 3,

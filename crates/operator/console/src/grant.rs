@@ -1,12 +1,12 @@
 //! Formats grants and identity provider rules as the command line accepts them.
 
 use chancery_admin::grant::GrantView;
-use chancery_client::{api, set_rule_approval};
+use chancery_client::{set_rule_approval, v1};
 use chancery_credential::Alternatives;
 
 use crate::pulse::role_name;
 
-pub(crate) fn typed(grant: &api::Grant) -> String {
+pub(crate) fn typed(grant: &v1::Grant) -> String {
     GrantView::from(grant.clone()).to_string()
 }
 
@@ -39,11 +39,11 @@ fn word(text: &str) -> Option<String> {
     }
 }
 
-fn parse_stored(text: &str) -> Option<api::Grant> {
+fn parse_stored(text: &str) -> Option<v1::Grant> {
     let mut parts = split(text, '+').into_iter();
     let [audience, scopes]: [&str; 2] = split(parts.next()?, '[').try_into().ok()?;
     let scopes = split(scopes.strip_suffix(']')?, ',').into_iter();
-    let mut grant = api::Grant {
+    let mut grant = v1::Grant {
         audience: word(audience)?,
         scopes: (scopes.filter(|it| !it.is_empty()).map(word)).collect::<Option<_>>()?,
         ..api::Grant::default()
@@ -63,7 +63,7 @@ fn parse_stored(text: &str) -> Option<api::Grant> {
             (["approval", "required"], Some(rule)) => set_rule_approval(rule, true),
             (["action", action], Some(rule)) => rule.actions.push(word(action)?),
             (["location", location], Some(rule)) => rule.locations.push(word(location)?),
-            (["tool", tool], _) => grant.tool_calls.push(api::ToolCalls {
+            (["tool", tool], _) => grant.tool_calls.push(v1::ToolCalls {
                 tool: word(tool)?,
                 ..api::ToolCalls::default()
             }),
@@ -74,8 +74,8 @@ fn parse_stored(text: &str) -> Option<api::Grant> {
 }
 
 /// Reads `Between(0, 5)`, or literals and patterns as `["a"]~["b*"]`.
-fn limit(name: &str, values: &str) -> Option<api::ArgumentLimit> {
-    let mut limit = api::ArgumentLimit {
+fn limit(name: &str, values: &str) -> Option<v1::ArgumentLimit> {
+    let mut limit = v1::ArgumentLimit {
         name: word(name.strip_suffix('?').unwrap_or(name))?,
         ..api::ArgumentLimit::default()
     };
@@ -93,7 +93,7 @@ fn limit(name: &str, values: &str) -> Option<api::ArgumentLimit> {
 }
 
 /// The claims that a rule requires: `groups="staff" tid="t1"`.
-pub(crate) fn claims(rule: &api::PlatformRule) -> String {
+pub(crate) fn claims(rule: &v1::PlatformRule) -> String {
     let claims = rule.claims.iter();
     let mut claims: Vec<_> = claims.map(|(name, it)| format!("{name}={it:?}")).collect();
     claims.sort();
@@ -101,7 +101,7 @@ pub(crate) fn claims(rule: &api::PlatformRule) -> String {
 }
 
 /// Formats an identity provider rule for display: its name pattern, claims and granted access.
-pub(crate) fn rule(rule: &api::PlatformRule) -> String {
+pub(crate) fn rule(rule: &v1::PlatformRule) -> String {
     let mut words = vec![rule.agent.clone(), claims(rule)];
     words.extend((!rule.like.is_empty()).then(|| format!("like={}", rule.like)));
     if let Some(people) = &rule.people {

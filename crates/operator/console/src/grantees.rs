@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_admin::grant;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::AUDIENCE_PREFIX;
 
 use crate::{cluster::Cluster, problem::Problem, scan::Partial};
@@ -28,7 +28,7 @@ pub(crate) async fn scan(
     partial: Partial<Grantees>,
 ) -> Result<Grantees, Problem> {
     let (mut grantees, mut sets) = (Grantees::new(), BTreeMap::new());
-    let mut request = api::ListRequest {
+    let mut request = v1::ListRequest {
         page_size: PAGE_SIZE,
         ..api::ListRequest::default()
     };
@@ -53,13 +53,13 @@ pub(crate) async fn scan(
 }
 
 /// The names of the connections for which these grants have at least one rule.
-fn connections(grants: &[api::Grant]) -> BTreeSet<String> {
+fn connections(grants: &[v1::Grant]) -> BTreeSet<String> {
     let with_rules = grants.iter().filter(|grant| !grant.tool_calls.is_empty());
     let names = with_rules.filter_map(|it| grant::audience(it).strip_prefix(AUDIENCE_PREFIX));
     names.map(str::to_owned).collect()
 }
 
-fn add(grantees: &mut Grantees, agent: &api::AgentSpec, sets: &BTreeMap<String, BTreeSet<String>>) {
+fn add(grantees: &mut Grantees, agent: &v1::AgentSpec, sets: &BTreeMap<String, BTreeSet<String>>) {
     let mut names = connections(&agent.grants);
     let shared = agent.grant_sets.iter().filter_map(|name| sets.get(name));
     names.extend(shared.flatten().cloned());
@@ -78,16 +78,16 @@ mod tests {
 
     #[test]
     fn an_agent_is_counted_once_and_only_if_its_grant_has_a_rule() {
-        let grant = |audience: &str, rules| api::Grant {
+        let grant = |audience: &str, rules| v1::Grant {
             limited_audience: audience.to_owned(),
-            tool_calls: vec![api::ToolCalls::default(); rules],
+            tool_calls: vec![v1::ToolCalls::default(); rules],
             ..api::Grant::default()
         };
         let shared = [grant("connection:api", 1), grant("https://a.example", 1)];
         let sets = BTreeMap::from([("shared".to_owned(), connections(&shared))]);
         let mut grantees = Grantees::new();
         for number in 0..5 {
-            let agent = api::AgentSpec {
+            let agent = v1::AgentSpec {
                 id: number.to_string(),
                 grants: vec![grant("connection:api", 2), grant("connection:other", 0)],
                 grant_sets: vec!["shared".to_owned()],

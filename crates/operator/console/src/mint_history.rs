@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chancery_client::api;
+use chancery_client::v1;
 
 use crate::{cluster::Cluster, problem::Problem, pulse::Sample, text::now};
 
@@ -26,7 +26,7 @@ struct Length {
 /// Reconstructs the last hour's mint rate samples from the audit log, oldest first.
 pub(crate) async fn scan(cluster: Cluster) -> Result<Vec<Sample>, Problem> {
     let now = now();
-    let mut request = api::ListHistoryRequest {
+    let mut request = v1::ListHistoryRequest {
         command: "NOTE_RECORDS".to_owned(),
         page_size: 500,
         ..api::ListHistoryRequest::default()

@@ -2,7 +2,7 @@
 //! lacked. The agent chose the call's values, so anything that is not exact gets no offer.
 
 use chancery_admin::{connection::Registry, evidence::is_active, grant::audience};
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{
     AUDIENCE_PREFIX, ApiKind, Authority, Call, Decision, api_kind, decide, exact_grant,
     once_approved,
@@ -26,9 +26,9 @@ pub(crate) fn lacks_grant(reason: &str) -> bool {
 
 /// The remedy for a refused call of `agent`, which holds the grants `held`.
 pub fn remedy(
-    record: &api::DetailedRecord,
+    record: &v1::DetailedRecord,
     registry: &Registry,
-    (agent, held): (&str, &[api::Grant]),
+    (agent, held): (&str, &[v1::Grant]),
     now: u64,
 ) -> Option<Remedy> {
     let (token, calls) = (record.token.as_ref()?, record.calls.as_ref()?);
@@ -68,7 +68,7 @@ pub fn remedy(
 }
 
 /// The operation as the gateway saw it, if every argument was recorded exactly.
-fn restore(api: &Api, recorded: &api::CallOperation) -> Option<Operation> {
+fn restore(api: &Api, recorded: &v1::CallOperation) -> Option<Operation> {
     let mut operation = Operation::new(&recorded.name);
     for argument in &api.definition(&recorded.name)?.arguments {
         let found = (recorded.resources.iter()).find(|it| it.name == argument.name);
@@ -91,14 +91,14 @@ fn restore(api: &Api, recorded: &api::CallOperation) -> Option<Operation> {
 /// The address and the name of the GitHub page that shows a change. The host is one of the
 /// connection's own.
 pub(crate) fn link(
-    record: &api::DetailedRecord,
+    record: &v1::DetailedRecord,
     registry: &Registry,
 ) -> Option<(String, &'static str)> {
     let (token, details) = (record.token.as_ref()?, record.details.as_ref()?);
     let name = token.audience.strip_prefix(AUDIENCE_PREFIX)?;
     let spec = registry.spec(name).ok()?;
     let site = details.host.strip_prefix("api.").unwrap_or(&details.host);
-    let is_site = |it: &api::Upstream| {
+    let is_site = |it: &v1::Upstream| {
         site.parse::<Authority>()
             .is_ok_and(|site| Authority::of(it) == Ok(site))
     };
@@ -137,19 +137,19 @@ mod tests {
     use super::*;
 
     fn registry(format: &str, mcp_path: &str) -> Registry {
-        let upstream = api::Upstream {
+        let upstream = v1::Upstream {
             host: "git.test".to_owned(),
             port: 443,
             ..Default::default()
         };
-        let spec = api::ConnectionSpec {
+        let spec = v1::ConnectionSpec {
             name: "a".to_owned(),
             error_format: format.to_owned(),
             mcp_path: mcp_path.to_owned(),
             upstreams: vec![upstream],
             ..Default::default()
         };
-        let connection = api::Connection {
+        let connection = v1::Connection {
             spec: Some(spec),
             ..Default::default()
         };
@@ -160,34 +160,34 @@ mod tests {
     }
 
     /// A refusal, from `METHOD [PATH] [OPERATION ARGUMENT=VALUE…]`. A final `?` marks an inexact value.
-    fn refused(text: &str) -> api::DetailedRecord {
+    fn refused(text: &str) -> v1::DetailedRecord {
         let mut words = text.split(' ').peekable();
         let method = words.next().unwrap().to_owned();
         let path = words.next_if(|it| it.starts_with('/')).unwrap_or_default();
-        let resource = |(name, value): (&str, &str)| api::CallResource {
+        let resource = |(name, value): (&str, &str)| v1::CallResource {
             name: name.to_owned(),
             value: value.trim_end_matches('?').to_owned(),
             is_inexact: value.ends_with('?'),
         };
-        let operation = words.next().map(|name| api::CallOperation {
+        let operation = words.next().map(|name| v1::CallOperation {
             name: name.to_owned(),
             resources: words
                 .filter_map(|it| it.split_once('='))
                 .map(resource)
                 .collect(),
         });
-        api::DetailedRecord {
-            token: Some(api::CallToken {
+        v1::DetailedRecord {
+            token: Some(v1::CallToken {
                 audience: "connection:a".to_owned(),
                 subject: "coder".to_owned(),
                 ..Default::default()
             }),
-            calls: Some(api::CallCount {
+            calls: Some(v1::CallCount {
                 method,
                 reason: "CALL_NOT_GRANTED".to_owned(),
                 ..Default::default()
             }),
-            details: Some(api::CallDetails {
+            details: Some(v1::CallDetails {
                 host: "api.git.test".to_owned(),
                 path: path.to_owned(),
                 operations: operation.into_iter().collect(),
@@ -197,7 +197,7 @@ mod tests {
         }
     }
 
-    fn offered(registry: &Registry, record: &api::DetailedRecord) -> String {
+    fn offered(registry: &Registry, record: &v1::DetailedRecord) -> String {
         let held = "connection:a tool=issues.create(repo=a/b) tool=pay(amount<=5)";
         let held = [held.parse::<Grant>().unwrap().0];
         match remedy(record, registry, ("coder", &held), 0) {

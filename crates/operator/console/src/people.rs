@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use chancery_client::api;
+use chancery_client::v1;
 
 use crate::{cluster::Cluster, problem::Problem};
 
@@ -13,14 +13,14 @@ const MAX_PAGES: usize = 20;
 /// A rule that maps an identity provider's tokens to people.
 pub(crate) struct Rule {
     pub(crate) provider: String,
-    pub(crate) rule: api::PlatformRule,
-    pub(crate) people: api::People,
+    pub(crate) rule: v1::PlatformRule,
+    pub(crate) people: v1::People,
 }
 
 /// The latest suspension of each agent or person that has not been resumed since.
 #[derive(Debug, Default)]
 pub(crate) struct Suspensions {
-    pub(crate) by_id: BTreeMap<String, api::HistoryEntry>,
+    pub(crate) by_id: BTreeMap<String, v1::HistoryEntry>,
     /// Whether the audit log has older entries that were not read.
     pub(crate) is_cut: bool,
 }
@@ -81,7 +81,7 @@ pub(crate) async fn suspensions(cluster: Cluster) -> Result<Suspensions, Problem
     })
 }
 
-fn active(mut entries: Vec<api::HistoryEntry>) -> BTreeMap<String, api::HistoryEntry> {
+fn active(mut entries: Vec<v1::HistoryEntry>) -> BTreeMap<String, v1::HistoryEntry> {
     // A retry is listed later than it took effect.
     entries.sort_by_key(|entry| entry.decided_at);
     let mut active = BTreeMap::new();
@@ -100,8 +100,8 @@ fn active(mut entries: Vec<api::HistoryEntry>) -> BTreeMap<String, api::HistoryE
 async fn entries(
     cluster: &Cluster,
     command: &str,
-) -> Result<(Vec<api::HistoryEntry>, bool), Problem> {
-    let mut request = api::ListHistoryRequest {
+) -> Result<(Vec<v1::HistoryEntry>, bool), Problem> {
+    let mut request = v1::ListHistoryRequest {
         command: command.to_owned(),
         page_size: 1_000,
         ..api::ListHistoryRequest::default()
@@ -133,7 +133,7 @@ mod tests {
 
     #[test]
     fn only_a_later_successful_resumption_ends_a_suspension() {
-        let entry = |(decided_at, command, id, done): (u64, &str, &str, bool)| api::HistoryEntry {
+        let entry = |(decided_at, command, id, done): (u64, &str, &str, bool)| v1::HistoryEntry {
             decided_at,
             command: command.to_owned(),
             about: vec![format!("agent:{id}")],

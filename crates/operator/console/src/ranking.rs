@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use chancery_client::api;
+use chancery_client::v1;
 
 use crate::{agent_state, cluster::Cluster, problem::Problem, scan::Partial, table::Badge, text};
 
@@ -78,7 +78,7 @@ pub(crate) async fn scan(
     let mut page_token = String::new();
     loop {
         page_token = if query.column == Column::State {
-            let request = api::ListRequest {
+            let request = v1::ListRequest {
                 owner: query.owner.clone(),
                 page_size: PAGE_SIZE,
                 page_token,
@@ -91,7 +91,7 @@ pub(crate) async fn scan(
             }
             page.next_page_token
         } else {
-            let request = api::ListActivityRequest {
+            let request = v1::ListActivityRequest {
                 owner: query.owner.clone(),
                 page_size: PAGE_SIZE,
                 page_token,

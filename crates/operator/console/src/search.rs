@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use chancery_client::api;
+use chancery_client::v1;
 
 use crate::{cluster::Cluster, problem::Problem};
 
@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_millis(1_500);
 /// One page of search results, ordered by agent ID.
 #[derive(Debug, Default)]
 pub(crate) struct Found {
-    pub(crate) agents: Vec<api::AgentActivity>,
+    pub(crate) agents: Vec<v1::AgentActivity>,
     /// After which agent the next page begins; empty on the last.
     pub(crate) next: String,
     /// Whether the search reached its time limit before the page was full.
@@ -41,7 +41,7 @@ pub(crate) async fn agents(
     loop {
         let left = SHOWN - found.agents.len();
         let page = cluster
-            .activity(api::ListActivityRequest {
+            .activity(v1::ListActivityRequest {
                 owner: owner.to_owned(),
                 // Without a text filter every agent matches, so fetch only as many as the page
                 // needs.

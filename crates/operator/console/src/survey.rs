@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::api;
+use chancery_client::v1;
 
 use crate::{
     agent_state,
@@ -49,7 +49,7 @@ pub(crate) async fn scan(
     let found: BTreeSet<_> = findings.into_iter().map(|finding| finding.agent).collect();
     let mut after = String::new();
     loop {
-        let request = api::ListRequest {
+        let request = v1::ListRequest {
             owner: owner.clone(),
             page_size: CALL,
             page_token: after.clone(),
@@ -92,7 +92,7 @@ async fn idle(
     until: &str,
 ) -> Result<BTreeMap<String, Option<u64>>, Problem> {
     let mut idle = BTreeMap::new();
-    let mut request = api::ListActivityRequest {
+    let mut request = v1::ListActivityRequest {
         owner: owner.to_owned(),
         // A new agent may not have begun yet.
         unused_for: Duration::from_secs(DAY_S).try_into().ok(),
@@ -124,7 +124,7 @@ pub(crate) enum Urgency {
 /// Why an agent needs attention, most urgent first. `last` is the time of its last token, if that
 /// was long ago.
 fn needs(
-    agent: &api::Agent,
+    agent: &v1::Agent,
     is_found: bool,
     last: Option<&Option<u64>>,
     now: u64,
@@ -171,15 +171,15 @@ mod tests {
     #[test]
     fn an_agent_is_flagged_only_for_conditions_that_need_an_operator() {
         let now = 1_000 * DAY_S;
-        let agent = |suspended, expires_at| api::Agent {
-            spec: Some(api::AgentSpec {
+        let agent = |suspended, expires_at| v1::Agent {
+            spec: Some(v1::AgentSpec {
                 expires_at,
                 ..api::AgentSpec::default()
             }),
             suspended,
             ..api::Agent::default()
         };
-        let why = |agent: &api::Agent, is_found, last: Option<Option<u64>>| {
+        let why = |agent: &v1::Agent, is_found, last: Option<Option<u64>>| {
             let needs = needs(agent, is_found, last.as_ref(), now);
             let why: Vec<_> = needs.into_iter().map(|(_, why)| why).collect();
             why.join(", ")

@@ -1,10 +1,10 @@
 //! Finds OAuth accounts that need a sign-in, or whose refreshes fail.
 
-use chancery_client::api::{self, AccountState};
+use chancery_client::v1::{self, AccountState};
 
 use crate::finding::Finding;
 
-pub(crate) fn finding(account: &api::Account) -> Option<Finding> {
+pub(crate) fn finding(account: &v1::Account) -> Option<Finding> {
     let (name, cause) = (&account.connection, &account.detail);
     match account.state() {
         AccountState::SignInNeeded => Some(Finding::fault(

@@ -3,7 +3,7 @@
 use chancery_admin::pages;
 use chancery_client::{
     Client,
-    api::{self, principal::Kind},
+    v1::{self, principal::Kind},
 };
 
 use crate::examination::NodeReport;
@@ -11,7 +11,7 @@ use crate::examination::NodeReport;
 /// Returns advice if losing one key would leave too few admins. `None` if there is a spare admin,
 /// or if the caller may not list operators.
 pub(crate) async fn advice(client: &Client, nodes: &[NodeReport]) -> Option<String> {
-    let is_admin = |roles: &[i32]| roles.contains(&api::Role::Keeper.into());
+    let is_admin = |roles: &[i32]| roles.contains(&v1::Role::Keeper.into());
     let providers = nodes.iter().flat_map(|node| &node.providers);
     let mut rules = providers
         .flat_map(|it| &it.platform)
@@ -20,8 +20,8 @@ pub(crate) async fn advice(client: &Client, nodes: &[NodeReport]) -> Option<Stri
     if rules.any(|rule| (rule.operators.as_ref()).is_some_and(|it| is_admin(&it.roles))) {
         return None;
     }
-    let settings = client.send(api::GetSettingsRequest::default()).await.ok()?;
-    let principals = pages::all(client, api::ListPrincipalsRequest::default());
+    let settings = client.send(v1::GetSettingsRequest::default()).await.ok()?;
+    let principals = pages::all(client, v1::ListPrincipalsRequest::default());
     let principals = principals.await.ok()?;
     let admins = principals.iter().filter_map(|it| match &it.kind {
         Some(Kind::Operator(admin)) if is_admin(&admin.roles) && admin.expires_at == 0 => {

@@ -10,7 +10,7 @@ use chancery_admin::{
     time::{instant, now},
 };
 use chancery_budget::Unit;
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::digest;
 
 use crate::finding::Finding;
@@ -22,7 +22,7 @@ const MAX_NAMED: usize = 10;
 const MAX_PRICE_DAYS: u64 = 90;
 
 pub(crate) async fn check(client: &Client, registry: &Registry, notes: Notes) -> Vec<Finding> {
-    let budgets = match list_budgets(client, api::ListBudgetsRequest::default()).await {
+    let budgets = match list_budgets(client, v1::ListBudgetsRequest::default()).await {
         Ok(budgets) => budgets,
         Err(failure) => {
             let what = format!("the budgets were not checked: {}", failure.message);
@@ -38,7 +38,7 @@ pub(crate) async fn check(client: &Client, registry: &Registry, notes: Notes) ->
 async fn prices(
     client: &Client,
     registry: &Registry,
-    budgets: &[api::BudgetStatus],
+    budgets: &[v1::BudgetStatus],
     notes: Notes,
 ) -> Vec<Finding> {
     let keys = budgets
@@ -83,7 +83,7 @@ async fn prices(
 }
 
 /// Returns warnings for exhausted budgets, except those with a deliberate limit of 0.
-fn exhausted(budgets: &[api::BudgetStatus]) -> Vec<Finding> {
+fn exhausted(budgets: &[v1::BudgetStatus]) -> Vec<Finding> {
     let mut exhausted = budgets.iter().filter_map(|status| {
         let budget = status.budget.as_ref()?;
         let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);

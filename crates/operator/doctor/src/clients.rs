@@ -4,14 +4,14 @@ use chancery_admin::{
     Notes,
     membership::dependents::{Dependents, REMEDY},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use futures::future::join_all;
 
 use crate::{examination::NodeReport, finding::Finding};
 
 pub(crate) async fn check(client: &Client, nodes: &[NodeReport], notes: Notes) -> Vec<Finding> {
     let answered = nodes.iter().filter_map(|node| {
-        let status: &api::StatusResponse = node.status.as_ref()?;
+        let status: &v1::StatusResponse = node.status.as_ref()?;
         Some((status.node, node.name()))
     });
     let answered: std::collections::BTreeMap<_, _> = answered.collect();

@@ -1,12 +1,12 @@
 //! Checks that the published discovery document and JWKS match the cluster's signing keys.
 
-use api::issuer::State;
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_outbound::fetch::Fetcher;
 use chancery_provision::discovery::{
     DISCOVERY_PATH, Destination, Issuer, JWKS_PATH, NOT_PUBLIC_REMEDY, is_private,
 };
 use serde::Deserialize;
+use v1::issuer::State;
 
 use crate::finding::Finding;
 
@@ -75,7 +75,7 @@ fn compare(issuer: &Issuer, metadata: &str, jwks: &str) -> Option<Finding> {
     let Ok(Jwks { keys: published }) = serde_json::from_str(jwks) else {
         return fault("the published JWKS is not valid");
     };
-    let is_published = |key: &api::Issuer| published.iter().any(|it| it.kid == key.p256_key_id);
+    let is_published = |key: &v1::Issuer| published.iter().any(|it| it.kid == key.p256_key_id);
     let in_state = |state: State| issuer.keys.iter().filter(move |key| key.state() == state);
     if in_state(State::Revoked).any(is_published) {
         return fault("the published JWKS is stale: it has a revoked signing key");
@@ -83,9 +83,9 @@ fn compare(issuer: &Issuer, metadata: &str, jwks: &str) -> Option<Finding> {
     // A node that has a persistent key signs assertions with that, and its oldest key signs first.
     let open: Vec<_> = in_state(State::Open).collect();
     let is_used =
-        |key: &api::Issuer| key.lasting || !open.iter().any(|it| it.node == key.node && it.lasting);
+        |key: &v1::Issuer| key.lasting || !open.iter().any(|it| it.node == key.node && it.lasting);
     let used: Vec<_> = open.iter().copied().filter(|key| is_used(key)).collect();
-    let is_next = |key: &api::Issuer| {
+    let is_next = |key: &v1::Issuer| {
         key.standby || (used.iter()).any(|it| it.node == key.node && it.number < key.number)
     };
     let missing = used.iter().copied().filter(|key| !is_published(key));
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn a_jwks_without_a_current_key_is_a_fault_and_without_the_next_key_a_warning() {
-        let key = |number: u32, node, lasting, state: State| api::Issuer {
+        let key = |number: u32, node, lasting, state: State| v1::Issuer {
             number,
             node,
             lasting,

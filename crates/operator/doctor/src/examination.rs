@@ -5,10 +5,10 @@ use std::{
     time::Duration,
 };
 
-use api::node::Standing;
 use chancery_admin::{Failure, last_error, membership::is_member};
-use chancery_client::{Client, Error, Metrics, api};
+use chancery_client::{Client, Error, Metrics, v1};
 use chancery_credential::ConsistencyToken;
+use v1::node::Standing;
 
 use crate::{finding::Finding, providers, quorum::Cluster};
 
@@ -26,9 +26,9 @@ const MIB: f64 = 1_048_576.0;
 /// The status and metrics that one node reported.
 pub struct NodeReport {
     pub endpoint: String,
-    pub status: Option<api::StatusResponse>,
+    pub status: Option<v1::StatusResponse>,
     pub metrics: Metrics,
-    pub providers: Vec<api::PlatformStatus>,
+    pub providers: Vec<v1::PlatformStatus>,
     pub error: String,
     /// The error, if the node is reachable but refuses the operator.
     pub refused: Option<Failure>,
@@ -36,7 +36,7 @@ pub struct NodeReport {
 
 impl NodeReport {
     pub async fn ask(endpoint: &str, client: &Client) -> Self {
-        let asked = client.send(api::StatusRequest::default()).await;
+        let asked = client.send(v1::StatusRequest::default()).await;
         let status = match asked {
             Ok(status) => status,
             Err(error) => {
@@ -47,7 +47,7 @@ impl NodeReport {
         };
         let mut providers = Vec::new();
         if status.fresh {
-            let listed = client.send(api::ListPlatformsRequest::default());
+            let listed = client.send(v1::ListPlatformsRequest::default());
             providers = listed.await.unwrap_or_default().platforms;
         }
         Self {
@@ -104,7 +104,7 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
         findings.extend(listed.filter_map(|it| providers::finding(node.name(), it)));
     }
     if let Some(leader) = cluster.leader() {
-        let is_reported = |member: &api::Node| {
+        let is_reported = |member: &v1::Node| {
             (nodes.iter()).any(|it| it.status.is_none() && it.endpoint == member.api_address)
         };
         for member in leader
@@ -122,7 +122,7 @@ pub fn examine(nodes: &[NodeReport]) -> Vec<Finding> {
 /// Reports a node that runs, but does not serve.
 fn check_serving(
     name: &str,
-    status: &api::StatusResponse,
+    status: &v1::StatusResponse,
     cluster: &Cluster<'_>,
 ) -> Option<Finding> {
     let number = status.node;
@@ -154,7 +154,7 @@ fn check_serving(
     Some(Finding::fault(Some(name), what, next).needing_quorum())
 }
 
-fn by_status(name: &str, status: &api::StatusResponse, findings: &mut Vec<Finding>) {
+fn by_status(name: &str, status: &v1::StatusResponse, findings: &mut Vec<Finding>) {
     let name = Some(name);
     if status.records_behind {
         findings.push(Finding::fault(
@@ -328,7 +328,7 @@ fn by_metrics(name: &str, metrics: &Metrics, findings: &mut Vec<Finding>) {
 }
 
 /// Names the nodes whose release is older than another's. Releases can share a version number.
-fn check_releases(answers: &[&api::StatusResponse]) -> Option<Finding> {
+fn check_releases(answers: &[&v1::StatusResponse]) -> Option<Finding> {
     let releases = answers.iter().filter_map(|status| {
         let own = status.nodes.iter().find(|it| it.number == status.node)?;
         let parts = status.version.split('.').map(|it| it.parse::<u64>().ok());
@@ -383,7 +383,7 @@ fn compare_nodes(cluster: &Cluster<'_>, findings: &mut Vec<Finding>) {
     }
 }
 
-fn by_leader(node: &api::Node, leader: &api::StatusResponse, findings: &mut Vec<Finding>) {
+fn by_leader(node: &v1::Node, leader: &v1::StatusResponse, findings: &mut Vec<Finding>) {
     let name = Some(node.name.as_str());
     if let Some(silent) = node
         .heard_ms

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, path::Path, time::Duration};
 
 use chancery_admin::shell::shell_word;
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use futures::future::join_all;
 
 use crate::{
@@ -22,8 +22,8 @@ const KEEP_MORE: &str = "raise `calls.keep_bytes` or `calls.keep_seconds` in the
     the call log also uses at most a quarter of the disk";
 
 /// Collects the exporters' status reports from all of these nodes.
-pub(crate) async fn list(clients: impl Iterator<Item = &Client>) -> Vec<api::ExporterStatus> {
-    let request = api::ListExportersRequest::default;
+pub(crate) async fn list(clients: impl Iterator<Item = &Client>) -> Vec<v1::ExporterStatus> {
+    let request = v1::ListExportersRequest::default;
     let lists = join_all(clients.map(|it| it.send(request()).into_future())).await;
     // Other checks report unreachable nodes.
     lists
@@ -33,7 +33,7 @@ pub(crate) async fn list(clients: impl Iterator<Item = &Client>) -> Vec<api::Exp
         .collect()
 }
 
-pub(crate) fn check(reports: Vec<api::ExporterStatus>, nodes: &[NodeReport]) -> Vec<Finding> {
+pub(crate) fn check(reports: Vec<v1::ExporterStatus>, nodes: &[NodeReport]) -> Vec<Finding> {
     let retention = nodes.iter().filter_map(|node| {
         let seconds = node.metrics.get("chancery_call_log_retention_seconds")?;
         Some((
@@ -47,7 +47,7 @@ pub(crate) fn check(reports: Vec<api::ExporterStatus>, nodes: &[NodeReport]) -> 
 /// Returns the findings about exporters. Only each exporter's newest report is checked, because a
 /// node that the exporter cannot reach holds a stale report. `shortest` is the shortest call log
 /// retention of any node, in seconds, with that node's name.
-fn findings(mut reports: Vec<api::ExporterStatus>, shortest: Option<(u64, &str)>) -> Vec<Finding> {
+fn findings(mut reports: Vec<v1::ExporterStatus>, shortest: Option<(u64, &str)>) -> Vec<Finding> {
     reports.sort_by_key(|it| std::cmp::Reverse(it.age_ms));
     let newest = BTreeMap::from_iter(reports.iter().map(|it| ((&it.destination, &it.state), it)));
     let mut findings = Vec::from_iter(newest.values().filter_map(|it| finding(it, shortest)));
@@ -64,7 +64,7 @@ fn findings(mut reports: Vec<api::ExporterStatus>, shortest: Option<(u64, &str)>
     findings
 }
 
-fn finding(report: &api::ExporterStatus, shortest: Option<(u64, &str)>) -> Option<Finding> {
+fn finding(report: &v1::ExporterStatus, shortest: Option<(u64, &str)>) -> Option<Finding> {
     let mut destination = shell_word(Path::new(&report.destination));
     if !report.state.is_empty() {
         destination += &format!(" --state {}", shell_word(Path::new(&report.state)));
@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn a_running_exporter_to_standard_output_does_not_hide_a_stopped_one() {
         let reports = [("/a", 900_000), ("/b", 0)].map(|(state, age_ms)| {
-            let mut report = api::ExporterStatus::default();
+            let mut report = v1::ExporterStatus::default();
             (report.destination, report.state) = ("-".to_owned(), state.to_owned());
             report.age_ms = age_ms;
             report
@@ -134,7 +134,7 @@ mod tests {
             (Some(3_600), 7_200, &[Fault]),
         ] {
             let reports = age_s.map(|age_s: u64| {
-                let mut report = api::ExporterStatus::default();
+                let mut report = v1::ExporterStatus::default();
                 (report.destination, report.age_ms) = ("/history".to_owned(), age_s * 1_000);
                 report
             });
@@ -147,7 +147,7 @@ mod tests {
     fn an_exporter_is_stalled_only_if_its_newest_report_is_old() {
         let found = |ages: &[u64]| {
             let report = |age_ms: &u64| {
-                let mut report = api::ExporterStatus::default();
+                let mut report = v1::ExporterStatus::default();
                 (report.destination, report.age_ms) = ("/my history".to_owned(), *age_ms);
                 report
             };

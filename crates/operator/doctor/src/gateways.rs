@@ -148,7 +148,7 @@ fn findings(registry: &Registry, probes: &[Probe<'_>]) -> Vec<Finding> {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::api;
+    use chancery_client::v1;
     use chancery_connection::GatewayStatus;
 
     use super::{
@@ -157,8 +157,8 @@ mod tests {
     };
 
     fn severities(connections: usize, statuses: &[Option<(bool, &str, u64)>]) -> Vec<Severity> {
-        let connection = api::Connection {
-            secret: Some(api::SealedSecret {
+        let connection = v1::Connection {
+            secret: Some(v1::SealedSecret {
                 key_id: "k1".to_owned(),
                 ciphertext: Vec::new(),
             }),
@@ -169,7 +169,7 @@ mod tests {
             connections: vec![connection; connections],
             ..Registry::default()
         };
-        let gateway = api::Gateway::default();
+        let gateway = v1::Gateway::default();
         let probes = statuses.iter().map(|status| Probe {
             gateway: &gateway,
             address: "a:1",

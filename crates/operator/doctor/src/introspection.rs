@@ -5,13 +5,13 @@
 use std::collections::BTreeSet;
 
 use chancery_admin::coverage;
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 
 use crate::finding::Finding;
 
 pub(crate) async fn check(client: &Client) -> Option<Finding> {
     // Other checks report unreachable nodes.
-    let listed = coverage::list(client, api::subject::Subject::Everything(true))
+    let listed = coverage::list(client, v1::subject::Subject::Everything(true))
         .await
         .ok()?;
     let verifiers = listed.audiences.iter().flat_map(|it| &it.verifiers);

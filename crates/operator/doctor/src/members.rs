@@ -5,7 +5,7 @@ use chancery_admin::{
     Failure,
     membership::{forwarder, is_member},
 };
-use chancery_client::{Client, Metrics, api};
+use chancery_client::{Client, Metrics, v1};
 use futures::future::join_all;
 
 use crate::{examination::NodeReport, finding::Finding};
@@ -54,10 +54,10 @@ pub(crate) async fn complete(
     findings
 }
 
-async fn inspect(client: &Client, member: &api::Node) -> Result<NodeReport, Failure> {
+async fn inspect(client: &Client, member: &v1::Node) -> Result<NodeReport, Failure> {
     let number = member.number;
     let inspected = client
-        .send(api::InspectNodeRequest {
+        .send(v1::InspectNodeRequest {
             number,
             ..Default::default()
         })
@@ -70,7 +70,7 @@ async fn inspect(client: &Client, member: &api::Node) -> Result<NodeReport, Fail
     })
 }
 
-fn only_reachable_by_peers(member: &api::Node, listed: &NodeReport) -> Finding {
+fn only_reachable_by_peers(member: &v1::Node, listed: &NodeReport) -> Finding {
     let name = Some(member.name.as_str());
     let what = format!(
         "the node is running, but this machine cannot connect to it: {}",

@@ -1,7 +1,7 @@
 //! Checks replica pools. Replicas come and go, so they are not checked individually.
 
 use chancery_admin::{Notes, membership::pools, time::now};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 
 use crate::{examination::NodeReport, finding::Finding};
 
@@ -40,11 +40,11 @@ pub(crate) async fn check(client: &Client, has_exporter: bool, notes: Notes) -> 
     findings
 }
 
-fn size(pool: &api::Pool) -> u32 {
+fn size(pool: &v1::Pool) -> u32 {
     pool.secrets.iter().map(|secret| secret.replicas).sum()
 }
 
-fn findings_of(pool: &api::Pool, now_s: u64) -> Vec<Finding> {
+fn findings_of(pool: &v1::Pool, now_s: u64) -> Vec<Finding> {
     let (name, mut findings) = (&pool.name, Vec::new());
     if size(pool) >= pool.max_size.max(1) {
         let next = format!("raise its size with `chancery pool resize {name} --max-size N`");

@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_admin::{plain::plain, time::Moment};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::digest;
 use futures::future::join_all;
 
@@ -17,12 +17,12 @@ const MAX_NAMED: usize = 10;
 
 /// A note, and not a finding: the agents may have grants, or may not be isolated.
 pub(crate) async fn note(client: &Client) -> Option<String> {
-    let query = api::ListCallsRequest {
+    let query = v1::ListCallsRequest {
         since_ms: Moment::Ago(PERIOD).milliseconds(SystemTime::now()),
         ..Default::default()
     };
     let searches = NEED_GRANT.map(|operation| {
-        let filter = api::CallFilter {
+        let filter = v1::CallFilter {
             operation: operation.to_owned(),
             ..Default::default()
         };

@@ -1,11 +1,11 @@
 //! Checks that each node has the public keys of each identity provider.
 
-use chancery_client::api;
+use chancery_client::v1;
 
 use crate::finding::Finding;
 
-pub(crate) fn finding(node: &str, status: api::PlatformStatus) -> Option<Finding> {
-    let api::PlatformStatus {
+pub(crate) fn finding(node: &str, status: v1::PlatformStatus) -> Option<Finding> {
+    let v1::PlatformStatus {
         platform,
         keys,
         problem,

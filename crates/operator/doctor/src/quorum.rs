@@ -1,8 +1,8 @@
 //! Diagnoses the cluster as a whole. Whether it has a quorum decides which remedies work.
 
-use api::node::Standing;
 use chancery_admin::{Failure, Kind, membership::is_member};
-use chancery_client::{Error, api};
+use chancery_client::{Error, v1};
+use v1::node::Standing;
 
 use crate::{examination::NodeReport, finding::Finding};
 
@@ -15,9 +15,9 @@ const RENEW_EXPIRED: &str = "check this machine's clock; if the time is correct,
 
 /// What the nodes that answer know about the cluster.
 pub(crate) struct Cluster<'a> {
-    pub answers: Vec<&'a api::StatusResponse>,
+    pub answers: Vec<&'a v1::StatusResponse>,
     /// According to the node whose state is the most current.
-    members: Vec<&'a api::Node>,
+    members: Vec<&'a v1::Node>,
 }
 
 impl<'a> Cluster<'a> {
@@ -36,7 +36,7 @@ impl<'a> Cluster<'a> {
     }
 
     /// The leader's status, if it answers and has a quorum.
-    pub fn leader(&self) -> Option<&'a api::StatusResponse> {
+    pub fn leader(&self) -> Option<&'a v1::StatusResponse> {
         let leaders = self
             .answers
             .iter()
@@ -47,18 +47,18 @@ impl<'a> Cluster<'a> {
             .filter(|_| self.has_quorum())
     }
 
-    pub fn answer_of(&self, node: &api::Node) -> Option<&'a api::StatusResponse> {
+    pub fn answer_of(&self, node: &v1::Node) -> Option<&'a v1::StatusResponse> {
         self.answers
             .iter()
             .copied()
             .find(|it| it.node == node.number)
     }
 
-    pub fn member(&self, number: u64) -> Option<&'a api::Node> {
+    pub fn member(&self, number: u64) -> Option<&'a v1::Node> {
         self.members.iter().copied().find(|it| it.number == number)
     }
 
-    fn with_role(&self, role: Standing) -> impl Iterator<Item = &'a api::Node> {
+    fn with_role(&self, role: Standing) -> impl Iterator<Item = &'a v1::Node> {
         self.members
             .iter()
             .copied()
@@ -76,7 +76,7 @@ impl<'a> Cluster<'a> {
         if self.with_role(Standing::Voter).count() != 2 {
             return None;
         }
-        let may_vote = |it: &&api::Node| {
+        let may_vote = |it: &&v1::Node| {
             stays(it) && !it.check_only && self.answer_of(it).is_some_and(|it| it.fresh)
         };
         let next = match self.with_role(Standing::Learner).find(may_vote) {
@@ -140,9 +140,9 @@ impl<'a> Cluster<'a> {
     /// The finding for an address at which no node answers.
     pub fn unreachable(&self, node: &NodeReport) -> Finding {
         // A profile may give an endpoint as a URL.
-        let is_at = |it: &&api::Node| node.endpoint.split('/').any(|part| part == it.api_address);
+        let is_at = |it: &&v1::Node| node.endpoint.split('/').any(|part| part == it.api_address);
         let member = self.members.iter().copied().find(is_at);
-        let is_heard = |it: &api::Node| it.heard_ms.is_some_and(|ms| ms < HEARD_MS);
+        let is_heard = |it: &v1::Node| it.heard_ms.is_some_and(|ms| ms < HEARD_MS);
         let next = misconfiguration(node).unwrap_or_else(|| match member {
             None => "start the node; if it was removed or has another address, update `endpoints` \
                      in the profile's client.toml"
@@ -163,7 +163,7 @@ impl<'a> Cluster<'a> {
 }
 
 /// Whether a member is neither revoked nor being removed.
-const fn stays(node: &api::Node) -> bool {
+const fn stays(node: &v1::Node) -> bool {
     !node.barred && !node.retiring
 }
 

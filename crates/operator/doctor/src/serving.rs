@@ -1,7 +1,7 @@
 //! Finds why a running node cannot serve all callers: its certificate lacks a host name, its disk
 //! is running out of inodes, or it reports that it is not ready.
 
-use chancery_client::api::StatusResponse;
+use chancery_client::v1::StatusResponse;
 
 use crate::{examination::NodeReport, finding::Finding};
 
@@ -77,7 +77,7 @@ pub(crate) fn readiness_note(node: &NodeReport) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::{Metrics, api::Node};
+    use chancery_client::{Metrics, v1::Node};
 
     use super::*;
 

@@ -1,6 +1,6 @@
 //! Produces a note if restarting all nodes at once could lose the cluster's shared ES256 key.
 
-use chancery_client::api::node::Standing;
+use chancery_client::v1::node::Standing;
 
 use crate::examination::NodeReport;
 

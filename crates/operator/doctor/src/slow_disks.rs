@@ -1,6 +1,6 @@
 //! Finds slow disks, and advises a leadership transfer only where it helps.
 
-use chancery_client::api::{StatusResponse, node::Standing};
+use chancery_client::v1::{StatusResponse, node::Standing};
 
 use crate::{examination::NodeReport, finding::Finding};
 

@@ -1,6 +1,6 @@
 use chancery_client::{
     Metrics,
-    api::{Node, StatusResponse, node::Standing},
+    v1::{Node, StatusResponse, node::Standing},
 };
 
 use crate::{
@@ -359,7 +359,7 @@ fn the_remedy_for_an_expired_certificate_is_node_renew() {
 
 #[test]
 fn an_identity_provider_without_keys_is_a_fault() {
-    use chancery_client::api::{Platform, PlatformStatus};
+    use chancery_client::v1::{Platform, PlatformStatus};
     let severity = |keys, problem: &str| {
         let (platform, problem) = (Some(Platform::default()), problem.to_owned());
         let status = PlatformStatus {

@@ -4,7 +4,7 @@
 use chancery_admin::{Notes, connection::delivery::Probe, time::instant};
 use chancery_client::{
     Client,
-    api::{self, issuer::State},
+    v1::{self, issuer::State},
 };
 use chancery_server::{CLUSTER_VERSION, KeySchedule, MIN_CLUSTER_VERSION};
 
@@ -22,7 +22,7 @@ pub(crate) async fn nodes(client: &Client, cluster_version: u32) -> Option<Findi
              describes";
         return Some(Finding::warning(None, what, next));
     }
-    let keys = match client.send(api::ListKeysRequest::default()).await {
+    let keys = match client.send(v1::ListKeysRequest::default()).await {
         Ok(keys) => keys.issuers,
         Err(error) => {
             let what = format!("the signing keys were not checked: {error}");
@@ -45,7 +45,7 @@ pub(crate) async fn nodes(client: &Client, cluster_version: u32) -> Option<Findi
 }
 
 /// Whether a node has an active ES256 key, and no shared key has signed yet.
-fn signs_with_per_node_keys(keys: &[api::Issuer]) -> bool {
+fn signs_with_per_node_keys(keys: &[v1::Issuer]) -> bool {
     let (shared, own): (Vec<_>, Vec<_>) = keys.iter().partition(|key| key.node == 0);
     shared.iter().all(|key| key.standby)
         && own
@@ -54,12 +54,12 @@ fn signs_with_per_node_keys(keys: &[api::Issuer]) -> bool {
 }
 
 /// When the first standby starts to sign: once the second has been published for long enough.
-async fn shared_key_signs_at(client: &Client, keys: &[api::Issuer]) -> Option<String> {
+async fn shared_key_signs_at(client: &Client, keys: &[v1::Issuer]) -> Option<String> {
     let mut standbys = keys
         .iter()
         .filter(|key| key.standby && key.state() == State::Open);
     let second = standbys.nth(1)?;
-    let request = api::ListHistoryRequest {
+    let request = v1::ListHistoryRequest {
         command: "OPEN_ISSUER".to_owned(),
         page_size: 1_000,
         ..Default::default()
@@ -109,7 +109,7 @@ mod tests {
 
     #[test]
     fn per_node_keys_sign_until_a_shared_key_is_released_or_they_are_retired() {
-        let key = |node, standby, state: State| api::Issuer {
+        let key = |node, standby, state: State| v1::Issuer {
             node,
             standby,
             state: state.into(),
@@ -126,7 +126,7 @@ mod tests {
             key(1, false, State::Retired),
             standby
         ]));
-        let eddsa = api::Issuer {
+        let eddsa = v1::Issuer {
             p256: Vec::new(),
             ..key(1, false, State::Open)
         };

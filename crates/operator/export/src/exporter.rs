@@ -9,7 +9,7 @@ use std::{
 
 use chancery_admin::{Failure, Kind};
 use chancery_calls::Tail;
-use chancery_client::{OTHER_CLUSTER, api};
+use chancery_client::{OTHER_CLUSTER, v1};
 use tracing::{info, warn};
 
 use crate::{
@@ -211,14 +211,14 @@ impl<'a> Exporter<'a> {
         if self.is_new {
             self.output.create_table::<Call>()?;
             self.output.create_table::<Mint>()?;
-            self.output.create_table::<api::HistoryEntry>()?;
+            self.output.create_table::<v1::HistoryEntry>()?;
             self.output.create_table::<Gap>()?;
         }
         self.commit(false)
     }
 
     /// Checks the cluster's identity, and schedules the logs that are new.
-    fn follow(&mut self, writers: &api::ListLogWritersResponse) -> Result<(), Error> {
+    fn follow(&mut self, writers: &v1::ListLogWritersResponse) -> Result<(), Error> {
         let nodes = &writers.nodes;
         if matches!(self.source, Source::Cluster(_)) {
             self.check_cluster((writers.lineage_generation, writers.lineage_random))?;

@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg};
-use chancery_client::api;
+use chancery_client::v1;
 use futures::future::join_all;
 use tokio::time::sleep;
 use tracing::debug;
@@ -53,14 +53,14 @@ pub async fn retire(
 }
 
 /// Names the exporter by arguments of `chancery export` that work in any directory.
-fn report_for(destination: &Destination, state: Option<&Path>) -> api::ReportExporterRequest {
+fn report_for(destination: &Destination, state: Option<&Path>) -> v1::ReportExporterRequest {
     let absolute = |directory: &Path| {
         let absolute = path::absolute(directory).unwrap_or_default();
         PathBuf::from_iter(absolute.components())
             .display()
             .to_string()
     };
-    let mut report = api::ReportExporterRequest::default();
+    let mut report = v1::ReportExporterRequest::default();
     report.destination = match destination {
         Destination::Standard => {
             report.state = state.map(absolute).unwrap_or_default();
@@ -72,7 +72,7 @@ fn report_for(destination: &Destination, state: Option<&Path>) -> api::ReportExp
     report
 }
 
-async fn send(cluster: &ClusterAccess, report: &api::ReportExporterRequest) -> Result<(), Failure> {
+async fn send(cluster: &ClusterAccess, report: &v1::ReportExporterRequest) -> Result<(), Failure> {
     let clients = cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let calls = clients
         .iter()

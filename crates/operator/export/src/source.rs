@@ -10,7 +10,7 @@ use std::{
 
 use chancery_admin::Failure;
 use chancery_calls::{CALLS_DIRECTORY, has_segments, merge_reads, read_log};
-use chancery_client::{Call, Client, ClusterId, api};
+use chancery_client::{Call, Client, ClusterId, v1};
 use chancery_records::{
     InheritedLog, LogFile, RECORDS_DIRECTORY, inherited_directory, inherited_nodes, node_of,
 };
@@ -33,15 +33,15 @@ pub struct Archives {
     /// The copies of each node's issuance log.
     mints: BTreeMap<u64, Vec<PathBuf>>,
     /// How the logs of removed nodes ended.
-    states: BTreeMap<u64, api::LogState>,
+    states: BTreeMap<u64, v1::LogState>,
 }
 
 impl Source {
-    pub(crate) fn writers(&self) -> Result<api::ListLogWritersResponse, Failure> {
+    pub(crate) fn writers(&self) -> Result<v1::ListLogWritersResponse, Failure> {
         match self {
-            Self::Cluster(client) => wait(client.send(api::ListLogWritersRequest::default())),
+            Self::Cluster(client) => wait(client.send(v1::ListLogWritersRequest::default())),
             Self::Archives(archives) => {
-                let response = api::ListLogWritersResponse {
+                let response = v1::ListLogWritersResponse {
                     nodes: archives.mints.keys().copied().collect(),
                     ..Default::default()
                 };
@@ -51,7 +51,7 @@ impl Source {
     }
 
     /// Makes all further reads fail at any other cluster, in whose logs the positions are invalid.
-    pub(crate) fn pin(&self, writers: &api::ListLogWritersResponse) {
+    pub(crate) fn pin(&self, writers: &v1::ListLogWritersResponse) {
         if let Self::Cluster(client) = self {
             let mut id = ClusterId(Default::default());
             (id.0.generation, id.0.random) = (writers.lineage_generation, writers.lineage_random);
@@ -62,8 +62,8 @@ impl Source {
 
     pub(crate) fn calls(
         &self,
-        request: api::ReadCallLogsRequest,
-    ) -> Result<api::ReadCallLogsResponse, Failure> {
+        request: v1::ReadCallLogsRequest,
+    ) -> Result<v1::ReadCallLogsResponse, Failure> {
         let archives = match self {
             Self::Cluster(client) => return wait(client.send(request)),
             Self::Archives(archives) => archives,
@@ -77,11 +77,11 @@ impl Source {
         Ok(merge_reads(reads, end_ms.unwrap_or(0)))
     }
 
-    pub(crate) fn audit(&self, first_revision: u64) -> Result<api::ReadAuditLogResponse, Failure> {
+    pub(crate) fn audit(&self, first_revision: u64) -> Result<v1::ReadAuditLogResponse, Failure> {
         let Self::Cluster(client) = self else {
             return Err(Failure::usage("archives do not contain the audit log"));
         };
-        let request = api::ReadAuditLogRequest {
+        let request = v1::ReadAuditLogRequest {
             first_revision,
             ..Default::default()
         };
@@ -90,11 +90,11 @@ impl Source {
 
     /// Lists the cluster's owners. Returns an empty list if the source is an archive, because
     /// archives do not store owners.
-    pub(crate) fn owners(&self) -> Result<Vec<api::Owner>, Failure> {
+    pub(crate) fn owners(&self) -> Result<Vec<v1::Owner>, Failure> {
         let Self::Cluster(client) = self else {
             return Ok(Vec::new());
         };
-        let request = api::ListOwnersRequest {
+        let request = v1::ListOwnersRequest {
             page_size: 1_000,
             ..Default::default()
         };
@@ -106,10 +106,10 @@ impl Source {
         &self,
         node: u64,
         first: u64,
-    ) -> Result<api::ListLogSegmentsResponse, Failure> {
+    ) -> Result<v1::ListLogSegmentsResponse, Failure> {
         let archives = match self {
             Self::Cluster(client) => {
-                let mut request = api::ListLogSegmentsRequest::default();
+                let mut request = v1::ListLogSegmentsRequest::default();
                 (request.node, request.first) = (node, first);
                 return wait(client.send(request));
             }
@@ -122,7 +122,7 @@ impl Source {
         // Of several copies of a segment, take the most complete. Only a closed one is compressed.
         found.sort_by_key(|it| (it.number, std::cmp::Reverse((it.compressed, it.bytes))));
         found.dedup_by_key(|it| it.number);
-        let mut response = api::ListLogSegmentsResponse {
+        let mut response = v1::ListLogSegmentsResponse {
             newest: found.last().map_or(0, |it| it.number),
             ..Default::default()
         };
@@ -132,7 +132,7 @@ impl Source {
         Ok(response)
     }
 
-    pub(crate) fn chunk(&self, request: api::ReadLogSegmentRequest) -> Result<Vec<u8>, Failure> {
+    pub(crate) fn chunk(&self, request: v1::ReadLogSegmentRequest) -> Result<Vec<u8>, Failure> {
         let archives = match self {
             Self::Cluster(client) => return Ok(wait(client.send(request))?.chunk),
             Self::Archives(archives) => archives,
@@ -203,9 +203,9 @@ impl Archives {
         }
         for (log, receipt) in InheritedLog::list(directory)? {
             self.mints.entry(log.node.0).or_default();
-            let state = self.states.entry(log.node.0).or_insert(api::LogState::Lost);
+            let state = self.states.entry(log.node.0).or_insert(v1::LogState::Lost);
             if receipt.complete {
-                *state = api::LogState::HandedOver;
+                *state = v1::LogState::HandedOver;
             }
         }
         Ok(has_log)
@@ -216,11 +216,11 @@ impl Archives {
     }
 }
 
-fn segments_in(directory: &Path) -> io::Result<Vec<api::LogSegment>> {
+fn segments_in(directory: &Path) -> io::Result<Vec<v1::LogSegment>> {
     let mut segments = Vec::new();
     for file in LogFile::list(directory)? {
         if let LogFile::Segment(number) | LogFile::Compressed(number) = file {
-            let mut segment = api::LogSegment::default();
+            let mut segment = v1::LogSegment::default();
             (segment.number, segment.compressed) = (number, file == LogFile::Compressed(number));
             segment.bytes = fs::metadata(file.path(directory))?.len();
             segments.push(segment);

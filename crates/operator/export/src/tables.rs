@@ -2,7 +2,7 @@
 
 use std::{borrow::Cow, ops::Deref};
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_records::Found;
 
 use self::Column::{Flag, Integer, List, Text, Time};
@@ -31,16 +31,16 @@ pub(crate) trait Row: Sized + 'static {
 pub(crate) struct Call {
     id: String,
     reporter: String,
-    token: api::CallToken,
-    call: api::CallCount,
+    token: v1::CallToken,
+    call: v1::CallCount,
     has_details: bool,
-    details: api::CallDetails,
+    details: v1::CallDetails,
     partition_ms: u64,
 }
 
 impl Call {
     /// A call from before `earliest_ms` goes into that time's partition.
-    pub(crate) fn new(record: api::DetailedRecord, earliest_ms: u64) -> Self {
+    pub(crate) fn new(record: v1::DetailedRecord, earliest_ms: u64) -> Self {
         let call = record.calls.unwrap_or_default();
         Self {
             id: record.id,
@@ -53,20 +53,20 @@ impl Call {
         }
     }
 
-    const fn approval(&self) -> Option<&api::CallApproval> {
+    const fn approval(&self) -> Option<&v1::CallApproval> {
         self.details.approval.as_ref()
     }
 
-    fn usage(&self) -> Option<&api::CallUsage> {
+    fn usage(&self) -> Option<&v1::CallUsage> {
         self.details.usage.as_ref()
     }
 
     fn outcome(&self) -> &'static str {
         match self.call.outcome() {
-            api::CallOutcome::Accepted => "accepted",
-            api::CallOutcome::Refused => "refused",
-            api::CallOutcome::Throttled => "throttled",
-            api::CallOutcome::Unspecified => "unknown",
+            v1::CallOutcome::Accepted => "accepted",
+            v1::CallOutcome::Refused => "refused",
+            v1::CallOutcome::Throttled => "throttled",
+            v1::CallOutcome::Unspecified => "unknown",
         }
     }
 
@@ -89,11 +89,11 @@ impl Call {
     /// Each operation with its own resources, such as `pulls.merge(repo=acme/app)`.
     fn summary(&self) -> String {
         let describe =
-            |operation: &api::CallOperation| match resources_of(operation, quoted).join(",") {
+            |operation: &v1::CallOperation| match resources_of(operation, quoted).join(",") {
                 resources if resources.is_empty() => operation.name.clone(),
                 resources => format!("{}({resources})", operation.name),
             };
-        let is_guess = |it: &api::CallOperation| it.name != chancery_client::UNKNOWN_OPERATION;
+        let is_guess = |it: &v1::CallOperation| it.name != chancery_client::UNKNOWN_OPERATION;
         let probable = self.details.probable_operations.iter().map(|it| {
             format!(
                 "{}{}",
@@ -105,8 +105,8 @@ impl Call {
     }
 }
 
-fn resources_of(operation: &api::CallOperation, write: fn(&str) -> String) -> Vec<String> {
-    let describe = |resource: &api::CallResource| {
+fn resources_of(operation: &v1::CallOperation, write: fn(&str) -> String) -> Vec<String> {
+    let describe = |resource: &v1::CallResource| {
         let mark = if resource.is_inexact { "…" } else { "" };
         format!("{}={}{mark}", resource.name, write(&resource.value))
     };
@@ -298,7 +298,7 @@ impl Row for Mint {
     }
 }
 
-impl Row for api::HistoryEntry {
+impl Row for v1::HistoryEntry {
     const TABLE: &'static str = "audit";
     const COLUMNS: &'static [(&'static str, Column<Self>)] = &[
         ("revision", Integer(|it| Some(it.revision))),
@@ -391,7 +391,7 @@ mod tests {
     fn every_column_is_documented() {
         assert_documented::<Call>();
         assert_documented::<Mint>();
-        assert_documented::<api::HistoryEntry>();
+        assert_documented::<v1::HistoryEntry>();
         assert_documented::<Gap>();
     }
 }

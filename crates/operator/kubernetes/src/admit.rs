@@ -15,7 +15,7 @@ use chancery_admin::{
 use chancery_admission::SubjectName;
 use chancery_client::{
     Client,
-    api::{self, remove_node_request::Departure},
+    v1::{self, remove_node_request::Departure},
 };
 use chancery_files::managed::{read, replace_public, write_new_public};
 use tokio::time::sleep;
@@ -68,7 +68,7 @@ pub trait NodeAdmin {
         &self,
         client: &Client,
         node: &NewNode,
-        on_commit: impl FnOnce(Option<api::Committed>),
+        on_commit: impl FnOnce(Option<v1::Committed>),
     ) -> impl Future<Output = Result<u64, Failure>>;
 
     /// Renews the nodes' issuing CAs if they are due.
@@ -265,7 +265,7 @@ impl<A: NodeAdmin> Controller<'_, A> {
             Action::Add(request) => format!("added node {}", self.add(client, pod, request).await?),
             Action::Promote(number) => {
                 let write = WriteRequest::step("its pod has joined")?;
-                let request = api::PromoteRequest {
+                let request = v1::PromoteRequest {
                     number: *number,
                     ..Default::default()
                 };
@@ -342,7 +342,7 @@ impl<A: NodeAdmin> Controller<'_, A> {
         Ok(())
     }
 
-    fn committed(&mut self, committed: Option<api::Committed>) {
+    fn committed(&mut self, committed: Option<v1::Committed>) {
         if let Some(committed) = committed {
             self.nodes.consistency_token = committed.consistency_token;
         }

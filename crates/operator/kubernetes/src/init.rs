@@ -7,7 +7,7 @@ use std::{
 
 use chancery_admin::{ClusterAccess, Failure, Notes, profile, write::WriteRequest};
 use chancery_admission::{Admission, ROOT_CERTIFICATE_FILE, SubjectName, WorkloadRoot};
-use chancery_client::{Client, ClusterId, ClusterPin, Identity, api};
+use chancery_client::{Client, ClusterId, ClusterPin, Identity, v1};
 use chancery_credential::PrincipalName;
 use chancery_files::managed::{read, write_new_public};
 use tokio::time::sleep;
@@ -28,16 +28,12 @@ const FIRST: PodName = PodName(0);
 pub const CA: &str = "chancery-ca";
 pub const PROFILE: &str = "chancery-profile";
 /// The operators that the chart's pods use: their Secrets, names and roles.
-const AUTOMATION: [(&str, &str, &[api::Role]); 2] = [
-    (
-        "chancery-backup",
-        "kubernetes-backup",
-        &[api::Role::Auditor],
-    ),
+const AUTOMATION: [(&str, &str, &[v1::Role]); 2] = [
+    ("chancery-backup", "kubernetes-backup", &[v1::Role::Auditor]),
     (
         "chancery-admit",
         "kubernetes-admit",
-        &[api::Role::Keeper, api::Role::Auditor],
+        &[v1::Role::Keeper, v1::Role::Auditor],
     ),
 ];
 /// The Secret that holds all new keys until each is in its own Secret. Creating it is the commit
@@ -363,12 +359,12 @@ async fn install(api: &Api, bundle: &Path, notes: Notes) -> Result<(), Failure> 
 async fn register(
     client: &Client,
     name: &str,
-    roles: &[api::Role],
+    roles: &[v1::Role],
     directory: &Path,
 ) -> Result<(), Failure> {
     let identity = profile::read_identity(&directory.join(profile::IDENTITY_FILE))?;
     let write = WriteRequest::step("for the Helm chart")?;
-    let request = api::AddOperatorRequest {
+    let request = v1::AddOperatorRequest {
         name: name.to_owned(),
         roles: roles.iter().map(|role| (*role).into()).collect(),
         public_keys: vec![identity.public_key().to_vec()],

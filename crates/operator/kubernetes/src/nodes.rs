@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use chancery_admin::{ClusterAccess, Failure, write::SECOND_PERSON_NEEDED};
 use chancery_client::{
     Client,
-    api::{self, node::Standing},
+    v1::{self, node::Standing},
 };
 
 use crate::{
@@ -99,7 +99,7 @@ impl<'a> Nodes<'a> {
         let (_, client) = self.reach(source).await?;
         let min_revision = self.consistency_token.clone();
         let status = client
-            .send(api::StatusRequest {
+            .send(v1::StatusRequest {
                 min_revision,
                 ..Default::default()
             })
@@ -131,7 +131,7 @@ impl<'a> Nodes<'a> {
     }
 }
 
-async fn role(client: &Client, node: &api::Node, as_of: &str) -> Result<Role, Failure> {
+async fn role(client: &Client, node: &v1::Node, as_of: &str) -> Result<Role, Failure> {
     Ok(match node.standing() {
         Standing::Removed if node.barred => Role::Revoked,
         Standing::Removed => Role::Removed,
@@ -144,8 +144,8 @@ async fn role(client: &Client, node: &api::Node, as_of: &str) -> Result<Role, Fa
 }
 
 /// Whether the audit log has the node's admission, and no promotion or demotion since.
-async fn is_new(client: &Client, node: &api::Node, as_of: &str) -> Result<bool, Failure> {
-    let mut request = api::ListHistoryRequest {
+async fn is_new(client: &Client, node: &v1::Node, as_of: &str) -> Result<bool, Failure> {
+    let mut request = v1::ListHistoryRequest {
         min_revision: as_of.to_owned(),
         about: format!("node:{}", node.name),
         ..api::ListHistoryRequest::default()

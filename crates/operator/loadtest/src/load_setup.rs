@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime};
 
 use chancery_admin::{ClusterAccess, Failure, time::Expiry};
-use chancery_client::{Client, Error, Identity, api, meta, v1};
+use chancery_client::{Client, Error, Identity, meta, v1};
 use chancery_credential::CertificateThumbprint;
 use futures::{StreamExt as _, TryStreamExt as _, stream};
 use tonic::Code;
@@ -48,7 +48,7 @@ impl LoadSetup {
         duration: Duration,
     ) -> Result<Self, Failure> {
         let operator = cluster.client()?;
-        let status = operator.send(api::StatusRequest::default()).await?;
+        let status = operator.send(v1::StatusRequest::default()).await?;
         add_owner(&operator).await?;
         let mut run = [0; 6];
         getrandom::fill(&mut run).map_err(Failure::local)?;
@@ -83,7 +83,7 @@ impl LoadSetup {
         let (mut agents, mut specs) = (Vec::new(), Vec::new());
         for number in numbers {
             let identity = Identity::generate().map_err(Failure::local)?;
-            let spec = api::AgentSpec {
+            let spec = v1::AgentSpec {
                 public_keys: vec![identity.public_key().to_vec()],
                 ..self.spec(&number.to_string())
             };
@@ -120,11 +120,11 @@ impl LoadSetup {
     }
 
     /// The registration of an agent, still without its key.
-    pub(crate) fn spec(&self, name: &str) -> api::AgentSpec {
-        api::AgentSpec {
+    pub(crate) fn spec(&self, name: &str) -> v1::AgentSpec {
+        v1::AgentSpec {
             id: format!("spiffe://{}/bench/{}/{name}", self.trust_domain, self.run),
             owners: vec![OWNER.to_owned()],
-            grants: vec![api::Grant {
+            grants: vec![v1::Grant {
                 audience: AUDIENCE.to_owned(),
                 scopes: vec![SCOPE.to_owned()],
                 ..api::Grant::default()
@@ -149,8 +149,8 @@ pub(crate) fn audience() -> String {
     AUDIENCE.to_owned()
 }
 
-pub(crate) async fn register(operator: &Client, agent: api::AgentSpec) -> Result<(), Error> {
-    let request = api::RegisterRequest {
+pub(crate) async fn register(operator: &Client, agent: v1::AgentSpec) -> Result<(), Error> {
+    let request = v1::RegisterRequest {
         meta: meta("chancery bench")?.map(Into::into),
         agent: Some(agent),
         ..Default::default()
@@ -162,9 +162,9 @@ pub(crate) async fn register(operator: &Client, agent: api::AgentSpec) -> Result
 /// Registers all of the agents, or none.
 pub(crate) async fn register_all(
     operator: &Client,
-    agents: Vec<api::AgentSpec>,
+    agents: Vec<v1::AgentSpec>,
 ) -> Result<(), Error> {
-    let request = api::BatchRegisterRequest {
+    let request = v1::BatchRegisterRequest {
         meta: meta("chancery bench")?.map(Into::into),
         agents,
         ..Default::default()
@@ -175,7 +175,7 @@ pub(crate) async fn register_all(
 
 /// Registers the owner, unless an earlier run did. Owners cannot be removed.
 async fn add_owner(operator: &Client) -> Result<(), Failure> {
-    let request = api::AddOwnerRequest {
+    let request = v1::AddOwnerRequest {
         meta: meta("chancery bench")?.map(Into::into),
         name: OWNER.to_owned(),
         description: "agents of `chancery bench`".to_owned(),

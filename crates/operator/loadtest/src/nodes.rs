@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use futures::future::join_all;
 use serde::Serialize;
 
@@ -40,7 +40,7 @@ impl Nodes {
 }
 
 async fn used(endpoint: &str, client: &Client) -> ResourceUse {
-    let status = client.send(api::StatusRequest::default()).await.ok();
+    let status = client.send(v1::StatusRequest::default()).await.ok();
     let cpu_time = status.as_ref().and_then(|status| status.cpu_time);
     let cpu_time = cpu_time.and_then(|time| Duration::try_from(time).ok());
     ResourceUse {

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 
 use chancery_admin::Failure;
 use chancery_client::{
-    Client, Error, Idempotence, api,
+    Client, Error, Idempotence,
     v1::{self, token_service_client::TokenServiceClient},
 };
 use chancery_credential::UnverifiedToken;
@@ -71,17 +71,17 @@ enum Operation {
     Mint(v1::MintRequest),
     /// A mint over the streams that all senders of this client share.
     MintShared(v1::MintRequest),
-    Check(api::CheckRequest),
-    CheckNew(VecDeque<api::CheckRequest>),
+    Check(v1::CheckRequest),
+    CheckNew(VecDeque<v1::CheckRequest>),
     CheckBatch {
         stream: Checks,
-        batch: Vec<api::Credential>,
+        batch: Vec<v1::Credential>,
     },
     Echo {
         stream: Echoes,
-        batch: Vec<api::Credential>,
+        batch: Vec<v1::Credential>,
     },
-    Verify(api::VerifyRequest),
+    Verify(v1::VerifyRequest),
     Register(NewAgents),
     RegisterBatch {
         new_agents: NewAgents,
@@ -95,16 +95,16 @@ enum Operation {
 
 /// Generates agents that are not registered yet, each with its own key.
 struct NewAgents {
-    spec: api::AgentSpec,
+    spec: v1::AgentSpec,
     number: u64,
 }
 
 impl NewAgents {
-    fn next(&mut self) -> Result<api::AgentSpec, String> {
+    fn next(&mut self) -> Result<v1::AgentSpec, String> {
         self.number += 1;
         let mut key = [0; 32];
         getrandom::fill(&mut key).map_err(|error| error.to_string())?;
-        Ok(api::AgentSpec {
+        Ok(v1::AgentSpec {
             id: format!("{}-{}", self.spec.id, self.number),
             key_thumbprints: vec![hex::encode(key)],
             ..self.spec.clone()
@@ -172,12 +172,12 @@ async fn new_tokens(
     setup: &LoadSetup,
     agent: &Agent,
     count: usize,
-) -> Result<VecDeque<api::CheckRequest>, Failure> {
+) -> Result<VecDeque<v1::CheckRequest>, Failure> {
     let minted = stream::iter(0..count).map(|_| agent.client.mint(setup.long_lived_request()));
     let requests = minted
         .buffered(MINTS_AT_ONCE)
-        .map_ok(|minted| api::CheckRequest {
-            credential: Some(api::check_request::Credential::Token(minted.token)),
+        .map_ok(|minted| v1::CheckRequest {
+            credential: Some(v1::check_request::Credential::Token(minted.token)),
             ..Default::default()
         });
     Ok(requests.try_collect().await?)
@@ -207,7 +207,7 @@ async fn operator_operation(
             let token = agent.client.mint(setup.long_lived_request()).await?.token;
             let credential = credential(token, by_facts)?;
             match batch {
-                None => Operation::Check(api::CheckRequest {
+                None => Operation::Check(v1::CheckRequest {
                     credential: credential.credential.map(single),
                     ..Default::default()
                 }),
@@ -224,7 +224,7 @@ async fn operator_operation(
                 batch: vec![credential(token, true)?; usize::try_from(batch).unwrap_or(1)],
             }
         }
-        Workload::Verify => Operation::Verify(api::VerifyRequest {
+        Workload::Verify => Operation::Verify(v1::VerifyRequest {
             token: agent.client.mint(setup.long_lived_request()).await?.token,
             audience: load_setup::audience(),
             certificate_sha256: agent.certificate.as_bytes().to_vec(),
@@ -236,20 +236,20 @@ async fn operator_operation(
     })
 }
 
-fn credential(token: String, by_facts: bool) -> Result<api::Credential, Failure> {
-    use api::credential::Credential;
+fn credential(token: String, by_facts: bool) -> Result<v1::Credential, Failure> {
+    use v1::credential::Credential;
     let credential = if by_facts {
         Credential::Facts(facts(&token)?)
     } else {
         Credential::Token(token)
     };
-    Ok(api::Credential {
+    Ok(v1::Credential {
         credential: Some(credential),
     })
 }
 
-fn single(credential: api::credential::Credential) -> api::check_request::Credential {
-    use api::{check_request::Credential as Single, credential::Credential};
+fn single(credential: v1::credential::Credential) -> v1::check_request::Credential {
+    use v1::{check_request::Credential as Single, credential::Credential};
     match credential {
         Credential::Token(token) => Single::Token(token),
         Credential::Facts(facts) => Single::Facts(facts),
@@ -258,11 +258,11 @@ fn single(credential: api::credential::Credential) -> api::check_request::Creden
 
 /// Extracts the revocation-related claims, which a service sends after verifying the signature
 /// itself.
-fn facts(token: &str) -> Result<api::TokenFacts, Failure> {
+fn facts(token: &str) -> Result<v1::TokenFacts, Failure> {
     let token = UnverifiedToken::parse(token).map_err(Failure::local)?;
     let claims = token.claims();
     let agents = std::iter::once(&claims.sub).chain(&claims.act);
-    Ok(api::TokenFacts {
+    Ok(v1::TokenFacts {
         token_id: claims.jti.to_string(),
         revision: claims.rev.0,
         agents: agents.map(ToString::to_string).collect(),
@@ -318,7 +318,7 @@ impl Sender {
             Operation::Verify(request) => {
                 let answer = client.send(request.clone()).await.map_err(reason)?;
                 match answer.verdict() {
-                    api::verify_response::Verdict::Valid => Ok(1),
+                    v1::verify_response::Verdict::Valid => Ok(1),
                     _ => Err(answer.reason),
                 }
             }
@@ -356,7 +356,7 @@ impl Sender {
     }
 }
 
-async fn check(client: &Client, request: &api::CheckRequest) -> Result<u64, String> {
+async fn check(client: &Client, request: &v1::CheckRequest) -> Result<u64, String> {
     let answer = client.send(request.clone()).await.map_err(reason)?;
     if answer.in_force {
         Ok(1)
@@ -367,7 +367,7 @@ async fn check(client: &Client, request: &api::CheckRequest) -> Result<u64, Stri
 
 /// Suspends an agent, and waits until that is enforced on every node.
 async fn suspend(client: &Client, agent: &str) -> Result<(), Error> {
-    let request = api::SuspendRequest {
+    let request = v1::SuspendRequest {
         subject: subject(agent),
         ..Default::default()
     };
@@ -376,7 +376,7 @@ async fn suspend(client: &Client, agent: &str) -> Result<(), Error> {
 }
 
 async fn resume(client: &Client, agent: &str) -> Result<(), Error> {
-    let request = api::ResumeRequest {
+    let request = v1::ResumeRequest {
         subject: subject(agent),
         guarded: false,
         ..Default::default()
@@ -385,8 +385,8 @@ async fn resume(client: &Client, agent: &str) -> Result<(), Error> {
     resume.wait(v1::Wait::Committed).await.map(drop)
 }
 
-fn subject(agent: &str) -> Option<api::Subject> {
-    Some(api::Subject {
-        subject: Some(api::subject::Subject::Agent(agent.to_owned())),
+fn subject(agent: &str) -> Option<v1::Subject> {
+    Some(v1::Subject {
+        subject: Some(v1::subject::Subject::Agent(agent.to_owned())),
     })
 }

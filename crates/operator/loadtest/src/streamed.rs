@@ -2,7 +2,7 @@
 
 use chancery_client::{
     Client,
-    api::{
+    v1::{
         self, check_stream_response::Outcome, revocation_service_client::RevocationServiceClient,
     },
 };
@@ -14,7 +14,7 @@ use tonic_reflection::pb::v1::{
 
 use crate::pipeline::Pipeline;
 
-pub(crate) type Checks = Pipeline<api::CheckStreamRequest, api::CheckStreamResponse>;
+pub(crate) type Checks = Pipeline<v1::CheckStreamRequest, v1::CheckStreamResponse>;
 pub(crate) type Echoes = Pipeline<ServerReflectionRequest, ServerReflectionResponse>;
 
 pub(crate) fn checks(client: Client) -> Checks {
@@ -29,7 +29,7 @@ pub(crate) fn checks(client: Client) -> Checks {
 
 /// Checks a batch. Returns its size if all credentials are valid, or else the first failure's
 /// reason.
-pub(crate) async fn check(checks: &Checks, batch: &[api::Credential]) -> Result<u64, String> {
+pub(crate) async fn check(checks: &Checks, batch: &[v1::Credential]) -> Result<u64, String> {
     let answer = checks.send(request(batch)).await?;
     match answer.outcome {
         None => Err("NO_OUTCOME".to_owned()),
@@ -55,7 +55,7 @@ pub(crate) fn echoes(client: Client) -> Echoes {
 
 /// Has the node echo a message as large as the encoded batch. Returns the number of credentials in
 /// the batch.
-pub(crate) async fn echo(echoes: &Echoes, batch: &[api::Credential]) -> Result<u64, String> {
+pub(crate) async fn echo(echoes: &Echoes, batch: &[v1::Credential]) -> Result<u64, String> {
     let text = "x".repeat(request(batch).encoded_len());
     let sent = ServerReflectionRequest {
         message_request: Some(MessageRequest::AllExtensionNumbersOfType(text)),
@@ -69,8 +69,8 @@ pub(crate) async fn echo(echoes: &Echoes, batch: &[api::Credential]) -> Result<u
     }
 }
 
-fn request(batch: &[api::Credential]) -> api::CheckStreamRequest {
-    api::CheckStreamRequest {
+fn request(batch: &[v1::Credential]) -> v1::CheckStreamRequest {
+    v1::CheckStreamRequest {
         credentials: batch.to_vec(),
         ..api::CheckStreamRequest::default()
     }

@@ -7,7 +7,7 @@ use chancery_admin::{
     write::WriteRequest,
 };
 use chancery_admission::NodeRequest;
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 
 use crate::bundle::Draft;
 
@@ -19,7 +19,7 @@ pub async fn add_node(
     write: &WriteRequest,
     check_only: bool,
     notes: Notes,
-) -> Result<(u64, Option<api::Committed>), Failure> {
+) -> Result<(u64, Option<v1::Committed>), Failure> {
     draft.check_path()?;
     let client = cluster.client()?;
     let request = &draft.request;
@@ -40,7 +40,7 @@ pub async fn add_node(
 }
 
 /// Warns if a member already has the new node's peer address.
-pub fn note_shared_address(nodes: &[api::Node], peer_address: &str, notes: Notes) {
+pub fn note_shared_address(nodes: &[v1::Node], peer_address: &str, notes: Notes) {
     let mut members = nodes.iter().filter(|node| is_member(node));
     if let Some(other) = members.find(|node| node.peer_address == peer_address) {
         notes.note_always(&format!(
@@ -57,8 +57,8 @@ pub async fn admit(
     write: &WriteRequest,
     request: &NodeRequest,
     check_only: bool,
-) -> Result<api::AddNodeResponse, Failure> {
-    let message = api::AddNodeRequest {
+) -> Result<v1::AddNodeResponse, Failure> {
+    let message = v1::AddNodeRequest {
         name: request.name().to_string(),
         api_address: request.api_address().to_owned(),
         peer_address: request.peer_address().to_owned(),

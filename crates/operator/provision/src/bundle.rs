@@ -9,7 +9,7 @@ use chancery_admin::{ClusterAccess, Failure, Notes, membership::status};
 use chancery_admission::{
     Admission, AdmissionError, AdmittedPeer, NodeRequest, ROOT_CERTIFICATE_FILE, Root, SubjectName,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_credential::{ConsistencyToken, Lineage, NodeNumber, PeerPublicKey, Revision};
 use chancery_files::{managed::read, spki_from_pem};
 
@@ -86,7 +86,7 @@ impl Draft {
     pub async fn write(
         &self,
         client: &Client,
-        added: api::AddNodeResponse,
+        added: v1::AddNodeResponse,
         readmitted: bool,
     ) -> Result<(), Failure> {
         if let Some(existing) = self.existing()?
@@ -157,7 +157,7 @@ pub async fn bundle(
     request: &NodeRequest,
     chain: String,
     root_certificate: &str,
-    added: api::AddNodeResponse,
+    added: v1::AddNodeResponse,
 ) -> Result<Admission, Failure> {
     let names = addresses(client).await;
     Ok(Admission {
@@ -190,17 +190,17 @@ pub async fn bundle(
 
 /// The nodes by number. Their names and API addresses only make the join bundle easier to read, so
 /// an error is ignored.
-async fn addresses(client: &Client) -> BTreeMap<u64, api::Node> {
+async fn addresses(client: &Client) -> BTreeMap<u64, v1::Node> {
     let nodes = status(client).await.map(|status| status.nodes);
     let nodes = nodes.unwrap_or_default();
     nodes.into_iter().map(|node| (node.number, node)).collect()
 }
 
 pub(crate) fn peers(
-    peers: Vec<api::Peer>,
-    names: &BTreeMap<u64, api::Node>,
+    peers: Vec<v1::Peer>,
+    names: &BTreeMap<u64, v1::Node>,
 ) -> Result<Vec<AdmittedPeer>, Failure> {
-    let admitted = |peer: api::Peer| {
+    let admitted = |peer: v1::Peer| {
         let node = names.get(&peer.number);
         Ok(AdmittedPeer {
             number: NodeNumber(peer.number),

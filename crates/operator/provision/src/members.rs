@@ -9,7 +9,7 @@ use chancery_admin::{
     write::WriteRequest,
 };
 use chancery_admission::{Leaf, NodeCertificate, nominal_address};
-use chancery_client::{Client, Error, api};
+use chancery_client::{Client, Error, v1};
 use chancery_credential::PrincipalName;
 use futures::future::join_all;
 
@@ -52,11 +52,7 @@ impl Member {
         })
     }
 
-    fn of_pool(
-        client: &Client,
-        pool: &api::Pool,
-        secret: &api::PoolSecret,
-    ) -> Result<Self, Failure> {
+    fn of_pool(client: &Client, pool: &v1::Pool, secret: &v1::PoolSecret) -> Result<Self, Failure> {
         Ok(Self {
             name: (pool.name.parse()).map_err(|_| Failure::unexpected("usable name"))?,
             api_address: nominal_address(&Leaf::of(&secret.certificate_chain)?.names)?,
@@ -80,7 +76,7 @@ impl Member {
         if !self.is_pool {
             return send(&self.client, self.forwarded, chain).await.map(drop);
         }
-        let request = api::PutPoolRequest {
+        let request = v1::PutPoolRequest {
             name: self.name.to_string(),
             certificate_chain: chain,
             ..Default::default()
@@ -121,7 +117,7 @@ pub async fn ask_all(cluster: &ClusterAccess, notes: Notes) -> Result<Members, F
         }
     }
     others.retain(|it| is_member(it) && answered(&members).all(|m| m.name.as_str() != it.name));
-    let forward = |node: &api::Node| Member::ask(client.clone(), Some(node.number));
+    let forward = |node: &v1::Node| Member::ask(client.clone(), Some(node.number));
     for (node, member) in others
         .iter()
         .zip(join_all(others.iter().map(forward)).await)
@@ -165,9 +161,9 @@ async fn send(
     client: &Client,
     forwarded: Option<u64>,
     chain: String,
-) -> Result<api::RenewCertificateResponse, Failure> {
+) -> Result<v1::RenewCertificateResponse, Failure> {
     let Some(number) = forwarded else {
-        let request = api::RenewCertificateRequest {
+        let request = v1::RenewCertificateRequest {
             chain,
             ..Default::default()
         };
@@ -181,7 +177,7 @@ async fn send(
             error => error.into(),
         });
     };
-    let request = api::RenewMemberCertificateRequest {
+    let request = v1::RenewMemberCertificateRequest {
         number,
         chain,
         ..Default::default()

@@ -4,12 +4,12 @@ use std::time::SystemTime;
 
 use chancery_admin::{Failure, Notes};
 use chancery_admission::{NodeRequest, Root, SubjectName, required_names};
-use chancery_client::{Client, Error, api};
+use chancery_client::{Client, Error, v1};
 
 /// Asks a node for the names that every server certificate needs: the issuer URL's host, and those
 /// in the setting `server_names`.
 pub async fn ask(client: &Client) -> Result<Vec<String>, Failure> {
-    let answer = client.send(api::GetSettingsRequest::default()).await?;
+    let answer = client.send(v1::GetSettingsRequest::default()).await?;
     let settings = (answer.settings).ok_or_else(|| Failure::unexpected("settings"))?;
     Ok(required_names(&settings.issuer_url, &settings.server_names))
 }
@@ -56,7 +56,7 @@ impl Template {
         notes: Notes,
     ) -> Result<Self, Failure> {
         let names = complete(root, given, &ask(client).await?, notes);
-        let member_chain = match client.send(api::RenewCertificateRequest::default()).await {
+        let member_chain = match client.send(v1::RenewCertificateRequest::default()).await {
             Ok(member) => Some(member.chain),
             // Ignore a refusal here. An operator who may not read the chain may not add a node
             // either, and gets that error later.

@@ -4,13 +4,13 @@ use std::time::SystemTime;
 
 use chancery_admin::{ClusterAccess, Failure, Notes, membership::pools, write::WriteRequest};
 use chancery_admission::{Leaf, PoolSecretFile, Root, SubjectName};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_credential::{KeyThumbprint, PrincipalName};
 
 use crate::names::Template;
 
 /// The pool with this name, if it exists.
-pub async fn find(client: &Client, name: &str) -> Result<Option<api::Pool>, Failure> {
+pub async fn find(client: &Client, name: &str) -> Result<Option<v1::Pool>, Failure> {
     Ok(pools(client)
         .await?
         .into_iter()
@@ -28,7 +28,7 @@ pub async fn new_secret(
 ) -> Result<PoolSecretFile, Failure> {
     let mut endpoints = cluster.endpoints()?;
     let settings = client
-        .send(api::GetSettingsRequest::default())
+        .send(v1::GetSettingsRequest::default())
         .await?
         .settings;
     let issuer = settings.and_then(|it| reqwest::Url::parse(&it.issuer_url).ok());
@@ -44,7 +44,7 @@ pub async fn new_secret(
 }
 
 /// Whether `secret` is one of the pool's secrets.
-pub fn has_secret(pool: &api::Pool, secret: &PoolSecretFile) -> Result<bool, Failure> {
+pub fn has_secret(pool: &v1::Pool, secret: &PoolSecretFile) -> Result<bool, Failure> {
     let key = secret.public_key()?.thumbprint().to_string();
     Ok(pool.secrets.iter().any(|it| it.key_thumbprint == key))
 }
@@ -55,11 +55,11 @@ pub fn has_secret(pool: &api::Pool, secret: &PoolSecretFile) -> Result<bool, Fai
 pub async fn add_secret(
     client: &Client,
     (root, secret): (&Root, &PoolSecretFile),
-    (given, current): (&[SubjectName], Option<&api::Pool>),
-    request: api::PutPoolRequest,
+    (given, current): (&[SubjectName], Option<&v1::Pool>),
+    request: v1::PutPoolRequest,
     write: &WriteRequest,
     notes: Notes,
-) -> Result<Option<api::Committed>, Failure> {
+) -> Result<Option<v1::Committed>, Failure> {
     let mut names = given.to_vec();
     if let Some(newest) = current.and_then(|pool| pool.secrets.last()) {
         names.extend(
@@ -83,7 +83,7 @@ pub async fn add_secret(
                 .next("add --san NAME"),
         );
     }
-    let request = api::PutPoolRequest {
+    let request = v1::PutPoolRequest {
         name: secret.pool.clone(),
         certificate_chain: secret.certify(root, &member_chain, &names, SystemTime::now())?,
         root_certificate: secret.root_certificate.clone(),

@@ -14,7 +14,7 @@ use chancery_admin::{Failure, Kind};
 use chancery_admission::{
     Admission, InstalledNode, JoinConnection, Leaf, PoolSecretFile, nominal_address,
 };
-use chancery_client::{Client, Identity, RetryPolicy, api};
+use chancery_client::{Client, Identity, RetryPolicy, v1};
 use chancery_credential::{Lineage, NodeNumber};
 use chancery_files::{durable::if_present, managed::create_private_directory};
 use chancery_server::{CLUSTER_VERSION, Config, ServeError};
@@ -174,7 +174,7 @@ fn lock(dir: &Path) -> Result<File, Failure> {
 async fn is_member(client: &Client, admission: &Admission) -> bool {
     let peer_key_thumbprint = admission.peer_key.thumbprint().to_string();
     let answer = client
-        .send(api::GetReplicaRequest {
+        .send(v1::GetReplicaRequest {
             peer_key_thumbprint,
         })
         .await;
@@ -242,7 +242,7 @@ async fn try_to_become_member(
     drop(listen("admin_listen", options.config.admin_listen).await?);
     let listener = listen("peer_listen", *peer_listen).await?;
     let keys = secret.create_keys(data_dir)?;
-    let request = api::JoinPoolRequest {
+    let request = v1::JoinPoolRequest {
         pool: secret.pool.clone(),
         peer_address: peer_address.clone(),
         api_port: api_listen.port().into(),

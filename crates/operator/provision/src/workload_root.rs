@@ -11,7 +11,7 @@ use chancery_admin::{
     write::{SECOND_PERSON_NEEDED, WriteRequest},
 };
 use chancery_admission::{IssuingCa, WORKLOAD_ROOT_KEY_FILE, WorkloadRoot, is_renewal_due};
-use chancery_client::{Client, SystemClock, api};
+use chancery_client::{Client, SystemClock, v1};
 use chancery_credential::{NodeNumber, PeerPublicKey, TrustDomain};
 
 /// How long to wait for all nodes to submit the public keys of their issuing CAs.
@@ -50,7 +50,7 @@ pub async fn certify_nodes(
     ca: &Path,
     replaces: bool,
     write: &WriteRequest,
-) -> Result<(usize, Option<api::Committed>), Failure> {
+) -> Result<(usize, Option<v1::Committed>), Failure> {
     let known = offered(client).await?;
     let domain: TrustDomain = known.trust_domain.parse().map_err(Failure::local)?;
     let now = SystemTime::now();
@@ -82,11 +82,11 @@ pub async fn certify_nodes(
         ca.map_or_else(Vec::new, |ca| ca.key.spki().to_vec())
     };
     let certificates = certification.certificates.iter();
-    let request = api::CertifyRequest {
+    let request = v1::CertifyRequest {
         root: certification.root.to_vec(),
         root_crl: certification.crl.to_vec(),
         certified: certificates
-            .map(|it| api::CertifiedAuthority {
+            .map(|it| v1::CertifiedAuthority {
                 node: it.node.0,
                 public_key: key_of(it.node),
                 serial: it.serial.to_vec(),
@@ -101,7 +101,7 @@ pub async fn certify_nodes(
 
 /// Lists the issuing CAs once every node has submitted its own, which it does at start-up. The wait
 /// is bounded, because a node may be down.
-async fn offered(client: &Client) -> Result<api::AuthoritiesResponse, Failure> {
+async fn offered(client: &Client) -> Result<v1::AuthoritiesResponse, Failure> {
     let begun = SystemClock::boot();
     let expected = members(client).await?;
     loop {
@@ -115,12 +115,12 @@ async fn offered(client: &Client) -> Result<api::AuthoritiesResponse, Failure> {
     }
 }
 
-async fn authorities(client: &Client) -> Result<api::AuthoritiesResponse, Failure> {
-    let request = api::AuthoritiesRequest::default();
+async fn authorities(client: &Client) -> Result<v1::AuthoritiesResponse, Failure> {
+    let request = v1::AuthoritiesRequest::default();
     Ok(client.send(request).await?)
 }
 
-fn issuing_ca(authority: api::IssuingAuthority) -> Result<IssuingCa, Failure> {
+fn issuing_ca(authority: v1::IssuingAuthority) -> Result<IssuingCa, Failure> {
     let serials = |serials: &[Vec<u8>]| {
         let serials = serials.iter().map(|serial| serial.as_slice().try_into());
         let serials: Result<Vec<[u8; 16]>, _> = serials.collect();

@@ -10,7 +10,7 @@ use chancery_admin::{
     introspection,
     time::DurationArg,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_credential::{ClaimRule, OnwardRule};
 use serde::Deserialize;
 
@@ -34,11 +34,11 @@ pub struct Entry {
 }
 
 impl Entry {
-    pub fn read(self, audience: &str) -> Result<api::AudienceChange, String> {
+    pub fn read(self, audience: &str) -> Result<v1::AudienceChange, String> {
         let ttl = self
             .ttl
             .map(|it| ttl_seconds(it.parse::<DurationArg>()?, "ttl").map_err(|it| it.message));
-        Ok(api::AudienceChange {
+        Ok(v1::AudienceChange {
             audience: audience.to_owned(),
             algorithm: self.algorithm.unwrap_or_default(),
             status_list: self.status_list,
@@ -65,7 +65,7 @@ pub async fn extend(
     if desired.audiences.is_empty() && desired.complete.audiences.is_empty() {
         return Ok(());
     }
-    let listed = client.send(api::ListAudiencesRequest::default()).await?;
+    let listed = client.send(v1::ListAudiencesRequest::default()).await?;
     let mut found = BTreeMap::from_iter(
         listed
             .audiences
@@ -106,7 +106,7 @@ pub async fn extend(
     Ok(())
 }
 
-fn differences(new: &api::AudienceChange, old: api::AudienceSettings) -> Vec<String> {
+fn differences(new: &v1::AudienceChange, old: v1::AudienceSettings) -> Vec<String> {
     let mut differences = introspection_changes(new.introspection, old.introspection);
     let old = AudienceView::from(old);
     let list = |rules: &[String]| format!("[{}]", rules.join("; "));

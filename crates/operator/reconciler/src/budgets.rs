@@ -15,7 +15,7 @@ use chancery_admin::{
 use chancery_budget::{ALL_CONNECTIONS, Unit};
 use chancery_client::{
     Client,
-    api::{self, budget_key::Subject},
+    v1::{self, budget_key::Subject},
 };
 
 use crate::{
@@ -30,7 +30,7 @@ pub struct DesiredBudget {
     limit: u64,
     measure: Measure,
     /// `None` keeps the budget's rule for reservations.
-    rule: Option<api::ReservationRule>,
+    rule: Option<v1::ReservationRule>,
 }
 
 /// Reads lines such as `openai 10k calls/day` or `5 usd/day reserve=worst-case`.
@@ -107,7 +107,7 @@ pub async fn extend(
     {
         require_rules(client).await?;
     }
-    let found = list_budgets(client, api::ListBudgetsRequest::default()).await?;
+    let found = list_budgets(client, v1::ListBudgetsRequest::default()).await?;
     let found: Vec<_> = found.into_iter().filter_map(|it| it.budget).collect();
     insert(desired, &found, planned);
     let written = desired.connections.values().map(|it| &it.spec);
@@ -132,7 +132,7 @@ pub async fn extend(
 /// Inserts the budget changes into the plan. New and lower budgets come before the agents and
 /// grants that they limit. Higher and removed budgets come after them, so that an interrupted run
 /// never allows more than the old or the new state.
-pub fn insert(desired: &DesiredState, found: &[api::Budget], planned: &mut Vec<Planned>) {
+pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Planned>) {
     let found = found
         .iter()
         .filter_map(|it| Some((it.key.as_ref()?, it)))
@@ -140,7 +140,7 @@ pub fn insert(desired: &DesiredState, found: &[api::Budget], planned: &mut Vec<P
     let mut found: BTreeMap<_, _> = found.map(|it| (describe(it.0), it)).collect();
     let (mut tighter, mut looser, mut listed) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (subject, list) in lists(desired) {
-        listed.insert(subject_of(&api::BudgetKey {
+        listed.insert(subject_of(&v1::BudgetKey {
             subject: Some(subject.clone()),
             ..api::BudgetKey::default()
         }));

@@ -12,7 +12,7 @@ use chancery_admin::{
         delivery, name_of,
     },
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_credential::KeyThumbprint;
 use sha2::{Digest, Sha256};
 
@@ -31,7 +31,7 @@ pub struct DesiredGateway {
 /// A connection in a file.
 #[derive(Debug)]
 pub struct DesiredConnection {
-    pub spec: api::ConnectionSpec,
+    pub spec: v1::ConnectionSpec,
     pub entry: Definition,
 }
 
@@ -86,7 +86,7 @@ fn gateways(desired: &BTreeMap<String, DesiredGateway>, registry: &Registry) -> 
         if parts.is_empty() {
             continue;
         }
-        let change = Change::PutGateway(api::PutGatewayRequest {
+        let change = Change::PutGateway(v1::PutGatewayRequest {
             name: name.clone(),
             public_keys: gateway.public_keys.clone(),
             addresses: gateway.addresses.clone(),
@@ -113,7 +113,7 @@ fn connections(
             .next("replace the entry with the output of `chancery connection seal`")
         })?;
         let known = registry.find(name);
-        let is_current = |known: &api::Connection| match &secret {
+        let is_current = |known: &v1::Connection| match &secret {
             // Equal ciphertexts imply equal specs, because the spec is the ciphertext's associated
             // data.
             Some(secret) => known.ciphertext_sha256[..] == Sha256::digest(&secret.ciphertext)[..],
@@ -124,7 +124,7 @@ fn connections(
             Some(known) if is_current(known) => continue,
             Some(known) => difference(known, spec, secret.as_ref()),
         };
-        let change = Change::PutConnection(api::PutConnectionRequest {
+        let change = Change::PutConnection(v1::PutConnectionRequest {
             spec: Some(spec.clone()),
             secret,
             replaces_revision: known.map_or(0, |it| it.changed_revision),
@@ -138,9 +138,9 @@ fn connections(
 }
 
 fn difference(
-    known: &api::Connection,
-    spec: &api::ConnectionSpec,
-    secret: Option<&api::SealedSecret>,
+    known: &v1::Connection,
+    spec: &v1::ConnectionSpec,
+    secret: Option<&v1::SealedSecret>,
 ) -> String {
     let mut parts = Vec::new();
     match (&known.secret, secret) {
@@ -165,7 +165,7 @@ fn difference(
     parts.join("; ")
 }
 
-fn describe(spec: &api::ConnectionSpec) -> String {
+fn describe(spec: &v1::ConnectionSpec) -> String {
     settings_of(spec).join(", ")
 }
 
@@ -179,7 +179,7 @@ fn removals(desired: &DesiredState, registry: &Registry) -> Vec<Planned> {
             planned.push(Planned::new("remove", "connection", name, effect, change));
         }
     }
-    for api::Gateway { name, .. } in &registry.gateways {
+    for v1::Gateway { name, .. } in &registry.gateways {
         let is_ours = Complete::covers(&desired.complete.gateways, name);
         if is_ours && !desired.gateways.contains_key(name) {
             let change = Change::RemoveGateway(name.clone());
@@ -196,7 +196,7 @@ fn removals(desired: &DesiredState, registry: &Registry) -> Vec<Planned> {
 }
 
 /// The requests with which the plan writes connections.
-pub fn written(planned: &[Planned]) -> impl Iterator<Item = &api::PutConnectionRequest> {
+pub fn written(planned: &[Planned]) -> impl Iterator<Item = &v1::PutConnectionRequest> {
     planned.iter().filter_map(|step| match &step.change {
         Change::PutConnection(put) => Some(put),
         _ => None,
@@ -232,7 +232,7 @@ pub async fn check_keys(client: &Client, planned: &[Planned]) -> Result<(), Fail
             Change::PutGateway(put) => {
                 let keys = put.public_keys.iter().map(|it| KeyThumbprint::of_spki(it));
                 gateways.retain(|it| it.name != name);
-                gateways.push(api::Gateway {
+                gateways.push(v1::Gateway {
                     name: name.to_owned(),
                     key_thumbprints: keys.map(|it| it.to_string()).collect(),
                     addresses: put.addresses.clone(),

@@ -3,7 +3,7 @@
 use chancery_admin::{Failure, Notes};
 use chancery_client::{
     Client,
-    api::{self, registry_change::Kind},
+    v1::{self, registry_change::Kind},
 };
 use prost::Message as _;
 
@@ -20,7 +20,7 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
         .filter_map(|it| Some((it, message(it.change.clone())?)))
         .unzip();
     let mut changes = changes.into_iter().peekable();
-    let size = |change: &api::RegistryChange| change.encoded_len() + 4;
+    let size = |change: &v1::RegistryChange| change.encoded_len() + 4;
     let mut done = 0;
     while let Some(first) = changes.next() {
         let mut bytes = size(&first);
@@ -32,7 +32,7 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
             batch.push(next);
         }
         let count = batch.len();
-        let request = api::DryRunRequest {
+        let request = v1::DryRunRequest {
             changes: batch,
             arguments_only: done > 0,
             ..Default::default()
@@ -59,12 +59,12 @@ pub async fn check(client: &Client, planned: &[Planned], notes: Notes) -> Result
     Ok(())
 }
 
-fn message(change: Change) -> Option<api::RegistryChange> {
+fn message(change: Change) -> Option<v1::RegistryChange> {
     let kind = match change {
         Change::AddOwner(it) => Kind::AddOwner(it),
         Change::PutAudience(it) => Kind::PutAudience(it),
         Change::RemoveAudience(it) => Kind::RemoveAudience(it),
-        Change::PutGrantSet { name, grants } => Kind::PutGrantSet(api::PutGrantSetRequest {
+        Change::PutGrantSet { name, grants } => Kind::PutGrantSet(v1::PutGrantSetRequest {
             name,
             grants,
             keep_held: false,
@@ -88,7 +88,7 @@ fn message(change: Change) -> Option<api::RegistryChange> {
         Change::RemoveGateway(it) => Kind::RemoveGateway(it),
         Change::RemoveConnection(it) => Kind::RemoveConnection(it),
         Change::Budget { key, limit, rule } => match limit {
-            Some(limit) => Kind::PutBudget(api::PutBudgetRequest {
+            Some(limit) => Kind::PutBudget(v1::PutBudgetRequest {
                 meta: None,
                 key: Some(key),
                 limit,
@@ -97,5 +97,5 @@ fn message(change: Change) -> Option<api::RegistryChange> {
             None => Kind::RemoveBudget(key),
         },
     };
-    Some(api::RegistryChange { kind: Some(kind) })
+    Some(v1::RegistryChange { kind: Some(kind) })
 }

@@ -9,7 +9,7 @@ use chancery_admin::{
 };
 use chancery_client::{
     Client, Command, Rpc,
-    api::{self, remove_principal_request::Principal, subject::Subject},
+    v1::{self, remove_principal_request::Principal, subject::Subject},
 };
 use prost::Message as _;
 
@@ -44,7 +44,7 @@ pub async fn all(
             let made = one(client, &next.change, reason, &mut last_budget, notes).await;
             made.map(|()| 1)
         } else {
-            let request = api::BatchRegisterRequest {
+            let request = v1::BatchRegisterRequest {
                 agents: new.clone(),
                 ..Default::default()
             };
@@ -64,7 +64,7 @@ pub async fn all(
 }
 
 /// The leading run of agent registrations in `planned`, as many as fit in one batch.
-fn new_agents(planned: &[Planned]) -> Vec<api::AgentSpec> {
+fn new_agents(planned: &[Planned]) -> Vec<v1::AgentSpec> {
     // Reserve space for the request's other fields.
     let mut capacity = MAX_BYTES - 2_048;
     let specs = planned.iter().map_while(|planned| match &planned.change {
@@ -114,7 +114,7 @@ async fn update(
     client: &Client,
     reason: &str,
     notes: Notes,
-    spec: api::AgentSpec,
+    spec: v1::AgentSpec,
     changed_at: u64,
 ) -> Result<(), Failure> {
     let id = spec.id.clone();
@@ -142,7 +142,7 @@ async fn one(
     match change.clone() {
         Change::AddOwner(request) => send(client, reason, request).await,
         Change::PutAudience(change) => {
-            let request = api::PutAudienceRequest {
+            let request = v1::PutAudienceRequest {
                 change: Some(change),
                 ..Default::default()
             };
@@ -152,7 +152,7 @@ async fn one(
             send(
                 client,
                 reason,
-                api::RemoveAudienceRequest {
+                v1::RemoveAudienceRequest {
                     meta: None,
                     audience,
                 },
@@ -160,7 +160,7 @@ async fn one(
             .await
         }
         Change::PutGrantSet { name, grants } => {
-            let request = api::PutGrantSetRequest {
+            let request = v1::PutGrantSetRequest {
                 name,
                 grants,
                 keep_held: false,
@@ -171,7 +171,7 @@ async fn one(
         Change::AddService(request) => send(client, reason, request).await,
         Change::UpdateService(request) => send(client, reason, request).await,
         Change::Register(agent) => {
-            let request = api::RegisterRequest {
+            let request = v1::RegisterRequest {
                 agent: Some(agent),
                 ..Default::default()
             };
@@ -181,14 +181,14 @@ async fn one(
             spec, changed_at, ..
         } => update(client, reason, notes, spec, changed_at).await,
         Change::RemoveAgent(id) => {
-            let request = api::RemoveRequest {
+            let request = v1::RemoveRequest {
                 id,
                 ..Default::default()
             };
             send(client, reason, request).await
         }
         Change::RemoveGrantSet(name) => {
-            let request = api::RemoveGrantSetRequest {
+            let request = v1::RemoveGrantSetRequest {
                 name,
                 ..Default::default()
             };
@@ -200,14 +200,14 @@ async fn one(
         Change::PutProviderPolicy(request) => send(client, reason, request).await,
         Change::PutRecording(request) => send(client, reason, request).await,
         Change::RemoveGateway(name) => {
-            let request = api::RemoveGatewayRequest {
+            let request = v1::RemoveGatewayRequest {
                 name,
                 ..Default::default()
             };
             send(client, reason, request).await
         }
         Change::RemoveConnection(name) => {
-            let request = api::RemoveConnectionRequest {
+            let request = v1::RemoveConnectionRequest {
                 name,
                 ..Default::default()
             };
@@ -226,7 +226,7 @@ async fn one(
             Ok(())
         }
         Change::RemoveService(name) => {
-            let request = api::RemovePrincipalRequest {
+            let request = v1::RemovePrincipalRequest {
                 principal: Some(Principal::Service(name)),
                 leave_no_responder: false,
                 ..Default::default()

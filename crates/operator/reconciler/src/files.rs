@@ -15,7 +15,7 @@ use chancery_admin::{
     key_file::public_key,
     time::Ending,
 };
-use chancery_client::api;
+use chancery_client::v1;
 use serde::{Deserialize, Deserializer, de::Error as _};
 
 use crate::{
@@ -31,16 +31,16 @@ pub const MAX_FILE: usize = 256 << 20;
 /// The registry state that all files together declare.
 #[derive(Debug, Default)]
 pub struct DesiredState {
-    pub owners: BTreeMap<String, api::AddOwnerRequest>,
+    pub owners: BTreeMap<String, v1::AddOwnerRequest>,
     /// The budgets of each owner whose entry lists them.
     pub owner_budgets: BTreeMap<String, Vec<DesiredBudget>>,
     /// The budgets that each person has, if a file lists them.
     pub person_budgets: Option<Vec<DesiredBudget>>,
-    pub grant_sets: BTreeMap<String, Vec<api::Grant>>,
+    pub grant_sets: BTreeMap<String, Vec<v1::Grant>>,
     /// For each grant set, one entry for each of its grants.
     pub set_durations: BTreeMap<String, Vec<Durations>>,
     pub services: BTreeMap<String, DesiredService>,
-    pub audiences: BTreeMap<String, api::AudienceChange>,
+    pub audiences: BTreeMap<String, v1::AudienceChange>,
     /// The agents, keyed by SPIFFE ID or by its path.
     pub agents: BTreeMap<String, DesiredAgent>,
     pub gateways: BTreeMap<String, DesiredGateway>,
@@ -48,7 +48,7 @@ pub struct DesiredState {
     /// The text of each listed connection's route file. Empty removes the file.
     pub routes: BTreeMap<String, String>,
     /// The recording settings of each listed connection.
-    pub recording: BTreeMap<String, api::RecordingSettings>,
+    pub recording: BTreeMap<String, v1::RecordingSettings>,
     /// The policy for each listed connection's provider operations.
     pub provider_operations: BTreeMap<String, ProviderPolicy>,
     /// The prices of each listed connection.
@@ -67,14 +67,14 @@ pub struct DesiredService {
     pub audiences: Vec<String>,
     pub public_keys: Option<Vec<Vec<u8>>>,
     /// The introspection settings in the file. Omitted ones keep their current values.
-    pub introspection: Option<api::IntrospectionSettings>,
+    pub introspection: Option<v1::IntrospectionSettings>,
 }
 
 #[derive(Debug)]
 pub struct DesiredAgent {
     /// The registration. If the file lists no keys, it has none, and the agent keeps its current
     /// keys.
-    pub spec: api::AgentSpec,
+    pub spec: v1::AgentSpec,
     pub names_keys: bool,
     /// One entry for each grant.
     pub durations: Vec<Durations>,
@@ -329,7 +329,7 @@ fn add(desired: &mut DesiredState, file: File, path: &Path) -> Result<(), String
             let budgets = budgets::parse(lines).map_err(|why| format!("owner {name}: {why}"))?;
             desired.owner_budgets.insert(name.clone(), budgets);
         }
-        let request = api::AddOwnerRequest {
+        let request = v1::AddOwnerRequest {
             meta: None,
             name: name.clone(),
             description: owner.description,
@@ -452,7 +452,7 @@ fn once(
     }
 }
 
-fn grants(texts: &[String]) -> Result<Vec<api::Grant>, String> {
+fn grants(texts: &[String]) -> Result<Vec<v1::Grant>, String> {
     let read = |text: &String| text.parse::<Grant>().map(|grant| grant.0);
     texts.iter().map(read).collect()
 }
@@ -479,13 +479,13 @@ fn spec(name: &str, agent: Agent, path: &Path) -> Result<DesiredAgent, String> {
         durations: durations(&agent.grants),
         expires_is_duration: agent.expires.as_deref().is_some_and(is_duration),
         budgets: agent.budgets.as_deref().map(budgets::parse).transpose()?,
-        spec: api::AgentSpec {
+        spec: v1::AgentSpec {
             id: name.to_owned(),
             owners: agent.owners,
             public_keys,
             grants: grants(&agent.grants)?,
             grant_sets: agent.grant_sets,
-            limits: Some(api::Limits {
+            limits: Some(v1::Limits {
                 rate: agent.rate,
                 people_only: Some(agent.people_only),
                 any_tenant: Some(agent.any_tenant),

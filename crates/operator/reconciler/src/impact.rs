@@ -9,7 +9,7 @@ use chancery_admin::{
     evidence::{Enforcer, Evidence, RecordedCall, Verdict, is_active},
     grant::audience,
 };
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, reasons, v1};
 use chancery_connection::{AUDIENCE_PREFIX, Authority};
 use serde::Serialize;
 
@@ -53,7 +53,7 @@ pub async fn replay(
         evidence
             .read(
                 client,
-                api::ListCallsRequest {
+                v1::ListCallsRequest {
                     principal,
                     audience,
                     since_ms,
@@ -120,7 +120,7 @@ pub async fn replay(
 /// The principal and audience of each search that finds the calls that a change can affect.
 fn searches_for(step: &Planned, found: &Registered) -> Vec<(String, String)> {
     let name = &step.view.name;
-    let is_lost = |grant: &api::Grant| !step.grants().contains(grant);
+    let is_lost = |grant: &v1::Grant| !step.grants().contains(grant);
     let of_agent = vec![(name.clone(), String::new())];
     match &step.change {
         Change::RemoveAgent(_) => of_agent,
@@ -258,7 +258,7 @@ impl Replay<'_> {
     }
 
     /// An agent's active grants, with those of its grant sets before or after the plan.
-    fn grants(&self, spec: &api::AgentSpec, is_after: bool) -> Vec<api::Grant> {
+    fn grants(&self, spec: &v1::AgentSpec, is_after: bool) -> Vec<v1::Grant> {
         let own = spec
             .grants
             .iter()
@@ -268,7 +268,7 @@ impl Replay<'_> {
             .collect()
     }
 
-    fn set(&self, name: &str, is_after: bool) -> Vec<api::Grant> {
+    fn set(&self, name: &str, is_after: bool) -> Vec<v1::Grant> {
         let grants = match self.steps.get(&("grant set", name)).filter(|_| is_after) {
             Some((_, Change::PutGrantSet { grants, .. })) => Some(grants),
             Some(_) => None,

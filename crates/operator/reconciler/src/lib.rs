@@ -38,7 +38,7 @@ use chancery_admin::{
     evidence::Evidence,
     time::{Moment, now},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 
 use crate::{
     files::{DesiredAgent, DesiredState},
@@ -151,7 +151,7 @@ impl ChangeSet {
     }
 
     /// The connections that the plan adds or replaces.
-    pub fn connections(&self) -> impl Iterator<Item = &api::ConnectionSpec> {
+    pub fn connections(&self) -> impl Iterator<Item = &v1::ConnectionSpec> {
         connections::written(&self.planned).filter_map(|put| put.spec.as_ref())
     }
 
@@ -189,7 +189,7 @@ impl ChangeSet {
 
 /// Fails if the files would change whether an existing owner is a tenant.
 fn check_tenants(desired: &DesiredState, found: &Registered) -> Result<(), Failure> {
-    let differs = |owner: &&api::AddOwnerRequest| {
+    let differs = |owner: &&v1::AddOwnerRequest| {
         (found.owners.get(&owner.name))
             .is_some_and(|known| owner.tenant.is_some_and(|it| it != known.tenant()))
     };

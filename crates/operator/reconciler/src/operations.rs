@@ -8,7 +8,7 @@ use chancery_admin::{
         operations::{Catalog, check_routes, warn},
     },
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 
 use crate::{
     files::DesiredState,
@@ -78,7 +78,7 @@ impl Operations {
                 ("", _) => "add",
                 _ => "change",
             };
-            let mut request = api::PutRoutesRequest::default();
+            let mut request = v1::PutRoutesRequest::default();
             (request.connection, request.routes) = (name.clone(), routes.clone());
             Some(Planned::new(
                 action,

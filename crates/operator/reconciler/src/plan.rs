@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, path::PathBuf};
 
 use chancery_admin::{agent::normalized, grant::GrantView, introspection::IntrospectionView};
-use chancery_client::api::{self, subject::Subject};
+use chancery_client::v1::{self, subject::Subject};
 use chancery_credential::KeyThumbprint;
 use serde::Serialize;
 
@@ -17,16 +17,16 @@ use crate::{
 /// One write to the registry.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Change {
-    AddOwner(api::AddOwnerRequest),
+    AddOwner(v1::AddOwnerRequest),
     PutGrantSet {
         name: String,
-        grants: Vec<api::Grant>,
+        grants: Vec<v1::Grant>,
     },
-    AddService(api::AddServiceRequest),
-    UpdateService(api::UpdateServiceRequest),
-    Register(api::AgentSpec),
+    AddService(v1::AddServiceRequest),
+    UpdateService(v1::UpdateServiceRequest),
+    Register(v1::AgentSpec),
     Update {
-        spec: api::AgentSpec,
+        spec: v1::AgentSpec,
         changed_at: u64,
         /// The suspended owner or grant set that this update removes from the agent, lifting its
         /// suspension.
@@ -35,21 +35,21 @@ pub enum Change {
     RemoveAgent(String),
     RemoveGrantSet(String),
     RemoveService(String),
-    PutAudience(api::AudienceChange),
+    PutAudience(v1::AudienceChange),
     RemoveAudience(String),
-    PutGateway(api::PutGatewayRequest),
-    PutConnection(api::PutConnectionRequest),
-    PutRoutes(api::PutRoutesRequest),
-    PutRecording(api::PutRecordingRequest),
-    PutProviderPolicy(api::PutProviderPolicyRequest),
-    PutPrices(api::PutPricesRequest),
+    PutGateway(v1::PutGatewayRequest),
+    PutConnection(v1::PutConnectionRequest),
+    PutRoutes(v1::PutRoutesRequest),
+    PutRecording(v1::PutRecordingRequest),
+    PutProviderPolicy(v1::PutProviderPolicyRequest),
+    PutPrices(v1::PutPricesRequest),
     RemoveGateway(String),
     RemoveConnection(String),
     /// Sets a budget or, without a limit, removes it.
     Budget {
-        key: api::BudgetKey,
+        key: v1::BudgetKey,
         limit: Option<u64>,
-        rule: Option<api::ReservationRule>,
+        rule: Option<v1::ReservationRule>,
     },
 }
 
@@ -114,7 +114,7 @@ impl Planned {
     }
 
     /// The grants that the change writes.
-    pub fn grants(&self) -> &[api::Grant] {
+    pub fn grants(&self) -> &[v1::Grant] {
         match &self.change {
             Change::PutGrantSet { grants, .. } => grants,
             Change::Register(spec) | Change::Update { spec, .. } => &spec.grants,
@@ -184,7 +184,7 @@ pub fn plan(desired: &DesiredState, found: &Registered) -> Vec<Planned> {
     for (name, service) in &desired.services {
         match found.services.get(name) {
             None => {
-                let request = api::AddServiceRequest {
+                let request = v1::AddServiceRequest {
                     name: name.clone(),
                     audiences: service.audiences.clone(),
                     public_keys: service.public_keys.clone().unwrap_or_default(),
@@ -222,7 +222,7 @@ pub fn plan(desired: &DesiredState, found: &Registered) -> Vec<Planned> {
             );
             continue;
         };
-        let previous = api::AgentSpec {
+        let previous = v1::AgentSpec {
             public_keys: Vec::new(),
             key_thumbprints: known.key_thumbprints.clone(),
             ..known.spec.clone().unwrap_or_default()
@@ -322,7 +322,7 @@ fn changed_keys(change: &Change, found: &Registered) -> (Vec<String>, Vec<String
 
 /// The suspended owner or grant set that an update takes away from an agent which is not suspended
 /// itself.
-fn left_suspension(known: &api::Agent, spec: &api::AgentSpec) -> Option<String> {
+fn left_suspension(known: &v1::Agent, spec: &v1::AgentSpec) -> Option<String> {
     let suspensions = || {
         known
             .suspensions
@@ -345,8 +345,8 @@ fn left_suspension(known: &api::Agent, spec: &api::AgentSpec) -> Option<String> 
 /// Returns one `old → new` line for each introspection setting that the file sets (`listed`) to a
 /// value other than the current one (`known`).
 pub fn introspection_changes(
-    listed: Option<api::IntrospectionSettings>,
-    known: Option<api::IntrospectionSettings>,
+    listed: Option<v1::IntrospectionSettings>,
+    known: Option<v1::IntrospectionSettings>,
 ) -> Vec<String> {
     let (new, old) = (IntrospectionView::of(listed), IntrospectionView::of(known));
     let mut changes = Vec::new();
@@ -365,11 +365,11 @@ pub fn introspection_changes(
 fn service_change(
     name: &str,
     service: &DesiredService,
-    known: &api::Service,
+    known: &v1::Service,
     keys: &[String],
-) -> Option<(api::UpdateServiceRequest, String)> {
+) -> Option<(v1::UpdateServiceRequest, String)> {
     let set = |words: &[String]| words.iter().cloned().collect::<BTreeSet<_>>();
-    let mut request = api::UpdateServiceRequest {
+    let mut request = v1::UpdateServiceRequest {
         name: name.to_owned(),
         ..api::UpdateServiceRequest::default()
     };
@@ -411,22 +411,22 @@ fn compared<T: ?Sized>(
 }
 
 /// The grants in canonical order, for comparison.
-fn sorted(grants: &[api::Grant]) -> Vec<api::Grant> {
-    let spec = api::AgentSpec {
+fn sorted(grants: &[v1::Grant]) -> Vec<v1::Grant> {
+    let spec = v1::AgentSpec {
         grants: grants.to_vec(),
         ..api::AgentSpec::default()
     };
     normalized(spec).grants
 }
 
-pub fn lines(grants: &[api::Grant]) -> String {
+pub fn lines(grants: &[v1::Grant]) -> String {
     let shown = grants.iter().cloned().map(GrantView::from);
     let shown: Vec<String> = shown.map(|grant| grant.to_string()).collect();
     format!("[{}]", shown.join("; "))
 }
 
 /// Summarizes a registration for display, omitting keys and unset fields.
-fn describe(spec: &api::AgentSpec) -> String {
+fn describe(spec: &v1::AgentSpec) -> String {
     let mut words = vec![format!("owners {}", spec.owners.join(", "))];
     if !spec.grants.is_empty() {
         words.push(format!("grants {}", lines(&spec.grants)));

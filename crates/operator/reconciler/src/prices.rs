@@ -17,7 +17,7 @@ use chancery_budget::{
         item_name, item_scale,
     },
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use serde::Deserialize;
 
 use crate::{
@@ -117,12 +117,12 @@ fn manual_price(members: &BTreeMap<String, toml::Value>) -> Result<(String, Over
 impl DesiredPrices {
     fn list(
         &self,
-        spec: &api::ConnectionSpec,
+        spec: &v1::ConnectionSpec,
         stored: &Stored,
         notes: Notes,
-    ) -> Result<api::PriceList, Failure> {
+    ) -> Result<v1::PriceList, Failure> {
         let name = &spec.name;
-        let mut list = api::PriceList {
+        let mut list = v1::PriceList {
             connection: name.clone(),
             revision: stored.list.revision,
             ..Default::default()
@@ -206,7 +206,7 @@ pub async fn extend(
 }
 
 /// Names the models that are added and removed, and the standard prices that change.
-fn difference(old: &[api::ModelPrice], new: &[api::ModelPrice]) -> String {
+fn difference(old: &[v1::ModelPrice], new: &[v1::ModelPrice]) -> String {
     let mut old = BTreeMap::from_iter(old.iter().map(|it| (it.name.as_str(), it)));
     let (mut added, mut changed) = (Vec::new(), Vec::new());
     for model in new {
@@ -258,7 +258,7 @@ pub async fn import_missing(
     managed: &[String],
     notes: Notes,
 ) -> Result<(), Failure> {
-    let is_unmanaged = |spec: &&api::ConnectionSpec| !managed.contains(&spec.name);
+    let is_unmanaged = |spec: &&v1::ConnectionSpec| !managed.contains(&spec.name);
     let scopes =
         std::collections::BTreeSet::from_iter(applied.iter().filter_map(
             |step| match &step.change {

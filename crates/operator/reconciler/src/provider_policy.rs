@@ -4,7 +4,7 @@ use chancery_admin::{
     Failure,
     connection::{Registry, check_provider_policy},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use serde::Deserialize;
 
 use crate::{
@@ -36,7 +36,7 @@ pub(crate) fn changes(
             (true, false) => "require-grants → record",
             _ => continue,
         };
-        let request = api::PutProviderPolicyRequest {
+        let request = v1::PutProviderPolicyRequest {
             connection: name.clone(),
             requires_grants: Some(requires_grants),
             ..Default::default()

@@ -1,15 +1,15 @@
 //! Plans changes to connections' recording settings.
 
 use chancery_admin::{Failure, connection::Registry};
-use chancery_client::api;
+use chancery_client::v1;
 
 use crate::{
     files::DesiredState,
     plan::{Change, Planned},
 };
 
-pub(crate) fn settings_of(words: &[String]) -> Result<api::RecordingSettings, String> {
-    let mut settings = api::RecordingSettings::default();
+pub(crate) fn settings_of(words: &[String]) -> Result<v1::RecordingSettings, String> {
+    let mut settings = v1::RecordingSettings::default();
     for word in words {
         match word.as_str() {
             "resources" => settings.resources = true,
@@ -42,7 +42,7 @@ pub(crate) fn changes(
             ),
             None => ("add", describe(*settings)),
         };
-        let mut request = api::PutRecordingRequest::default();
+        let mut request = v1::PutRecordingRequest::default();
         (request.connection, request.recording) = (name.clone(), Some(*settings));
         planned.push(Planned::new(
             action,
@@ -55,7 +55,7 @@ pub(crate) fn changes(
     Ok(planned)
 }
 
-fn describe(settings: api::RecordingSettings) -> String {
+fn describe(settings: v1::RecordingSettings) -> String {
     let words = [
         (true, "operations"),
         (settings.resources, "resources"),

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 
 use chancery_admin::{Failure, agent::get_agent, pages};
 use chancery_client::{
-    Client,
-    api::{self, principal::Kind},
-    reasons,
+    Client, reasons,
+    v1::{self, principal::Kind},
 };
 use futures::{StreamExt, TryStreamExt, stream};
 
@@ -19,12 +18,12 @@ const PAGE: u32 = 1_000;
 /// The current state of the registry.
 #[derive(Debug, Default)]
 pub struct Registered {
-    pub owners: BTreeMap<String, api::Owner>,
-    pub grant_sets: BTreeMap<String, Vec<api::Grant>>,
+    pub owners: BTreeMap<String, v1::Owner>,
+    pub grant_sets: BTreeMap<String, Vec<v1::Grant>>,
     /// Each service with its key thumbprints, by name.
-    pub services: BTreeMap<String, (api::Service, Vec<String>)>,
+    pub services: BTreeMap<String, (v1::Service, Vec<String>)>,
     /// The registered agents that the files name, or whose owner is in `complete.agents-of`.
-    pub agents: BTreeMap<String, api::Agent>,
+    pub agents: BTreeMap<String, v1::Agent>,
 }
 
 impl Registered {
@@ -32,17 +31,17 @@ impl Registered {
         // Check before the first change, which may be a removal, so that a refusal changes nothing.
         client.check_cluster_version().await?;
         let mut found = Self::default();
-        let request = api::ListOwnersRequest::default();
+        let request = v1::ListOwnersRequest::default();
         pages::for_each(client, request, |owner| {
             found.owners.insert(owner.name.clone(), owner);
         })
         .await?;
-        let request = api::ListGrantSetsRequest::default();
+        let request = v1::ListGrantSetsRequest::default();
         pages::for_each(client, request, |set| {
             found.grant_sets.insert(set.name, set.grants);
         })
         .await?;
-        let request = api::ListPrincipalsRequest::default();
+        let request = v1::ListPrincipalsRequest::default();
         pages::for_each(client, request, |principal| {
             if let Some(Kind::Service(service)) = principal.kind {
                 found
@@ -52,7 +51,7 @@ impl Registered {
         })
         .await?;
         for owner in &desired.complete.agents_of {
-            let request = api::ListRequest {
+            let request = v1::ListRequest {
                 owner: owner.clone(),
                 page_size: PAGE,
                 ..api::ListRequest::default()
@@ -80,7 +79,7 @@ impl Registered {
         Ok(found)
     }
 
-    fn add(&mut self, agent: api::Agent) {
+    fn add(&mut self, agent: v1::Agent) {
         let id = agent.spec.as_ref().map(|spec| spec.id.clone());
         self.agents.insert(id.unwrap_or_default(), agent);
     }

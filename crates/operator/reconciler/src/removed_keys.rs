@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use chancery_admin::Failure;
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 
 use crate::plan::Planned;
 
@@ -18,7 +18,7 @@ pub async fn mark(client: &Client, planned: &mut [Planned]) -> Result<(), Failur
     let added: Vec<_> = of_agents.flat_map(|it| &it.view.added_keys).collect();
     let mut removed = BTreeMap::new();
     for batch in added.chunks(BATCH) {
-        let request = api::FindRemovedKeysRequest {
+        let request = v1::FindRemovedKeysRequest {
             key_thumbprints: batch.iter().map(|key| (*key).clone()).collect(),
             ..Default::default()
         };

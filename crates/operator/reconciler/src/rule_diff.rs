@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use chancery_admin::{agent::normalized, grant::GrantView};
-use chancery_client::api;
+use chancery_client::v1;
 
 use crate::{
     plan::{Change, Planned, lines},
@@ -27,8 +27,8 @@ impl RuleDiff {
         let (before, is_only_grants) = match &step.change {
             Change::Update { spec, .. } => {
                 let previous = found.agents.get(&spec.id)?.spec.as_ref()?;
-                let rest = |it: &api::AgentSpec| {
-                    normalized(api::AgentSpec {
+                let rest = |it: &v1::AgentSpec| {
+                    normalized(v1::AgentSpec {
                         grants: Vec::new(),
                         ..it.clone()
                     })
@@ -57,13 +57,13 @@ impl RuleDiff {
 }
 
 /// Each rule as a grant of its own, with the options of the grant that has it.
-fn rules(grants: &[api::Grant]) -> BTreeSet<String> {
+fn rules(grants: &[v1::Grant]) -> BTreeSet<String> {
     let mut texts = BTreeSet::new();
     for grant in grants {
         let each = grant.tool_calls.iter().map(|it| vec![it.clone()]);
         for tool_calls in each.chain(grant.tool_calls.is_empty().then(Vec::new)) {
             texts.insert(
-                GrantView::from(api::Grant {
+                GrantView::from(v1::Grant {
                     tool_calls,
                     ..grant.clone()
                 })

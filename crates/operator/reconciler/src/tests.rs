@@ -1,7 +1,7 @@
 use std::fs;
 
 use chancery_admin::budget::syntax::Measure;
-use chancery_client::api::{self, subject::Subject};
+use chancery_client::v1::{self, subject::Subject};
 
 use crate::{
     budgets,
@@ -38,9 +38,9 @@ fn changes(text: &str, found: &Registered) -> Vec<String> {
     plan(&desired, found).into_iter().map(shown).collect()
 }
 
-fn agent(id: &str, owners: &[&str]) -> api::Agent {
-    api::Agent {
-        spec: Some(api::AgentSpec {
+fn agent(id: &str, owners: &[&str]) -> v1::Agent {
+    v1::Agent {
+        spec: Some(v1::AgentSpec {
             id: id.to_owned(),
             owners: owners.iter().map(|&owner| owner.to_owned()).collect(),
             ..api::AgentSpec::default()
@@ -56,7 +56,7 @@ fn the_plan_flags_an_update_that_would_lift_an_agents_suspension() {
     let desired = read(home.path()).unwrap();
     let id = "spiffe://example.org/billing";
     let left = |owners: &[&str], suspensions: &[Subject]| {
-        let suspensions = suspensions.iter().cloned().map(|subject| api::Subject {
+        let suspensions = suspensions.iter().cloned().map(|subject| v1::Subject {
             subject: Some(subject),
         });
         let mut known = agent(id, owners);
@@ -166,8 +166,8 @@ fn budgets_tighten_before_agent_changes_and_are_removed_only_for_listed_subjects
     fs::write(home.path().join("all.toml"), text).unwrap();
     let desired = read(home.path()).unwrap();
     let budget = |(owner, measure): (&str, &str)| {
-        let owner = api::budget_key::Subject::Owner(owner.to_owned());
-        api::Budget {
+        let owner = v1::budget_key::Subject::Owner(owner.to_owned());
+        v1::Budget {
             key: Some(measure.parse::<Measure>().unwrap().key(owner, "ai")),
             limit: 1_000,
             ..api::Budget::default()

@@ -12,7 +12,7 @@ use chancery_admin::{
     pages,
     time::{Expiry, instant},
 };
-use chancery_client::{Client, ToolLimit, api};
+use chancery_client::{Client, ToolLimit, v1};
 
 use crate::{files::DesiredState, registered::Registered};
 
@@ -78,9 +78,9 @@ fn duration_note(what: &str, time: u64) -> String {
 }
 
 fn keep_grants(
-    wanted: &mut [api::Grant],
+    wanted: &mut [v1::Grant],
     durations: &[Durations],
-    stored: &[api::Grant],
+    stored: &[v1::Grant],
 ) -> Vec<String> {
     // Grants that differ only in their times are paired in the order of those times.
     let mut stored: Vec<_> = stored.iter().collect();
@@ -91,7 +91,7 @@ fn keep_grants(
     let (mut notes, mut unpaired) = (Vec::new(), Vec::new());
     for (grant, &durations) in wanted {
         let entry = identity(grant.clone(), durations);
-        let is_same = |it: &&api::Grant| identity(as_read_today(it), durations) == entry;
+        let is_same = |it: &&v1::Grant| identity(as_read_today(it), durations) == entry;
         let Some(index) = stored.iter().position(is_same) else {
             unpaired.push((grant, durations));
             continue;
@@ -123,9 +123,9 @@ fn keep_grants(
 
 /// Keeps the known grant's times, unless the file's durations now give earlier ones.
 fn keep_times(
-    grant: &mut api::Grant,
+    grant: &mut v1::Grant,
     durations: Durations,
-    known: &api::Grant,
+    known: &v1::Grant,
     notes: &mut Vec<String>,
 ) {
     for (option, is_duration, time, kept) in [
@@ -144,14 +144,14 @@ fn keep_times(
 }
 
 /// What stays the same about a grant when its text is read again later.
-fn identity(mut grant: api::Grant, durations: Durations) -> Vec<api::Grant> {
+fn identity(mut grant: v1::Grant, durations: Durations) -> Vec<v1::Grant> {
     if durations.from {
         grant.from = grant.from.min(1);
     }
     if durations.until {
         grant.until = grant.until.min(1);
     }
-    let spec = api::AgentSpec {
+    let spec = v1::AgentSpec {
         grants: vec![grant],
         ..api::AgentSpec::default()
     };
@@ -159,13 +159,13 @@ fn identity(mut grant: api::Grant, durations: Durations) -> Vec<api::Grant> {
 }
 
 /// Whether an argument has a name that only releases before 0.2.0 could write.
-fn has_released_names(grant: &api::Grant) -> bool {
+fn has_released_names(grant: &v1::Grant) -> bool {
     let mut arguments = grant.tool_calls.iter().flat_map(|rule| &rule.arguments);
     arguments.any(|it| it.name.ends_with('?') || it.name.contains('~'))
 }
 
 /// The grant that this release makes of a stored grant's text.
-fn as_read_today(stored: &api::Grant) -> api::Grant {
+fn as_read_today(stored: &v1::Grant) -> v1::Grant {
     let mut grant = stored.clone();
     if has_released_names(stored) {
         for rule in &mut grant.tool_calls {
@@ -232,7 +232,7 @@ async fn once_registered(
 ) -> Result<(BTreeSet<String>, bool), Failure> {
     let mut registered = BTreeSet::new();
     for command in ["REGISTER_AGENT", "REGISTER_AGENTS"] {
-        let request = api::ListHistoryRequest {
+        let request = v1::ListHistoryRequest {
             command: command.to_owned(),
             page_size: 1_000,
             ..api::ListHistoryRequest::default()
@@ -250,7 +250,7 @@ async fn once_registered(
             read => read?,
         }
     }
-    let creation = api::ListHistoryRequest {
+    let creation = v1::ListHistoryRequest {
         actor: "birth".to_owned(),
         ..api::ListHistoryRequest::default()
     };
@@ -266,19 +266,19 @@ mod tests {
 
     const HOUR: u64 = 3_600;
 
-    fn parsed(text: &str) -> api::Grant {
+    fn parsed(text: &str) -> v1::Grant {
         text.parse::<Grant>().unwrap().0
     }
 
     /// The grant as it was stored by an `apply` some hours ago.
-    fn applied(text: &str, hours_ago: u64) -> api::Grant {
+    fn applied(text: &str, hours_ago: u64) -> v1::Grant {
         let mut grant = parsed(text);
         grant.from = grant.from.saturating_sub(hours_ago * HOUR);
         grant.until = grant.until.saturating_sub(hours_ago * HOUR);
         grant
     }
 
-    fn kept(texts: &[&str], stored: &[api::Grant]) -> Vec<api::Grant> {
+    fn kept(texts: &[&str], stored: &[v1::Grant]) -> Vec<v1::Grant> {
         let mut wanted: Vec<_> = texts.iter().copied().map(parsed).collect();
         let durations: Vec<_> = texts.iter().copied().map(Durations::of).collect();
         keep_grants(&mut wanted, &durations, stored);

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{Received, Refusal};
 use http::{Response, Version};
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
@@ -29,7 +29,7 @@ pub(crate) fn full(bytes: Bytes) -> Body {
 }
 
 /// A refusal, in the error format of the connection if that is known.
-pub(crate) fn refuse(refusal: &Refusal, spec: Option<&api::ConnectionSpec>) -> Response<Body> {
+pub(crate) fn refuse(refusal: &Refusal, spec: Option<&v1::ConnectionSpec>) -> Response<Body> {
     refusal.response(spec).map(full)
 }
 

@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Client, TokenPolicy, TokenSource, api};
+use chancery_client::{Client, TokenPolicy, TokenSource, v1};
 use chancery_connection::{
     ApiKind, Authority, Call, Route, Target, advice, advice_for_person, api_kind, audience,
     mcp::is_endpoint, once_approved, operations::Api, provider::Kind, rule_from_message,
@@ -34,13 +34,13 @@ pub(crate) struct Table {
     pub(crate) connections: Vec<Connection>,
     pub(crate) gateways: Arc<Gateways>,
     pub(crate) caller: Arc<Client>,
-    who: api::WhoAmIResponse,
-    listed: api::ListConnectionsResponse,
+    who: v1::WhoAmIResponse,
+    listed: v1::ListConnectionsResponse,
 }
 
 #[derive(Clone)]
 pub(crate) struct Connection {
-    pub(crate) spec: api::ConnectionSpec,
+    pub(crate) spec: v1::ConnectionSpec,
     pub(crate) kind: ApiKind,
     pub(crate) api: Arc<Api>,
     /// The text of the user's routes. It is fetched at the first refresh, which any call that no
@@ -49,7 +49,7 @@ pub(crate) struct Connection {
     /// The suffix that identifies this connection in a placeholder key.
     pub(crate) tag: String,
     /// Each host, and the header or query parameter in which it expects the API key.
-    pub(crate) upstreams: Vec<(Authority, Option<api::upstream::Credential>)>,
+    pub(crate) upstreams: Vec<(Authority, Option<v1::upstream::Credential>)>,
     /// The hosts that use plain HTTP.
     pub(crate) plain_upstreams: Vec<Authority>,
     pub(crate) grants: Vec<Arc<Grant>>,
@@ -59,7 +59,7 @@ pub(crate) struct Connection {
 
 /// A grant with at least one rule, and the token that has all of its rules.
 pub(crate) struct Grant {
-    pub(crate) grant: api::Grant,
+    pub(crate) grant: v1::Grant,
     pub(crate) rules: Vec<ToolCalls>,
     /// The rules as they apply once a person has approved a call, if the grant requires that.
     approved_rules: Option<Vec<ToolCalls>>,
@@ -71,8 +71,8 @@ pub(crate) struct Grant {
 impl Catalog {
     pub(crate) fn new(
         caller: Client,
-        who: &api::WhoAmIResponse,
-        listed: api::ListConnectionsResponse,
+        who: &v1::WhoAmIResponse,
+        listed: v1::ListConnectionsResponse,
     ) -> Self {
         let table = Table::new(Arc::new(caller), who.clone(), listed, None);
         Self {
@@ -94,9 +94,9 @@ impl Catalog {
     /// A connection that is not in `requirements` keeps its routes.
     pub(crate) fn update(
         &self,
-        who: api::WhoAmIResponse,
-        listed: api::ListConnectionsResponse,
-        requirements: &[api::ConnectionRequirements],
+        who: v1::WhoAmIResponse,
+        listed: v1::ListConnectionsResponse,
+        requirements: &[v1::ConnectionRequirements],
     ) {
         let mut table = self.table.lock();
         let mut next = Table::new(table.caller.clone(), who, listed, Some(&table));
@@ -130,8 +130,8 @@ impl Catalog {
             return;
         }
         let (began, client) = (Instant::now(), self.table().caller.clone());
-        let who = client.send(api::WhoAmIRequest::default());
-        let listed = client.send(api::ListConnectionsRequest::default());
+        let who = client.send(v1::WhoAmIRequest::default());
+        let listed = client.send(v1::ListConnectionsRequest::default());
         let both = async { tokio::try_join!(who.into_future(), listed.into_future()) };
         if let Ok(Ok((who, listed))) = tokio::time::timeout(REFRESH_TIMEOUT, both).await {
             let requirements = requirements(&client, &who, &listed).await;
@@ -144,10 +144,10 @@ impl Catalog {
 /// Fetches the connections' routes, if the agent has a rule for an operation.
 async fn requirements(
     client: &Client,
-    who: &api::WhoAmIResponse,
-    listed: &api::ListConnectionsResponse,
-) -> Vec<api::ConnectionRequirements> {
-    let has_operation_rule = |spec: &api::ConnectionSpec| {
+    who: &v1::WhoAmIResponse,
+    listed: &v1::ListConnectionsResponse,
+) -> Vec<v1::ConnectionRequirements> {
+    let has_operation_rule = |spec: &v1::ConnectionSpec| {
         let grants = who
             .grants
             .iter()
@@ -165,7 +165,7 @@ async fn requirements(
     {
         return Vec::new();
     }
-    let call = client.send(api::ListRequirementsRequest::default());
+    let call = client.send(v1::ListRequirementsRequest::default());
     match tokio::time::timeout(REFRESH_TIMEOUT, call.into_future()).await {
         Ok(Ok(response)) => response.requirements,
         _ => Vec::new(),
@@ -176,14 +176,14 @@ impl Table {
     /// Tokens and gateway connections of `previous` are kept where they still apply.
     fn new(
         caller: Arc<Client>,
-        who: api::WhoAmIResponse,
-        listed: api::ListConnectionsResponse,
+        who: v1::WhoAmIResponse,
+        listed: v1::ListConnectionsResponse,
         previous: Option<&Self>,
     ) -> Self {
         let reusable = previous.filter(|previous| Arc::ptr_eq(&previous.caller, &caller));
         let known = reusable.iter().flat_map(|table| &table.connections);
         let known: Vec<_> = known.flat_map(|connection| &connection.grants).collect();
-        let grant = |grant: &api::Grant| match known.iter().find(|it| it.grant == *grant) {
+        let grant = |grant: &v1::Grant| match known.iter().find(|it| it.grant == *grant) {
             Some(known) => Arc::clone(known),
             None => Arc::new(Grant::new(&caller, grant)),
         };
@@ -240,7 +240,7 @@ impl Table {
     }
 
     /// All of the agent's grants, including those for services.
-    pub(crate) fn grants(&self) -> &[api::Grant] {
+    pub(crate) fn grants(&self) -> &[v1::Grant] {
         &self.who.grants
     }
 
@@ -261,10 +261,10 @@ impl Table {
 
 impl Connection {
     /// `None` if the name cannot be part of a request to a gateway.
-    pub(crate) fn new(spec: &api::ConnectionSpec) -> Option<Self> {
+    pub(crate) fn new(spec: &v1::ConnectionSpec) -> Option<Self> {
         let route = format!("/{}/host/", spec.name);
         let is_name = Route::parse(&route).is_ok_and(|route| route.connection == spec.name);
-        let upstream = |it: &api::Upstream| Some((Authority::of(it).ok()?, it.credential.clone()));
+        let upstream = |it: &v1::Upstream| Some((Authority::of(it).ok()?, it.credential.clone()));
         let plain = spec
             .upstreams
             .iter()
@@ -305,16 +305,16 @@ impl Connection {
 
     fn grants_of<'a>(
         &self,
-        who: &'a api::WhoAmIResponse,
-    ) -> impl Iterator<Item = &'a api::Grant> + use<'a> {
+        who: &'a v1::WhoAmIResponse,
+    ) -> impl Iterator<Item = &'a v1::Grant> + use<'a> {
         let audience = audience(&self.spec.name);
         who.grants.iter().filter(move |it| it.audience == audience)
     }
 }
 
 impl Grant {
-    fn new(caller: &Client, grant: &api::Grant) -> Self {
-        let request = api::MintRequest {
+    fn new(caller: &Client, grant: &v1::Grant) -> Self {
+        let request = v1::MintRequest {
             limited_audience: grant.audience.clone(),
             tool_calls: grant.tool_calls.clone(),
             ..Default::default()

@@ -293,7 +293,7 @@ impl ProgramCall<'_> {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::api;
+    use chancery_client::v1;
     use chancery_connection::Target;
     use serde_json::json;
 
@@ -347,7 +347,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_tool_call_gets_the_grant_that_allows_its_arguments() {
-        let docs = api::ConnectionSpec {
+        let docs = v1::ConnectionSpec {
             mcp_path: "/mcp".to_owned(),
             ..spec("docs", "api.test")
         };

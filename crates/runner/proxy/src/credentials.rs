@@ -6,7 +6,7 @@
 use std::borrow::Cow;
 
 use base64::{Engine, prelude::BASE64_STANDARD};
-use chancery_client::api::upstream::Credential;
+use chancery_client::v1::upstream::Credential;
 use chancery_connection::{AUDIENCE_PREFIX, Refusal, Target};
 use chancery_credential::UnverifiedToken;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -220,13 +220,13 @@ fn decoded(value: &HeaderValue) -> Cow<'_, str> {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::api;
+    use chancery_client::v1;
 
     use super::*;
     use crate::tests::token_for;
 
     fn take(headers: &[(&str, &str)], target: &str) -> Result<(Presented, String), Refusal> {
-        let header = Credential::Header(api::HeaderCredential {
+        let header = Credential::Header(v1::HeaderCredential {
             name: "x-key".to_owned(),
             prefix: String::new(),
         });

@@ -1,7 +1,7 @@
 //! A fuzz target for each parser of this crate (see `chancery-fuzzing`).
 
 use bytes::BytesMut;
-use chancery_client::api::upstream::Credential;
+use chancery_client::v1::upstream::Credential;
 use chancery_connection::Target;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 

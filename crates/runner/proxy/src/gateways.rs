@@ -10,7 +10,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Identity, api};
+use chancery_client::{Identity, v1};
 use chancery_connection::{
     Attempt, Authority, GatewayStatus, REASON_HEADER, Replay, is_unprocessed, tls,
 };
@@ -77,7 +77,7 @@ pub(crate) struct Gateways {
 
 /// One address of a gateway.
 struct Address {
-    gateway: api::Gateway,
+    gateway: v1::Gateway,
     authority: uri::Authority,
     http1: Arc<ClientConfig>,
     http2: Arc<ClientConfig>,
@@ -99,7 +99,7 @@ struct Pooled {
 }
 
 impl Gateways {
-    pub(crate) fn new(gateways: &[api::Gateway], identity: Option<&Identity>) -> Self {
+    pub(crate) fn new(gateways: &[v1::Gateway], identity: Option<&Identity>) -> Self {
         let addresses = gateways.iter().flat_map(|gateway| {
             let addresses = gateway.addresses.iter();
             addresses.filter_map(move |address| Address::new(gateway, address, identity))
@@ -199,7 +199,7 @@ impl Handling {
 }
 
 impl Address {
-    fn new(gateway: &api::Gateway, address: &str, identity: Option<&Identity>) -> Option<Self> {
+    fn new(gateway: &v1::Gateway, address: &str, identity: Option<&Identity>) -> Option<Self> {
         let http1 = tls::client(&gateway.key_thumbprints, identity).ok()?;
         let mut http2 = http1.clone();
         http2.alpn_protocols = vec![b"h2".to_vec()];

@@ -49,7 +49,7 @@ use std::{
     sync::Arc,
 };
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use thiserror::Error;
 use tokio::{net::TcpListener, task::JoinSet};
 
@@ -94,9 +94,9 @@ pub struct Config<'a> {
     /// gateways.
     pub caller: Client,
     /// The cluster's answer to `WhoAmI`.
-    pub who: &'a api::WhoAmIResponse,
+    pub who: &'a v1::WhoAmIResponse,
     /// The cluster's answer to `ListConnections`.
-    pub listed: api::ListConnectionsResponse,
+    pub listed: v1::ListConnectionsResponse,
     /// The nodes, as `host:port`. The program reaches them without a proxy.
     pub nodes: &'a [String],
     /// The environment that the program would have without the proxy.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{
     ApiKind, MESSAGE_PREFIX, REASON_HEADER, Refusal, account::has_account, api_kind,
     challenge::missing_scopes,
@@ -32,7 +32,7 @@ const REJECTED_KEY: &str = "rejected key";
 /// Marks a response in which the outside API returned status 401. It holds the connection whose key
 /// was sent.
 #[derive(Clone)]
-pub(crate) struct Unauthorized(pub(crate) api::ConnectionSpec);
+pub(crate) struct Unauthorized(pub(crate) v1::ConnectionSpec);
 
 /// A refusal that the user has to act on.
 #[derive(Clone, Debug, Default)]
@@ -58,7 +58,7 @@ pub type OnRefusal = Box<dyn Fn(Alert, RefusedCall) + Send + Sync>;
 /// stored key. `may_be_users` says whether `chancery run` may have taken the key from the user's
 /// environment.
 #[must_use]
-pub fn rejected_key(spec: &api::ConnectionSpec, may_be_users: bool) -> Option<String> {
+pub fn rejected_key(spec: &v1::ConnectionSpec, may_be_users: bool) -> Option<String> {
     let has_key = spec.upstreams.iter().any(|it| it.credential.is_some());
     (has_key && spec.provider.is_none()).then_some(())?;
     let rotate = format!("chancery connection rotate {} --secret-file -", spec.name);
@@ -148,7 +148,7 @@ impl Refusals {
         &self,
         mut response: Response<Body>,
         client: ClientKind,
-        spec: Option<&api::ConnectionSpec>,
+        spec: Option<&v1::ConnectionSpec>,
     ) -> Response<Body> {
         let reason = response.headers().get(REASON_HEADER);
         let Some(reason) = reason.and_then(|it| it.to_str().ok()).map(str::to_owned) else {
@@ -247,7 +247,7 @@ impl Refusals {
         Response::from_parts(head, full(body))
     }
 
-    fn report_missing_scopes(&self, response: &Response<Body>, spec: Option<&api::ConnectionSpec>) {
+    fn report_missing_scopes(&self, response: &Response<Body>, spec: Option<&v1::ConnectionSpec>) {
         if let Some((scopes, spec)) = missing_scopes(response).zip(spec)
             && has_account(spec)
         {
@@ -321,7 +321,7 @@ impl Refusals {
 fn explain_cut(
     response: Response<Body>,
     client: ClientKind,
-    spec: Option<&api::ConnectionSpec>,
+    spec: Option<&v1::ConnectionSpec>,
 ) -> Response<Body> {
     let headers = response.headers();
     let applies = client == ClientKind::GeminiCli
@@ -456,7 +456,7 @@ mod tests {
             (slack, "", 403, "CALL_NOT_GRANTED", 403, true),
             ("curl/8", "slack", 403, "CALL_NOT_GRANTED", 403, true),
         ] {
-            let spec = api::ConnectionSpec {
+            let spec = v1::ConnectionSpec {
                 error_format: format.to_owned(),
                 ..api::ConnectionSpec::default()
             };
@@ -486,7 +486,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_gemini_cli_gets_a_cut_stream_as_an_error_in_the_body() {
-        let spec = api::ConnectionSpec {
+        let spec = v1::ConnectionSpec {
             error_format: "gemini".to_owned(),
             ..api::ConnectionSpec::default()
         };

@@ -51,27 +51,27 @@ pub(crate) fn caller() -> Client {
     client.unwrap()
 }
 
-pub(crate) fn spec(name: &str, host: &str) -> api::ConnectionSpec {
-    api::ConnectionSpec {
+pub(crate) fn spec(name: &str, host: &str) -> v1::ConnectionSpec {
+    v1::ConnectionSpec {
         name: name.to_owned(),
-        upstreams: vec![api::Upstream {
+        upstreams: vec![v1::Upstream {
             host: host.to_owned(),
             port: 443,
-            credential: Some(api::upstream::Credential::BasicUser(String::new())),
+            credential: Some(v1::upstream::Credential::BasicUser(String::new())),
         }],
         ..api::ConnectionSpec::default()
     }
 }
 
 pub(crate) fn listed(
-    specs: &[api::ConnectionSpec],
-    gateways: &[api::Gateway],
-) -> api::ListConnectionsResponse {
-    let connection = |spec: &api::ConnectionSpec| api::Connection {
+    specs: &[v1::ConnectionSpec],
+    gateways: &[v1::Gateway],
+) -> v1::ListConnectionsResponse {
+    let connection = |spec: &v1::ConnectionSpec| v1::Connection {
         spec: Some(spec.clone()),
         ..api::Connection::default()
     };
-    api::ListConnectionsResponse {
+    v1::ListConnectionsResponse {
         connections: specs.iter().map(connection).collect(),
         gateways: gateways.to_vec(),
         ..api::ListConnectionsResponse::default()
@@ -79,13 +79,13 @@ pub(crate) fn listed(
 }
 
 /// An agent with one grant for each connection and rule.
-pub(crate) fn who(grants: &[(&str, &str)]) -> api::WhoAmIResponse {
-    let grant = |(connection, rule): &(&str, &str)| api::Grant {
+pub(crate) fn who(grants: &[(&str, &str)]) -> v1::WhoAmIResponse {
+    let grant = |(connection, rule): &(&str, &str)| v1::Grant {
         audience: audience(connection),
         tool_calls: vec![rule.parse::<ToolLimit>().unwrap().0],
         ..api::Grant::default()
     };
-    api::WhoAmIResponse {
+    v1::WhoAmIResponse {
         principal: "agent:spiffe://td/a".to_owned(),
         grants: grants.iter().map(grant).collect(),
         ..api::WhoAmIResponse::default()
@@ -119,7 +119,7 @@ enum Mock {
     Cutting,
 }
 
-async fn gateway(mock: Mock) -> api::Gateway {
+async fn gateway(mock: Mock) -> v1::Gateway {
     let identity = Identity::generate().unwrap();
     let acceptor = TlsAcceptor::from(Arc::new(tls::server(&identity).unwrap()));
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -131,7 +131,7 @@ async fn gateway(mock: Mock) -> api::Gateway {
             }
         }
     });
-    api::Gateway {
+    v1::Gateway {
         name: String::new(),
         key_thumbprints: vec![identity.key_thumbprint().to_string()],
         addresses,

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use chancery_admin::{Failure, Notes, caller::who_am_i};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_proxy::{AgentStatus, BlockedHosts, Network, NetworkPlan, SharedTraffic};
 use chancery_sandbox::Started;
 use chancery_workload::Agent;
@@ -135,7 +135,7 @@ async fn follow_status(network: Network, agent: CurrentAgent) {
 }
 
 /// The agent's status and grants. `None` if the cluster gives no definite answer.
-async fn status(client: &Client, probe: &mut MintProbe) -> Option<(AgentStatus, Vec<api::Grant>)> {
+async fn status(client: &Client, probe: &mut MintProbe) -> Option<(AgentStatus, Vec<v1::Grant>)> {
     let checked = match who_am_i(client).await {
         Ok(who)
             if who

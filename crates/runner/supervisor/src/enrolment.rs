@@ -9,7 +9,7 @@ use chancery_admin::{
     write::{SECOND_PERSON_NEEDED, WriteRequest},
 };
 use chancery_client::{
-    CLIENT_FILE, Client, Config, Enrolment, Error, Identity, Instance, RetryPolicy, api,
+    CLIENT_FILE, Client, Config, Enrolment, Error, Identity, Instance, RetryPolicy, v1,
 };
 use chancery_files::managed::write_new_public;
 use chancery_files::read_secret;
@@ -21,7 +21,7 @@ pub async fn add(
     cluster: &ClusterAccess,
     agent: &str,
     reason: &str,
-    terms: api::AddEnrolmentRequest,
+    terms: v1::AddEnrolmentRequest,
 ) -> Result<(Enrolment, Option<Failure>), Failure> {
     let agent = agent_id(client, agent).await?;
     // Include the nodes that the client has discovered, because the profile may name only one node,
@@ -30,7 +30,7 @@ pub async fn add(
     let enrolment = Enrolment::draw(agent, endpoints, root)?;
     let write = WriteRequest::step(reason)?;
 
-    let request = api::AddEnrolmentRequest {
+    let request = v1::AddEnrolmentRequest {
         agent: enrolment.agent.clone(),
         secret_sha256: enrolment.secret_hash(),
         ..terms

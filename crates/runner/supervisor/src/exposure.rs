@@ -11,7 +11,7 @@ use chancery_admin::{
     ClusterAccess, Failure, logins,
     profile::{IDENTITY_FILE, ROOT_FILE, read_identity},
 };
-use chancery_client::{Client, Identity, api, reasons};
+use chancery_client::{Client, Identity, reasons, v1};
 use chancery_credential::KeyThumbprint;
 
 use crate::identity::{EnrolmentOptions, UNKNOWN_KEY};
@@ -76,7 +76,7 @@ impl ReadableKeys {
             if !roots(profile).is_disjoint(&roots(&cluster)) {
                 let instance = read_identity(&home.join(IDENTITY_FILE))?;
                 let key_thumbprint = instance.key_thumbprint().to_string();
-                let request = api::ExposeKeyRequest { key_thumbprint };
+                let request = v1::ExposeKeyRequest { key_thumbprint };
                 match cluster.client_as(identity, 0)?.send(request).await {
                     Ok(_) => {}
                     Err(error) if error.reason().is_some_and(|it| NO_APPROVER.contains(&it)) => {}

@@ -13,7 +13,7 @@ use chancery_admin::{
     profile::{IDENTITY_FILE, certificate_beside, public_key_beside},
     write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::{CLIENT_FILE, Error, PlatformAccess, api};
+use chancery_client::{CLIENT_FILE, Error, PlatformAccess, v1};
 use chancery_signin::login::person::{IdToken, Login, Starter};
 
 use crate::{
@@ -115,7 +115,7 @@ pub(crate) async fn identity(
     instance: &Instance,
     run: &mut LastRun,
     notes: Notes,
-) -> Result<api::WhoAmIResponse, Failure> {
+) -> Result<v1::WhoAmIResponse, Failure> {
     let home = &*instance.home;
     // The lock serializes concurrent runs in one directory, so the second reuses the first one's
     // key.
@@ -128,7 +128,7 @@ pub(crate) async fn identity(
             _ => {}
         }
         match who_am_i(&client).await {
-            Ok(api::WhoAmIResponse { person, .. })
+            Ok(v1::WhoAmIResponse { person, .. })
                 if (options.login()).is_some_and(|login| {
                     person.as_ref().is_some_and(|it| it.id != login.person())
                 }) =>
@@ -267,14 +267,14 @@ async fn enrol_by_secret(
         }
         None => {
             let client = options.cluster.client()?;
-            let mut terms = api::AddEnrolmentRequest::default();
+            let mut terms = v1::AddEnrolmentRequest::default();
             if options.starter().is_some() {
                 terms.run.get_or_insert_default().is_isolated =
                     options.is_isolated && !options.is_saved;
             }
             let add = async |token: Option<IdToken>| {
                 let id_token = token.map(|it| it.text.to_string());
-                let terms = api::AddEnrolmentRequest {
+                let terms = v1::AddEnrolmentRequest {
                     id_token,
                     ..terms.clone()
                 };

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use chancery_admin::Failure;
-use chancery_client::{Client, Error, api, draw_request_id, reasons::REQUEST_TOO_OLD, v1};
+use chancery_client::{Client, Error, draw_request_id, reasons::REQUEST_TOO_OLD, v1};
 use chancery_credential::SecretHash;
 use chancery_files::managed::replace_public;
 use serde::{Deserialize, Serialize};
@@ -119,7 +119,7 @@ impl LastRun {
     pub(crate) async fn follow(
         &mut self,
         client: &Client,
-        who: &api::WhoAmIResponse,
+        who: &v1::WhoAmIResponse,
     ) -> Result<(), Failure> {
         if self.is_continued {
             return self.begin(client).await;

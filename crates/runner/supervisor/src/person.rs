@@ -18,7 +18,7 @@ use chancery_admin::{
     caller::who_am_i,
     time::{self, DurationArg},
 };
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, reasons, v1};
 use chancery_signin::login::person::{IdToken, Login, login_required};
 use tokio::{
     sync::watch,
@@ -55,7 +55,7 @@ pub(crate) fn is_suspension(reason: &str) -> bool {
 }
 
 /// The person of a login key, as the cluster knows them.
-pub async fn logged_in(client: &Client) -> Result<api::Person, Failure> {
+pub async fn logged_in(client: &Client) -> Result<v1::Person, Failure> {
     match who_am_i(client).await.map_err(Failure::from) {
         Ok(who) => (who.person).ok_or_else(|| login_required("the profile has no person's login")),
         Err(it) if it.kind == Kind::Refused && !is_suspension(&it.reason) => Err(login_required(
@@ -77,20 +77,20 @@ pub(crate) async fn first_token(login: &Login, grace_s: u64) -> Result<IdToken, 
 }
 
 /// Returns how long a run keeps its access without a new ID token.
-pub(crate) fn time_left(person: &api::Person) -> Duration {
+pub(crate) fn time_left(person: &v1::Person) -> Duration {
     Duration::from_secs(person.valid_for_s())
 }
 
 /// The cluster's latest information about the person for whom an instance acts.
 #[derive(Clone)]
 struct Access {
-    person: api::Person,
+    person: v1::Person,
     /// When the person's access ends, by this machine's clock.
     deadline: SystemTime,
 }
 
 impl Access {
-    fn of(person: api::Person) -> Self {
+    fn of(person: v1::Person) -> Self {
         let now = SystemTime::now();
         let deadline = now.checked_add(time_left(&person)).unwrap_or(now);
         Self { person, deadline }
@@ -118,7 +118,7 @@ impl Confirmer {
     pub(crate) async fn start(
         login: Arc<Login>,
         client: &Client,
-        person: &api::Person,
+        person: &v1::Person,
         notes: Notes,
     ) -> Result<Self, Failure> {
         let token = first_token(&login, person.grace_s).await?;
@@ -144,7 +144,7 @@ impl Confirmer {
     }
 
     /// Passes on the instance's latest key and state.
-    pub(crate) fn follow(&self, client: &Client, who: &api::WhoAmIResponse) {
+    pub(crate) fn follow(&self, client: &Client, who: &v1::WhoAmIResponse) {
         if let Some(person) = &who.person {
             self.subject
                 .send_replace((client.clone(), Access::of(person.clone())));
@@ -164,7 +164,7 @@ impl Drop for Confirmer {
 }
 
 async fn present(client: &Client, token: &IdToken) -> Result<Access, Failure> {
-    let request = api::ConfirmPersonRequest {
+    let request = v1::ConfirmPersonRequest {
         id_token: token.text.to_string(),
         ..Default::default()
     };

@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, ffi::OsStr, path::Path, process::Command};
 
 use chancery_admin::{Failure, Notes};
-use chancery_client::{Client, Profile, api};
+use chancery_client::{Client, Profile, v1};
 use chancery_connection::{AUDIENCE_PREFIX, ApiKind, api_kind};
 use chancery_proxy::{
     Config, Environment, Isolation, Network, NetworkPlan, OnRefusal, Proxy, SharedTraffic,
@@ -20,20 +20,20 @@ use crate::{
 /// names one.
 pub(crate) async fn list_connections(
     client: &Client,
-    who: &api::WhoAmIResponse,
-) -> Result<api::ListConnectionsResponse, Failure> {
-    let names_connection = |grant: &api::Grant| grant.audience.starts_with(AUDIENCE_PREFIX);
+    who: &v1::WhoAmIResponse,
+) -> Result<v1::ListConnectionsResponse, Failure> {
+    let names_connection = |grant: &v1::Grant| grant.audience.starts_with(AUDIENCE_PREFIX);
     if !who.grants.iter().any(names_connection) {
-        return Ok(api::ListConnectionsResponse::default());
+        return Ok(v1::ListConnectionsResponse::default());
     }
-    let request = api::ListConnectionsRequest::default();
+    let request = v1::ListConnectionsRequest::default();
     Ok(client.send(request).await?)
 }
 
 /// Warns about each connection that a grant names, and that does not exist.
 pub(crate) fn report_missing(
-    who: &api::WhoAmIResponse,
-    listed: &api::ListConnectionsResponse,
+    who: &v1::WhoAmIResponse,
+    listed: &v1::ListConnectionsResponse,
     notes: Notes,
 ) {
     let specs = listed.connections.iter().filter_map(|it| it.spec.as_ref());
@@ -54,7 +54,7 @@ pub(crate) fn report_missing(
 }
 
 /// Whether a connection could be a model API.
-pub(crate) fn has_model(listed: &api::ListConnectionsResponse) -> bool {
+pub(crate) fn has_model(listed: &v1::ListConnectionsResponse) -> bool {
     let mut specs = listed.connections.iter().filter_map(|it| it.spec.as_ref());
     specs.any(|it| {
         !matches!(
@@ -103,8 +103,8 @@ impl ProgramProxy {
     pub(crate) async fn start(
         instance: &Instance,
         client: &Client,
-        who: &api::WhoAmIResponse,
-        listed: api::ListConnectionsResponse,
+        who: &v1::WhoAmIResponse,
+        listed: v1::ListConnectionsResponse,
         directory: &Path,
         isolation: Option<&IsolationOptions>,
         notes: Notes,
@@ -188,7 +188,7 @@ impl ProgramProxy {
     }
 
     /// Switches to the instance's new key after it has enrolled again.
-    pub(crate) fn follow(&mut self, client: &Client, who: &api::WhoAmIResponse) {
+    pub(crate) fn follow(&mut self, client: &Client, who: &v1::WhoAmIResponse) {
         if self.key_thumbprint != who.key_thumbprint {
             self.proxy.replace_caller(client.clone());
             self.key_thumbprint.clone_from(&who.key_thumbprint);

@@ -6,7 +6,7 @@ use chancery_admin::{
     Failure,
     budget::{is_exhausted, list_budgets},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_proxy::{BUDGET_EXHAUSTED, SharedTraffic};
 
 use crate::{Instance, terminal::is_raw};
@@ -24,7 +24,7 @@ const BUDGET_CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) async fn budget_advice(traffic: &SharedTraffic, instance: &Instance) -> Option<String> {
     traffic.lock().refusals.get(BUDGET_EXHAUSTED)?;
     let client = instance.client().ok()?;
-    let listing = list_budgets(&client, api::ListBudgetsRequest::default());
+    let listing = list_budgets(&client, v1::ListBudgetsRequest::default());
     let listed = tokio::time::timeout(BUDGET_CHECK_TIMEOUT, listing).await;
     let has_capacity = matches!(listed, Ok(Ok(all)) if !all.iter().any(is_exhausted));
     (!has_capacity).then(|| format!("A budget was exhausted: {ADVICE}"))

@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use chancery_admin::{Failure, Notes, caller::who_am_i};
-use chancery_client::{BootTime, Client, ClusterId, Error, OTHER_CLUSTER, SystemClock, api};
+use chancery_client::{BootTime, Client, ClusterId, Error, OTHER_CLUSTER, SystemClock, v1};
 use chancery_workload::Agent;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
@@ -53,7 +53,7 @@ impl InstanceSession {
         instance: &Instance,
         agent: &watch::Sender<Option<Arc<Agent>>>,
         notes: Notes,
-    ) -> Result<(Self, api::WhoAmIResponse), Failure> {
+    ) -> Result<(Self, v1::WhoAmIResponse), Failure> {
         let mut run = LastRun::of(instance);
         let is_saved = instance.has_saved_profile();
         let root = RootCopy::begin(options, instance);
@@ -104,7 +104,7 @@ impl InstanceSession {
 
     /// Polls the agent's grants and revocations, which also keeps the instance from expiring.
     /// Enrols again if the instance is gone, unless it acted for a person.
-    pub async fn refresh(&mut self) -> Result<api::WhoAmIResponse, Failure> {
+    pub async fn refresh(&mut self) -> Result<v1::WhoAmIResponse, Failure> {
         let who = self.poll().await;
         self.is_over |= (who.as_ref()).is_err_and(|it| crate::person::is_suspension(&it.reason));
         let who = who?;
@@ -130,14 +130,14 @@ impl InstanceSession {
         };
         // Any call that an unknown key may make shows whether this is still the same cluster.
         let client = self.instance.client()?.pinned_to(cluster);
-        match client.send(api::ListSignInsRequest::default()).await {
+        match client.send(v1::ListSignInsRequest::default()).await {
             Err(error) if error.reason() == Some(OTHER_CLUSTER) => Ok(false),
             Ok(_) | Err(Error::Refused(_)) => Ok(true),
             Err(error) => Err(error.into()),
         }
     }
 
-    async fn poll(&mut self) -> Result<api::WhoAmIResponse, Failure> {
+    async fn poll(&mut self) -> Result<v1::WhoAmIResponse, Failure> {
         let outcome = who_am_i(&self.client).await;
         Agent::publish(&self.agent, &self.client, outcome.as_ref());
         let was_lost = self.is_removed;
@@ -186,7 +186,7 @@ impl InstanceSession {
     }
 
     /// Checks whether another process is using a copy of the instance's key.
-    pub async fn detect_copied_key(&mut self, who: &api::WhoAmIResponse) -> Result<(), Failure> {
+    pub async fn detect_copied_key(&mut self, who: &v1::WhoAmIResponse) -> Result<(), Failure> {
         match self.instance.run {
             // With exclusive use, the cluster itself detects the first call with a copied key.
             Some(_) => Ok(()),
@@ -198,6 +198,6 @@ impl InstanceSession {
 /// The ID of the cluster, if an operator has started the run.
 async fn cluster_of(options: &EnrolmentOptions, client: &Client) -> Option<ClusterId> {
     options.starter().filter(|_| options.login().is_none())?;
-    let keys = client.send(api::ListKeysRequest::default()).await.ok()?;
+    let keys = client.send(v1::ListKeysRequest::default()).await.ok()?;
     ClusterId::of_consistency_token(&keys.consistency_token)
 }

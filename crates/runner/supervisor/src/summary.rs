@@ -3,7 +3,7 @@
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use chancery_admin::{Failure, plain::plain};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::{
     AUDIENCE_PREFIX,
     digest::{self, Digest, Effect, Group, Totals},
@@ -128,18 +128,18 @@ impl Summary {
     }
 
     async fn read(&self, client: &Client, instance: u64) -> Result<Digest, Failure> {
-        let mut query = api::ListCallsRequest {
+        let mut query = v1::ListCallsRequest {
             principal: self.agent.clone(),
             since_ms: self.since_ms,
             page_size: 2_000,
             ..api::ListCallsRequest::default()
         };
-        let is_own = |it: &api::CallToken| {
+        let is_own = |it: &v1::CallToken| {
             it.instance == instance && it.audience.starts_with(AUDIENCE_PREFIX)
         };
         let mut found = Digest::default();
         loop {
-            let page = digest::search(client, query.clone(), api::CallFilter::default()).await?;
+            let page = digest::search(client, query.clone(), v1::CallFilter::default()).await?;
             for record in page
                 .records
                 .iter()
@@ -269,22 +269,22 @@ fn calls(count: u64) -> String {
 mod tests {
     use super::*;
 
-    fn record(name: &str, status: u32, reason: &str) -> api::DetailedRecord {
+    fn record(name: &str, status: u32, reason: &str) -> v1::DetailedRecord {
         let (mut operation, mut details) =
-            (api::CallOperation::default(), api::CallDetails::default());
+            (v1::CallOperation::default(), v1::CallDetails::default());
         operation.name = name.to_owned();
         (details.operations, details.status, details.is_change) = (vec![operation], status, true);
         let outcome = if reason.is_empty() {
-            api::CallOutcome::Accepted
+            v1::CallOutcome::Accepted
         } else {
-            api::CallOutcome::Refused
+            v1::CallOutcome::Refused
         };
-        api::DetailedRecord {
-            token: Some(api::CallToken {
+        v1::DetailedRecord {
+            token: Some(v1::CallToken {
                 audience: "connection:api".to_owned(),
                 ..api::CallToken::default()
             }),
-            calls: Some(api::CallCount {
+            calls: Some(v1::CallCount {
                 count: 1,
                 outcome: outcome.into(),
                 reason: reason.to_owned(),

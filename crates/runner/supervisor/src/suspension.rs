@@ -1,7 +1,7 @@
 //! Detects suspensions, and decides when `--terminate-on-suspension` terminates the program.
 
 use chancery_admin::{Failure, Kind, caller::who_am_i};
-use chancery_client::{Client, api, reasons, v1};
+use chancery_client::{Client, reasons, v1};
 
 /// The audience of the token request that detects `suspend everything`.
 const PROBE_AUDIENCE: &str = "urn:chancery:suspension-check";
@@ -23,7 +23,7 @@ pub(crate) fn is_final(failure: &Failure, is_removed: bool) -> bool {
 /// Why the agent has lost all access since the cluster's answer `earlier`, if it has.
 pub(crate) async fn suspension_since(
     client: &Client,
-    earlier: &api::WhoAmIResponse,
+    earlier: &v1::WhoAmIResponse,
 ) -> Option<Failure> {
     let mut probe = MintProbe {
         cleared: earlier.revoked_before,
@@ -49,7 +49,7 @@ impl MintProbe {
     pub(crate) async fn check(
         &mut self,
         client: &Client,
-        who: &api::WhoAmIResponse,
+        who: &v1::WhoAmIResponse,
     ) -> Result<(), Failure> {
         if who.revoked_before == self.cleared {
             return Ok(());

@@ -9,7 +9,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, Notes, credential_file::CredentialFile, time::now};
-use chancery_client::{Client, Minted, TokenPolicy, TokenSource, api, v1};
+use chancery_client::{Client, Minted, TokenPolicy, TokenSource, v1};
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_files::managed::create_private_directory;
 use futures::future::join_all;
@@ -27,7 +27,7 @@ pub struct TokenFiles {
     files: Vec<TokenFile>,
     pub(crate) usage: Arc<TokenUse>,
     /// The agent's active grants, including those that get no token file.
-    grants: Vec<api::Grant>,
+    grants: Vec<v1::Grant>,
     /// The names of registered connections.
     connections: BTreeSet<String>,
 }
@@ -55,7 +55,7 @@ impl TokenFiles {
     }
 
     /// Writes no files for these connections, whose tokens only the proxy uses.
-    pub fn exclude(&mut self, connections: &[api::Connection]) {
+    pub fn exclude(&mut self, connections: &[v1::Connection]) {
         let specs = connections.iter().filter_map(|it| it.spec.as_ref());
         self.connections = specs.map(|spec| spec.name.clone()).collect();
     }
@@ -70,10 +70,10 @@ impl TokenFiles {
     }
 
     /// Updates the set of token files to match the agent's active grants.
-    pub fn follow(&mut self, client: &Client, who: &api::WhoAmIResponse, notes: Notes) {
+    pub fn follow(&mut self, client: &Client, who: &v1::WhoAmIResponse, notes: Notes) {
         let now_s = now();
         let counts =
-            |grant: &&api::Grant| grant.from <= now_s && (grant.until == 0 || now_s < grant.until);
+            |grant: &&v1::Grant| grant.from <= now_s && (grant.until == 0 || now_s < grant.until);
         let grants: Vec<_> = who.grants.iter().filter(counts).cloned().collect();
         if self.is_enabled && self.grants != grants {
             self.grants = grants;
@@ -102,7 +102,7 @@ impl TokenFiles {
     fn change_grants(&mut self, client: &Client, notes: Notes) {
         let mut names = BTreeSet::new();
         let mut former = std::mem::take(&mut self.files);
-        let is_for_tokens = |grant: &&api::Grant| {
+        let is_for_tokens = |grant: &&v1::Grant| {
             !grant.audience.starts_with("dns:") && !is_for_connection(grant, &self.connections)
         };
         for grant in self.grants.iter().filter(is_for_tokens) {
@@ -182,14 +182,14 @@ impl TokenFile {
 
 /// A grant with rules and no scopes is for a connection that was added or removed later. Any other
 /// `connection:` audience that is not registered belongs to an ordinary service.
-pub(crate) fn is_for_connection(grant: &api::Grant, registered: &BTreeSet<String>) -> bool {
+pub(crate) fn is_for_connection(grant: &v1::Grant, registered: &BTreeSet<String>) -> bool {
     let has_only_rules = grant.scopes.is_empty() && !grant.tool_calls.is_empty();
     let name = grant.audience.strip_prefix(AUDIENCE_PREFIX);
     name.is_some_and(|name| has_only_rules || registered.contains(name))
 }
 
 /// Whether the grant's audience and scopes have no wildcards, so that one token can cover it.
-fn is_exact(grant: &api::Grant) -> bool {
+fn is_exact(grant: &v1::Grant) -> bool {
     let is_pattern = |text: &String| text.ends_with('*');
     !is_pattern(&grant.audience) && !grant.scopes.iter().any(is_pattern)
 }
@@ -240,10 +240,10 @@ mod tests {
             ("connection:database", 1, 1, false),
             ("https://mcp.example", 0, 1, false),
         ] {
-            let grant = api::Grant {
+            let grant = v1::Grant {
                 audience: audience.to_owned(),
                 scopes: vec!["read".to_owned(); scopes],
-                tool_calls: vec![api::ToolCalls::default(); rules],
+                tool_calls: vec![v1::ToolCalls::default(); rules],
                 ..api::Grant::default()
             };
             assert_eq!(
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn grants_with_wildcards_get_no_token_file() {
-        let grant = |audience: &str, scope: &str| api::Grant {
+        let grant = |audience: &str, scope: &str| v1::Grant {
             audience: audience.to_owned(),
             scopes: vec![scope.to_owned()],
             ..api::Grant::default()

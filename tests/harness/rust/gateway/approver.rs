@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{Client, Identity, api};
+use chancery_client::{Client, Identity, v1};
 
 use super::Deployment;
 use crate::{cluster::long_retries, until::until};
@@ -28,13 +28,13 @@ impl Approver {
     }
 
     /// The calls that nobody has answered.
-    pub async fn pending(&self) -> Vec<api::HeldCall> {
-        let listed = self.0.send(api::ListHeldCallsRequest::default());
+    pub async fn pending(&self) -> Vec<v1::HeldCall> {
+        let listed = self.0.send(v1::ListHeldCallsRequest::default());
         listed.await.unwrap().calls
     }
 
     /// Waits until exactly one call is pending.
-    pub async fn next(&self) -> api::HeldCall {
+    pub async fn next(&self) -> v1::HeldCall {
         let only = || async { <[_; 1]>::try_from(self.pending().await).ok() };
         let [call] = until("one call was pending", only).await;
         call
@@ -43,7 +43,7 @@ impl Approver {
     /// What an approver sees of a pending call's request.
     pub async fn preview(&self, number: u64) -> String {
         until("a node had the preview", || async {
-            let request = api::ListHeldCallsRequest {
+            let request = v1::ListHeldCallsRequest {
                 number,
                 ..Default::default()
             };
@@ -69,8 +69,8 @@ impl Approver {
     }
 
     async fn answer(&self, number: u64, approve: bool, lasts: Option<Duration>, reason: &str) {
-        let request = api::AnswerHeldCallRequest {
-            meta: Some(api::CommandMeta {
+        let request = v1::AnswerHeldCallRequest {
+            meta: Some(v1::CommandMeta {
                 reason: reason.to_owned(),
                 ..Default::default()
             }),

@@ -10,7 +10,7 @@ use std::{
 };
 
 use axum::body::Body;
-use chancery_client::{Identity, api};
+use chancery_client::{Identity, v1};
 use chancery_testing::Process;
 use chancery_testing::free_port;
 use rustix::process::{Pid, Signal};
@@ -179,8 +179,8 @@ impl Gateway {
 
     /// Its registration, as the cluster lists it.
     #[must_use]
-    pub fn registration(&self) -> api::Gateway {
-        api::Gateway {
+    pub fn registration(&self) -> v1::Gateway {
+        v1::Gateway {
             name: self.name.clone(),
             key_thumbprints: vec![self.identity.key_thumbprint().to_string()],
             addresses: vec![self.address.to_string()],

@@ -9,7 +9,7 @@ use chancery_authority::{
 };
 use chancery_consensus::Proposal;
 use chancery_credential::{KeyThumbprint, PrincipalName, Revision};
-use chancery_wire::api;
+use chancery_wire::v1;
 
 use crate::{accounts, client::Client, gateway, held_calls};
 
@@ -81,8 +81,8 @@ async fn raise(client: &mut Client) {
 pub async fn lease(
     client: &mut Client,
     gateway: usize,
-    report: api::SliceReport,
-) -> Option<api::SliceLease> {
+    report: v1::SliceReport,
+) -> Option<v1::SliceLease> {
     let report = SliceReport {
         budget: Revision(report.budget),
         slice: report.slice,
@@ -113,11 +113,11 @@ pub async fn lease(
     asked.await.flatten()
 }
 
-fn response(state: &State, report: &SliceReport) -> Option<api::SliceLease> {
+fn response(state: &State, report: &SliceReport) -> Option<v1::SliceLease> {
     let (budget, now_ms) = (state.budget_by_id(report.budget)?, state.calendar_ms());
     let lease = budget.ledger.lease(report.slice, now_ms);
     let resets_in = Duration::from_millis(lease.resets_ms.saturating_sub(now_ms));
-    Some(api::SliceLease {
+    Some(v1::SliceLease {
         size: lease.size,
         sequence: lease.sequence,
         unleased: lease.unleased,

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chancery_budget::{LocalBudget, Reservation, Shortage};
-use chancery_wire::api::{SliceLease, SliceReport};
+use chancery_wire::v1::{SliceLease, SliceReport};
 use tokio::{
     sync::mpsc::{self, UnboundedReceiver, UnboundedSender},
     time::Instant,

@@ -11,7 +11,7 @@ use std::{
 use chancery_consensus::{Connection, Transport as _};
 use chancery_server_listener::caller::Identity;
 use chancery_server_replica::feed::RevocationFeed;
-use chancery_wire::api::{
+use chancery_wire::v1::{
     self,
     revocation_service_server::{RevocationService, RevocationServiceServer},
 };
@@ -49,12 +49,12 @@ fn not_simulated<T>() -> Result<Response<T>, Status> {
 
 #[tonic::async_trait]
 impl RevocationService for Watched {
-    type CheckStreamStream = Answers<api::CheckStreamResponse>;
-    type WatchStream = Answers<api::WatchResponse>;
+    type CheckStreamStream = Answers<v1::CheckStreamResponse>;
+    type WatchStream = Answers<v1::WatchResponse>;
 
     async fn watch(
         &self,
-        request: Request<Streaming<api::WatchRequest>>,
+        request: Request<Streaming<v1::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         // All verifiers belong to one principal.
         let name = "verifiers".parse().expect("a name");
@@ -65,29 +65,29 @@ impl RevocationService for Watched {
 
     async fn revoke(
         &self,
-        _: Request<api::RevokeRequest>,
-    ) -> Result<Response<api::RevokeResponse>, Status> {
+        _: Request<v1::RevokeRequest>,
+    ) -> Result<Response<v1::RevokeResponse>, Status> {
         not_simulated()
     }
 
     async fn revoke_held(
         &self,
-        _: Request<api::RevokeHeldRequest>,
-    ) -> Result<Response<api::RevokeHeldResponse>, Status> {
+        _: Request<v1::RevokeHeldRequest>,
+    ) -> Result<Response<v1::RevokeHeldResponse>, Status> {
         not_simulated()
     }
 
     async fn check(
         &self,
-        _: Request<api::CheckRequest>,
-    ) -> Result<Response<api::CheckResponse>, Status> {
+        _: Request<v1::CheckRequest>,
+    ) -> Result<Response<v1::CheckResponse>, Status> {
         not_simulated()
     }
 
     async fn await_enforced(
         &self,
-        _: Request<api::AwaitEnforcedRequest>,
-    ) -> Result<Response<api::AwaitEnforcedResponse>, Status> {
+        _: Request<v1::AwaitEnforcedRequest>,
+    ) -> Result<Response<v1::AwaitEnforcedResponse>, Status> {
         not_simulated()
     }
 
@@ -100,8 +100,8 @@ impl RevocationService for Watched {
 
     async fn list_changes(
         &self,
-        _: Request<api::ListChangesRequest>,
-    ) -> Result<Response<api::ListChangesResponse>, Status> {
+        _: Request<v1::ListChangesRequest>,
+    ) -> Result<Response<v1::ListChangesResponse>, Status> {
         not_simulated()
     }
 }

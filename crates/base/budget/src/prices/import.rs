@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chancery_wire::api::{ModelPrice, PriceItem as Item, PriceRate};
+use chancery_wire::v1::{ModelPrice, PriceItem as Item, PriceRate};
 use jiff::Timestamp;
 use serde::Deserialize;
 use serde_json::Value;

@@ -12,7 +12,7 @@ mod tests;
 
 use std::sync::{Arc, LazyLock};
 
-use chancery_wire::api::{ModelPrice, PriceItem, PriceRate};
+use chancery_wire::v1::{ModelPrice, PriceItem, PriceRate};
 
 use self::pattern::Pattern;
 pub use self::rate::{ITEMS, Items, Priced, Rate, item_name, item_scale};

@@ -1,6 +1,6 @@
 //! The prices of one rate, by item, and the defaults for those that are not known.
 
-use chancery_wire::api::{PriceDetails, PriceItem as Item, PriceRate};
+use chancery_wire::v1::{PriceDetails, PriceItem as Item, PriceRate};
 
 use crate::{DOLLAR, Usage};
 

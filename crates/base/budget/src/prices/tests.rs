@@ -207,7 +207,7 @@ fn a_new_manual_price_takes_the_rest_from_the_bundled_prices() {
 
 #[test]
 fn an_entry_that_was_set_before_there_were_details_keeps_its_costs() {
-    let mut list = chancery_wire::api::PriceList::default();
+    let mut list = chancery_wire::v1::PriceList::default();
     set(
         &mut list.models,
         "big",

@@ -10,7 +10,7 @@ use chancery_admin::{
     grant::{Grant, needs_approval, with_approval},
     http_rule, tool_calls,
 };
-use chancery_client::{Client, api, rule_needs_approval, set_rule_approval};
+use chancery_client::{Client, rule_needs_approval, set_rule_approval, v1};
 use chancery_connection::{AUDIENCE_PREFIX, Denial};
 use clap::Args;
 use serde::Serialize;
@@ -79,7 +79,7 @@ const COLUMNS: [Column; 9] = [
 
 impl CanArgs {
     /// Parses the arguments after the audience as scopes or, for a connection, as rules.
-    fn scopes_and_rules(&self) -> Result<(Vec<String>, Vec<api::ToolCalls>), Failure> {
+    fn scopes_and_rules(&self) -> Result<(Vec<String>, Vec<v1::ToolCalls>), Failure> {
         if !self.audience.starts_with(AUDIENCE_PREFIX) || self.scopes.is_empty() {
             return Ok((self.scopes.clone(), Vec::new()));
         }
@@ -100,9 +100,9 @@ impl CanArgs {
         &self,
         client: &Client,
         (agent, name): (&str, &str),
-        mut wanted: api::MintRequest,
+        mut wanted: v1::MintRequest,
         output: Output,
-    ) -> Result<api::CanResponse, Failure> {
+    ) -> Result<v1::CanResponse, Failure> {
         let typed = wanted.tool_calls.iter().map(|it| {
             http_rule::text(it).unwrap_or_else(|| format!("tool={}", tool_calls::text(it)))
         });
@@ -116,7 +116,7 @@ impl CanArgs {
             ));
         }
         let registry = registry.unwrap_or_default();
-        let mut expanded = api::Grant {
+        let mut expanded = v1::Grant {
             audience: audience.clone(),
             tool_calls: wanted.tool_calls,
             ..api::Grant::default()
@@ -152,8 +152,8 @@ impl CanArgs {
                 .elapsed()
                 .unwrap_or_default()
                 .as_secs();
-            let approved = |it: &api::Grant| with_approval(it.clone(), false).tool_calls;
-            let is_held = |it: &api::Grant| {
+            let approved = |it: &v1::Grant| with_approval(it.clone(), false).tool_calls;
+            let is_held = |it: &v1::Grant| {
                 needs_approval(it) && is_active(it, now) && call.check(&approved(it)).is_ok()
             };
             if grants.iter().any(is_held) {
@@ -187,7 +187,7 @@ impl CanArgs {
         let mut refusal = answer.refusal.unwrap_or_default();
         (refusal.reason, refusal.message) = (RULES_NOT_GRANTED.to_owned(), message);
         refusal.remedy = remedy;
-        Ok(api::CanResponse {
+        Ok(v1::CanResponse {
             refusal: Some(refusal),
             ..api::CanResponse::default()
         })
@@ -195,7 +195,7 @@ impl CanArgs {
 }
 
 /// Whether a node would mint the token if its rules needed approval.
-async fn has_approval_grant(client: &Client, agent: &str, wanted: &api::MintRequest) -> bool {
+async fn has_approval_grant(client: &Client, agent: &str, wanted: &v1::MintRequest) -> bool {
     let mut wanted = wanted.clone();
     for rule in &mut wanted.tool_calls {
         set_rule_approval(rule, true);
@@ -203,8 +203,8 @@ async fn has_approval_grant(client: &Client, agent: &str, wanted: &api::MintRequ
     ask(client, agent, wanted).await.is_ok_and(|it| it.allowed)
 }
 
-fn awaiting_approval(typed: &str) -> api::CanResponse {
-    let mut answer = api::CanResponse::default();
+fn awaiting_approval(typed: &str) -> v1::CanResponse {
+    let mut answer = v1::CanResponse::default();
     let refusal = answer.refusal.insert(Default::default());
     NEEDS_APPROVAL.clone_into(&mut refusal.reason);
     refusal.message = format!("the request `{typed}` needs approval");
@@ -217,12 +217,12 @@ fn awaiting_approval(typed: &str) -> api::CanResponse {
 async fn ask(
     client: &Client,
     agent: &str,
-    wanted: api::MintRequest,
-) -> Result<api::CanResponse, Failure> {
+    wanted: v1::MintRequest,
+) -> Result<v1::CanResponse, Failure> {
     if wanted.tenant.is_some() {
         client.check_cluster_version().await?;
     }
-    let request = api::CanRequest {
+    let request = v1::CanRequest {
         agent: agent.to_owned(),
         request: Some(wanted),
         ..Default::default()
@@ -235,17 +235,17 @@ async fn ask(
 async fn ask_for_call(
     client: &Client,
     agent: &str,
-    wanted: &api::MintRequest,
-    (call, grants): (&SingleCall, &[api::Grant]),
+    wanted: &v1::MintRequest,
+    (call, grants): (&SingleCall, &[v1::Grant]),
     output: Output,
-) -> Result<Option<api::CanResponse>, Failure> {
+) -> Result<Option<v1::CanResponse>, Failure> {
     let mut refused = None;
     for has_credential in [true, false] {
         for grant in grants
             .iter()
             .filter(|it| call.check(&it.tool_calls) == Ok(has_credential))
         {
-            let request = api::MintRequest {
+            let request = v1::MintRequest {
                 tool_calls: grant.tool_calls.clone(),
                 ..wanted.clone()
             };

@@ -13,7 +13,7 @@ use chancery_admin::{
     stop::{self, agent_id_to_stop},
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_project::offer_removal;
 use clap::Args;
 use serde::Serialize;
@@ -111,7 +111,7 @@ pub async fn register(args: &RegisterArgs, output: Output) -> Result<(), Failure
     let registration = args.registration.resolved(&client, output).await?;
     let spec = registration.spec(&id, keys, SystemTime::now())?;
     bypassed_approvals::warn_across_sets(&client, &[&spec], &[], output.notes()).await;
-    let request = api::RegisterRequest {
+    let request = v1::RegisterRequest {
         agent: Some(spec),
         ..Default::default()
     };
@@ -162,7 +162,7 @@ pub async fn update(args: &UpdateArgs, output: Output) -> Result<(), Failure> {
 /// Waits for an update to take effect, and shows the result.
 pub async fn show_update(
     write: &WriteRequest,
-    updated: api::UpdateResponse,
+    updated: v1::UpdateResponse,
     output: Output,
 ) -> Result<(), Failure> {
     let view = ChangeView {
@@ -178,7 +178,7 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
     let id = agent_id_to_stop(&client, &begin()?, &args.id).await?;
-    let request = api::RemoveRequest {
+    let request = v1::RemoveRequest {
         id: id.clone(),
         ..Default::default()
     };
@@ -207,7 +207,7 @@ pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     offer().await
 }
 
-fn names(subjects: Vec<api::Subject>) -> Vec<String> {
+fn names(subjects: Vec<v1::Subject>) -> Vec<String> {
     let subjects = subjects.into_iter();
     subjects.map(|it| subject_text(Some(it))).collect()
 }

@@ -12,7 +12,7 @@ use chancery_admin::{
     key_file::public_key,
     write::CommittedView,
 };
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, reasons, v1};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use prost::Message;
@@ -72,7 +72,7 @@ const COLUMNS: [Column; 4] = [
 #[derive(Clone)]
 struct ListedAgent {
     line: usize,
-    spec: api::AgentSpec,
+    spec: v1::AgentSpec,
 }
 
 pub async fn register(args: &FleetArgs, output: Output) -> Result<(), Failure> {
@@ -143,8 +143,8 @@ fn parts(agents: Vec<ListedAgent>, capacity: usize) -> Vec<Vec<ListedAgent>> {
     parts
 }
 
-fn request(meta: Option<api::CommandMeta>, part: &[ListedAgent]) -> api::BatchRegisterRequest {
-    api::BatchRegisterRequest {
+fn request(meta: Option<v1::CommandMeta>, part: &[ListedAgent]) -> v1::BatchRegisterRequest {
+    v1::BatchRegisterRequest {
         meta,
         agents: part.iter().map(|agent| agent.spec.clone()).collect(),
         ..Default::default()
@@ -284,12 +284,12 @@ fn line_of(message: &str, part: &[ListedAgent]) -> Option<usize> {
 }
 
 /// Whether the cluster's registration `known` matches `listed`, allowing a slightly earlier expiry.
-fn is_same_registration(known: &api::AgentSpec, listed: &api::AgentSpec) -> bool {
+fn is_same_registration(known: &v1::AgentSpec, listed: &v1::AgentSpec) -> bool {
     let ends_alike = match (known.expires_at, listed.expires_at) {
         (0, listed) => listed == 0,
         (known, listed) => known <= listed && listed - known <= EXPIRY_TOLERANCE,
     };
-    let known = api::AgentSpec {
+    let known = v1::AgentSpec {
         expires_at: listed.expires_at,
         ..known.clone()
     };
@@ -315,7 +315,7 @@ mod tests {
     use super::*;
 
     fn listed(line: usize, description: usize) -> ListedAgent {
-        let spec = api::AgentSpec {
+        let spec = v1::AgentSpec {
             id: format!("spiffe://a.example/{line}"),
             description: "d".repeat(description),
             ..api::AgentSpec::default()
@@ -354,35 +354,35 @@ mod tests {
 
     #[test]
     fn registrations_differ_if_their_expiry_owners_or_keys_differ() {
-        let listed = api::AgentSpec {
+        let listed = v1::AgentSpec {
             owners: vec!["b".to_owned(), "a".to_owned()],
             public_keys: vec![b"key".to_vec()],
             expires_at: 100_000,
             ..api::AgentSpec::default()
         };
-        let known = api::AgentSpec {
+        let known = v1::AgentSpec {
             owners: vec!["a".to_owned(), "b".to_owned()],
             public_keys: Vec::new(),
             key_thumbprints: vec![KeyThumbprint::of_spki(b"key").to_string()],
-            limits: Some(api::Limits::default()),
+            limits: Some(v1::Limits::default()),
             expires_at: 99_000,
             ..api::AgentSpec::default()
         };
         assert!(is_same_registration(&known, &listed));
         for other in [
-            api::AgentSpec {
+            v1::AgentSpec {
                 expires_at: 0,
                 ..known.clone()
             },
-            api::AgentSpec {
+            v1::AgentSpec {
                 expires_at: 1,
                 ..known.clone()
             },
-            api::AgentSpec {
+            v1::AgentSpec {
                 owners: vec!["a".to_owned()],
                 ..known.clone()
             },
-            api::AgentSpec {
+            v1::AgentSpec {
                 key_thumbprints: Vec::new(),
                 ..known.clone()
             },

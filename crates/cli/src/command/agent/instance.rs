@@ -9,7 +9,7 @@ use chancery_admin::{
     pages,
     time::{DurationArg, instant},
 };
-use chancery_client::{Client, Error, api};
+use chancery_client::{Client, Error, v1};
 use chancery_files::managed::write_new_private;
 use chancery_signin::login::person::is_person;
 use chancery_supervisor::enrolment::{add, enrol_in, machine_name, read};
@@ -131,7 +131,7 @@ pub async fn secret(args: &SecretArgs, output: Output) -> Result<(), Failure> {
     }
     let client = args.cluster.client()?;
     let span = |span: Option<DurationArg>| span.and_then(|span| span.0.try_into().ok());
-    let terms = api::AddEnrolmentRequest {
+    let terms = v1::AddEnrolmentRequest {
         valid_for: span(args.valid),
         instance_lasts: span(args.lasts),
         ..Default::default()
@@ -196,7 +196,7 @@ fn whole_seconds(duration: Duration) -> String {
 
 pub async fn end(args: &EndArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.stop(&args.cluster, output)?.may_remove_caller();
-    let request = api::EndInstanceRequest {
+    let request = v1::EndInstanceRequest {
         number: args.number,
         ..Default::default()
     };
@@ -214,7 +214,7 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
         None => return Err(Failure::usage("name an agent, or give --person NAME")),
     };
     let mut views = Vec::new();
-    let request = api::ListInstancesRequest {
+    let request = v1::ListInstancesRequest {
         agent: agent.clone(),
         person,
         page_size: 1000,
@@ -261,7 +261,7 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
 /// Whether the agent is registered. Returns true if the lookup fails for another reason.
 async fn is_registered(client: &Client, agent: &str) -> bool {
     let answer = client
-        .send(api::GetRequest {
+        .send(v1::GetRequest {
             id: agent.to_owned(),
             ..api::GetRequest::default()
         })

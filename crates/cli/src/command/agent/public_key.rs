@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use chancery_admin::{Failure, key_file::public_key};
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 
 use crate::{
@@ -30,7 +30,7 @@ pub struct PublicKeyArgs {
 
 pub async fn keep(args: &PublicKeyArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::KeepPublicKeyRequest {
+    let request = v1::KeepPublicKeyRequest {
         public_key: public_key(&args.file)?,
         ..Default::default()
     };

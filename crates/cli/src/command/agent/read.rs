@@ -1,7 +1,7 @@
 //! `agent get` and `agent list`.
 
 use chancery_admin::{Failure, agent::get_agent};
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -86,7 +86,7 @@ pub async fn get(args: &GetArgs, output: Output) -> Result<(), Failure> {
 pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let mut views: Vec<AgentView> = Vec::new();
-    let mut request = api::ListRequest {
+    let mut request = v1::ListRequest {
         owner: args.owner.clone(),
         grant_set: args.grant_set.clone(),
         min_revision: args.read.min_revision(),

@@ -8,7 +8,7 @@ use chancery_admin::{
     grant::{Grant, GrantView},
     time::{Ending, instant},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use clap::Args;
 use serde::Serialize;
 
@@ -111,14 +111,14 @@ impl RegistrationArgs {
         id: &str,
         public_keys: Vec<Vec<u8>>,
         now: SystemTime,
-    ) -> Result<api::AgentSpec, Failure> {
+    ) -> Result<v1::AgentSpec, Failure> {
         if self.owners.is_empty() {
             return Err(
                 Failure::usage("an agent needs an owner who is accountable for it")
                     .next("give --owner NAME; to create an owner, run `chancery owner add NAME`"),
             );
         }
-        let mut spec = api::AgentSpec {
+        let mut spec = v1::AgentSpec {
             id: id.to_owned(),
             public_keys,
             ..api::AgentSpec::default()
@@ -131,10 +131,10 @@ impl RegistrationArgs {
     /// stays.
     pub fn change(
         &self,
-        former: &api::AgentSpec,
+        former: &v1::AgentSpec,
         update: &UpdateOnlyArgs,
         now: SystemTime,
-    ) -> Result<api::AgentSpec, Failure> {
+    ) -> Result<v1::AgentSpec, Failure> {
         let mut spec = former.clone();
         if !update.keys.is_empty() {
             spec.public_keys = update.keys.read()?;
@@ -150,9 +150,9 @@ impl RegistrationArgs {
         Ok(spec)
     }
 
-    fn apply(&self, spec: &mut api::AgentSpec, now: SystemTime) {
+    fn apply(&self, spec: &mut v1::AgentSpec, now: SystemTime) {
         // Exhaustive destructuring makes the compiler flag a new field that has no option.
-        let api::AgentSpec {
+        let v1::AgentSpec {
             id: _,
             public_keys: _,
             key_thumbprints: _,
@@ -250,10 +250,10 @@ pub const LIST_COLUMNS: [Column; 6] = [
     ("description", "/description"),
 ];
 
-impl From<api::Agent> for AgentView {
-    fn from(agent: api::Agent) -> Self {
+impl From<v1::Agent> for AgentView {
+    fn from(agent: v1::Agent) -> Self {
         // Exhaustive destructuring makes the compiler flag a new field that is not displayed.
-        let api::AgentSpec {
+        let v1::AgentSpec {
             id,
             public_keys: _,
             key_thumbprints: _,
@@ -265,9 +265,9 @@ impl From<api::Agent> for AgentView {
             description,
         } = agent.spec.unwrap_or_default();
         let rate = limits.map_or(0, |limits| limits.rate);
-        let is_itself = |subject: &api::Subject| matches!(&subject.subject, Some(api::subject::Subject::Agent(other)) if *other == id);
+        let is_itself = |subject: &v1::Subject| matches!(&subject.subject, Some(v1::subject::Subject::Agent(other)) if *other == id);
         let is_grant_set =
-            |it: &api::Subject| matches!(it.subject, Some(api::subject::Subject::GrantSet(_)));
+            |it: &v1::Subject| matches!(it.subject, Some(v1::subject::Subject::GrantSet(_)));
         let suspension = if agent.suspended || !agent.suspensions.iter().all(is_grant_set) {
             "yes"
         } else if agent.suspensions.is_empty() {
@@ -309,15 +309,15 @@ impl From<api::Agent> for AgentView {
 
 #[cfg(test)]
 mod tests {
-    use api::subject::Subject;
+    use v1::subject::Subject;
 
     use super::*;
 
     #[test]
     fn the_suspended_column_reflects_every_suspension() {
         let shown = |subject: Option<Subject>| {
-            let suspension = subject.map(|it| api::Subject { subject: Some(it) });
-            let view = AgentView::from(api::Agent {
+            let suspension = subject.map(|it| v1::Subject { subject: Some(it) });
+            let view = AgentView::from(v1::Agent {
                 suspensions: suspension.into_iter().collect(),
                 ..api::Agent::default()
             });

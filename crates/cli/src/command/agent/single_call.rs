@@ -7,7 +7,7 @@ use chancery_admin::{
     agent::get_agent,
     connection::{Registry, grants::connection_of, operations::api_of},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::{
     Authority, Call, Decision, Denial, HttpCall, Target, decide,
     operations::{Api, Kind, Operation, Request},
@@ -34,7 +34,7 @@ enum Form {
 
 impl SingleCall {
     /// `None` unless `rules` describe one call. A path without a host is at the first host.
-    pub fn of(registry: &Registry, connection: &str, rules: &[api::ToolCalls]) -> Option<Self> {
+    pub fn of(registry: &Registry, connection: &str, rules: &[v1::ToolCalls]) -> Option<Self> {
         let [rule] = rules else { return None };
         let spec = registry.spec(connection).ok()?;
         let api = api_of(spec, registry.routes(connection)).ok()?;
@@ -55,7 +55,7 @@ impl SingleCall {
     }
 
     /// Whether the rules allow the call with the connection's credential (true) or only without it.
-    pub fn check(&self, rules: &[api::ToolCalls]) -> Result<bool, Denial> {
+    pub fn check(&self, rules: &[v1::ToolCalls]) -> Result<bool, Denial> {
         let rules: Vec<_> = rules.iter().filter_map(rule_from_message).collect();
         let api = &*self.api;
         let decision = match &self.form {
@@ -102,7 +102,7 @@ impl SingleCall {
     }
 }
 
-fn operation(api: &Api, rule: &api::ToolCalls) -> Option<Operation> {
+fn operation(api: &Api, rule: &v1::ToolCalls) -> Option<Operation> {
     let definition = api.definition(&rule.tool)?;
     let mut operation = Operation::new(&rule.tool);
     for limit in &rule.arguments {
@@ -127,14 +127,14 @@ pub async fn grants_at(
     agent: &str,
     connection: &str,
     min_revision: &str,
-) -> Result<Vec<api::Grant>, Failure> {
+) -> Result<Vec<v1::Grant>, Failure> {
     let spec = get_agent(client, agent, min_revision.to_owned())
         .await?
         .spec
         .unwrap_or_default();
     let mut grants = spec.grants;
     for name in spec.grant_sets {
-        let request = api::GetGrantSetRequest {
+        let request = v1::GetGrantSetRequest {
             name,
             min_revision: min_revision.to_owned(),
             ..Default::default()

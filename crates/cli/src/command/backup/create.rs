@@ -7,7 +7,7 @@ use chancery_admin::{Failure, Kind, time::Moment};
 use chancery_backup::{ArchiveWriter, BackupError, BackupLocation, Progress, Recipients};
 use chancery_client::{
     Client,
-    api::{self, backup_part::Part},
+    v1::{self, backup_part::Part},
 };
 use clap::Args;
 use serde::Serialize;
@@ -100,7 +100,7 @@ pub async fn run(args: &CreateArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn attempt(args: &CreateArgs, client: &Client) -> Result<CreatedView, Failure> {
-    let mut parts = client.send(api::CreateBackupRequest::default()).await?;
+    let mut parts = client.send(v1::CreateBackupRequest::default()).await?;
     let (sender, receiver) = mpsc::channel(PARTS_AHEAD);
     let (place, recipients) = (args.place.clone(), Recipients::read(&args.recipients)?);
     let runtime = Handle::current();
@@ -143,7 +143,7 @@ async fn attempt(args: &CreateArgs, client: &Client) -> Result<CreatedView, Fail
 fn write(
     place: &BackupLocation,
     recipients: &Recipients,
-    mut parts: mpsc::Receiver<api::BackupPart>,
+    mut parts: mpsc::Receiver<v1::BackupPart>,
     runtime: &Handle,
 ) -> Result<CreatedView, BackupError> {
     let Some(first) = parts.blocking_recv() else {

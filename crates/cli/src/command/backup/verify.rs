@@ -2,7 +2,7 @@
 
 use chancery_admin::{Failure, time::Moment};
 use chancery_backup::{Archive, BackupLocation, Summary, verify};
-use chancery_client::api::BackupHead;
+use chancery_client::v1::BackupHead;
 use chancery_credential::Lineage;
 use clap::Args;
 use serde::Serialize;

@@ -12,7 +12,7 @@ use chancery_admin::{
     write::CommittedView,
 };
 use chancery_budget::Unit;
-use chancery_client::api::{self, budget_key::Subject};
+use chancery_client::v1::{self, budget_key::Subject};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::Value;
@@ -143,7 +143,7 @@ impl BudgetCommand {
 impl ChangeArgs {
     /// Splits the arguments into the budget's key and the `N` words before UNIT/PERIOD. `form` is the
     /// usage text for errors.
-    fn split<const N: usize>(&self, form: &str) -> Result<(api::BudgetKey, &[String; N]), Failure> {
+    fn split<const N: usize>(&self, form: &str) -> Result<(v1::BudgetKey, &[String; N]), Failure> {
         let named = (self.owner.clone().map(Subject::Owner))
             .or(self.person.clone().map(Subject::Agent))
             .or(self.each_person.then_some(Subject::EachPerson(true)));
@@ -176,9 +176,9 @@ impl ChangeArgs {
 /// Sets a budget or, without a limit, removes it. Then waits for the gateways.
 async fn change(
     args: &ChangeArgs,
-    mut key: api::BudgetKey,
+    mut key: v1::BudgetKey,
     limit: Option<u64>,
-    rule: Option<api::ReservationRule>,
+    rule: Option<v1::ReservationRule>,
     output: Output,
 ) -> Result<(), Failure> {
     let client = args.cluster.client()?;

@@ -11,7 +11,7 @@ use chancery_admin::{
     time::instant,
 };
 use chancery_budget::Unit;
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::digest;
 use clap::Args;
 use serde::Serialize;
@@ -77,9 +77,9 @@ pub struct BudgetView {
     default: Option<bool>,
 }
 
-fn is_for_each_person(budget: &api::Budget) -> bool {
+fn is_for_each_person(budget: &v1::Budget) -> bool {
     (budget.key.as_ref())
-        .is_some_and(|it| it.subject == Some(api::budget_key::Subject::EachPerson(true)))
+        .is_some_and(|it| it.subject == Some(v1::budget_key::Subject::EachPerson(true)))
 }
 
 pub const COLUMNS: [Column; 8] = [
@@ -102,7 +102,7 @@ pub fn exact(unit: Unit, amount: u64, output: Output) -> Value {
 }
 
 impl BudgetView {
-    pub fn new(status: &api::BudgetStatus, output: Output) -> Self {
+    pub fn new(status: &v1::BudgetStatus, output: Output) -> Self {
         let budget = status.budget.clone().unwrap_or_default();
         let reserve = rule_of(&budget);
         let has_usage = !is_for_each_person(&budget);
@@ -135,7 +135,7 @@ impl BudgetView {
 
 pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
-    let request = api::ListBudgetsRequest {
+    let request = v1::ListBudgetsRequest {
         agent: match (args.agent.as_ref().or(args.name.as_ref()), &args.person) {
             (Some(name), _) => agent_id(&client, name).await?,
             (None, Some(name)) => find_person(&client, name).await?,
@@ -147,7 +147,7 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
         ..api::ListBudgetsRequest::default()
     };
     let mut budgets = list_budgets(&client, request).await?;
-    let left = |status: &api::BudgetStatus| {
+    let left = |status: &v1::BudgetStatus| {
         status
             .budget
             .as_ref()
@@ -185,17 +185,17 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 /// The budgets that limit an agent: its own, and those of its templates and owners.
 pub async fn of_agent(
     client: &Client,
-    agent: &api::Agent,
-) -> Result<Vec<api::BudgetStatus>, Failure> {
+    agent: &v1::Agent,
+) -> Result<Vec<v1::BudgetStatus>, Failure> {
     let Some(spec) = &agent.spec else {
         return Ok(Vec::new());
     };
     let agents = [&spec.id].into_iter().chain(&agent.templates);
-    let agents = agents.map(|id| api::ListBudgetsRequest {
+    let agents = agents.map(|id| v1::ListBudgetsRequest {
         agent: id.clone(),
         ..api::ListBudgetsRequest::default()
     });
-    let owners = spec.owners.iter().map(|name| api::ListBudgetsRequest {
+    let owners = spec.owners.iter().map(|name| v1::ListBudgetsRequest {
         owner: name.clone(),
         ..api::ListBudgetsRequest::default()
     });

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use chancery_budget::Unit;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::digest::describe_all;
 use serde::Serialize;
 
@@ -62,7 +62,7 @@ struct UsageView {
 }
 
 impl DetailsView {
-    pub fn of(details: api::CallDetails, call: &api::CallCount) -> Self {
+    pub fn of(details: v1::CallDetails, call: &v1::CallCount) -> Self {
         let mut action = describe_all(&details);
         if action.is_empty() || !details.path.is_empty() {
             let target = if details.host.is_empty() {
@@ -78,7 +78,7 @@ impl DetailsView {
             .into_iter()
             .find(|it| !it.is_empty())
             .cloned();
-        let operation = |it: api::CallOperation| OperationView {
+        let operation = |it: v1::CallOperation| OperationView {
             name: it.name,
             inexact: it
                 .resources
@@ -97,7 +97,7 @@ impl DetailsView {
             result: reason
                 .or(status.map(|it| it.to_string()))
                 .unwrap_or_else(|| "unknown".to_owned()),
-            is_unclassified: call.outcome() == api::CallOutcome::Accepted
+            is_unclassified: call.outcome() == v1::CallOutcome::Accepted
                 && details.is_unclassified(),
             probable_operations: details
                 .probable_operations

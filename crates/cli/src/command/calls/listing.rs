@@ -1,7 +1,7 @@
 //! Prints any number of records in bounded memory.
 
 use chancery_admin::Failure;
-use chancery_client::api;
+use chancery_client::v1;
 
 use super::{
     PAGE,
@@ -30,7 +30,7 @@ impl Listing {
         }
     }
 
-    pub fn add(&mut self, record: api::DetailedRecord) -> Result<(), Failure> {
+    pub fn add(&mut self, record: v1::DetailedRecord) -> Result<(), Failure> {
         if self.waiting.len() == PAGE {
             self.flush()?;
         }
@@ -56,13 +56,13 @@ impl Listing {
     }
 
     /// Prints a record at once, on a line of its own.
-    pub fn event(&self, record: api::DetailedRecord) -> Result<(), Failure> {
+    pub fn event(&self, record: v1::DetailedRecord) -> Result<(), Failure> {
         let view = self.view(record);
         self.output
             .event(&view, &self.columns(true, std::slice::from_ref(&view)))
     }
 
-    fn view(&self, mut record: api::DetailedRecord) -> RecordView {
+    fn view(&self, mut record: v1::DetailedRecord) -> RecordView {
         // A search for changes also finds those that were recorded without details.
         if self.is_by_details && record.details.is_none() {
             record.details.get_or_insert_default().is_change = true;

@@ -15,7 +15,7 @@ use chancery_admin::{
     person::find_person,
     time::Moment,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::digest::Totals;
 use chancery_credential::TokenId;
 use clap::{Args, ValueEnum};
@@ -112,7 +112,7 @@ enum Outcome {
 
 pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
     let (mut request, filter) = (args.request(SystemTime::now())?, args.filter()?);
-    let is_by_details = filter != api::CallFilter::default();
+    let is_by_details = filter != v1::CallFilter::default();
     let (mut listing, mut summary) = (Listing::new(output, is_by_details), Summary::default());
     if args.follow {
         let client = connect(args, &mut request, output).await?;
@@ -133,7 +133,7 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
         None => SUMMARY_LIMIT,
     };
     let mut totals = Totals::default();
-    let visit = |record: api::DetailedRecord| {
+    let visit = |record: v1::DetailedRecord| {
         totals.add(
             &record.calls.clone().unwrap_or_default(),
             record.details.as_ref(),
@@ -155,7 +155,7 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
         notes.not_covered = args.not_covered(client, &request).await;
     }
     if !args.uncertain && (args.operation.is_some() || !args.resource.is_empty()) {
-        let filter = api::CallFilter {
+        let filter = v1::CallFilter {
             only_uncertain: Some(true),
             ..filter
         };
@@ -193,7 +193,7 @@ pub async fn run(args: &CallsArgs, output: Output) -> Result<(), Failure> {
 /// Connects to the cluster, and fills in the request's `principal`.
 async fn connect(
     args: &CallsArgs,
-    request: &mut api::ListCallsRequest,
+    request: &mut v1::ListCallsRequest,
     output: Output,
 ) -> Result<Client, Failure> {
     let client = args.cluster.client()?;
@@ -215,7 +215,7 @@ async fn connect(
 /// Whether the cluster reports that no agent has this ID. That only merits a warning, because a
 /// removed agent's calls stay in the log.
 async fn is_unknown(client: &Client, id: &str) -> bool {
-    let request = api::GetRequest {
+    let request = v1::GetRequest {
         id: id.to_owned(),
         ..api::GetRequest::default()
     };
@@ -226,10 +226,10 @@ async fn is_unknown(client: &Client, id: &str) -> bool {
 /// Passes up to `limit` matching records to `visit`, newest first.
 async fn read(
     client: &Client,
-    mut request: api::ListCallsRequest,
-    filter: &api::CallFilter,
+    mut request: v1::ListCallsRequest,
+    filter: &v1::CallFilter,
     limit: usize,
-    mut visit: impl FnMut(api::DetailedRecord) -> Result<(), Failure>,
+    mut visit: impl FnMut(v1::DetailedRecord) -> Result<(), Failure>,
 ) -> Result<Notes, Failure> {
     let mut notes = Notes::default();
     loop {
@@ -247,10 +247,10 @@ async fn read(
 
 async fn search(
     client: &Client,
-    request: &api::ListCallsRequest,
-    filter: &api::CallFilter,
-) -> Result<api::SearchCallsResponse, Failure> {
-    let mut search = api::SearchCallsRequest::default();
+    request: &v1::ListCallsRequest,
+    filter: &v1::CallFilter,
+) -> Result<v1::SearchCallsResponse, Failure> {
+    let mut search = v1::SearchCallsRequest::default();
     (search.query, search.filter) = (Some(request.clone()), Some(filter.clone()));
     Ok(client.send(search).await?)
 }
@@ -260,10 +260,10 @@ impl CallsArgs {
     async fn search(
         &self,
         client: Option<&Client>,
-        mut request: api::ListCallsRequest,
-        filter: &api::CallFilter,
+        mut request: v1::ListCallsRequest,
+        filter: &v1::CallFilter,
         limit: usize,
-        visit: impl FnMut(api::DetailedRecord) -> Result<(), Failure>,
+        visit: impl FnMut(v1::DetailedRecord) -> Result<(), Failure>,
     ) -> Result<Notes, Failure> {
         if let Some(client) = client {
             return read(client, request, filter, limit, visit).await;
@@ -286,7 +286,7 @@ impl CallsArgs {
     async fn not_covered(
         &self,
         client: &Client,
-        request: &api::ListCallsRequest,
+        request: &v1::ListCallsRequest,
     ) -> Vec<NotCovered> {
         if request.audience.starts_with("connection:")
             || chancery_signin::login::person::is_person(&self.cluster)
@@ -294,8 +294,8 @@ impl CallsArgs {
             return Vec::new();
         }
         let subject = match request.principal.as_str() {
-            "" => api::subject::Subject::Everything(true),
-            id => api::subject::Subject::Agent(id.to_owned()),
+            "" => v1::subject::Subject::Everything(true),
+            id => v1::subject::Subject::Agent(id.to_owned()),
         };
         coverage::not_covered(
             client,
@@ -329,8 +329,8 @@ impl CallsArgs {
         hints.into_iter().filter(|it| it.0).map(|it| it.1)
     }
 
-    fn filter(&self) -> Result<api::CallFilter, Failure> {
-        let mut filter = api::CallFilter {
+    fn filter(&self) -> Result<v1::CallFilter, Failure> {
+        let mut filter = v1::CallFilter {
             only_changes: self.changes,
             operation: self.operation.clone().unwrap_or_default(),
             only_uncertain: self.uncertain.then_some(true),
@@ -346,7 +346,7 @@ impl CallsArgs {
                 Failure::usage("--resource needs a name and a value, such as repo=acme/app")
                     .next("`chancery connection operations NAME` lists the arguments")
             })?;
-            let mut resource = api::CallResource::default();
+            let mut resource = v1::CallResource::default();
             (resource.name, resource.value) = (name.to_owned(), value.to_owned());
             filter.resources.push(resource);
         }
@@ -354,7 +354,7 @@ impl CallsArgs {
     }
 
     /// Validates the filters and builds the search request. The caller fills in `principal`.
-    fn request(&self, now: SystemTime) -> Result<api::ListCallsRequest, Failure> {
+    fn request(&self, now: SystemTime) -> Result<v1::ListCallsRequest, Failure> {
         // The value is not repeated in the error: it may be a whole token.
         if (self.token.as_ref()).is_some_and(|id| id.parse::<TokenId>().is_err()) {
             return Err(Failure::usage("--token is not a token ID")
@@ -367,11 +367,11 @@ impl CallsArgs {
             return Err(Failure::usage("--until must be later than --since"));
         }
         let outcomes = self.outcome.iter().map(|outcome| match outcome {
-            Outcome::Accepted => api::CallOutcome::Accepted,
-            Outcome::Refused => api::CallOutcome::Refused,
-            Outcome::Throttled => api::CallOutcome::Throttled,
+            Outcome::Accepted => v1::CallOutcome::Accepted,
+            Outcome::Refused => v1::CallOutcome::Refused,
+            Outcome::Throttled => v1::CallOutcome::Throttled,
         });
-        Ok(api::ListCallsRequest {
+        Ok(v1::ListCallsRequest {
             token_id: self.token.clone().unwrap_or_default(),
             audience: match &self.connection {
                 Some(name) => chancery_connection::audience(name.trim_start_matches("connection:")),

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_admin::{coverage::NotCovered, time::Moment};
 use chancery_calls::MAX_GAPS;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::digest::Totals;
 use serde::{Serialize, Serializer};
 
@@ -52,7 +52,7 @@ fn unknown<S: Serializer>(totals: &Totals, serializer: S) -> Result<S::Ok, S::Er
 }
 
 impl Notes {
-    pub fn add(&mut self, page: &api::SearchCallsResponse) {
+    pub fn add(&mut self, page: &v1::SearchCallsResponse) {
         self.records += page.records.len();
         self.began_ms.get_or_insert(page.now_ms);
         if let Some(calls) = page.records.last().and_then(|it| it.calls.as_ref()) {
@@ -62,7 +62,7 @@ impl Notes {
         self.add_gaps(&page.gaps);
     }
 
-    pub fn add_gaps(&mut self, gaps: &[api::CallGap]) {
+    pub fn add_gaps(&mut self, gaps: &[v1::CallGap]) {
         self.gaps.extend(gaps.iter().map(|gap| GapView {
             id: gap.id.clone(),
             time: Moment::format(gap.time_ms),

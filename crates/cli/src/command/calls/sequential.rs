@@ -4,7 +4,7 @@ use std::{io, path::PathBuf, time::Duration};
 
 use chancery_admin::{Failure, Kind};
 use chancery_calls::{Query, Tail, has_segments, merge_reads, read_log};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_records::{inherited_directory, inherited_nodes};
 
 use super::{listing::Listing, notes::Notes, read};
@@ -20,15 +20,15 @@ const LEEWAY_MS: u64 = 300_000;
 
 pub async fn follow(
     client: &Client,
-    request: api::ListCallsRequest,
-    filter: &api::CallFilter,
+    request: v1::ListCallsRequest,
+    filter: &v1::CallFilter,
     listing: &Listing,
     output: Output,
 ) -> Result<(), Failure> {
     let now_ms = read(
         client,
-        api::ListCallsRequest::default(),
-        &api::CallFilter::default(),
+        v1::ListCallsRequest::default(),
+        &v1::CallFilter::default(),
         1,
         |_| Ok(()),
     )
@@ -85,7 +85,7 @@ pub fn archives(
     directories: &[PathBuf],
     query: &Query,
     agent: Option<&str>,
-    mut visit: impl FnMut(api::DetailedRecord) -> Result<(), Failure>,
+    mut visit: impl FnMut(v1::DetailedRecord) -> Result<(), Failure>,
 ) -> Result<Notes, Failure> {
     let unreadable = |directory: &PathBuf, error: io::Error| {
         Failure::local(format_args!(
@@ -110,7 +110,7 @@ pub fn archives(
         );
         logs.push(directory.clone());
     }
-    let is_wanted = |record: &api::DetailedRecord| {
+    let is_wanted = |record: &v1::DetailedRecord| {
         let mut chain = record
             .token
             .iter()
@@ -150,15 +150,12 @@ pub fn archives(
 }
 
 /// The filters, without the default period of an hour.
-pub fn query_of(
-    request: &api::ListCallsRequest,
-    filter: &api::CallFilter,
-) -> Result<Query, Failure> {
+pub fn query_of(request: &v1::ListCallsRequest, filter: &v1::CallFilter) -> Result<Query, Failure> {
     let query = Query::new(request.clone(), 0).map_err(Failure::usage)?;
     Ok(query.with_filter(filter.clone()))
 }
 
-fn next(tail: &Tail, query: &Query) -> api::ReadCallLogsRequest {
+fn next(tail: &Tail, query: &Query) -> v1::ReadCallLogsRequest {
     let mut request = tail.request();
     query.required_text().clone_into(&mut request.containing);
     request

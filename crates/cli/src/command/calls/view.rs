@@ -6,7 +6,7 @@ use std::{
 };
 
 use chancery_admin::time::Moment;
-use chancery_client::api;
+use chancery_client::v1;
 use serde::Serialize;
 
 use super::{details::DetailsView, notes::Notes};
@@ -76,7 +76,7 @@ pub struct RecordView {
 }
 
 impl RecordView {
-    pub fn of(record: api::DetailedRecord) -> Self {
+    pub fn of(record: v1::DetailedRecord) -> Self {
         let token = record.token.unwrap_or_default();
         let calls = record.calls.unwrap_or_default();
         let (agent, on_behalf_of) = match token.actors.first() {
@@ -98,10 +98,10 @@ impl RecordView {
             token_id: token.token_id,
             audience: token.audience,
             outcome: match calls.outcome() {
-                api::CallOutcome::Accepted => "accepted",
-                api::CallOutcome::Refused => "refused",
-                api::CallOutcome::Throttled => "throttled",
-                api::CallOutcome::Unspecified => "unknown",
+                v1::CallOutcome::Accepted => "accepted",
+                v1::CallOutcome::Refused => "refused",
+                v1::CallOutcome::Throttled => "throttled",
+                v1::CallOutcome::Unspecified => "unknown",
             },
             method: calls.method,
             tool: calls.tool,
@@ -158,7 +158,7 @@ pub struct SummaryView<'a> {
 }
 
 impl Summary {
-    pub fn add(&mut self, record: api::DetailedRecord) {
+    pub fn add(&mut self, record: v1::DetailedRecord) {
         let operations = record.details.iter().flat_map(|it| &it.operations);
         let mut names = BTreeSet::from_iter(operations.map(|it| it.name.clone()));
         let record = RecordView::of(record);

@@ -2,7 +2,7 @@
 //! can sign for another.
 
 use chancery_admin::Failure;
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_transparency::{Checkpoint, Hash, LogKeys, Malformed, Note, TreeHead};
 
 /// What a node is asked to prove with its checkpoint.
@@ -41,12 +41,12 @@ pub async fn signed_by_all(
     nodes: &[(String, Client)],
     wanted: CheckpointQuery,
 ) -> Result<Signed, Failure> {
-    let mut signed: Option<(Signed, api::GetCheckpointRequest)> = None;
+    let mut signed: Option<(Signed, v1::GetCheckpointRequest)> = None;
     let (mut silent, mut last) = (Vec::new(), None);
     for (node, client) in nodes {
         let request = match &signed {
             Some((_, request)) => request.clone(),
-            None => api::GetCheckpointRequest {
+            None => v1::GetCheckpointRequest {
                 extends: wanted.extends,
                 head: wanted.head,
                 min_revision: wanted.since.clone(),
@@ -65,7 +65,7 @@ pub async fn signed_by_all(
         let own = read(&answer).map_err(|error| unusable(node, &error))?;
         match &mut signed {
             None => {
-                let request = api::GetCheckpointRequest {
+                let request = v1::GetCheckpointRequest {
                     min_revision: answer.consistency_token,
                     size: own.tree.size,
                     ..api::GetCheckpointRequest::default()
@@ -100,13 +100,13 @@ pub async fn signed_by_all(
 
 pub async fn ask(
     client: &Client,
-    request: &api::GetCheckpointRequest,
-) -> Result<api::GetCheckpointResponse, Failure> {
+    request: &v1::GetCheckpointRequest,
+) -> Result<v1::GetCheckpointResponse, Failure> {
     Ok(client.send(request.clone()).await?)
 }
 
 /// Reads an answer, and verifies that it is signed by the key that it names.
-fn read(answer: &api::GetCheckpointResponse) -> Result<Signed, String> {
+fn read(answer: &v1::GetCheckpointResponse) -> Result<Signed, String> {
     let text = |error: Malformed| error.to_string();
     let note: Note = answer.checkpoint.parse().map_err(text)?;
     let mut keys = LogKeys::default();

@@ -15,7 +15,7 @@ use chancery_admin::{
     connection::{Registry, accounts::Revocation},
     stop,
 };
-use chancery_client::api;
+use chancery_client::v1;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
@@ -136,7 +136,7 @@ impl ConnectionCommand {
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
-    let request = api::RemoveConnectionRequest {
+    let request = v1::RemoveConnectionRequest {
         name: args.name.clone(),
         ..Default::default()
     };

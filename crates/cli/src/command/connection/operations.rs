@@ -10,7 +10,7 @@ use chancery_admin::{
         operations::{api_of, check_routes, read_routes, warn},
     },
 };
-use chancery_client::{ToolLimit, api};
+use chancery_client::{ToolLimit, v1};
 use chancery_connection::{operations::Api, rule_from_message};
 use clap::Args;
 use serde_json::{Value, json};
@@ -203,7 +203,7 @@ pub async fn routes(args: &RoutesArgs, output: Output) -> Result<(), Failure> {
         ));
     }
     let write = args.write.request()?;
-    let request = api::PutRoutesRequest {
+    let request = v1::PutRoutesRequest {
         connection: name.clone(),
         routes,
         ..Default::default()

@@ -5,7 +5,7 @@ use chancery_admin::{
     actions::connection::await_setting,
     connection::{Registry, check_provider_policy, delivery},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 use serde_json::json;
 
@@ -46,7 +46,7 @@ pub async fn run(args: &ProviderPolicyArgs, output: Output) -> Result<(), Failur
         check_provider_policy(spec)?;
     }
     let write = args.write.request()?;
-    let request = api::PutProviderPolicyRequest {
+    let request = v1::PutProviderPolicyRequest {
         connection: name.clone(),
         requires_grants: Some(requires_grants),
         ..Default::default()

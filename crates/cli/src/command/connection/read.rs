@@ -10,7 +10,7 @@ use chancery_admin::{
     },
     time::instant,
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{ApiKind, api_kind, audience};
 use clap::Args;
 use serde::Serialize;
@@ -113,12 +113,12 @@ const PRESET_COLUMNS: [Column; 4] = [
     ("variables", "/variables"),
 ];
 
-impl From<&api::Connection> for ConnectionView {
-    fn from(connection: &api::Connection) -> Self {
+impl From<&v1::Connection> for ConnectionView {
+    fn from(connection: &v1::Connection) -> Self {
         let spec = connection.spec.clone().unwrap_or_default();
         let (hosts, kind) = (hosts_of(&spec), api_kind(&spec));
         // Exhaustive destructuring makes the compiler flag a new field that is not displayed.
-        let api::ConnectionSpec {
+        let v1::ConnectionSpec {
             name,
             upstreams,
             mcp_path,
@@ -172,8 +172,8 @@ impl ConnectionView {
             self.sealing_key_id = account.tokens.as_ref().map(|it| it.key_id.clone());
             self.account = Some(AccountView {
                 state: match account.state() {
-                    api::AccountState::SignedIn => "signed in",
-                    api::AccountState::Refreshing => "refreshing",
+                    v1::AccountState::SignedIn => "signed in",
+                    v1::AccountState::Refreshing => "refreshing",
                     _ => "sign-in needed",
                 },
                 detail: Some(account.detail.clone()).filter(|it| !it.is_empty()),

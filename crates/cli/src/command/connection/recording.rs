@@ -5,7 +5,7 @@ use chancery_admin::{
     actions::connection::await_setting,
     connection::{Registry, delivery},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 use serde_json::json;
 
@@ -60,7 +60,7 @@ pub async fn run(args: &RecordingArgs, output: Output) -> Result<(), Failure> {
     settings.paths = args.paths.unwrap_or(settings.paths);
     settings.required = args.required.unwrap_or(settings.required);
     let write = args.write.request()?;
-    let request = api::PutRecordingRequest {
+    let request = v1::PutRecordingRequest {
         connection: name.clone(),
         recording: Some(settings),
         ..Default::default()

@@ -7,7 +7,7 @@ use chancery_admin::{
     actions::connection::Change,
     connection::{definition::has_secret, sealing_key, secret::SecretInput},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{PublicSealingKey, account::has_account};
 use chancery_signin::account::SignIn;
 use clap::Args;
@@ -38,7 +38,7 @@ impl SealingArgs {
     /// The key to seal to, or `None` if the connection has neither a secret nor an account.
     pub(super) fn key_for(
         &self,
-        spec: &api::ConnectionSpec,
+        spec: &v1::ConnectionSpec,
         cluster: &ClusterAccess,
     ) -> Result<Option<PublicSealingKey>, Failure> {
         match has_secret(spec) || has_account(spec) {

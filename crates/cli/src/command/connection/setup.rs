@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use chancery_admin::{Failure, plain::plain_lines, shell::shell_word};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::{
     assertion_audience,
     provider::{Kind, Settings},
@@ -38,10 +38,7 @@ struct Claims {
 impl Setup {
     /// Builds the provider set-up instructions from the cluster's settings. Returns `None` if the
     /// connection has no provider that this build knows, or has an account, which needs no set-up.
-    pub async fn read(
-        client: &Client,
-        spec: &api::ConnectionSpec,
-    ) -> Result<Option<Self>, Failure> {
+    pub async fn read(client: &Client, spec: &v1::ConnectionSpec) -> Result<Option<Self>, Failure> {
         let Some(Ok(provider)) = spec.provider.as_ref().map(Settings::parse) else {
             return Ok(None);
         };

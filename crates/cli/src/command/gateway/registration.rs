@@ -11,7 +11,7 @@ use chancery_admin::{
     key_file::public_key,
     stop,
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_credential::KeyThumbprint;
 use clap::Args;
 use serde::Serialize;
@@ -95,7 +95,7 @@ pub async fn add(args: &AddArgs, output: Output) -> Result<(), Failure> {
     }
     let write = args.write.request()?;
     let public_keys = args.public_keys.iter().map(|file| public_key(file));
-    let request = api::PutGatewayRequest {
+    let request = v1::PutGatewayRequest {
         name: args.name.clone(),
         public_keys: public_keys.collect::<Result<_, _>>()?,
         addresses: args.addresses.clone(),
@@ -152,7 +152,7 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 pub async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let begin = || args.write.stop(&args.cluster, output);
-    let request = api::RemoveGatewayRequest {
+    let request = v1::RemoveGatewayRequest {
         name: args.name.clone(),
         ..Default::default()
     };

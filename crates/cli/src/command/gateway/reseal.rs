@@ -13,7 +13,7 @@ use chancery_admin::{
     profile::{IDENTITY_FILE, read_identity},
     write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::{Client, Error, api};
+use chancery_client::{Client, Error, v1};
 use chancery_connection::{
     PublicSealingKey, SealingKey,
     account::{ACCOUNT_CHANGED, Binding, KEY_NOT_APPROVED, key_change, update_request},
@@ -175,7 +175,7 @@ pub async fn run(args: &ResealArgs, output: Output) -> Result<(), Failure> {
 
 /// Whether any change that adds or replaces a connection is waiting for two-person approval.
 async fn has_pending_changes(admin: &Client) -> Result<bool, Failure> {
-    let listed = admin.send(api::ListPendingRequest::default()).await?;
+    let listed = admin.send(v1::ListPendingRequest::default()).await?;
     Ok((listed.commands.iter()).any(|it| it.command == "PUT_CONNECTION"))
 }
 
@@ -204,7 +204,7 @@ async fn check_target(
 async fn fetch(
     args: &ResealArgs,
     gateway: &Client,
-) -> Result<(api::WatchConnectionsResponse, Vec<api::Account>), Failure> {
+) -> Result<(v1::WatchConnectionsResponse, Vec<v1::Account>), Failure> {
     let request = chancery_connection::configuration_request();
     let failure = |error: Error| {
         let failure = Failure::from(error);
@@ -223,11 +223,11 @@ async fn fetch(
 
 /// Builds the request that re-encrypts a secret to `target`. `None` if it already uses that key.
 fn reseal(
-    connection: &api::Connection,
+    connection: &v1::Connection,
     trust_domain: &str,
     keys: &[SealingKey],
     target: &PublicSealingKey,
-) -> Result<Option<api::PutConnectionRequest>, Failure> {
+) -> Result<Option<v1::PutConnectionRequest>, Failure> {
     let (Some(spec), Some(sealed)) = (&connection.spec, &connection.secret) else {
         return Err(Failure::unexpected("sealed secret"));
     };
@@ -246,7 +246,7 @@ fn reseal(
     let secret = key.open(trust_domain, spec, sealed);
     let secret = secret.map_err(|why| unusable(&why))?;
     let resealed = target.seal(trust_domain, spec, &secret);
-    Ok(Some(api::PutConnectionRequest {
+    Ok(Some(v1::PutConnectionRequest {
         spec: Some(spec.clone()),
         secret: Some(resealed.map_err(Failure::local)?),
         replaces_revision: connection.changed_revision,
@@ -288,7 +288,7 @@ async fn reseal_account(
             Failure::local(format_args!("cannot open the tokens of `{name}`: {why}"))
                 .next("copy that key into the directory, or run `chancery connection login`")
         })?;
-        let mut request = update_request(account, api::AccountStep::Reseal);
+        let mut request = update_request(account, v1::AccountStep::Reseal);
         request.tokens = Some(binding.seal(target, tokens).map_err(Failure::local)?);
         match gateway.send(request).await {
             Err(error) if error.reason() == Some(ACCOUNT_CHANGED) => {
@@ -297,7 +297,7 @@ async fn reseal_account(
             Err(error) if error.reason() == Some(KEY_NOT_APPROVED) => {
                 let known = registry.connections.iter().find(|it| name_of(it) == name);
                 let write = args.reason.request()?;
-                let request = api::PutConnectionRequest {
+                let request = v1::PutConnectionRequest {
                     spec: Some(spec.clone()),
                     secret: Some(key_change(target)),
                     replaces_revision: known.map_or(0, |it| it.changed_revision),

@@ -10,7 +10,7 @@ use chancery_admin::{
     write::WriteRequest,
 };
 use chancery_admission::JoinAnswer;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_provision::workload_root::certify_after_join;
 
 use super::InitArgs;
@@ -47,7 +47,7 @@ pub async fn run(args: &InitArgs, output: Output) -> Result<(), Failure> {
     let mut is_delivered = false;
     loop {
         is_delivered = is_delivered || invitation.deliver(&answer).await.map_err(unfinished)?;
-        let status = client.send(api::StatusRequest::default()).await;
+        let status = client.send(v1::StatusRequest::default()).await;
         if status.is_ok_and(|status| status.fresh) {
             break;
         }

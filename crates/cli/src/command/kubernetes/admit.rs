@@ -2,7 +2,7 @@
 
 use chancery_admin::{ClusterAccess, Failure, time::DurationArg, write::WriteRequest};
 use chancery_admission::WORKLOAD_ROOT_KEY_FILE;
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_kubernetes::{
     admit::{self, AdmitOptions, CALL_TIMEOUT, NewNode, NodeAdmin},
     stateful_set::PodName,
@@ -67,7 +67,7 @@ impl NodeAdmin for NodeCommands<'_> {
         &self,
         client: &Client,
         node: &NewNode,
-        on_commit: impl FnOnce(Option<api::Committed>),
+        on_commit: impl FnOnce(Option<v1::Committed>),
     ) -> Result<u64, Failure> {
         let (ca, bundle) = (&self.args.operator.ca, Some(node.bundle.clone()));
         let (cluster, notes) = ((self.cluster, client), self.output.notes());

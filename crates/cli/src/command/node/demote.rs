@@ -1,7 +1,7 @@
 //! `chancery node demote`: turns a voter into a learner.
 
 use chancery_admin::{Failure, write::CommittedView};
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 use serde_json::json;
 
@@ -24,7 +24,7 @@ pub struct DemoteArgs {
 
 pub async fn run(args: &DemoteArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::DemoteRequest {
+    let request = v1::DemoteRequest {
         number: args.node,
         ..Default::default()
     };

@@ -10,7 +10,7 @@ use chancery_admin::{
 use chancery_admission::{
     JoinAnswer, JoinToken, NodeRequest, Root, SubjectName, contact_joining_node, host_of,
 };
-use chancery_client::{Client, RetryPolicy, api};
+use chancery_client::{Client, RetryPolicy, v1};
 use chancery_credential::PrincipalName;
 use chancery_provision::node::same_address;
 use clap::Args;
@@ -212,7 +212,7 @@ impl<'a> Invitation<'a> {
             let contacted = contact_joining_node(self.address(), answer).await;
             return Ok(contacted.map_err(|error| error.to_string()));
         };
-        let request = api::RelayJoinRequest {
+        let request = v1::RelayJoinRequest {
             address: self.address().to_owned(),
             answer: answer.unwrap_or_default().to_owned(),
             ..Default::default()

@@ -3,7 +3,6 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use api::node::Standing;
 use chancery_admin::{
     Failure, Kind,
     membership::{
@@ -16,7 +15,7 @@ use chancery_admin::{
     write::SECOND_PERSON_NEEDED,
 };
 use chancery_admission::{JoinAnswer, NodeRequest, SubjectName};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_provision::{
     add::{admit, note_shared_address},
     bundle::{bundle, check_root, load_root},
@@ -24,6 +23,7 @@ use chancery_provision::{
     workload_root::certify_after_join,
 };
 use clap::Args;
+use v1::node::Standing;
 
 use super::invitation::{Invitation, Invitee, InviteeArgs};
 use crate::{cluster_args::ClusterArgs, output::Output, write_args::ReasonArgs};
@@ -125,7 +125,7 @@ impl InviteArgs {
 /// The node number of the invitee, if an interrupted run already added it. Fails on a name clash.
 fn added_earlier(
     invitee: &Invitee,
-    nodes: &[api::Node],
+    nodes: &[v1::Node],
     output: Output,
 ) -> Result<Option<u64>, Failure> {
     let mut present = nodes.iter().filter(|it| it.standing() != Standing::Removed);
@@ -133,7 +133,7 @@ fn added_earlier(
         note_shared_address(nodes, &invitee.peer, output.notes());
         return Ok(None);
     };
-    let api::Node { number, name, .. } = node;
+    let v1::Node { number, name, .. } = node;
     let is_same = node.api_address == invitee.api && node.peer_address == invitee.peer;
     if node.standing() == Standing::Voter || !is_same {
         let taken = Failure::refused(format_args!("node {number} already has the name {name}"));
@@ -165,7 +165,7 @@ async fn add(
     invitation: &Invitation<'_>,
     request: &NodeRequest,
     output: Output,
-) -> Result<api::AddNodeResponse, Failure> {
+) -> Result<v1::AddNodeResponse, Failure> {
     let pending = match admit(client, &args.reason.request()?, request, args.check_only).await {
         Err(failure) if failure.reason == SECOND_PERSON_NEEDED => failure,
         added => return added,
@@ -195,9 +195,9 @@ async fn add(
 async fn is_approved(client: &Client, request: &NodeRequest) -> Result<bool, Failure> {
     // Read pending changes before nodes, because an approval atomically replaces the change with
     // the node.
-    let listed = client.send(api::ListPendingRequest::default()).await?;
+    let listed = client.send(v1::ListPendingRequest::default()).await?;
     let nodes = status(client).await?.nodes;
-    let is_added = |node: &api::Node| {
+    let is_added = |node: &v1::Node| {
         node.peer_public_key == request.peer_key().spki() && node.standing() != Standing::Removed
     };
     if nodes.iter().any(is_added) {

@@ -1,7 +1,7 @@
 //! `chancery node list`.
 
 use chancery_admin::Failure;
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -57,7 +57,7 @@ const COLUMNS: [Column; 10] = [
 ];
 
 pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
-    let request = api::StatusRequest {
+    let request = v1::StatusRequest {
         min_revision: args.read.min_revision(),
         ..Default::default()
     };
@@ -69,7 +69,7 @@ pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
         );
     }
     let leader = status.leader;
-    let view = |node: api::Node| NodeView {
+    let view = |node: v1::Node| NodeView {
         number: node.number,
         standing: standing(&node),
         leads: node.number == leader,
@@ -88,7 +88,7 @@ pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
     let shown: Vec<_> = status
         .nodes
         .into_iter()
-        .filter(|node| args.all || node.standing() != api::node::Standing::Removed)
+        .filter(|node| args.all || node.standing() != v1::node::Standing::Removed)
         .map(view)
         .collect();
     output.list(&shown, &COLUMNS)?;
@@ -101,12 +101,12 @@ pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-pub fn standing(node: &api::Node) -> &'static str {
-    match api::node::Standing::try_from(node.standing) {
-        Ok(api::node::Standing::Learner) => "learner",
-        Ok(api::node::Standing::Voter) => "voter",
-        Ok(api::node::Standing::Admitted) => "admitted",
-        Ok(api::node::Standing::Removed) => "removed",
+pub fn standing(node: &v1::Node) -> &'static str {
+    match v1::node::Standing::try_from(node.standing) {
+        Ok(v1::node::Standing::Learner) => "learner",
+        Ok(v1::node::Standing::Voter) => "voter",
+        Ok(v1::node::Standing::Admitted) => "admitted",
+        Ok(v1::node::Standing::Removed) => "removed",
         _ => "?",
     }
 }

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use chancery_admin::{Failure, membership::status, write::CommittedView};
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_provision::{add::not_written, bundle::Draft};
 use clap::Args;
 use serde::Serialize;
@@ -56,7 +56,7 @@ pub async fn run(args: &ReadmitArgs, output: Output) -> Result<(), Failure> {
     let nodes = status(&client).await?.nodes;
     check_request(nodes.iter().find(|node| node.number == args.node), &draft)?;
     let write = args.write.request()?;
-    let request = api::ReadmitNodeRequest {
+    let request = v1::ReadmitNodeRequest {
         number: args.node,
         peer_public_key: draft.request.peer_key().spki().to_vec(),
         ..Default::default()
@@ -92,7 +92,7 @@ pub async fn run(args: &ReadmitArgs, output: Output) -> Result<(), Failure> {
 
 /// Checks that the request has the name and the addresses of the node: only its keys may
 /// change.
-fn check_request(node: Option<&api::Node>, draft: &Draft) -> Result<(), Failure> {
+fn check_request(node: Option<&v1::Node>, draft: &Draft) -> Result<(), Failure> {
     let Some(node) = node else {
         return Err(Failure::refused("there is no node with that number")
             .next("run `chancery node list` to see the node numbers"));

@@ -10,7 +10,7 @@ use chancery_admin::{
     stop::interrupted,
     write::CommittedView,
 };
-use chancery_client::{Client, api::remove_node_request::Departure};
+use chancery_client::{Client, v1::remove_node_request::Departure};
 use clap::Args;
 use serde::Serialize;
 

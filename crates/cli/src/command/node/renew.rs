@@ -9,7 +9,7 @@ use std::{
 
 use chancery_admin::{Failure, membership::status};
 use chancery_admission::{Admission, AdmittedPeer, ChainStage, Root, SubjectName};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_credential::{NodeNumber, PeerPublicKey};
 use chancery_provision::{
     bundle::{as_of, check_root, load_root},
@@ -173,14 +173,14 @@ async fn name_present_nodes(admission: &mut Admission, client: &Client) -> Resul
     let others = others.filter(|node| {
         node.number != admission.node.0
             && node.pool.is_empty()
-            && node.standing() != api::node::Standing::Removed
+            && node.standing() != v1::node::Standing::Removed
     });
     admission.peers = others.map(peer).collect::<Result<_, _>>()?;
     admission.as_of = as_of(Some(&status.consistency_token))?;
     Ok(())
 }
 
-fn peer(node: api::Node) -> Result<AdmittedPeer, Failure> {
+fn peer(node: v1::Node) -> Result<AdmittedPeer, Failure> {
     Ok(AdmittedPeer {
         number: NodeNumber(node.number),
         name: node.name,

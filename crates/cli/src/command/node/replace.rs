@@ -16,7 +16,7 @@ use chancery_admin::{
     time::DurationArg,
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_provision::{
     add::{admit, not_written},
     bundle::Draft,
@@ -88,9 +88,9 @@ pub async fn run(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
     };
 
     let number = admitted(args, &client, &draft, &old, output).await?;
-    if old.standing() == api::node::Standing::Voter {
+    if old.standing() == v1::node::Standing::Voter {
         promote(&client, &args.write.options(), number, &mut deadline).await?;
-    } else if old.standing() != api::node::Standing::Removed {
+    } else if old.standing() != v1::node::Standing::Removed {
         caught_up(args, number, &mut deadline).await?;
     } else if !is_voter(&client, number).await? {
         output.note_always(&format!(
@@ -135,14 +135,15 @@ async fn admitted(
     args: &ReplaceArgs,
     client: &Client,
     draft: &Draft,
-    old: &api::Node,
+    old: &v1::Node,
     output: Output,
 ) -> Result<u64, Failure> {
     let status = status(client).await?;
     let key = draft.request.peer_key().spki();
-    let known = status.nodes.iter().find(|node| {
-        node.peer_public_key == key && node.standing() != api::node::Standing::Removed
-    });
+    let known = status
+        .nodes
+        .iter()
+        .find(|node| node.peer_public_key == key && node.standing() != v1::node::Standing::Removed);
     if known.is_some_and(|node| node.number == args.old) {
         return Err(
             Failure::usage("the join request belongs to the node that is being replaced").next(
@@ -173,19 +174,19 @@ async fn admitted(
 
 async fn is_voter(client: &Client, number: u64) -> Result<bool, Failure> {
     let nodes = status(client).await?.nodes;
-    Ok((nodes.iter()).any(|it| it.number == number && it.standing() == api::node::Standing::Voter))
+    Ok((nodes.iter()).any(|it| it.number == number && it.standing() == v1::node::Standing::Voter))
 }
 
 /// Waits until the leader reports that a learner has caught up.
 async fn caught_up(args: &ReplaceArgs, node: u64, deadline: &mut Deadline) -> Result<(), Failure> {
     loop {
         let what = match reported_by_leader(args, node).await? {
-            Some(api::Node {
+            Some(v1::Node {
                 lag: Some(lag),
                 heard_ms: Some(heard_ms),
                 ..
             }) if lag <= CAUGHT_UP && heard_ms <= HEARD_MS => return Ok(()),
-            Some(api::Node {
+            Some(v1::Node {
                 lag: Some(lag),
                 heard_ms: Some(_),
                 ..
@@ -204,7 +205,7 @@ async fn caught_up(args: &ReplaceArgs, node: u64, deadline: &mut Deadline) -> Re
 }
 
 /// The leader's report about a node; `None` when the leader does not answer.
-async fn reported_by_leader(args: &ReplaceArgs, node: u64) -> Result<Option<api::Node>, Failure> {
+async fn reported_by_leader(args: &ReplaceArgs, node: u64) -> Result<Option<v1::Node>, Failure> {
     let clients = args.cluster.client_per_node(STATUS_TIMEOUT)?;
     let answers = join_all(clients.iter().map(|(_, client)| status(client))).await;
     let leading = answers

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::{Failure, Kind, last_error, membership::upgrade_note, time::DurationArg};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use futures::future::join_all;
 use serde::Serialize;
 
@@ -37,9 +37,9 @@ struct SnapshotView {
     progress: String,
 }
 
-impl From<api::SnapshotProgress> for SnapshotView {
-    fn from(progress: api::SnapshotProgress) -> Self {
-        let api::SnapshotProgress {
+impl From<v1::SnapshotProgress> for SnapshotView {
+    fn from(progress: v1::SnapshotProgress) -> Self {
+        let v1::SnapshotProgress {
             rows,
             of_rows,
             bytes,
@@ -130,7 +130,7 @@ pub async fn run(cluster: &ClusterArgs, output: Output) -> Result<(), Failure> {
 struct Answer {
     view: StatusView,
     /// The cluster's node list, as the responding node reports it.
-    nodes: Vec<api::Node>,
+    nodes: Vec<v1::Node>,
     failure: Option<Failure>,
 }
 
@@ -163,7 +163,7 @@ fn complete(answers: &mut [Answer]) {
 }
 
 async fn ask(endpoint: &str, client: &Client) -> Answer {
-    let answer = client.send(api::StatusRequest::default()).await;
+    let answer = client.send(v1::StatusRequest::default()).await;
     let endpoint = endpoint.to_owned();
     match answer {
         Ok(mut status) => Answer {
@@ -194,7 +194,7 @@ async fn ask(endpoint: &str, client: &Client) -> Answer {
     }
 }
 
-fn node_status(status: api::StatusResponse) -> NodeStatus {
+fn node_status(status: v1::StatusResponse) -> NodeStatus {
     let this = status.nodes.iter().find(|node| node.number == status.node);
     NodeStatus {
         node: status.node,

@@ -1,7 +1,7 @@
 //! `chancery node transfer`: makes another voter the leader.
 
 use chancery_admin::{Failure, write::CommittedView};
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
 
@@ -37,7 +37,7 @@ const COLUMNS: [Column; 3] = [
 
 pub async fn run(args: &TransferArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::TransferRequest {
+    let request = v1::TransferRequest {
         number: args.node.unwrap_or(0),
         ..Default::default()
     };

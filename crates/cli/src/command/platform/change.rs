@@ -2,7 +2,7 @@
 //! provider, so a rule that is not sent again is removed.
 
 use chancery_admin::Failure;
-use chancery_client::api;
+use chancery_client::v1;
 
 use super::rule;
 
@@ -20,12 +20,12 @@ pub enum Mode {
 
 /// Merges `new` into the existing identity provider, according to `mode`.
 pub fn combine(
-    present: &api::Platform,
-    new: api::Platform,
+    present: &v1::Platform,
+    new: v1::Platform,
     mode: Mode,
-) -> Result<api::Platform, Failure> {
-    let is_edit = |rule: &api::PlatformRule| {
-        let is_related = |old: &api::PlatformRule| {
+) -> Result<v1::Platform, Failure> {
+    let is_edit = |rule: &v1::PlatformRule| {
+        let is_related = |old: &v1::PlatformRule| {
             old.agent == rule.agent || (old.claims == rule.claims && !rule.claims.is_empty())
         };
         present.rules.iter().any(is_related)
@@ -44,7 +44,7 @@ pub fn combine(
 }
 
 /// The existing identity provider, with the rules and settings of `new` added.
-fn add(present: &api::Platform, new: api::Platform) -> Result<api::Platform, Failure> {
+fn add(present: &v1::Platform, new: v1::Platform) -> Result<v1::Platform, Failure> {
     if new.issuer != present.issuer {
         return Err(Failure::usage(format_args!(
             "identity provider {} already exists with a different issuer, {}; nothing was changed",
@@ -66,7 +66,7 @@ fn add(present: &api::Platform, new: api::Platform) -> Result<api::Platform, Fai
         true => present.clone(),
         false => new,
     };
-    Ok(api::Platform {
+    Ok(v1::Platform {
         name: new.name,
         issuer: new.issuer,
         audience: or_present(new.audience, &present.audience),
@@ -80,15 +80,15 @@ fn add(present: &api::Platform, new: api::Platform) -> Result<api::Platform, Fai
 }
 
 /// The present rules that are not among `new`, as text.
-pub fn removed_rules(present: &api::Platform, new: &[api::PlatformRule]) -> Vec<String> {
+pub fn removed_rules(present: &v1::Platform, new: &[v1::PlatformRule]) -> Vec<String> {
     let rules = present.rules.iter();
     let removed = rules.filter(|old| !new.iter().any(|rule| is_same(old, rule)));
     removed.map(rule::text).collect()
 }
 
 /// Whether two rules are equal, ignoring instance lifetimes and the order of their lists.
-fn is_same(one: &api::PlatformRule, other: &api::PlatformRule) -> bool {
-    let normal = |rule: &api::PlatformRule| {
+fn is_same(one: &v1::PlatformRule, other: &v1::PlatformRule) -> bool {
+    let normal = |rule: &v1::PlatformRule| {
         let mut rule = rule.clone();
         rule.instance_lasts = None;
         if let Some(people) = &mut rule.people {
@@ -108,13 +108,13 @@ mod tests {
     use super::*;
 
     /// Builds an identity provider with one rule for each pair of agent and `sub` value.
-    fn platform(rules: &[(&str, &str)]) -> api::Platform {
-        let rule = |(agent, sub): &(&str, &str)| api::PlatformRule {
+    fn platform(rules: &[(&str, &str)]) -> v1::Platform {
+        let rule = |(agent, sub): &(&str, &str)| v1::PlatformRule {
             agent: (*agent).to_owned(),
             claims: [("sub".to_owned(), (*sub).to_owned())].into(),
             ..api::PlatformRule::default()
         };
-        api::Platform {
+        v1::Platform {
             rules: rules.iter().map(rule).collect(),
             ..api::Platform::default()
         }
@@ -135,7 +135,7 @@ mod tests {
 
     #[test]
     fn adding_rules_keeps_existing_rules_and_settings_and_requires_the_same_issuer() {
-        let reviewed = |rules| api::Platform {
+        let reviewed = |rules| v1::Platform {
             review_url: "https://api.example".to_owned(),
             ..platform(rules)
         };
@@ -143,6 +143,6 @@ mod tests {
         let put = combine(&present, more.clone(), Mode::Add).unwrap();
         assert_eq!(put, reviewed(&[("a", "1"), ("b", "2")]));
         let issuer = "https://other.example".to_owned();
-        assert!(combine(&present, api::Platform { issuer, ..more }, Mode::Add).is_err());
+        assert!(combine(&present, v1::Platform { issuer, ..more }, Mode::Add).is_err());
     }
 }

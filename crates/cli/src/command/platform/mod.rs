@@ -13,7 +13,7 @@ use std::path::PathBuf;
 use chancery_admin::{Failure, caller::who_am_i, person::person_id, write::CommittedView};
 use chancery_client::{
     Client, PlatformAccess,
-    api::{self, platform::Keys},
+    v1::{self, platform::Keys},
 };
 use clap::Subcommand;
 use serde::Serialize;
@@ -174,7 +174,7 @@ impl PlatformCommand {
                     let server = server.trim_end_matches('/');
                     format!("{server}/apis/authentication.k8s.io/v1/tokenreviews")
                 });
-                let more = review.map(|review_url| api::Platform {
+                let more = review.map(|review_url| v1::Platform {
                     review_url,
                     ..Default::default()
                 });
@@ -209,7 +209,7 @@ impl PlatformCommand {
             }
             Self::People(args) => {
                 let rules = args.people.iter().map(|people| people.0.clone()).collect();
-                let more = Some(api::Platform {
+                let more = Some(v1::Platform {
                     tenant: args.tenant.clone(),
                     account_claim: args.account_claim.clone(),
                     ..Default::default()
@@ -244,7 +244,7 @@ async fn put(
     name: &str,
     issuer: &str,
     rules: Vec<Rule>,
-    settings: Option<api::Platform>,
+    settings: Option<v1::Platform>,
     trust: &TrustArgs,
     output: Output,
 ) -> Result<(), Failure> {
@@ -264,7 +264,7 @@ async fn put(
         (Some(url), None) => Some(Keys::KeysUrl(url.clone())),
         (None, None) => None,
     };
-    let mut platform = api::Platform {
+    let mut platform = v1::Platform {
         name: name.to_owned(),
         issuer: issuer.to_owned(),
         audience: trust.audience.clone().unwrap_or_default(),
@@ -289,7 +289,7 @@ async fn put(
             );
         }
     }
-    let request = api::PutPlatformRequest {
+    let request = v1::PutPlatformRequest {
         platform: Some(platform),
         ..Default::default()
     };
@@ -334,8 +334,8 @@ async fn put(
 }
 
 /// The identity provider with this name, if any.
-async fn present(client: &Client, name: &str) -> Result<Option<api::Platform>, Failure> {
-    let listed = client.send(api::ListPlatformsRequest::default());
+async fn present(client: &Client, name: &str) -> Result<Option<v1::Platform>, Failure> {
+    let listed = client.send(v1::ListPlatformsRequest::default());
     let mut platforms = (listed.await?.platforms.into_iter()).filter_map(|it| it.platform);
     Ok(platforms.find(|platform| platform.name == name))
 }
@@ -354,12 +354,12 @@ fn show_change(
     output.record(&view, &CHANGED_COLUMNS)
 }
 
-fn message(rule: &Rule, domain: &str) -> api::PlatformRule {
+fn message(rule: &Rule, domain: &str) -> v1::PlatformRule {
     let id = |name: &str| match name.starts_with("spiffe://") {
         true => name.to_owned(),
         false => format!("spiffe://{domain}/{}", name.trim_start_matches('/')),
     };
-    api::PlatformRule {
+    v1::PlatformRule {
         claims: rule.claims.clone().into_iter().collect(),
         agent: match rule.operators {
             Some(_) => rule.agent.clone(),
@@ -367,7 +367,7 @@ fn message(rule: &Rule, domain: &str) -> api::PlatformRule {
         },
         like: rule.like.as_deref().map(id).unwrap_or_default(),
         instance_lasts: rule.lasts.and_then(|duration| duration.0.try_into().ok()),
-        people: rule.people.as_ref().map(|people| api::People {
+        people: rule.people.as_ref().map(|people| v1::People {
             grant_set: people.grant_set.clone(),
             agents: people.agents.iter().map(|agent| id(agent)).collect(),
         }),
@@ -386,12 +386,12 @@ fn access(args: &AccessArgs) -> Result<(), Failure> {
 }
 
 async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
-    let request = api::ListPlatformsRequest {
+    let request = v1::ListPlatformsRequest {
         min_revision: args.read.min_revision(),
         ..Default::default()
     };
     let listed = args.cluster.client()?.send(request).await?;
-    let view = |status: api::PlatformStatus| {
+    let view = |status: v1::PlatformStatus| {
         let platform = status.platform.unwrap_or_default();
         PlatformView {
             rules: platform.rules.iter().map(rule::text).collect(),
@@ -410,9 +410,9 @@ async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
 
 async fn rebind(args: &RebindArgs, output: Output) -> Result<(), Failure> {
     let (client, write) = (args.cluster.client()?, args.write.request()?);
-    let platforms = client.send(api::ListPlatformsRequest::default()).await?;
+    let platforms = client.send(v1::ListPlatformsRequest::default()).await?;
     let people = args.people.iter().map(|it| person_id(&platforms, it));
-    let request = api::ReleaseNamesRequest {
+    let request = v1::ReleaseNamesRequest {
         platform: args.name.clone(),
         people: people.collect::<Result<_, _>>()?,
         everyone: args.everyone,
@@ -432,7 +432,7 @@ async fn rebind(args: &RebindArgs, output: Output) -> Result<(), Failure> {
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let write = args.write.request()?;
-    let request = api::RemovePlatformRequest {
+    let request = v1::RemovePlatformRequest {
         name: args.name.clone(),
         ..Default::default()
     };

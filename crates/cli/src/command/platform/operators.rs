@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_server::escape_address;
 use clap::ValueEnum as _;
 
@@ -19,7 +19,7 @@ impl FromStr for OperatorRule {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let (mut rule, rest) = begin(text)?;
-        let mut operators = api::OperatorRule::default();
+        let mut operators = v1::OperatorRule::default();
         for word in rest {
             match word.split_once('=') {
                 Some(("role", role)) => {

@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, str::FromStr};
 
 use chancery_admin::time::DurationArg;
-use chancery_client::api;
+use chancery_client::v1;
 
 use crate::command::operator::role_name;
 
@@ -18,7 +18,7 @@ pub struct Rule {
     /// Set if the rule identifies people on whose behalf agents act.
     pub people: Option<People>,
     /// Set if the rule signs in operators.
-    pub operators: Option<api::OperatorRule>,
+    pub operators: Option<v1::OperatorRule>,
 }
 
 /// Which agents may act on behalf of the people that a rule matches, and with which grant set.
@@ -183,7 +183,7 @@ impl FromStr for Jobs {
 }
 
 /// Formats a rule in command-line syntax, such as `billing /kubernetes.io/namespace=prod`.
-pub fn text(rule: &api::PlatformRule) -> String {
+pub fn text(rule: &v1::PlatformRule) -> String {
     let mut claims: Vec<_> = rule.claims.iter().collect();
     claims.sort();
     let mut text = rule.agent.clone();

@@ -9,7 +9,7 @@ use chancery_admin::{
     Failure,
     time::{DurationArg, instant},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_credential::PrincipalName;
 use clap::{Args, Subcommand};
 use serde::Serialize;
@@ -72,7 +72,7 @@ impl LimitArgs {
         &self,
         name: &PrincipalName,
         create: bool,
-    ) -> Result<api::PutPoolRequest, Failure> {
+    ) -> Result<v1::PutPoolRequest, Failure> {
         if create && (self.max_size.is_none() || self.networks.is_empty()) {
             return Err(Failure::usage("a pool needs a maximum size and a network")
                 .next("add --max-size NUMBER and --network CIDR"));
@@ -81,7 +81,7 @@ impl LimitArgs {
             .remove_after
             .map(|it| it.whole_seconds("--remove-after"))
             .transpose()?;
-        Ok(api::PutPoolRequest {
+        Ok(v1::PutPoolRequest {
             name: name.to_string(),
             create,
             max_size: self.max_size,
@@ -144,8 +144,8 @@ const COLUMNS: [Column; 8] = [
     ("certificate expires", "/certificate_expires"),
 ];
 
-impl From<api::Pool> for PoolView {
-    fn from(pool: api::Pool) -> Self {
+impl From<v1::Pool> for PoolView {
+    fn from(pool: v1::Pool) -> Self {
         let secrets = pool.secrets.iter();
         Self {
             replicas: secrets.clone().map(|it| it.replicas).sum(),
@@ -175,7 +175,7 @@ impl PoolCommand {
             Self::Create(args) => secret::create(args, output).await,
             Self::Serve(args) => serve::run(args).await,
             Self::List(args) => {
-                let request = api::ListPoolsRequest {
+                let request = v1::ListPoolsRequest {
                     min_revision: args.read.min_revision(),
                 };
                 let pools = args.cluster.client()?.send(request).await?.pools;
@@ -201,7 +201,7 @@ impl PoolCommand {
 }
 
 async fn put(
-    request: api::PutPoolRequest,
+    request: v1::PutPoolRequest,
     write: &WriteArgs,
     cluster: &ClusterArgs,
     output: Output,
@@ -213,7 +213,7 @@ async fn put(
 
 async fn remove(args: &RemoveArgs, output: Output) -> Result<(), Failure> {
     let (write, client) = (args.write.request()?, args.cluster.client()?);
-    let request = api::RemovePoolRequest {
+    let request = v1::RemovePoolRequest {
         name: args.name.to_string(),
         compromised: args.compromised,
         ..Default::default()

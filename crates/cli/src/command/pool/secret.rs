@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use chancery_admin::{Failure, Kind, new_file::check_is_new, write::SECOND_PERSON_NEEDED};
 use chancery_admission::{PoolSecretFile, SubjectName};
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_credential::PrincipalName;
 use chancery_files::managed::write_new_private;
 use chancery_provision::{
@@ -80,7 +80,7 @@ pub async fn create(args: &CreateArgs, output: Output) -> Result<(), Failure> {
 }
 
 pub async fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> {
-    add(args, api::PutPoolRequest::default(), output).await?;
+    add(args, v1::PutPoolRequest::default(), output).await?;
     output.note(&format!(
         "\nnext: give `{}` to the pool's machines, and restart the replicas a few at a time. Then run\n  chancery pool retire-secret {}",
         args.secret.display(),
@@ -93,7 +93,7 @@ pub async fn replace(args: &ReplaceArgs, output: Output) -> Result<(), Failure> 
 /// already written the file, reuses it.
 async fn add(
     args: &ReplaceArgs,
-    request: api::PutPoolRequest,
+    request: v1::PutPoolRequest,
     output: Output,
 ) -> Result<(), Failure> {
     let (path, root, client) = (&args.secret, load_root(&args.ca)?, args.cluster.client()?);
@@ -179,7 +179,7 @@ pub async fn retire(args: &RetireArgs, output: Output) -> Result<(), Failure> {
         }
         _ => {}
     }
-    let request = api::PutPoolRequest {
+    let request = v1::PutPoolRequest {
         name: args.name.to_string(),
         retire_previous_secret: true,
         ..Default::default()

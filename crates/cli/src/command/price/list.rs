@@ -5,7 +5,7 @@ use chancery_budget::{
     Unit,
     prices::{ITEMS, Prices, Rate, item_name, item_scale},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -60,7 +60,7 @@ pub(super) async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> 
             .models;
         if let Some(name) = &args.model {
             let prices = Prices::new(&models).map_err(Failure::local)?;
-            models = Vec::from_iter(prices.find(name).map(|it| api::ModelPrice::clone(it)));
+            models = Vec::from_iter(prices.find(name).map(|it| v1::ModelPrice::clone(it)));
         }
         for model in &models {
             views.extend(
@@ -88,7 +88,7 @@ pub(super) async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> 
     Ok(())
 }
 
-fn view(connection: &str, model: &api::ModelPrice, rate: &api::PriceRate, output: Output) -> Value {
+fn view(connection: &str, model: &v1::ModelPrice, rate: &v1::PriceRate, output: Output) -> Value {
     let prices = Rate::of(rate);
     let key = |item| item_name(item).replace('-', "_");
     let minute = rate.from_second_of_day / 60;

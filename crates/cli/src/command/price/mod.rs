@@ -13,7 +13,7 @@ use chancery_admin::{
     price::{Stored, is_covered_only_by_prices},
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 
@@ -145,7 +145,7 @@ async fn store(
     client: &Client,
     write: &WriteRequest,
     stored: &Stored,
-    next: api::PriceList,
+    next: v1::PriceList,
     output: Output,
 ) -> Result<ChangeView, Failure> {
     let mut view = ChangeView {

@@ -16,7 +16,7 @@ use chancery_budget::{
         item_name,
     },
 };
-use chancery_client::api::{self, PriceItem as Item};
+use chancery_client::v1::{self, PriceItem as Item};
 use clap::Args;
 
 use super::{ChangeView, store};
@@ -121,7 +121,7 @@ pub(super) async fn run(args: &SetArgs, output: Output) -> Result<ChangeView, Fa
     let notes = model
         .map(|model| left_out(model, &overlay))
         .unwrap_or_default();
-    let is_other = |it: &api::PriceRate| {
+    let is_other = |it: &v1::PriceRate| {
         (&it.service_tier, it.min_context) != (&overlay.service_tier, overlay.min_context)
     };
     let has_other_tiers =
@@ -138,8 +138,8 @@ pub(super) async fn run(args: &SetArgs, output: Output) -> Result<ChangeView, Fa
 }
 
 /// Says what the cache costs if the command sets the input's price and not the cache's.
-fn left_out(model: &api::ModelPrice, overlay: &Overlay) -> Vec<String> {
-    let is_set = |it: &&api::PriceRate| {
+fn left_out(model: &v1::ModelPrice, overlay: &Overlay) -> Vec<String> {
+    let is_set = |it: &&v1::PriceRate| {
         (&it.service_tier, it.min_context) == (&overlay.service_tier, overlay.min_context)
             && it.starts_at <= now()
     };

@@ -2,7 +2,7 @@
 
 use chancery_admin::{ClusterAccess, Failure, pages};
 use chancery_calls::Head;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_credential::{Lineage, NodeNumber};
 use chancery_records::{CommittedHead, RecordsHead, SumsHead};
 
@@ -25,7 +25,7 @@ async fn heads_of(
     until_ms: Option<u64>,
 ) -> Result<Vec<CommittedHead>, Failure> {
     let client = cluster.client()?;
-    let request = api::ListHistoryRequest {
+    let request = v1::ListHistoryRequest {
         command: command.to_owned(),
         via: node,
         until_ms: until_ms.unwrap_or(0),
@@ -42,7 +42,7 @@ async fn heads_of(
     Ok(heads)
 }
 
-fn noted(entry: &api::HistoryEntry) -> Option<CommittedHead> {
+fn noted(entry: &v1::HistoryEntry) -> Option<CommittedHead> {
     let head = entry.records_head.as_ref()?;
     Some(CommittedHead {
         head: RecordsHead {

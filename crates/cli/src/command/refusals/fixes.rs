@@ -20,7 +20,7 @@ use chancery_admin::{
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
 use chancery_client::{
     Client,
-    api::{self, budget_key::Subject},
+    v1::{self, budget_key::Subject},
 };
 use chancery_connection::{AUDIENCE_PREFIX, account::now_ms, digest, rule_from_message};
 use chancery_console::{Remedy, remedy};
@@ -175,7 +175,7 @@ async fn hosts(run: &LocalRun) -> Vec<Refusal> {
 async fn held_calls(run: &LocalRun, client: &Client) -> Result<Vec<Refusal>, Failure> {
     let mut calls = held_call::list(client, false).await?;
     calls.retain(|it| it.instance == run.instance && it.agent == run.agent);
-    let refusal = |call: api::HeldCall| {
+    let refusal = |call: v1::HeldCall| {
         let cause = Cause::HeldCall { call: call.number };
         let what = format!("Held call to {}: {}", call.connection, call.summary);
         match call.cannot_approve.is_empty() {
@@ -194,8 +194,8 @@ async fn failed_calls(
     run: &LocalRun,
     client: &Client,
     notes: Notes,
-) -> Result<Vec<api::DetailedRecord>, Failure> {
-    let mut query = api::ListCallsRequest {
+) -> Result<Vec<v1::DetailedRecord>, Failure> {
+    let mut query = v1::ListCallsRequest {
         principal: run.agent.clone(),
         since_ms: run.started_ms,
         page_size: 2_000,
@@ -203,7 +203,7 @@ async fn failed_calls(
     };
     let mut found = Vec::new();
     for _ in 0..MAX_PAGES {
-        let page = digest::search(client, query.clone(), api::CallFilter::default()).await?;
+        let page = digest::search(client, query.clone(), v1::CallFilter::default()).await?;
         found.extend(page.records.into_iter().filter(|it| {
             (it.token.as_ref()).is_some_and(|it| it.instance == run.instance)
                 && (!reason_of(it).is_empty() || has_rejected_key(it))
@@ -222,7 +222,7 @@ async fn failed_calls(
 
 /// The reason code with which a call was refused, or with which an exhausted budget cut off its
 /// response. Empty if neither happened.
-fn reason_of(record: &api::DetailedRecord) -> &str {
+fn reason_of(record: &v1::DetailedRecord) -> &str {
     let refused = record.calls.as_ref().map(|it| &it.reason);
     let cut = record.details.as_ref().map(|it| &it.error);
     (refused.filter(|it| !it.is_empty()))
@@ -230,13 +230,13 @@ fn reason_of(record: &api::DetailedRecord) -> &str {
         .map_or("", String::as_str)
 }
 
-fn has_rejected_key(record: &api::DetailedRecord) -> bool {
+fn has_rejected_key(record: &v1::DetailedRecord) -> bool {
     (record.details.as_ref()).is_some_and(|it| it.status == 401 && !it.is_anonymous)
 }
 
 /// Whether `local`, which the run recorded, and `record`, from the call log, may describe the same
 /// refusal.
-fn is_alike(local: &Intervention, record: &api::DetailedRecord) -> bool {
+fn is_alike(local: &Intervention, record: &v1::DetailedRecord) -> bool {
     let logged = record.details.as_ref().and_then(|it| it.operations.first());
     let logged = logged.map_or("", |it| &it.name);
     !local.reason.is_empty()
@@ -246,8 +246,8 @@ fn is_alike(local: &Intervention, record: &api::DetailedRecord) -> bool {
 
 /// Whether one of the agent's grants (`held`) already allows everything that `grant` would. A rule
 /// that requires approval counts as allowing its calls.
-fn covers(held: &[api::Grant], grant: &str) -> bool {
-    let rules = |grant: &api::Grant| {
+fn covers(held: &[v1::Grant], grant: &str) -> bool {
+    let rules = |grant: &v1::Grant| {
         let rules = grant.tool_calls.iter().filter_map(rule_from_message);
         Vec::from_iter(rules.map(|it| it.with_approval(false)))
     };
@@ -332,7 +332,7 @@ async fn calls(
         let own = [run.agent.as_str(), payer].map(|it| (it.to_owned(), String::new()));
         let shared = agent.owners.into_iter().map(|it| (String::new(), it));
         for (agent, owner) in own.into_iter().chain(shared) {
-            let request = api::ListBudgetsRequest {
+            let request = v1::ListBudgetsRequest {
                 agent,
                 owner,
                 ..Default::default()
@@ -348,7 +348,7 @@ async fn calls(
     Ok(found)
 }
 
-fn unpriced(connection: &str, record: &api::DetailedRecord) -> Refusal {
+fn unpriced(connection: &str, record: &v1::DetailedRecord) -> Refusal {
     let operations = record.details.iter().flat_map(|it| &it.operations);
     // Put the model's name in the suggested `price set` command only if it has no special
     // characters. A name with `*` would set the price of other models too.
@@ -370,7 +370,7 @@ fn unpriced(connection: &str, record: &api::DetailedRecord) -> Refusal {
 
 /// Suggests a command that raises this budget. `None` unless the budget is exhausted and applies to
 /// one of `connections`.
-fn raise(status: &api::BudgetStatus, agent: &str, connections: &[&str]) -> Option<Refusal> {
+fn raise(status: &v1::BudgetStatus, agent: &str, connections: &[&str]) -> Option<Refusal> {
     let budget = status.budget.as_ref()?;
     let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
     (is_exhausted(status) && connections.contains(&&*key.connection)).then_some(())?;

@@ -13,7 +13,7 @@ use chancery_admin::{
     pages,
     time::{DurationArg, Moment, instant, now},
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use clap::Args;
 use futures::{StreamExt, TryStreamExt, stream};
 use serde::Serialize;
@@ -93,7 +93,7 @@ struct ReviewView {
     #[serde(skip)]
     is_idle: bool,
     #[serde(skip)]
-    registered: api::Agent,
+    registered: v1::Agent,
 }
 
 #[derive(Serialize)]
@@ -168,7 +168,7 @@ pub async fn run(args: &ReviewArgs, output: Output) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn selected(client: &Client, args: &ReviewArgs) -> Result<Vec<api::Agent>, Failure> {
+async fn selected(client: &Client, args: &ReviewArgs) -> Result<Vec<v1::Agent>, Failure> {
     if let Some(agent) = &args.agent {
         return Ok(vec![get_agent(client, agent, String::new()).await?]);
     }
@@ -210,8 +210,8 @@ fn basis_notes(views: &[ReviewView]) -> Vec<String> {
 }
 
 /// All agents of an owner.
-pub async fn of_owner(client: &Client, owner: &str) -> Result<Vec<api::Agent>, Failure> {
-    let request = api::ListRequest {
+pub async fn of_owner(client: &Client, owner: &str) -> Result<Vec<v1::Agent>, Failure> {
+    let request = v1::ListRequest {
         owner: owner.to_owned(),
         page_size: PAGE,
         ..api::ListRequest::default()
@@ -224,10 +224,10 @@ pub async fn of_owner(client: &Client, owner: &str) -> Result<Vec<api::Agent>, F
 async fn review(
     client: &Client,
     onward: &OnwardRules,
-    agent: api::Agent,
+    agent: v1::Agent,
     since: u64,
 ) -> Result<(Option<ReviewView>, u64), Failure> {
-    let request = api::ListActivityRequest {
+    let request = v1::ListActivityRequest {
         agent: (agent.spec.as_ref()).map_or_else(String::new, |spec| spec.id.clone()),
         ..api::ListActivityRequest::default()
     };
@@ -247,7 +247,7 @@ async fn review(
 }
 
 impl ReviewView {
-    fn of(agent: api::Agent, activity: &api::AgentActivity, since: u64, now: u64) -> Self {
+    fn of(agent: v1::Agent, activity: &v1::AgentActivity, since: u64, now: u64) -> Self {
         let grants = agent.spec.iter().flat_map(|spec| &spec.grants);
         let verdicts = grants.map(|grant| GrantVerdict {
             grant: as_typed(grant),
@@ -279,7 +279,7 @@ impl ReviewView {
     }
 }
 
-fn as_typed(grant: &api::Grant) -> String {
+fn as_typed(grant: &v1::Grant) -> String {
     GrantView::from(grant.clone()).to_string()
 }
 
@@ -312,27 +312,27 @@ mod tests {
 
     #[test]
     fn the_review_shows_whether_each_verdict_is_based_on_calls_or_mints() {
-        let grant = |audience: &str| api::Grant {
+        let grant = |audience: &str| v1::Grant {
             audience: audience.to_owned(),
             ..api::Grant::default()
         };
-        let agent = api::Agent {
-            spec: Some(api::AgentSpec {
+        let agent = v1::Agent {
+            spec: Some(v1::AgentSpec {
                 grants: vec![grant("ledger"), grant("mail")],
                 ..api::AgentSpec::default()
             }),
             ..api::Agent::default()
         };
-        let entry = |kind: &str, name: &str| api::AgentUse {
+        let entry = |kind: &str, name: &str| v1::AgentUse {
             kind: kind.to_owned(),
             name: name.to_owned(),
             first_at: Some(1),
             last_at: Some(90),
             ..api::AgentUse::default()
         };
-        let activity = api::AgentActivity {
+        let activity = v1::AgentActivity {
             agent: "billing".to_owned(),
-            calls: Some(api::CallActivity {
+            calls: Some(v1::CallActivity {
                 last_at: 60,
                 ..api::CallActivity::default()
             }),

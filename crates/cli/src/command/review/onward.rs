@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use chancery_admin::{Failure, evidence::covers, grant::audience};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_credential::OnwardRule;
 
 /// The cluster's onward rules, as pairs of audiences. The service of the first audience may call
@@ -17,7 +17,7 @@ impl OnwardRules {
     pub async fn read(client: &Client) -> Result<Self, Failure> {
         let mut all = Self::default();
         for it in client
-            .send(api::ListAudiencesRequest::default())
+            .send(v1::ListAudiencesRequest::default())
             .await?
             .audiences
         {
@@ -37,8 +37,8 @@ impl OnwardRules {
     /// used since `since`. Each such grant gets an entry in `uses`, dated `now`.
     pub fn add_uses(
         &self,
-        grants: &[api::Grant],
-        uses: &mut Vec<api::AgentUse>,
+        grants: &[v1::Grant],
+        uses: &mut Vec<v1::AgentUse>,
         since: u64,
         now: u64,
     ) {
@@ -66,7 +66,7 @@ impl OnwardRules {
             // Insert at the front, because the review reads only the first entry for each grant.
             uses.insert(
                 0,
-                api::AgentUse {
+                v1::AgentUse {
                     kind,
                     name,
                     first_at: now,
@@ -97,7 +97,7 @@ mod tests {
                 .unwrap()
                 .0
         });
-        let minted = |name: &str, at| api::AgentUse {
+        let minted = |name: &str, at| v1::AgentUse {
             kind: "grant".to_owned(),
             name: name.to_owned(),
             last_at: Some(at),

@@ -13,7 +13,7 @@ use chancery_admin::{
     plain::{plain, plain_json},
     time::instant,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -31,13 +31,13 @@ struct ProposalView {
     proposed: Vec<String>,
     warnings: BTreeSet<String>,
     #[serde(skip)]
-    spec: api::AgentSpec,
+    spec: v1::AgentSpec,
 }
 
 pub async fn run(
     client: &Client,
     onward: &OnwardRules,
-    agents: Vec<api::Agent>,
+    agents: Vec<v1::Agent>,
     since_ms: u64,
     output: Output,
 ) -> Result<(), Failure> {
@@ -64,14 +64,14 @@ async fn review(
     client: &Client,
     onward: &OnwardRules,
     registry: &Registry,
-    spec: api::AgentSpec,
+    spec: v1::AgentSpec,
     since_ms: u64,
 ) -> Result<ProposalView, Failure> {
     let mut evidence = Evidence::default();
     evidence
         .read(
             client,
-            api::ListCallsRequest {
+            v1::ListCallsRequest {
                 principal: spec.id.clone(),
                 since_ms,
                 ..api::ListCallsRequest::default()
@@ -79,7 +79,7 @@ async fn review(
         )
         .await?;
     let activity = client
-        .send(api::ListActivityRequest {
+        .send(v1::ListActivityRequest {
             agent: spec.id.clone(),
             ..api::ListActivityRequest::default()
         })
@@ -111,9 +111,9 @@ async fn review(
 
 fn narrow(
     catalog: &Catalog,
-    grants: &[api::Grant],
+    grants: &[v1::Grant],
     evidence: &Evidence,
-    uses: &[api::AgentUse],
+    uses: &[v1::AgentUse],
     since: u64,
 ) -> Result<ProposedGrants, Failure> {
     let (mut all, now) = (ProposedGrants::default(), now());
@@ -169,7 +169,7 @@ fn narrow(
 /// The agent's whole entry, because `apply` resets what an entry omits, except keys and budgets.
 fn entry(view: &ProposalView) -> String {
     // Every field is named, so that a new one does not compile unless it is kept.
-    let api::AgentSpec {
+    let v1::AgentSpec {
         id,
         owners,
         grant_sets,
@@ -245,9 +245,9 @@ mod tests {
             current: Vec::new(),
             proposed: vec!["connection:a tool=b tool=c(d=e)".to_owned()],
             warnings: ["x\n[complete]".to_owned()].into(),
-            spec: api::AgentSpec {
+            spec: v1::AgentSpec {
                 id: "a".to_owned(),
-                limits: Some(api::Limits {
+                limits: Some(v1::Limits {
                     rate: 5,
                     people_only: Some(true),
                     any_tenant: Some(true),

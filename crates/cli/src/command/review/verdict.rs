@@ -1,6 +1,6 @@
 //! Decides whether a grant was used, from calls if they are reported and otherwise from mints.
 
-use chancery_client::api;
+use chancery_client::v1;
 use serde::Serialize;
 
 /// The maximum lifetime of a token, in seconds.
@@ -24,7 +24,7 @@ pub struct Verdict {
 impl Verdict {
     /// Decides whether the grant for `audience` was used. Times are in seconds since the Unix
     /// epoch.
-    pub fn of(audience: &str, uses: &[api::AgentUse], since: u64, now: u64) -> Self {
+    pub fn of(audience: &str, uses: &[v1::AgentUse], since: u64, now: u64) -> Self {
         let find = |kind: &str| (uses.iter()).find(|it| it.kind == kind && it.name == audience);
         let grant = find("grant").cloned().unwrap_or_default();
         let is_since = |at: Option<u64>, since: u64| at.is_some_and(|at| at >= since);
@@ -66,7 +66,7 @@ mod tests {
     const NOW: u64 = 200_000;
 
     fn judge(minted: (u64, u64), called: Option<u64>, reported: (u64, u64)) -> (bool, Basis) {
-        let entry = |kind: &str, (first, last)| api::AgentUse {
+        let entry = |kind: &str, (first, last)| v1::AgentUse {
             kind: kind.to_owned(),
             name: "a".to_owned(),
             first_at: Some(first),

@@ -1,7 +1,7 @@
 //! The options that change a cluster setting.
 
 use chancery_admin::{Failure, time::DurationArg};
-use chancery_client::api;
+use chancery_client::v1;
 use clap::{Args, ValueEnum};
 
 use crate::command::init::check_issuer;
@@ -118,15 +118,15 @@ enum WhenBehind {
 }
 
 impl ChangeArgs {
-    pub(super) fn change(&self) -> Result<api::SettingsChange, Failure> {
+    pub(super) fn change(&self) -> Result<v1::SettingsChange, Failure> {
         if let Some(url) = &self.issuer_url {
             check_issuer(url)?;
         }
         let behind = self.records_when_behind.map(|what| match what {
-            WhenBehind::Refuse => api::RecordsWhenBehind::Refuse,
-            WhenBehind::Drop => api::RecordsWhenBehind::Drop,
+            WhenBehind::Refuse => v1::RecordsWhenBehind::Refuse,
+            WhenBehind::Drop => v1::RecordsWhenBehind::Drop,
         });
-        Ok(api::SettingsChange {
+        Ok(v1::SettingsChange {
             issuer_url: self.issuer_url.clone(),
             records_when_behind: behind.map(Into::into),
             slow_on_alert: self.slow_on_alert,
@@ -135,8 +135,8 @@ impl ChangeArgs {
             person_grace_s: self.person_grace_s,
             person_login_s: self.person_login_s,
             unisolated_self_approval: self.unisolated_self_approval,
-            sensitive: list(&self.sensitive).map(|patterns| api::AudiencePatterns { patterns }),
-            server_names: list(&self.server_names).map(|names| api::ServerNames { names }),
+            sensitive: list(&self.sensitive).map(|patterns| v1::AudiencePatterns { patterns }),
+            server_names: list(&self.server_names).map(|names| v1::ServerNames { names }),
             ttl_default_s: seconds("--ttl", self.ttl_default)?,
             ttl_cap_s: seconds("--ttl-cap", self.ttl_cap)?,
             leeway_s: seconds("--leeway", self.leeway)?,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use chancery_admin::{Failure, membership::status, time::DurationArg, write::CommittedView};
 use chancery_admission::required_names;
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, reasons, v1};
 use clap::{Args, Subcommand};
 use serde::Serialize;
 use serde_json::Value;
@@ -155,16 +155,16 @@ const RULE_COLUMNS: [Column; 4] = [
 
 impl SettingsView {
     fn of(
-        settings: Option<api::Settings>,
-        spans: Option<api::Spans>,
+        settings: Option<v1::Settings>,
+        spans: Option<v1::Spans>,
         committed: Option<CommittedView>,
     ) -> Result<Self, Failure> {
         let settings = settings.ok_or_else(|| Failure::unexpected("settings"))?;
         let spans = spans.ok_or_else(|| Failure::unexpected("spans"))?;
         let when_behind = match settings.records_when_behind() {
-            api::RecordsWhenBehind::Refuse => "refuse",
-            api::RecordsWhenBehind::Drop => "drop",
-            api::RecordsWhenBehind::Unspecified => "?",
+            v1::RecordsWhenBehind::Refuse => "refuse",
+            v1::RecordsWhenBehind::Drop => "drop",
+            v1::RecordsWhenBehind::Unspecified => "?",
         };
         Ok(Self {
             trust_domain: settings.trust_domain,
@@ -222,7 +222,7 @@ async fn show(args: &QueryArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn current(client: &Client, min_revision: String) -> Result<SettingsView, Failure> {
-    let request = api::GetSettingsRequest {
+    let request = v1::GetSettingsRequest {
         min_revision,
         ..Default::default()
     };
@@ -231,12 +231,12 @@ async fn current(client: &Client, min_revision: String) -> Result<SettingsView, 
 }
 
 async fn explain(args: &ExplainArgs, output: Output) -> Result<(), Failure> {
-    let request = api::ExplainSettingsRequest {
+    let request = v1::ExplainSettingsRequest {
         min_revision: args.read.min_revision(),
         change: Some(args.change.change()?),
         ..Default::default()
     };
-    let changes = request.change != Some(api::SettingsChange::default());
+    let changes = request.change != Some(v1::SettingsChange::default());
     let explained = args.cluster.client()?.send(request).await?;
     let rules: Vec<_> = explained.rules.into_iter().map(RuleView::from).collect();
     output.list(&rules, &RULE_COLUMNS)?;
@@ -255,8 +255,8 @@ async fn explain(args: &ExplainArgs, output: Output) -> Result<(), Failure> {
     )))
 }
 
-impl From<api::Rule> for RuleView {
-    fn from(rule: api::Rule) -> Self {
+impl From<v1::Rule> for RuleView {
+    fn from(rule: v1::Rule) -> Self {
         Self {
             option: option_of(&rule.setting),
             setting: rule.setting,
@@ -319,7 +319,7 @@ fn with_options(failure: Failure) -> Failure {
 
 async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     let change = args.change.change()?;
-    if change == api::SettingsChange::default() {
+    if change == v1::SettingsChange::default() {
         return Err(Failure::usage("no setting was given").next(
             "give a setting such as --ttl 2m; `chancery settings show` prints the current \
              values, and `chancery settings set --help` lists the options",
@@ -328,7 +328,7 @@ async fn set(args: &SetArgs, output: Output) -> Result<(), Failure> {
     let client = args.cluster.client()?;
     let former = current(&client, String::new()).await?;
     let write = args.write.request()?;
-    let request = api::SetSettingsRequest {
+    let request = v1::SetSettingsRequest {
         change: Some(change),
         ..Default::default()
     };

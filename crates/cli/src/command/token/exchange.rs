@@ -1,7 +1,7 @@
 //! `chancery token exchange`: exchanges a subject token for a token that acts on its behalf.
 
 use chancery_admin::Failure;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::AUDIENCE_PREFIX;
 use chancery_credential::UnverifiedToken;
 use clap::Args;
@@ -85,7 +85,7 @@ pub async fn run(args: &ExchangeArgs, output: Output) -> Result<(), Failure> {
         }
     }
     let minted = client
-        .exchange_proved(api::ExchangeRequest {
+        .exchange_proved(v1::ExchangeRequest {
             subject_token: token.to_string(),
             request: Some(request),
             subject_proof,

@@ -4,7 +4,7 @@
 use std::path::PathBuf;
 
 use chancery_admin::Failure;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_files::managed::read;
 use clap::{ArgAction, Args};
 
@@ -41,14 +41,14 @@ pub struct RedeemArgs {
 pub async fn run(args: &RedeemArgs, output: Output) -> Result<(), Failure> {
     let certificate = args.certificate.as_deref().map(thumbprint).transpose()?;
     let key_proof = match (&args.proof, args.proof_for.as_deref()) {
-        (Some(proof), Some([method, url])) => Some(api::KeyProof {
+        (Some(proof), Some([method, url])) => Some(v1::KeyProof {
             proof: read(proof)?.trim().to_owned(),
             method: method.clone(),
             url: url.clone(),
         }),
         _ => None,
     };
-    let request = api::RedeemRequest {
+    let request = v1::RedeemRequest {
         token: args.token.read()?.as_str().to_owned(),
         audience: args.audience.clone(),
         transaction: args.request.transaction()?,

@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, caller::agent_id, http_rule::HttpRule, time::DurationArg};
-use chancery_client::{Client, DpopKey, ToolLimit, api};
+use chancery_client::{Client, DpopKey, ToolLimit, v1};
 use chancery_files::read_secret;
 use clap::{ArgAction, Args};
 use sha2::{Digest, Sha256};
@@ -58,7 +58,7 @@ pub struct RequestArgs {
 }
 
 impl RequestArgs {
-    pub fn transaction(&self) -> Result<Option<api::Transaction>, Failure> {
+    pub fn transaction(&self) -> Result<Option<v1::Transaction>, Failure> {
         let Some([method, target]) = self.request.as_deref() else {
             return Ok(None);
         };
@@ -70,7 +70,7 @@ impl RequestArgs {
                     .next("set --body to a readable file that contains the request body")
             })?;
         }
-        Ok(Some(api::Transaction {
+        Ok(Some(v1::Transaction {
             method: method.clone(),
             target: target.clone(),
             body_sha256: hash.finalize().to_vec(),
@@ -126,7 +126,7 @@ impl TokenRequestArgs {
         client: &Client,
         audience: &str,
         scopes: &[String],
-    ) -> Result<api::MintRequest, Failure> {
+    ) -> Result<v1::MintRequest, Failure> {
         let ttl = self.ttl.map(|ttl| ttl.whole_seconds("--ttl"));
         let ttl = match ttl.transpose()? {
             // In the request, 0 stands for the cluster's default.
@@ -141,7 +141,7 @@ impl TokenRequestArgs {
             None => String::new(),
         };
         let transaction = self.request.transaction()?;
-        Ok(api::MintRequest {
+        Ok(v1::MintRequest {
             audience: audience.to_owned(),
             scopes: scopes.to_vec(),
             ttl_seconds: u32::try_from(ttl).map_err(|_| Failure::usage("--ttl is too long"))?,
@@ -151,7 +151,7 @@ impl TokenRequestArgs {
             tool_calls: (self.tools.iter().map(|calls| calls.0.clone()))
                 .chain(self.rules.iter().map(|rule| rule.0.clone()))
                 .collect(),
-            transaction: transaction.map(|transaction| api::Transaction {
+            transaction: transaction.map(|transaction| v1::Transaction {
                 single_use: self.once,
                 ..transaction
             }),

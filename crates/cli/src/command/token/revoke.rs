@@ -1,7 +1,7 @@
 //! `chancery token revoke`: revokes a token.
 
 use chancery_admin::{Failure, time::instant, write::CommittedView};
-use chancery_client::api::{self, revoke_request::Credential};
+use chancery_client::v1::{self, revoke_request::Credential};
 use clap::Args;
 use serde::Serialize;
 
@@ -46,8 +46,8 @@ struct IssuerView {
     expired_by: Option<String>,
 }
 
-impl From<api::TokenIssuer> for IssuerView {
-    fn from(issuer: api::TokenIssuer) -> Self {
+impl From<v1::TokenIssuer> for IssuerView {
+    fn from(issuer: v1::TokenIssuer) -> Self {
         Self {
             number: issuer.number,
             node: issuer.node,
@@ -82,7 +82,7 @@ pub async fn run(args: &RevokeArgs, output: Output) -> Result<(), Failure> {
         None => Credential::Token(token(args)?),
     };
     let write = args.write.stop(&args.cluster, output)?;
-    let request = api::RevokeRequest {
+    let request = v1::RevokeRequest {
         credential: Some(credential),
         ..Default::default()
     };

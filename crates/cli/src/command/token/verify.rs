@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use chancery_admin::{Failure, Kind, time::instant, tool_calls};
-use chancery_client::api::{self, verify_response::Verdict};
+use chancery_client::v1::{self, verify_response::Verdict};
 use chancery_credential::CertificateThumbprint;
 use chancery_files::certificates;
 use chancery_files::managed::read;
@@ -111,7 +111,7 @@ const COLUMNS: [Column; 24] = [
 
 pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
     let certificate = args.certificate.as_deref().map(thumbprint).transpose()?;
-    let request = api::VerifyRequest {
+    let request = v1::VerifyRequest {
         token: args.token.read()?.as_str().to_owned(),
         audience: args.audience.clone(),
         certificate_sha256: certificate
@@ -126,7 +126,7 @@ pub async fn run(args: &VerifyArgs, output: Output) -> Result<(), Failure> {
 }
 
 /// Shows what a node answered, and fails if the token is revoked or not valid.
-pub fn show(answer: api::VerifyResponse, next: &str, output: Output) -> Result<(), Failure> {
+pub fn show(answer: v1::VerifyResponse, next: &str, output: Output) -> Result<(), Failure> {
     let valid = answer.verdict == i32::from(Verdict::Valid);
     let view = VerifyView {
         valid,
@@ -181,8 +181,8 @@ pub fn thumbprint(file: &Path) -> Result<CertificateThumbprint, Failure> {
     Ok(CertificateThumbprint::of_certificate(own))
 }
 
-impl From<api::TokenClaims> for ClaimsView {
-    fn from(claims: api::TokenClaims) -> Self {
+impl From<v1::TokenClaims> for ClaimsView {
+    fn from(claims: v1::TokenClaims) -> Self {
         Self {
             extra: ExtraClaimsView::of_json(claims.extra_claims.as_deref()),
             issuer: claims.issuer,

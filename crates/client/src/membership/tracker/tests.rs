@@ -2,9 +2,9 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use api::membership_service_server::{MembershipService, MembershipServiceServer};
 use chancery_credential::ConsistencyToken;
 use tonic::{Request, Response, Status, service::Routes};
+use v1::membership_service_server::{MembershipService, MembershipServiceServer};
 
 use super::{
     super::list::tests::{list, words},
@@ -19,10 +19,10 @@ struct Polled(Arc<AtomicU64>);
 impl MembershipService for Polled {
     async fn list_members(
         &self,
-        _: Request<api::ListMembersRequest>,
-    ) -> Result<Response<api::ListMembersResponse>, Status> {
+        _: Request<v1::ListMembersRequest>,
+    ) -> Result<Response<v1::ListMembersResponse>, Status> {
         self.0.fetch_add(1, Ordering::SeqCst);
-        Ok(Response::new(api::ListMembersResponse {
+        Ok(Response::new(v1::ListMembersResponse {
             consistency_token: ConsistencyToken::from_bytes([1; 24]).to_string(),
             serving: true,
             version: Some(7),
@@ -32,8 +32,8 @@ impl MembershipService for Polled {
 
     async fn list_dependent_clients(
         &self,
-        _: Request<api::ListDependentClientsRequest>,
-    ) -> Result<Response<api::ListDependentClientsResponse>, Status> {
+        _: Request<v1::ListDependentClientsRequest>,
+    ) -> Result<Response<v1::ListDependentClientsResponse>, Status> {
         Err(Status::unimplemented("not used"))
     }
 }

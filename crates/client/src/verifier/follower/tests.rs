@@ -4,7 +4,7 @@ mod any_order;
 
 use chancery_credential::{ConsistencyToken, Lineage, Revision, Subject};
 use chancery_revocation::BootTime;
-use chancery_wire::api::{self, watch_response::Event};
+use chancery_wire::v1::{self, watch_response::Event};
 
 use crate::verifier::{
     follower::{Acknowledge, Answered, FeedError, Follower},
@@ -28,7 +28,7 @@ fn state(lineage: Lineage, revision: u64) -> String {
 }
 
 fn terms_of(lineage: Lineage, max_age_ms: u64) -> Event {
-    Event::Terms(api::Terms {
+    Event::Terms(v1::Terms {
         max_age_ms,
         rho_percent: 10,
         leeway_s: 2,
@@ -49,14 +49,14 @@ fn subject(number: u64) -> Subject {
 
 /// A change that revokes the tokens minted before revision `number`, for a subject named after that
 /// number.
-fn change(number: u64) -> api::ViewChange {
-    let subject = api::Subject {
-        subject: Some(api::subject::Subject::Agent(format!(
+fn change(number: u64) -> v1::ViewChange {
+    let subject = v1::Subject {
+        subject: Some(v1::subject::Subject::Agent(format!(
             "spiffe://example.org/{number}"
         ))),
     };
-    api::ViewChange {
-        change: Some(api::view_change::Change::Watermark(api::Watermark {
+    v1::ViewChange {
+        change: Some(v1::view_change::Change::Watermark(v1::Watermark {
             subject: Some(subject),
             revision: number,
         })),
@@ -64,14 +64,14 @@ fn change(number: u64) -> api::ViewChange {
 }
 
 fn part(changes: impl IntoIterator<Item = u64>) -> Event {
-    Event::Snapshot(api::ViewSnapshot {
+    Event::Snapshot(v1::ViewSnapshot {
         changes: changes.into_iter().map(change).collect(),
         ..api::ViewSnapshot::default()
     })
 }
 
 fn whole_of(lineage: Lineage, revision: u64) -> Event {
-    Event::Snapshot(api::ViewSnapshot {
+    Event::Snapshot(v1::ViewSnapshot {
         changes: Vec::new(),
         last: true,
         revision,
@@ -84,7 +84,7 @@ fn whole(revision: u64) -> Event {
 }
 
 fn delta(previous: u64, revision: u64) -> Event {
-    Event::Delta(api::ViewDelta {
+    Event::Delta(v1::ViewDelta {
         previous,
         revision,
         changes: vec![change(revision)],
@@ -93,7 +93,7 @@ fn delta(previous: u64, revision: u64) -> Event {
 }
 
 fn pong(sent: BootTime, revision: u64, age_us: u64) -> Event {
-    Event::Pong(api::Pong {
+    Event::Pong(v1::Pong {
         sent: sent.0,
         revision,
         age_us,
@@ -186,7 +186,7 @@ fn a_cluster_clock_correction_resets_the_view_without_a_protocol_error() {
     follower.receive(pong(at(1_000), 110, 0)).unwrap();
     follower.begin();
     follower.receive(terms()).unwrap();
-    let apart = Event::Delta(api::ViewDelta {
+    let apart = Event::Delta(v1::ViewDelta {
         previous: 120,
         revision: 120,
         ..api::ViewDelta::default()

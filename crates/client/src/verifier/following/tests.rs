@@ -19,7 +19,7 @@ use crate::{
         *,
     },
 };
-use chancery_wire::api::{
+use chancery_wire::v1::{
     self,
     revocation_service_server::{RevocationService, RevocationServiceServer},
     watch_response::Event,
@@ -68,7 +68,7 @@ impl MockFeed {
     fn beginning(&self, since: &str) -> Vec<Event> {
         *self.since.lock() = since.to_owned();
         let (revision, consistency_token) = self.state();
-        let terms = Event::Terms(api::Terms {
+        let terms = Event::Terms(v1::Terms {
             max_age_ms: 5_000,
             rho_percent: 10,
             leeway_s: 2,
@@ -78,13 +78,13 @@ impl MockFeed {
             consistency_token: consistency_token.clone(),
         });
         let sent = match since.parse::<ConsistencyToken>() {
-            Ok(since) => Event::Delta(api::ViewDelta {
+            Ok(since) => Event::Delta(v1::ViewDelta {
                 previous: since.revision.0,
                 revision,
                 changes: Vec::new(),
                 consistency_token,
             }),
-            Err(_) => Event::Snapshot(api::ViewSnapshot {
+            Err(_) => Event::Snapshot(v1::ViewSnapshot {
                 changes: vec![fixture::opened(1)],
                 last: true,
                 revision,
@@ -94,14 +94,14 @@ impl MockFeed {
         vec![terms, sent]
     }
 
-    fn answer(&self, ping: api::Ping) -> Option<Event> {
+    fn answer(&self, ping: v1::Ping) -> Option<Event> {
         if self.is_silent.load(Ordering::SeqCst) {
             return None;
         }
         self.reported.store(ping.revision, Ordering::SeqCst);
         self.answered.fetch_add(1, Ordering::SeqCst);
         let is_cut_off = self.is_cut_off.load(Ordering::SeqCst);
-        Some(Event::Pong(api::Pong {
+        Some(Event::Pong(v1::Pong {
             sent: ping.sent,
             revision: self.state().0,
             age_us: if is_cut_off { 1_000_000 } else { 1_000 },
@@ -118,33 +118,33 @@ type Answers<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 impl RevocationService for Service {
     async fn revoke(
         &self,
-        _: Request<api::RevokeRequest>,
-    ) -> Result<Response<api::RevokeResponse>, Status> {
+        _: Request<v1::RevokeRequest>,
+    ) -> Result<Response<v1::RevokeResponse>, Status> {
         Err(Status::unimplemented("a fake"))
     }
 
     async fn revoke_held(
         &self,
-        _: Request<api::RevokeHeldRequest>,
-    ) -> Result<Response<api::RevokeHeldResponse>, Status> {
+        _: Request<v1::RevokeHeldRequest>,
+    ) -> Result<Response<v1::RevokeHeldResponse>, Status> {
         Err(Status::unimplemented("a fake"))
     }
 
     async fn await_enforced(
         &self,
-        _: Request<api::AwaitEnforcedRequest>,
-    ) -> Result<Response<api::AwaitEnforcedResponse>, Status> {
+        _: Request<v1::AwaitEnforcedRequest>,
+    ) -> Result<Response<v1::AwaitEnforcedResponse>, Status> {
         Err(Status::unimplemented("a fake"))
     }
 
     async fn check(
         &self,
-        _: Request<api::CheckRequest>,
-    ) -> Result<Response<api::CheckResponse>, Status> {
+        _: Request<v1::CheckRequest>,
+    ) -> Result<Response<v1::CheckResponse>, Status> {
         Err(Status::unimplemented("a fake"))
     }
 
-    type CheckStreamStream = Answers<api::CheckStreamResponse>;
+    type CheckStreamStream = Answers<v1::CheckStreamResponse>;
 
     async fn check_stream(
         &self,
@@ -155,16 +155,16 @@ impl RevocationService for Service {
 
     async fn list_changes(
         &self,
-        _: Request<api::ListChangesRequest>,
-    ) -> Result<Response<api::ListChangesResponse>, Status> {
+        _: Request<v1::ListChangesRequest>,
+    ) -> Result<Response<v1::ListChangesResponse>, Status> {
         Err(Status::unimplemented("a fake"))
     }
 
-    type WatchStream = Answers<api::WatchResponse>;
+    type WatchStream = Answers<v1::WatchResponse>;
 
     async fn watch(
         &self,
-        request: Request<Streaming<api::WatchRequest>>,
+        request: Request<Streaming<v1::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let mut requests = request.into_inner();
         let first = requests.message().await?.unwrap();
@@ -178,9 +178,9 @@ impl RevocationService for Service {
         let node = self.0.clone();
         Ok(Response::new(Box::pin(sent.map(move |event| {
             let connections = node.connections.load(Ordering::SeqCst);
-            Ok(api::WatchResponse {
+            Ok(v1::WatchResponse {
                 event: Some(event),
-                policy: Some(api::PolicyRevisions {
+                policy: Some(v1::PolicyRevisions {
                     throttles: 0,
                     connections,
                 }),

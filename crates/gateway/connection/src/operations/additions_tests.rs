@@ -9,7 +9,7 @@ use super::{
 };
 
 fn refusal(format: &str, routes: &str) -> String {
-    let spec = api::ConnectionSpec {
+    let spec = v1::ConnectionSpec {
         error_format: format.to_owned(),
         ..api::ConnectionSpec::default()
     };

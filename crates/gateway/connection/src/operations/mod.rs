@@ -25,7 +25,7 @@ mod tests;
 
 use std::sync::{Arc, LazyLock};
 
-use chancery_client::api;
+use chancery_client::v1;
 use serde_json::Value;
 
 use self::{additions::Additions, catalog::Catalog};
@@ -95,7 +95,7 @@ impl Api {
     ///
     /// # Errors
     /// [`InvalidRoutes`].
-    pub fn of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Self>, InvalidRoutes> {
+    pub fn of(spec: &v1::ConnectionSpec, routes: &str) -> Result<Arc<Self>, InvalidRoutes> {
         let kind = api_kind(spec);
         if kind == ApiKind::Mcp {
             return Ok(Arc::new(Self {

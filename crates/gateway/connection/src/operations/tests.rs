@@ -24,17 +24,17 @@ const PAYMENTS: &str = r#"
 "#;
 
 pub(super) fn api(format: &str, routes: &str) -> Arc<Api> {
-    let upstream = |host: String| api::Upstream {
+    let upstream = |host: String| v1::Upstream {
         host,
         port: 443,
         credential: None,
     };
-    let spec = api::ConnectionSpec {
+    let spec = v1::ConnectionSpec {
         error_format: format.to_owned(),
         upstreams: [S3_HOST.to_owned(), format!("data.{S3_HOST}")]
             .map(upstream)
             .into(),
-        provider: (format == "aws").then(|| api::Provider {
+        provider: (format == "aws").then(|| v1::Provider {
             kind: "aws".to_owned(),
             settings: Vec::new(),
         }),
@@ -435,7 +435,7 @@ fn a_mistake_in_a_file_of_routes_is_explained() {
         ),
     ] {
         let error = Api::of(
-            &api::ConnectionSpec::default(),
+            &v1::ConnectionSpec::default(),
             &format!("[operations.a]\n{lines}"),
         )
         .unwrap_err();

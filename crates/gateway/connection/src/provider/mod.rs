@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use aws_lc_rs::signature::RsaKeyPair;
-use chancery_client::api;
+use chancery_client::v1;
 use http::HeaderName;
 use rustls::pki_types::{PrivateKeyDer, pem::PemObject};
 
@@ -188,7 +188,7 @@ impl Kind {
 
     /// The kind of a connection's provider, if it has one that this build knows.
     #[must_use]
-    pub fn of(spec: &api::ConnectionSpec) -> Option<Self> {
+    pub fn of(spec: &v1::ConnectionSpec) -> Option<Self> {
         Self::named(&spec.provider.as_ref()?.kind)
     }
 
@@ -250,7 +250,7 @@ impl Settings {
     ///
     /// # Errors
     /// [`InvalidProvider`].
-    pub fn parse(provider: &api::Provider) -> Result<Self, InvalidProvider> {
+    pub fn parse(provider: &v1::Provider) -> Result<Self, InvalidProvider> {
         let name = &provider.kind;
         let kind = Kind::named(name).ok_or_else(|| {
             let kinds = Kind::ALL.map(Kind::name).join(", ");

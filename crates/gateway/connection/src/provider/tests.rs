@@ -3,12 +3,12 @@ use super::*;
 fn checked(kind: &str, settings: &str) -> Result<Settings, InvalidProvider> {
     let setting = |it: &str| {
         let (name, value) = it.split_once('=').unwrap();
-        api::ProviderSetting {
+        v1::ProviderSetting {
             name: name.to_owned(),
             value: value.to_owned(),
         }
     };
-    Settings::parse(&api::Provider {
+    Settings::parse(&v1::Provider {
         kind: kind.to_owned(),
         settings: settings.split_whitespace().map(setting).collect(),
     })

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{
     Refusal, SealingKey,
     account::{Binding, now_ms},
@@ -71,7 +71,7 @@ impl Account {
             .map(|it| it.key_id.clone())
     }
 
-    pub(super) fn update(&self, record: &api::Account, binding: Binding<'_>, keys: &[SealingKey]) {
+    pub(super) fn update(&self, record: &v1::Account, binding: Binding<'_>, keys: &[SealingKey]) {
         let previous = self.view();
         if previous.record == *record
             && previous.spec == *binding.spec
@@ -139,7 +139,7 @@ impl Account {
     /// The access token for a request that was admitted under `spec`, other than a `rejected` one.
     pub(crate) async fn credential(
         &self,
-        spec: &api::ConnectionSpec,
+        spec: &v1::ConnectionSpec,
         rejected: Option<&Arc<Issued>>,
     ) -> Result<Arc<Issued>, Refusal> {
         let answer = |view: &View| usable_token(view, spec, rejected);
@@ -176,7 +176,7 @@ impl Account {
         }
         // Another gateway's refresh may have ended the token.
         self.wait_until(PROPAGATION, |view| {
-            view.record.state() != api::AccountState::SignedIn
+            view.record.state() != v1::AccountState::SignedIn
                 || view
                     .generation()
                     .is_none_or(|it| !Arc::ptr_eq(&it.issued, used) || now_ms() >= it.due_ms())
@@ -187,7 +187,7 @@ impl Account {
     /// Handles a successful response, which disproves an earlier 401.
     pub(crate) fn accept(&self, used: &Arc<Issued>) {
         let view = self.views.borrow();
-        if view.record.state() == api::AccountState::SignInNeeded
+        if view.record.state() == v1::AccountState::SignInNeeded
             && let Some(current) = view.generation().filter(|it| Arc::ptr_eq(&it.issued, used))
         {
             current.is_accepted.store(true, Ordering::Relaxed);
@@ -215,7 +215,7 @@ impl Account {
 /// `None` if a refresh is worth waiting for.
 fn usable_token(
     view: &View,
-    spec: &api::ConnectionSpec,
+    spec: &v1::ConnectionSpec,
     rejected: Option<&Arc<Issued>>,
 ) -> Option<Result<Arc<Issued>, Refusal>> {
     let now_ms = now_ms();

@@ -16,7 +16,7 @@ mod view;
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use chancery_client::{Client, Verifier, api};
+use chancery_client::{Client, Verifier, v1};
 use chancery_connection::{
     SealingKey,
     account::{ACCOUNT_CHANGED, Binding, now_ms},
@@ -51,8 +51,8 @@ impl Accounts {
     /// Takes over the accounts that a node has sent.
     pub(crate) fn update(
         &self,
-        registry: &api::WatchConnectionsResponse,
-        records: &[api::Account],
+        registry: &v1::WatchConnectionsResponse,
+        records: &[v1::Account],
         keys: &[SealingKey],
         telemetry: &Telemetry,
     ) {
@@ -150,7 +150,7 @@ pub(crate) async fn maintain(accounts: &Accounts, context: Arc<Context>) {
 }
 
 /// Repeats a step until the cluster has applied it, or the account has moved on.
-async fn settle(context: &Context, request: api::UpdateAccountRequest) {
+async fn settle(context: &Context, request: v1::UpdateAccountRequest) {
     while let Err(error) = context.client.send(request.clone()).await {
         if error.reason() == Some(ACCOUNT_CHANGED) {
             return;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use chancery_client::api::{self, AccountState, AccountStep};
+use chancery_client::v1::{self, AccountState, AccountStep};
 use chancery_connection::account::{
     ACCOUNT_CHANGED, Binding, REFRESH_POSTPONED, Tokens, now_ms, update_request,
 };
@@ -113,7 +113,7 @@ async fn exchange(
     context: &Context,
     view: &View,
     tokens: &Tokens,
-    claim: &api::UpdateAccountRequest,
+    claim: &v1::UpdateAccountRequest,
 ) -> Result<Option<Outcome>, String> {
     let prepare = async {
         // A failure would leave it unknown whether a rotating token was spent.
@@ -283,9 +283,9 @@ mod tests {
     fn next_step(setting: &str, status: u16, code: &str) -> &'static str {
         let (name, value) = setting.split_once('=').unwrap();
         let mut view = View::default();
-        view.spec.provider = Some(api::Provider {
+        view.spec.provider = Some(v1::Provider {
             kind: String::new(),
-            settings: vec![api::ProviderSetting {
+            settings: vec![v1::ProviderSetting {
                 name: name.to_owned(),
                 value: value.to_owned(),
             }],

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use chancery_client::api::AccountStep;
+use chancery_client::v1::AccountStep;
 use chancery_connection::account::{now_ms, update_request};
 use chancery_oauth::{OAuthClient, error_code};
 use http::Response;

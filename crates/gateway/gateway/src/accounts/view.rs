@@ -2,7 +2,7 @@
 
 use std::sync::{Arc, atomic::Ordering};
 
-use chancery_client::api::{self, AccountState};
+use chancery_client::v1::{self, AccountState};
 use chancery_connection::{
     PublicSealingKey,
     account::{Binding, REFRESH_POSTPONED},
@@ -15,8 +15,8 @@ pub(super) const MAX_WAIT_MS: u32 = 15 * 60_000;
 
 #[derive(Clone, Default)]
 pub(super) struct View {
-    pub(super) record: api::Account,
-    pub(super) spec: api::ConnectionSpec,
+    pub(super) record: v1::Account,
+    pub(super) spec: v1::ConnectionSpec,
     pub(super) trust_domain: String,
     /// The record's tokens and their sealing key, unless there are none or they cannot be opened.
     pub(super) opened: Option<(Arc<Generation>, PublicSealingKey)>,
@@ -106,7 +106,7 @@ mod tests {
         for state in [AccountState::Refreshing, AccountState::SignInNeeded] {
             let mut view = View::default();
             view.record.set_state(state);
-            view.record.removed = Some(api::ConnectionSpec::default());
+            view.record.removed = Some(v1::ConnectionSpec::default());
             view.record.until_ms = 60_000;
             assert!(!view.is_due(120_000) && view.is_due(300_000));
         }

@@ -2,7 +2,7 @@
 
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-use chancery_client::{Client, Verifier, api};
+use chancery_client::{Client, Verifier, v1};
 use chancery_credential::{ConsistencyToken, GrantSetName, OwnerName, Revision};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -22,7 +22,7 @@ pub(super) struct RenewalRequest {
     pub(super) previous: Option<Arc<Renewal>>,
 }
 
-/// A node's confirmation that a stream may stay open. See [`api::StreamAuthorization`].
+/// A node's confirmation that a stream may stay open. See [`v1::StreamAuthorization`].
 #[derive(PartialEq, Eq, Hash)]
 pub(super) struct Renewal {
     pub(super) state: ConsistencyToken,
@@ -96,7 +96,7 @@ async fn send(client: Client, min_revision: String, batch: Batch) {
     let streams = batch.iter().map(|(request, _)| request.message()).collect();
     let sent_at = Instant::now();
     match client
-        .send(api::AuthorizeStreamsRequest {
+        .send(v1::AuthorizeStreamsRequest {
             min_revision,
             streams,
             ..Default::default()
@@ -124,10 +124,10 @@ fn answer(batch: Batch, decisions: impl Iterator<Item = Decision>) {
 }
 
 impl RenewalRequest {
-    fn message(&self) -> api::OpenStream {
+    fn message(&self) -> v1::OpenStream {
         let owners = self.previous.iter().flat_map(|renewal| &renewal.owners);
         let sets = self.previous.iter().flat_map(|renewal| &renewal.sets);
-        api::OpenStream {
+        v1::OpenStream {
             token: self.bearer.to_string(),
             valid_at_revision: self.valid_at.0,
             owners: owners.map(ToString::to_string).collect(),
@@ -138,7 +138,7 @@ impl RenewalRequest {
 
 impl Renewal {
     /// `None` for a refusal, and for an answer that this gateway cannot read.
-    fn read(answer: &api::StreamAuthorization, state: &str, sent_at: Instant) -> Option<Self> {
+    fn read(answer: &v1::StreamAuthorization, state: &str, sent_at: Instant) -> Option<Self> {
         if answer.valid_for_ms == 0 {
             tracing::debug!(why = answer.refusal, "a stream was not authorized again");
             return None;

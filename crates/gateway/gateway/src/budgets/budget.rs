@@ -12,7 +12,7 @@ use std::{
 };
 
 use chancery_budget::{ALL_CONNECTIONS, LocalBudget, Reservation, Shortage, Unit};
-use chancery_client::api::{self, BudgetPeriod, ReservationRule, budget_key::Subject};
+use chancery_client::v1::{self, BudgetPeriod, ReservationRule, budget_key::Subject};
 use chancery_connection::{Refusal, digest};
 use chancery_credential::SpiffeId;
 use metrics::Counter;
@@ -35,7 +35,7 @@ const CALL_WAIT: Duration = Duration::from_secs(60);
 
 pub(super) struct Budget {
     pub(super) id: u64,
-    key: api::BudgetKey,
+    key: v1::BudgetKey,
     pub(super) unit: Unit,
     limit: AtomicU64,
     rule: AtomicI32,
@@ -78,7 +78,7 @@ impl Drop for Waiting {
 impl Budget {
     pub(super) fn new(
         id: u64,
-        key: api::BudgetKey,
+        key: v1::BudgetKey,
         demand: Arc<Notify>,
         telemetry: &Telemetry,
     ) -> Self {
@@ -90,7 +90,7 @@ impl Budget {
         Self::counted_by(spent, id, key, demand)
     }
 
-    fn counted_by(spent: Counter, id: u64, key: api::BudgetKey, demand: Arc<Notify>) -> Self {
+    fn counted_by(spent: Counter, id: u64, key: v1::BudgetKey, demand: Arc<Notify>) -> Self {
         Self {
             id,
             unit: Unit::of(&key),

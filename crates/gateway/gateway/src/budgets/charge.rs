@@ -6,7 +6,7 @@ use chancery_budget::{
     Reservation, Unit, Usage,
     prices::{Priced, Quote},
 };
-use chancery_client::api::ReservationRule;
+use chancery_client::v1::ReservationRule;
 use chancery_connection::Refusal;
 use metrics::Counter;
 

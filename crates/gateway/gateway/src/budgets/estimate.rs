@@ -6,7 +6,7 @@ use chancery_budget::{
     DEFAULT_MAX_OUTPUT, DEFAULT_TOKENS_PER_SECOND, OutputEstimate, Usage,
     prices::{Prices, Quote, Unpriced},
 };
-use chancery_client::api::ModelPrice;
+use chancery_client::v1::ModelPrice;
 use chancery_connection::operations::models::Metering;
 
 /// The most tokens of one image or transcription, unless its price says otherwise.

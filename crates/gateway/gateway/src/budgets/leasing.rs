@@ -4,7 +4,7 @@
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use chancery_budget::Urgency;
-use chancery_client::{Client, RetryPolicy, api};
+use chancery_client::{Client, RetryPolicy, v1};
 use metrics::Counter;
 use tokio::time::{Instant, sleep_until, timeout};
 
@@ -30,7 +30,7 @@ impl Budgets {
             deadline: TIMEOUT,
             ..RetryPolicy::default()
         });
-        let send = |request: api::LeaseBudgetsRequest| {
+        let send = |request: v1::LeaseBudgetsRequest| {
             leases.increment(1);
             let response = client.send(request);
             async { response.await.map_err(|error| error.to_string()) }
@@ -38,9 +38,9 @@ impl Budgets {
         self.lease_with(send).await;
     }
 
-    pub(super) async fn lease_with<F>(&self, send: impl Fn(api::LeaseBudgetsRequest) -> F)
+    pub(super) async fn lease_with<F>(&self, send: impl Fn(v1::LeaseBudgetsRequest) -> F)
     where
-        F: Future<Output = Result<api::LeaseBudgetsResponse, String>>,
+        F: Future<Output = Result<v1::LeaseBudgetsResponse, String>>,
     {
         let (mut is_recalled, mut last_problem) = (false, String::new());
         loop {
@@ -75,7 +75,7 @@ impl Budgets {
 
     /// Builds a request from the most urgent reports. At equal urgency, the oldest lease goes
     /// first.
-    fn next_request(&self, is_recalled: bool) -> (Vec<Arc<Budget>>, api::LeaseBudgetsRequest) {
+    fn next_request(&self, is_recalled: bool) -> (Vec<Arc<Budget>>, v1::LeaseBudgetsRequest) {
         let (table, now) = (self.table.read().clone(), now());
         let mut ranked = Vec::new();
         for budget in table.all() {
@@ -107,12 +107,12 @@ impl Budgets {
             if is_recalled {
                 account.recall();
             }
-            api::SliceReport {
+            v1::SliceReport {
                 person: budget.person.as_ref().map(ToString::to_string),
                 ..account.report(budget.id, u64::from_le_bytes(random), now)
             }
         };
-        let request = api::LeaseBudgetsRequest {
+        let request = v1::LeaseBudgetsRequest {
             reports: budgets.iter().map(report).collect(),
             consistency_token: table.state.map(|it| it.to_string()).unwrap_or_default(),
             ..Default::default()
@@ -131,7 +131,7 @@ fn has_room(budgets: &[Arc<Budget>]) -> bool {
     budgets.len() < MAX_REPORTS && person_bytes < MAX_PERSON_BYTES / 2
 }
 
-fn accept(budgets: &[Arc<Budget>], leases: &[api::SliceLease]) -> Result<(), String> {
+fn accept(budgets: &[Arc<Budget>], leases: &[v1::SliceLease]) -> Result<(), String> {
     if leases.len() != budgets.len() {
         return Err("the response does not match the request".to_owned());
     }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use std::{collections::HashMap, sync::Arc};
 
 use chancery_budget::{ALL_CONNECTIONS, prices::Prices};
-use chancery_client::{api, api::budget_key::Subject};
+use chancery_client::v1::{self, budget_key::Subject};
 use chancery_credential::{Claims, ConsistencyToken, GrantSetName, SpiffeId};
 use parking_lot::RwLock;
 use tokio::sync::Notify;
@@ -84,7 +84,7 @@ use self::simulation::now;
 /// Unchanged prices are not compiled again. Prices that cannot be read leave every model unpriced.
 fn pricing(
     connection: &str,
-    configuration: &api::WatchConfigurationResponse,
+    configuration: &v1::WatchConfigurationResponse,
     previous: Option<&Arc<Pricing>>,
     telemetry: &Telemetry,
 ) -> Pricing {
@@ -124,7 +124,7 @@ impl Budgets {
     /// slice, unless the cluster was restored.
     pub(crate) fn update(
         &self,
-        configuration: &api::WatchConfigurationResponse,
+        configuration: &v1::WatchConfigurationResponse,
         telemetry: &Telemetry,
     ) {
         let Some(message) = &configuration.registry else {
@@ -266,7 +266,7 @@ impl Budgets {
         for budget in self.table.read().all() {
             let mut account = budget.account.lock();
             let sequence = account.report(budget.id, 1, now()).sequence;
-            account.leased(&api::SliceLease {
+            account.leased(&v1::SliceLease {
                 size: Some(left),
                 sequence,
                 left,

@@ -6,7 +6,7 @@ use chancery_budget::{
     Unit, Usage,
     prices::{Prices, Quote, Unpriced},
 };
-use chancery_client::api::ReservationRule;
+use chancery_client::v1::ReservationRule;
 use chancery_connection::Refusal;
 use metrics::Counter;
 use tokio::time::Instant;

@@ -5,7 +5,7 @@ mod table;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
-use chancery_client::{Client, PolicyGate, api};
+use chancery_client::{Client, PolicyGate, v1};
 use chancery_connection::{GatewayStatus, Refusal, SealingKey, configuration_request};
 use chancery_credential::Revision;
 use futures::TryStreamExt as _;
@@ -53,9 +53,9 @@ struct Sources {
     keys: Vec<SealingKey>,
     keys_read_at: Instant,
     key_problem: Option<String>,
-    latest: Option<api::WatchConnectionsResponse>,
-    requirements: Vec<api::ConnectionRequirements>,
-    accounts: Vec<api::Account>,
+    latest: Option<v1::WatchConnectionsResponse>,
+    requirements: Vec<v1::ConnectionRequirements>,
+    accounts: Vec<v1::Account>,
 }
 
 impl Connections {
@@ -167,7 +167,7 @@ impl Connections {
         }
     }
 
-    async fn configure(&self, configuration: api::WatchConfigurationResponse) {
+    async fn configure(&self, configuration: v1::WatchConfigurationResponse) {
         let Some(message) = &configuration.registry else {
             return;
         };
@@ -176,7 +176,7 @@ impl Connections {
             return;
         }
         let ids: Vec<String> = sources.keys.iter().map(|key| key.public().id()).collect();
-        let is_missing = |secret: &api::SealedSecret| !ids.contains(&secret.key_id);
+        let is_missing = |secret: &v1::SealedSecret| !ids.contains(&secret.key_id);
         let lacks_key = (message.connections.iter().flat_map(|it| &it.secret))
             .chain(configuration.accounts.iter().flat_map(|it| &it.tokens))
             .any(is_missing);
@@ -191,7 +191,7 @@ impl Connections {
         sources.accounts = configuration.accounts;
         sources.latest = configuration
             .registry
-            .map(|message| api::WatchConnectionsResponse {
+            .map(|message| v1::WatchConnectionsResponse {
                 budgets: Vec::new(),
                 ..message
             });
@@ -257,8 +257,8 @@ impl Connections {
 
 #[cfg(test)]
 impl Connections {
-    pub(crate) async fn update(&self, message: api::WatchConnectionsResponse) {
-        self.configure(api::WatchConfigurationResponse {
+    pub(crate) async fn update(&self, message: v1::WatchConnectionsResponse) {
+        self.configure(v1::WatchConfigurationResponse {
             registry: Some(message),
             ..Default::default()
         })

@@ -5,7 +5,7 @@ use std::{
     sync::{Arc, atomic::AtomicBool},
 };
 
-use chancery_client::{Expectations, api};
+use chancery_client::{Expectations, v1};
 use chancery_connection::{
     ApiKind, Authority, GatewayStatus, Refusal, SealingKey, api_kind, has_credential,
     is_plain_http, operations::Api, secret_count, secret_indexes,
@@ -36,12 +36,12 @@ pub(super) struct Table {
 
 /// A connection, prepared for requests.
 pub(crate) struct Connection {
-    pub(crate) spec: api::ConnectionSpec,
+    pub(crate) spec: v1::ConnectionSpec,
     pub(crate) kind: ApiKind,
     pub(crate) api: Arc<Api>,
     /// The text of the user's routes.
     routes: String,
-    pub(crate) recording: api::RecordingSettings,
+    pub(crate) recording: v1::RecordingSettings,
     pub(crate) requires_provider_grants: bool,
     pub(crate) created_revision: u64,
     changed_revision: u64,
@@ -70,7 +70,7 @@ impl Connection {
 
 /// A decrypted secret, or a provider with the secret that it needs.
 pub(crate) struct Secret {
-    sealed: Option<api::SealedSecret>,
+    sealed: Option<v1::SealedSecret>,
     /// The provider owns the credential cache, so a change to the connection discards cached
     /// credentials.
     pub(crate) provider: Option<Arc<Provider>>,
@@ -101,7 +101,7 @@ pub(crate) struct Upstream {
     /// The authority as HTTP/2 sends it.
     pub(crate) uri_authority: uri::Authority,
     /// Where a provider's credential goes.
-    pub(crate) placement: Option<api::upstream::Credential>,
+    pub(crate) placement: Option<v1::upstream::Credential>,
     /// Empty if the connection has a provider, or no secret.
     pub(crate) credentials: Vec<Credential>,
     /// Whether the server is reached without TLS.
@@ -112,7 +112,7 @@ pub(crate) struct Upstream {
 
 impl Table {
     /// Whether a message is at least as new as the table. A restored cluster starts a new history.
-    pub(super) fn is_superseded_by(&self, message: &api::WatchConnectionsResponse) -> bool {
+    pub(super) fn is_superseded_by(&self, message: &v1::WatchConnectionsResponse) -> bool {
         let Ok(next) = message.consistency_token.parse::<ConsistencyToken>() else {
             return false;
         };
@@ -122,8 +122,8 @@ impl Table {
     /// Builds the next table from a node's message. An unchanged secret is not decrypted again.
     pub(super) fn next(
         &self,
-        message: Option<&api::WatchConnectionsResponse>,
-        requirements: &[api::ConnectionRequirements],
+        message: Option<&v1::WatchConnectionsResponse>,
+        requirements: &[v1::ConnectionRequirements],
         keys: &[SealingKey],
         telemetry: &Telemetry,
     ) -> Self {
@@ -161,8 +161,8 @@ impl Table {
 
     fn prepare(
         &self,
-        registered: &api::Connection,
-        requirements: &HashMap<&str, &api::ConnectionRequirements>,
+        registered: &v1::Connection,
+        requirements: &HashMap<&str, &v1::ConnectionRequirements>,
         trust_domain: &str,
         keys: &[SealingKey],
         telemetry: &Telemetry,
@@ -245,8 +245,8 @@ impl Table {
 }
 
 fn open(
-    spec: &api::ConnectionSpec,
-    sealed: Option<&api::SealedSecret>,
+    spec: &v1::ConnectionSpec,
+    sealed: Option<&v1::SealedSecret>,
     replaced: Option<&Secret>,
     trust_domain: &str,
     keys: &[SealingKey],

@@ -31,13 +31,13 @@ pub(crate) fn message(
     key: &SealingKey,
     host: &str,
     secret: &str,
-) -> api::WatchConnectionsResponse {
-    let spec = api::ConnectionSpec {
+) -> v1::WatchConnectionsResponse {
+    let spec = v1::ConnectionSpec {
         name: "api".to_owned(),
-        upstreams: vec![api::Upstream {
+        upstreams: vec![v1::Upstream {
             host: host.to_owned(),
             port: 443,
-            credential: Some(api::upstream::Credential::QueryParameter("key".to_owned())),
+            credential: Some(v1::upstream::Credential::QueryParameter("key".to_owned())),
         }],
         ..api::ConnectionSpec::default()
     };
@@ -45,10 +45,10 @@ pub(crate) fn message(
         lineage: Lineage::default(),
         revision: Revision(revision),
     };
-    api::WatchConnectionsResponse {
+    v1::WatchConnectionsResponse {
         consistency_token: state.to_string(),
         trust_domain: "test".to_owned(),
-        connections: vec![api::Connection {
+        connections: vec![v1::Connection {
             secret: Some(key.public().seal("test", &spec, secret.as_bytes()).unwrap()),
             spec: Some(spec),
             changed_revision: revision,

@@ -5,7 +5,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-use chancery_client::{Client, Error, api, reasons};
+use chancery_client::{Client, Error, reasons, v1};
 use chancery_connection::Refusal;
 use http::StatusCode;
 use tokio::{runtime::Handle, task::JoinHandle};
@@ -34,7 +34,7 @@ pub(crate) struct Claim {
     client: Client,
     tasks: TaskTracker,
     /// `None` if there is nothing to return.
-    request: Option<api::ClaimHeldCallRequest>,
+    request: Option<v1::ClaimHeldCallRequest>,
     dispatched: Dispatched,
 }
 
@@ -48,7 +48,7 @@ impl HeldCalls {
     ) -> Result<Claim, Refusal> {
         let holder =
             getrandom::u64().map_err(|why| APPROVAL_UNAVAILABLE.because(why.to_string()))?;
-        let request = api::ClaimHeldCallRequest {
+        let request = v1::ClaimHeldCallRequest {
             number,
             holder: holder.max(1),
             release: false,
@@ -82,8 +82,8 @@ impl HeldCalls {
         }
     }
 
-    async fn find(&self, number: u64) -> Result<Option<api::HeldCall>, Error> {
-        let poll = api::PollHeldCallsRequest {
+    async fn find(&self, number: u64) -> Result<Option<v1::HeldCall>, Error> {
+        let poll = v1::PollHeldCallsRequest {
             numbers: vec![number],
             min_revision: String::new(),
         };
@@ -98,8 +98,8 @@ impl HeldCalls {
     /// the held call any more.
     pub(crate) async fn check_repeatable(&self, number: u64) -> Result<(), Refusal> {
         let found = self.find(number).await.map_err(|it| unavailable(&it))?;
-        let may_have_run = |it: &api::HeldCall| {
-            it.state() == api::HeldCallState::Claimed
+        let may_have_run = |it: &v1::HeldCall| {
+            it.state() == v1::HeldCallState::Claimed
                 && !matches!(it.api_status, Some(400..=407 | 409..=499))
         };
         (found.filter(may_have_run)).map_or(Ok(()), |it| Err(refusal(&it)))
@@ -109,15 +109,15 @@ impl HeldCalls {
     async fn lost(&self, number: u64) -> Refusal {
         let found = self.find(number).await.ok().flatten();
         // If the node is behind, assume that the call was sent.
-        let is_final = |it: &api::HeldCall| {
+        let is_final = |it: &v1::HeldCall| {
             !matches!(
                 it.state(),
-                api::HeldCallState::Pending | api::HeldCallState::Approved
+                v1::HeldCallState::Pending | v1::HeldCallState::Approved
             )
         };
-        refusal(&found.filter(is_final).unwrap_or_else(|| api::HeldCall {
+        refusal(&found.filter(is_final).unwrap_or_else(|| v1::HeldCall {
             number,
-            state: api::HeldCallState::Claimed.into(),
+            state: v1::HeldCallState::Claimed.into(),
             ..api::HeldCall::default()
         }))
     }
@@ -128,7 +128,7 @@ impl Claim {
     /// cluster, and returns the task's handle. If the status shows that the API refused the call,
     /// the call can be approved again.
     pub(crate) fn report(&self, status: StatusCode) -> Option<JoinHandle<()>> {
-        let request = api::ClaimHeldCallRequest {
+        let request = v1::ClaimHeldCallRequest {
             api_status: Some(status.as_u16().into()),
             ..self.request?
         };
@@ -149,7 +149,7 @@ impl Claim {
 
     fn start_release(&mut self) -> Option<JoinHandle<()>> {
         let request = self.request.take().filter(|_| !self.dispatched.is_set())?;
-        let call = self.client.send(api::ClaimHeldCallRequest {
+        let call = self.client.send(v1::ClaimHeldCallRequest {
             release: true,
             ..request
         });

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use aws_lc_rs::digest::{Context, SHA256};
 use bytes::Bytes;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{
     HttpCall,
     operations::{Api, Operation},
@@ -104,7 +104,7 @@ impl Description<'_> {
     }
 
     /// The request to the cluster. Its texts are printable, and have no secret of the connection.
-    pub(crate) fn message(&self, token: &str, scrubber: &Scrubber) -> api::HoldCallRequest {
+    pub(crate) fn message(&self, token: &str, scrubber: &Scrubber) -> v1::HoldCallRequest {
         let line = |text: &str| {
             let mut line = printable(Bytes::from(text.replace('\n', "\\n")), scrubber);
             cut(&mut line, MAX_TEXT_BYTES);
@@ -130,7 +130,7 @@ impl Description<'_> {
             self.summary.as_bytes(),
             query.unwrap_or_default().as_bytes(),
         ];
-        api::HoldCallRequest {
+        v1::HoldCallRequest {
             token: token.to_owned(),
             digest: self.digest(&bound, &body),
             scope: hash(
@@ -258,7 +258,7 @@ mod tests {
     use super::*;
     use crate::hygiene::tests::headers;
 
-    fn message(target: &str, content: Content<'_>) -> api::HoldCallRequest {
+    fn message(target: &str, content: Content<'_>) -> v1::HoldCallRequest {
         let http = HttpCall {
             method: "POST",
             upstream: &"api.test".parse().unwrap(),

@@ -13,9 +13,8 @@ mod twins;
 use std::{collections::BTreeMap, time::Duration};
 
 use chancery_client::{
-    Client, Error,
-    api::{self, HeldCallState},
-    reasons,
+    Client, Error, reasons,
+    v1::{self, HeldCallState},
 };
 use chancery_connection::Refusal;
 use parking_lot::Mutex;
@@ -55,7 +54,7 @@ pub(crate) struct HeldCalls {
 struct Awaited {
     /// A consistency token at which the request exists.
     held_at: String,
-    latest: watch::Sender<api::HeldCall>,
+    latest: watch::Sender<v1::HeldCall>,
 }
 
 impl HeldCalls {
@@ -72,8 +71,8 @@ impl HeldCalls {
     /// Finds or makes the call's request.
     pub(crate) async fn hold(
         &self,
-        request: &api::HoldCallRequest,
-    ) -> Result<(api::HeldCall, String), Refusal> {
+        request: &v1::HoldCallRequest,
+    ) -> Result<(v1::HeldCall, String), Refusal> {
         let _turn = self.holds.acquire().await;
         let response = self.client.send(request.clone()).await;
         let response = response.map_err(not_held)?;
@@ -86,10 +85,10 @@ impl HeldCalls {
     /// Returns a pending request once its state has changed, or else at the deadline.
     pub(crate) async fn wait(
         &self,
-        (call, held_at): (api::HeldCall, String),
+        (call, held_at): (v1::HeldCall, String),
         deadline: Instant,
-    ) -> api::HeldCall {
-        let is_pending = |it: &api::HeldCall| it.state() == HeldCallState::Pending;
+    ) -> v1::HeldCall {
+        let is_pending = |it: &v1::HeldCall| it.state() == HeldCallState::Pending;
         let may_wait = is_pending(&call) && Instant::now() < deadline;
         let Some(mut latest) = may_wait.then(|| self.subscribe(&call, held_at)).flatten() else {
             return call;
@@ -102,9 +101,9 @@ impl HeldCalls {
 
     fn subscribe(
         &self,
-        call: &api::HeldCall,
+        call: &v1::HeldCall,
         held_at: String,
-    ) -> Option<watch::Receiver<api::HeldCall>> {
+    ) -> Option<watch::Receiver<v1::HeldCall>> {
         let mut all = self.awaited.lock();
         all.retain(|_, it| !it.latest.is_closed());
         if all.len() >= MAX_AWAITED && !all.contains_key(&call.number) {
@@ -144,12 +143,12 @@ impl HeldCalls {
         }
     }
 
-    fn next_poll(&self) -> Option<api::PollHeldCallsRequest> {
+    fn next_poll(&self) -> Option<v1::PollHeldCallsRequest> {
         let mut all = self.awaited.lock();
         all.retain(|_, it| !it.latest.is_closed());
         // A number is a revision, so every other request exists at the token of the highest one.
         let min_revision = all.last_key_value()?.1.held_at.clone();
-        Some(api::PollHeldCallsRequest {
+        Some(v1::PollHeldCallsRequest {
             numbers: all.keys().copied().collect(),
             min_revision,
         })
@@ -157,7 +156,7 @@ impl HeldCalls {
 }
 
 /// The refusal of a call whose request is in a state that does not let it through.
-pub(crate) fn refusal(call: &api::HeldCall) -> Refusal {
+pub(crate) fn refusal(call: &v1::HeldCall) -> Refusal {
     let (number, approver) = (call.number, call.answered_by.replace(char::is_control, "?"));
     match call.state() {
         HeldCallState::Pending => NEEDS_APPROVAL.because(format!(
@@ -191,7 +190,7 @@ pub(crate) fn refusal(call: &api::HeldCall) -> Refusal {
 
 /// If the call differs from an earlier held call only in some headers, returns text for the
 /// refusal's message that names them.
-fn differences(call: &api::HeldCall) -> Option<String> {
+fn differences(call: &v1::HeldCall) -> Option<String> {
     let earlier = (call.earlier.as_ref()).filter(|it| !it.differing_headers.is_empty())?;
     Some(format!(
         ". It differs from request {} only in these headers: {}. Repeat their values, or ask an \

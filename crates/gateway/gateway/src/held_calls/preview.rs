@@ -3,7 +3,7 @@
 use std::fmt::Write as _;
 
 use bytes::Bytes;
-use chancery_client::api::PreviewState;
+use chancery_client::v1::PreviewState;
 use http::{HeaderMap, header};
 
 use crate::{

@@ -13,7 +13,7 @@
 
 use std::collections::{HashMap, VecDeque};
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_credential::Claims;
 use http::HeaderMap;
 use parking_lot::Mutex;
@@ -113,7 +113,7 @@ impl Slot<'_> {
     ///
     /// Also lists the digests of the free slots in `request.twin_digests`. This call may be a retry
     /// of one that waited in such a slot, so it may use that slot's approval.
-    pub(crate) fn apply(&self, request: &mut api::HoldCallRequest) {
+    pub(crate) fn apply(&self, request: &mut v1::HoldCallRequest) {
         let digest = |number| match number {
             0 => request.digest.clone(),
             _ => hash([&*request.digest, &[number]]),

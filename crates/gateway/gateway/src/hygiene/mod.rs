@@ -1,6 +1,6 @@
 //! Decides which methods, headers and query parameters cross the gateway.
 
-use chancery_client::api::{self, upstream::Credential as Placement};
+use chancery_client::v1::{self, upstream::Credential as Placement};
 use chancery_connection::{ApiKind, Refusal, api_kind};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, header};
 use percent_encoding::percent_decode_str;
@@ -123,7 +123,7 @@ pub(crate) struct CredentialNames {
 }
 
 impl CredentialNames {
-    pub(crate) fn of(spec: &api::ConnectionSpec) -> Self {
+    pub(crate) fn of(spec: &v1::ConnectionSpec) -> Self {
         let mut names = Self::default();
         for upstream in &spec.upstreams {
             match &upstream.credential {

@@ -6,7 +6,7 @@ use chancery_budget::{
     OutputEstimate, Usage,
     prices::{Priced, Prices},
 };
-use chancery_client::api::ReservationRule;
+use chancery_client::v1::ReservationRule;
 use chancery_connection::operations::models::{Format, Metering};
 use tokio::time::Instant;
 

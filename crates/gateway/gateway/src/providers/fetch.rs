@@ -3,7 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use chancery_client::{Accepted, Client, Error, Verifier, api};
+use chancery_client::{Accepted, Client, Error, Verifier, v1};
 use chancery_connection::{Authority, Refusal};
 use futures::future::BoxFuture;
 use http::{Request, Response, header};
@@ -39,7 +39,7 @@ pub(crate) struct Caller<'a> {
     pub(crate) client: &'a Client,
     pub(crate) verifier: &'a Verifier,
     pub(crate) dialer: &'a Arc<Dialer>,
-    pub(crate) spec: &'a api::ConnectionSpec,
+    pub(crate) spec: &'a v1::ConnectionSpec,
     pub(crate) meters: &'a Meters,
     pub(crate) token: &'a Accepted,
     /// The token as it was sent.
@@ -153,7 +153,7 @@ async fn fetch(provider: &Provider, caller: &Caller<'_>, narrowing: &str) -> Out
 }
 
 async fn mint_assertion(caller: &Caller<'_>) -> Result<Zeroizing<String>, Failure> {
-    let request = api::MintAssertionRequest {
+    let request = v1::MintAssertionRequest {
         token: caller.bearer.to_owned(),
         ..Default::default()
     };

@@ -17,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{
     Authority, Refusal,
     provider::{Kind, Settings, check_secret, split_url},
@@ -113,7 +113,7 @@ pub(crate) struct Provider {
 impl Provider {
     /// `secret` is empty if the connection has none.
     pub(crate) fn new(
-        provider: &api::Provider,
+        provider: &v1::Provider,
         secret: &[u8],
         trust_domain: &str,
     ) -> Result<Self, String> {

@@ -9,14 +9,14 @@ const ANTHROPIC: &str = "federation-rule-id=r organization-id=o";
 fn provider(kind: &str, settings: &str) -> Provider {
     let setting = |it: &str| {
         let (name, value) = it.split_once('=').unwrap();
-        api::ProviderSetting {
+        v1::ProviderSetting {
             name: name.to_owned(),
             value: value.to_owned(),
         }
     };
     let settings = settings.split(' ').map(setting).collect();
     Provider::new(
-        &api::Provider {
+        &v1::Provider {
             kind: kind.to_owned(),
             settings,
         },

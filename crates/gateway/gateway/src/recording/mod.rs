@@ -11,7 +11,7 @@ use std::sync::{
 
 use chancery_client::{
     Accepted, Verifier,
-    api::{self, CallOutcome},
+    v1::{self, CallOutcome},
 };
 use chancery_connection::{ApiKind, Refusal};
 use http::StatusCode;
@@ -41,8 +41,8 @@ pub(crate) struct OpenRecord {
     token: Accepted,
     connection: Option<Arc<Connection>>,
     issued: Option<Arc<Issued>>,
-    call: api::DetailedCall,
-    details: api::CallDetails,
+    call: v1::DetailedCall,
+    details: v1::CallDetails,
     started: Instant,
     requested_model: String,
     /// Set once a model call has been sent.
@@ -56,7 +56,7 @@ impl OpenRecord {
         connection: Option<&Arc<Connection>>,
         summary: &Summary,
     ) -> Self {
-        let mut details = api::CallDetails {
+        let mut details = v1::CallDetails {
             owners: token.own.iter().map(|it| it.as_str().to_owned()).collect(),
             ..Default::default()
         };
@@ -73,7 +73,7 @@ impl OpenRecord {
             if connection.kind == ApiKind::Mcp {
                 details.is_change = !summary.tool.is_empty();
                 tool = label(connection, issued, &summary.tool, 128);
-                let mut operation = api::CallOperation::default();
+                let mut operation = v1::CallOperation::default();
                 operation.name.clone_from(&tool);
                 details
                     .operations
@@ -100,7 +100,7 @@ impl OpenRecord {
             token: token.clone(),
             connection: connection.cloned(),
             issued: summary.issued.clone(),
-            call: api::DetailedCall {
+            call: v1::DetailedCall {
                 time_ms: u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0),
                 method: summary.method.clone(),
                 tool,
@@ -124,7 +124,7 @@ impl OpenRecord {
         self.details.number = NEXT_NUMBER.fetch_add(1, Ordering::Relaxed);
         let mut details = self.details.clone();
         details.is_pending = true;
-        let pending = api::DetailedCall {
+        let pending = v1::DetailedCall {
             outcome: CallOutcome::Accepted.into(),
             reason: String::new(),
             details: Some(details),
@@ -171,7 +171,7 @@ impl OpenRecord {
 
     /// Marks a call that a provider may bill, and whose usage the gateway cannot count.
     pub(crate) fn mark_uncountable(&mut self) {
-        self.details.usage = Some(api::CallUsage {
+        self.details.usage = Some(v1::CallUsage {
             model: self.model(""),
             ..Default::default()
         });
@@ -210,7 +210,7 @@ impl OpenRecord {
         if let Some(connection) = &self.connection {
             connection.meters.count_usage(usage);
         }
-        self.details.usage = Some(api::CallUsage {
+        self.details.usage = Some(v1::CallUsage {
             model: self.model(&usage.model),
             input_tokens: usage.input,
             cached_tokens: usage.cached,

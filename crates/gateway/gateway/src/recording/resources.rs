@@ -2,7 +2,7 @@
 
 use super::Summary;
 use bytes::Bytes;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::operations::Operation;
 use prost::Message as _;
 use serde_json::Value;
@@ -15,7 +15,7 @@ const MAX_OPERATIONS_BYTES: usize = 16 << 10;
 
 /// Adds the distinct operations, and sets `is_change` from them if there are any.
 pub(super) fn add_operations(
-    details: &mut api::CallDetails,
+    details: &mut v1::CallDetails,
     connection: &Connection,
     issued: Option<&Issued>,
     summary: &Summary,
@@ -57,8 +57,8 @@ fn with_resources(
     connection: &Connection,
     issued: Option<&Issued>,
     operation: &Operation,
-) -> api::CallOperation {
-    let mut recorded = api::CallOperation {
+) -> v1::CallOperation {
+    let mut recorded = v1::CallOperation {
         name: visible(&operation.name, 128),
         ..Default::default()
     };
@@ -82,7 +82,7 @@ fn with_resources(
             Some(value @ (Value::Number(_) | Value::Bool(_))) => Some(value.to_string()),
             _ => None,
         };
-        let mut resource = api::CallResource {
+        let mut resource = v1::CallResource {
             name: visible(name, 128),
             ..Default::default()
         };

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use chancery_client::api::CallApproval;
+use chancery_client::v1::CallApproval;
 use chancery_connection::operations::Operation;
 use serde_json::Value;
 

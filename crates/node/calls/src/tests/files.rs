@@ -29,7 +29,7 @@ async fn write_segment(directory: &Path, seed: u64) -> Vec<(usize, usize)> {
 }
 
 fn find_all(log: &CallLog) -> crate::Found {
-    let query = Query::new(api::ListCallsRequest::default(), NOW_MS).unwrap();
+    let query = Query::new(v1::ListCallsRequest::default(), NOW_MS).unwrap();
     log.find(&query).unwrap()
 }
 

@@ -6,7 +6,7 @@ mod searches;
 
 use std::path::Path;
 
-use chancery_wire::api;
+use chancery_wire::v1;
 use fastrand::Rng;
 use prost::Message as _;
 
@@ -34,9 +34,9 @@ fn principal(rng: &mut Rng) -> String {
 }
 
 /// A report with up to `tokens` entries. Some calls are late, and many share a millisecond.
-fn report(rng: &mut Rng, sequence: u64, tokens: usize) -> api::ReportCallsRequest {
+fn report(rng: &mut Rng, sequence: u64, tokens: usize) -> v1::ReportCallsRequest {
     let time_ms = NOW_MS + 10 * sequence;
-    let call = |rng: &mut Rng| api::CallCount {
+    let call = |rng: &mut Rng| v1::CallCount {
         time_ms: time_ms
             - if rng.u8(..200) == 0 {
                 500
@@ -48,8 +48,8 @@ fn report(rng: &mut Rng, sequence: u64, tokens: usize) -> api::ReportCallsReques
         outcome: rng.i32(1..=3),
         ..api::CallCount::default()
     };
-    let entry = |rng: &mut Rng| api::TokenCalls {
-        token: Some(api::CallToken {
+    let entry = |rng: &mut Rng| v1::TokenCalls {
+        token: Some(v1::CallToken {
             audience: format!("https://service-{}.example", rng.u8(..3)),
             token_id: format!("token-{}", rng.u8(..30)),
             subject: principal(rng),
@@ -58,7 +58,7 @@ fn report(rng: &mut Rng, sequence: u64, tokens: usize) -> api::ReportCallsReques
         }),
         calls: (0..rng.u8(1..4)).map(|_| call(rng)).collect(),
     };
-    api::ReportCallsRequest {
+    v1::ReportCallsRequest {
         process: 7,
         sequence,
         time_ms,
@@ -71,22 +71,22 @@ fn report(rng: &mut Rng, sequence: u64, tokens: usize) -> api::ReportCallsReques
     }
 }
 
-fn batch(report: &api::ReportCallsRequest) -> Batch {
-    let report = api::RecordCallsRequest::decode(&*report.encode_to_vec()).unwrap();
+fn batch(report: &v1::ReportCallsRequest) -> Batch {
+    let report = v1::RecordCallsRequest::decode(&*report.encode_to_vec()).unwrap();
     let (id, encoded) = Batch::encode_report("service:ledger".to_owned(), &report);
     let batch = Batch::decode(encoded).unwrap();
     assert_eq!(batch.id(), id);
     batch
 }
 
-async fn append(log: &CallLog, report: &api::ReportCallsRequest) {
+async fn append(log: &CallLog, report: &v1::ReportCallsRequest) {
     let encoded = batch(report).encode_to_vec().into();
     log.append(encoded, report.time_ms).await.unwrap();
 }
 
 /// All pages of a search of several nodes' logs, as one response.
-fn list(logs: &[&CallLog], mut request: api::ListCallsRequest) -> api::ListCallsResponse {
-    let mut all = api::ListCallsResponse::default();
+fn list(logs: &[&CallLog], mut request: v1::ListCallsRequest) -> v1::ListCallsResponse {
+    let mut all = v1::ListCallsResponse::default();
     loop {
         let query = Query::new(request.clone(), NOW_MS).unwrap();
         let pages = logs.iter().map(|log| log.find(&query).unwrap().page);
@@ -103,13 +103,13 @@ fn list(logs: &[&CallLog], mut request: api::ListCallsRequest) -> api::ListCalls
 }
 
 fn count(log: &CallLog) -> usize {
-    let request = api::ListCallsRequest {
+    let request = v1::ListCallsRequest {
         page_size: 2_000,
         ..api::ListCallsRequest::default()
     };
     list(&[log], request).records.len()
 }
 
-fn records(report: &api::ReportCallsRequest) -> usize {
+fn records(report: &v1::ReportCallsRequest) -> usize {
     report.tokens.iter().map(|entry| entry.calls.len()).sum()
 }

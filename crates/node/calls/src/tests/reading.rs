@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_wire::api::{self, CallOutcome};
+use chancery_wire::v1::{self, CallOutcome};
 use fastrand::Rng;
 use prost::Message as _;
 use tempfile::tempdir;
@@ -39,25 +39,25 @@ fn drain(tail: &mut Tail, logs: &[&Path], now_ms: u64) -> TailPage {
     }
 }
 
-async fn store(log: &CallLog, sequence: u64, is_open: bool, calls: Vec<api::DetailedCall>) {
-    let token = Some(api::CallToken {
+async fn store(log: &CallLog, sequence: u64, is_open: bool, calls: Vec<v1::DetailedCall>) {
+    let token = Some(v1::CallToken {
         audience: "connection:api".to_owned(),
         subject: "spiffe://test.example/a".to_owned(),
         ..api::CallToken::default()
     });
-    let mut report = api::RecordCallsRequest::default();
+    let mut report = v1::RecordCallsRequest::default();
     (report.sequence, report.time_ms, report.is_open) = (sequence, NOW_MS, is_open);
     if !calls.is_empty() {
-        report.tokens.push(api::DetailedCalls { token, calls });
+        report.tokens.push(v1::DetailedCalls { token, calls });
     }
     let (_, encoded) = Batch::encode_report("service:gateway".to_owned(), &report);
     log.append(encoded, NOW_MS).await.unwrap();
 }
 
-fn call(outcome: CallOutcome, fill: impl FnOnce(&mut api::CallDetails)) -> api::DetailedCall {
-    let mut details = api::CallDetails::default();
+fn call(outcome: CallOutcome, fill: impl FnOnce(&mut v1::CallDetails)) -> v1::DetailedCall {
+    let mut details = v1::CallDetails::default();
     fill(&mut details);
-    api::DetailedCall {
+    v1::DetailedCall {
         time_ms: NOW_MS,
         count: 1,
         outcome: outcome.into(),
@@ -66,7 +66,7 @@ fn call(outcome: CallOutcome, fill: impl FnOnce(&mut api::CallDetails)) -> api::
     }
 }
 
-fn pending() -> api::DetailedCall {
+fn pending() -> v1::DetailedCall {
     call(CallOutcome::Accepted, |it| {
         (it.number, it.is_pending) = (1, true)
     })
@@ -100,7 +100,7 @@ async fn a_tail_yields_the_records_of_a_search_once_despite_copies_and_a_late_no
             .chain(late.records)
             .map(|it| it.id),
     );
-    let found = list(&[&logs[0], &logs[1]], api::ListCallsRequest::default());
+    let found = list(&[&logs[0], &logs[1]], v1::ListCallsRequest::default());
     let mut found = Vec::from_iter(found.records.into_iter().map(|it| it.id));
     read.sort();
     found.sort();
@@ -156,7 +156,7 @@ async fn a_result_replaces_its_pending_record_in_either_order() {
             store(&log, sequence, false, vec![call]).await;
         }
         let search = |outcome: CallOutcome| {
-            let request = api::ListCallsRequest {
+            let request = v1::ListCallsRequest {
                 outcomes: vec![outcome.into()],
                 ..api::ListCallsRequest::default()
             };
@@ -245,7 +245,7 @@ async fn totals_count_a_call_once_and_outlive_its_record_and_its_node() {
         new.adopt(file, &read(file)).unwrap();
     }
     assert_eq!([true, false].map(|it| wanted(&new, it).len()), [0, 1]);
-    let mut request = api::ListSpendingRequest::default();
+    let mut request = v1::ListSpendingRequest::default();
     request.group_by.push("owner".to_owned());
     let sums = new.spending(&request);
     let groups = Vec::from_iter(
@@ -315,11 +315,11 @@ async fn another_log_under_the_same_node_number_is_read_after_a_restore() {
 fn a_second_loss_of_a_node_number_is_another_gap() {
     let mut tail = Tail::new(0);
     let mut gaps = |lost_ms, read_ms| {
-        let mut response = api::ReadCallLogsResponse {
+        let mut response = v1::ReadCallLogsResponse {
             read_until_ms: read_ms,
             ..Default::default()
         };
-        response.gaps.push(api::CallGap {
+        response.gaps.push(v1::CallGap {
             id: "removed-102".to_owned(),
             time_ms: lost_ms,
             ..api::CallGap::default()

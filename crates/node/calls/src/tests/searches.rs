@@ -4,7 +4,7 @@ use std::{cmp::Reverse, ops::Range};
 
 use super::*;
 
-fn random_request(rng: &mut Rng) -> api::ListCallsRequest {
+fn random_request(rng: &mut Rng) -> v1::ListCallsRequest {
     let mut sometimes = |text: String| {
         if rng.u8(..4) == 0 {
             text
@@ -12,7 +12,7 @@ fn random_request(rng: &mut Rng) -> api::ListCallsRequest {
             String::new()
         }
     };
-    let mut request = api::ListCallsRequest {
+    let mut request = v1::ListCallsRequest {
         principal: sometimes("spiffe://test.example/agent-1".to_owned()),
         token_id: sometimes("token-2".to_owned()),
         audience: sometimes("https://service-1.example".to_owned()),
@@ -34,9 +34,9 @@ fn random_request(rng: &mut Rng) -> api::ListCallsRequest {
 }
 
 fn filtered(
-    reports: &[api::ReportCallsRequest],
-    request: &api::ListCallsRequest,
-) -> Vec<api::CallRecord> {
+    reports: &[v1::ReportCallsRequest],
+    request: &v1::ListCallsRequest,
+) -> Vec<v1::CallRecord> {
     let is = |filter: &String, value: &String| filter.is_empty() || filter == value;
     let mut found = Vec::new();
     for report in reports {
@@ -55,7 +55,7 @@ fn filtered(
                     && call.time_ms >= request.since_ms
                     && (request.until_ms == 0 || call.time_ms < request.until_ms)
                 {
-                    found.push(api::CallRecord {
+                    found.push(v1::CallRecord {
                         id: format!("{id:032x}{number:04x}{position:04x}"),
                         token: Some(token.clone()),
                         calls: Some(call.clone()),
@@ -108,7 +108,7 @@ async fn compare_searches(seeds: Range<u64>) {
             let (found, expected) = (list(&logs, request.clone()), filtered(&reports, &request));
             assert!(found.records == expected, "seed {seed}: {request:?}");
         }
-        let gaps = list(&logs, api::ListCallsRequest::default()).gaps;
+        let gaps = list(&logs, v1::ListCallsRequest::default()).gaps;
         let counts = Vec::from_iter(gaps.iter().map(|gap| gap.count));
         assert_eq!(counts, [40, 35, 30, 25, 20, 15, 10, 5]);
     }
@@ -126,7 +126,7 @@ async fn the_index_spares_reading_and_a_long_search_ends_its_page_early() {
         append(&log, &report).await;
     }
     let first_page = |token_id: &str, tool: &str| {
-        let request = api::ListCallsRequest {
+        let request = v1::ListCallsRequest {
             token_id: token_id.to_owned(),
             tool: tool.to_owned(),
             ..api::ListCallsRequest::default()
@@ -143,7 +143,7 @@ async fn the_index_spares_reading_and_a_long_search_ends_its_page_early() {
 
 #[test]
 fn the_default_period_is_fixed_by_the_first_page() {
-    let request = |page_token: &str| api::ListCallsRequest {
+    let request = |page_token: &str| v1::ListCallsRequest {
         page_token: page_token.to_owned(),
         ..api::ListCallsRequest::default()
     };
@@ -158,14 +158,14 @@ fn the_default_period_is_fixed_by_the_first_page() {
 
 #[test]
 fn a_gap_that_nodes_noticed_at_different_times_is_listed_once() {
-    let page = |ids: [&str; 2]| api::SearchCallsResponse {
-        gaps: Vec::from(ids.map(|id| api::CallGap {
+    let page = |ids: [&str; 2]| v1::SearchCallsResponse {
+        gaps: Vec::from(ids.map(|id| v1::CallGap {
             id: id.to_owned(),
             ..api::CallGap::default()
         })),
         ..api::SearchCallsResponse::default()
     };
-    let query = Query::new(api::ListCallsRequest::default(), NOW_MS).unwrap();
+    let query = Query::new(v1::ListCallsRequest::default(), NOW_MS).unwrap();
     let pages = vec![
         page(["silent-a-412", "silent-b-412"]),
         page(["silent-a-413", "dropped-1"]),

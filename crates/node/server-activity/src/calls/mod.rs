@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use chancery_activity::{Activity, CallKind, Calls};
 use chancery_credential::SpiffeId;
-use chancery_wire::{api, reasons};
+use chancery_wire::{reasons, v1};
 use foldhash::{HashMap, HashSet};
 
 /// The memory limit for callers' call counts. Delegators' counts have a separate limit of the same
@@ -72,7 +72,7 @@ struct Sum {
 }
 
 impl CallSums {
-    pub(crate) fn add(&mut self, batch: &api::ReportCallsRequest) {
+    pub(crate) fn add(&mut self, batch: &v1::ReportCallsRequest) {
         for entry in &batch.tokens {
             let Some(token) = &entry.token else {
                 continue;
@@ -84,7 +84,7 @@ impl CallSums {
     }
 
     /// Notes which audiences an agent has used, and leaves the counting to another node.
-    pub(crate) fn add_copy(&mut self, entry: &api::TokenCalls) {
+    pub(crate) fn add_copy(&mut self, entry: &v1::TokenCalls) {
         if let Some(token) = &entry.token {
             self.add_token(token, &entry.calls, false);
         }
@@ -100,15 +100,15 @@ impl CallSums {
     /// calls fit within the limits.
     fn add_token(
         &mut self,
-        token: &api::CallToken,
-        calls: &[api::CallCount],
+        token: &v1::CallToken,
+        calls: &[v1::CallCount],
         is_counted: bool,
     ) -> bool {
         let (mut accepted, mut refused, mut blocked) = (0_u32, 0_u32, 0_u32);
         for call in calls {
             let sum = match call.outcome() {
-                api::CallOutcome::Accepted => &mut accepted,
-                api::CallOutcome::Refused if is_caused_by_agent(&call.reason) => &mut refused,
+                v1::CallOutcome::Accepted => &mut accepted,
+                v1::CallOutcome::Refused if is_caused_by_agent(&call.reason) => &mut refused,
                 _ => &mut blocked,
             };
             *sum = sum.saturating_add(call.count);

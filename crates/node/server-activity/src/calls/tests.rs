@@ -1,6 +1,6 @@
-use api::CallOutcome::{Accepted, Refused, Throttled};
 use chancery_activity::{Activity, AgentActivity};
 use chancery_credential::NodeNumber;
+use v1::CallOutcome::{Accepted, Refused, Throttled};
 
 use super::*;
 use crate::{AgentsActivity, messages, outbox::Outbox};
@@ -13,22 +13,22 @@ fn id(name: &str) -> SpiffeId {
 }
 
 /// A call report for one token. `chain` lists the token's subject, then its actors.
-fn batch(chain: &[&str], calls: &[(api::CallOutcome, &str, u32)]) -> api::ReportCallsRequest {
+fn batch(chain: &[&str], calls: &[(v1::CallOutcome, &str, u32)]) -> v1::ReportCallsRequest {
     let mut chain = chain.iter().map(|name| id(name).to_string());
-    let token = api::CallToken {
+    let token = v1::CallToken {
         audience: LEDGER.to_owned(),
         subject: chain.next().unwrap_or_default(),
         actors: chain.collect(),
         ..api::CallToken::default()
     };
-    let calls = calls.iter().map(|(outcome, reason, count)| api::CallCount {
+    let calls = calls.iter().map(|(outcome, reason, count)| v1::CallCount {
         count: *count,
         outcome: (*outcome).into(),
         reason: (*reason).to_owned(),
         ..api::CallCount::default()
     });
-    api::ReportCallsRequest {
-        tokens: vec![api::TokenCalls {
+    v1::ReportCallsRequest {
+        tokens: vec![v1::TokenCalls {
             token: Some(token),
             calls: calls.collect(),
         }],
@@ -87,7 +87,7 @@ fn a_replicated_call_batch_updates_the_last_call_time_but_not_the_count() {
 fn a_replicated_call_is_shared_only_if_no_recent_call_like_it_is_known() {
     let known = AgentsActivity::default();
     let calls = batch(&["worker"], &[(Accepted, "", 7)]);
-    let shared = |at: u64, copy: &api::ReportCallsRequest| {
+    let shared = |at: u64, copy: &v1::ReportCallsRequest| {
         known.now.store(at, std::sync::atomic::Ordering::Relaxed);
         known.add_copied_calls(&copy.tokens);
         known.take_calls(|_| true).calls.len()

@@ -10,8 +10,8 @@ use chancery_server_activity::AgentsActivity;
 use chancery_server_listener::{caller::QuotaKey, scheduler::FairScheduler};
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
-    api::{self, activity_service_server::ActivityService},
     peer::forward_request::Call,
+    v1::{self, activity_service_server::ActivityService},
 };
 use futures::future::OptionFuture;
 use prost::Message as _;
@@ -47,8 +47,8 @@ struct Registered {
 impl ActivityService for Activities {
     async fn list(
         &self,
-        request: Request<api::ListActivityRequest>,
-    ) -> Result<Response<api::ListActivityResponse>, Status> {
+        request: Request<v1::ListActivityRequest>,
+    ) -> Result<Response<v1::ListActivityResponse>, Status> {
         let (caller, mut message) = split(request)?;
         if self.activity.has_table() {
             let caller = QuotaKey::of(&caller.identity);
@@ -82,8 +82,8 @@ impl Activities {
     pub(crate) async fn list_local(
         &self,
         caller: Option<QuotaKey>,
-        message: api::ListActivityRequest,
-    ) -> Result<api::ListActivityResponse, Status> {
+        message: v1::ListActivityRequest,
+    ) -> Result<v1::ListActivityResponse, Status> {
         let size = parse::page_size(message.page_size)?;
         let one: Option<SpiffeId> = parse::optional("agent", &message.agent)?;
         let owner: Option<OwnerName> = parse::optional("owner", &message.owner)?;
@@ -134,7 +134,7 @@ impl Activities {
             };
             unused_s == 0 || self.activity.read(is_unused)
         });
-        Ok(api::ListActivityResponse {
+        Ok(v1::ListActivityResponse {
             consistency_token: self.replica.token_for(revision),
             agents,
             next_page_token,
@@ -143,13 +143,13 @@ impl Activities {
         })
     }
 
-    fn entry(&self, agent: &Registered, has_uses: bool, now: u64) -> api::AgentActivity {
+    fn entry(&self, agent: &Registered, has_uses: bool, now: u64) -> v1::AgentActivity {
         let known = self
             .activity
             .read(|table| table.agent(&agent.record.id).cloned());
         let known = known.unwrap_or_default();
         let at = |seconds: u64| (seconds != 0).then_some(seconds);
-        api::AgentActivity {
+        v1::AgentActivity {
             agent: agent.record.id.to_string(),
             owners: (agent.record.terms.owners.iter())
                 .map(ToString::to_string)
@@ -162,7 +162,7 @@ impl Activities {
             busiest_hour: known.pace.busiest(RateWindow::Hour),
             busiest_day: known.pace.busiest(RateWindow::Day),
             refused: known.refused,
-            calls: known.calls.as_deref().map(|calls| api::CallActivity {
+            calls: known.calls.as_deref().map(|calls| v1::CallActivity {
                 last_at: calls.last,
                 hour: calls.pace.present(RateWindow::Hour, now),
                 day: calls.pace.present(RateWindow::Day, now),
@@ -183,7 +183,7 @@ impl Activities {
         }
     }
 
-    fn nodes(&self) -> Vec<api::ReportingNode> {
+    fn nodes(&self) -> Vec<v1::ReportingNode> {
         let own = self.replica.consensus.node();
         let members = self.replica.consensus.read_state(|state| {
             let members = state
@@ -195,7 +195,7 @@ impl Activities {
             let ago = self.activity.reported(number)?;
             u64::try_from(ago.as_millis()).ok()
         };
-        let node = members.into_iter().map(|node| api::ReportingNode {
+        let node = members.into_iter().map(|node| v1::ReportingNode {
             number: node.number.0,
             name: node.name.to_string(),
             reported_ms: reported(node.number),
@@ -236,9 +236,9 @@ fn uses(
     known: &AgentActivity,
     held: &[UsedResource],
     evidence: impl Fn(&AudiencePattern) -> CallEvidence,
-) -> Vec<api::AgentUse> {
-    let mut uses: BTreeMap<&UsedResource, api::AgentUse> = BTreeMap::new();
-    let entry = |thing: &UsedResource| api::AgentUse {
+) -> Vec<v1::AgentUse> {
+    let mut uses: BTreeMap<&UsedResource, v1::AgentUse> = BTreeMap::new();
+    let entry = |thing: &UsedResource| v1::AgentUse {
         kind: thing.kind.as_str().to_owned(),
         name: thing.name.to_string(),
         held: held.contains(thing),
@@ -283,7 +283,7 @@ fn uses(
         if let Some((since, until)) = evidence.reported
             && thing.kind == Kind::Grant
         {
-            periods.push(api::AgentUse {
+            periods.push(v1::AgentUse {
                 kind: REPORTING.to_owned(),
                 name: entry.name.clone(),
                 first_at: Some(since),

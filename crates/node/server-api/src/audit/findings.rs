@@ -7,8 +7,8 @@ use chancery_credential::{Revision, SpiffeId};
 use chancery_server_activity::AgentsActivity;
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
-    api::{self, finding_service_server::FindingService},
     peer::forward_request::Call,
+    v1::{self, finding_service_server::FindingService},
 };
 use tonic::{Request, Response, Status};
 
@@ -26,8 +26,8 @@ pub(crate) struct Findings {
 impl FindingService for Findings {
     async fn list(
         &self,
-        request: Request<api::ListFindingsRequest>,
-    ) -> Result<Response<api::ListFindingsResponse>, Status> {
+        request: Request<v1::ListFindingsRequest>,
+    ) -> Result<Response<v1::ListFindingsResponse>, Status> {
         let message = request.into_inner();
         let list = |state: &State| {
             let newest = state.findings().rev();
@@ -35,7 +35,7 @@ impl FindingService for Findings {
             wanted.cloned().collect::<Vec<_>>()
         };
         let (findings, revision) = self.replica.read_after(&message.min_revision, list).await?;
-        Ok(Response::new(api::ListFindingsResponse {
+        Ok(Response::new(v1::ListFindingsResponse {
             consistency_token: self.replica.token_for(revision),
             findings: findings.iter().map(|finding| entry(finding)).collect(),
         }))
@@ -43,21 +43,21 @@ impl FindingService for Findings {
 
     async fn close(
         &self,
-        request: Request<api::CloseFindingRequest>,
-    ) -> Result<Response<api::CloseFindingResponse>, Status> {
+        request: Request<v1::CloseFindingRequest>,
+    ) -> Result<Response<v1::CloseFindingResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::CloseFinding {
             number: Revision(message.number),
             safe: message.safe,
         };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::CloseFindingResponse { committed }))
+        Ok(Response::new(v1::CloseFindingResponse { committed }))
     }
 
     async fn slow(
         &self,
-        request: Request<api::SlowAgentRequest>,
-    ) -> Result<Response<api::SlowAgentResponse>, Status> {
+        request: Request<v1::SlowAgentRequest>,
+    ) -> Result<Response<v1::SlowAgentResponse>, Status> {
         let (caller, message) = split(request)?;
         let agent: SpiffeId = parse::field("agent", &message.agent)?;
         let lasts = match message.lasts {
@@ -77,12 +77,12 @@ impl FindingService for Findings {
         };
         let command = Command::SlowAgent { agent, slow };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::SlowAgentResponse { committed, tokens }))
+        Ok(Response::new(v1::SlowAgentResponse { committed, tokens }))
     }
 }
 
-fn entry(finding: &FindingRecord) -> api::Finding {
-    api::Finding {
+fn entry(finding: &FindingRecord) -> v1::Finding {
+    v1::Finding {
         number: finding.number.0,
         agent: (finding.agent.as_ref()).map_or_else(String::new, ToString::to_string),
         signal: finding.signal.to_string(),

@@ -11,8 +11,8 @@ use chancery_server_listener::{
 };
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
-    api::{self, history_service_server::HistoryService},
     reasons,
+    v1::{self, history_service_server::HistoryService},
 };
 use tonic::{Code, Request, Response, Status};
 
@@ -74,8 +74,8 @@ impl Readers {
 impl HistoryService for Histories {
     async fn list(
         &self,
-        request: Request<api::ListHistoryRequest>,
-    ) -> Result<Response<api::ListHistoryResponse>, Status> {
+        request: Request<v1::ListHistoryRequest>,
+    ) -> Result<Response<v1::ListHistoryResponse>, Status> {
         let (caller, message) = split(request)?;
         let query = query(&message)?;
         self.replica
@@ -94,7 +94,7 @@ impl HistoryService for Histories {
         // Check the read lease again: it may have expired while the audit log was read.
         let ((), current) = self.replica.read(|| ())?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
-        Ok(Response::new(api::ListHistoryResponse {
+        Ok(Response::new(v1::ListHistoryResponse {
             consistency_token: self.replica.token_for(current.revision),
             entries: page.entries.iter().map(entry).collect(),
             next_page_token: page
@@ -105,7 +105,7 @@ impl HistoryService for Histories {
     }
 }
 
-fn query(message: &api::ListHistoryRequest) -> Result<HistoryQuery, Status> {
+fn query(message: &v1::ListHistoryRequest) -> Result<HistoryQuery, Status> {
     let non_empty = |text: &str| (!text.is_empty()).then(|| text.to_owned());
     let before = match message.page_token.as_str() {
         "" => None,
@@ -139,7 +139,7 @@ pub(crate) fn unreadable(error: std::io::Error) -> Status {
     )
 }
 
-pub(crate) fn entry(entry: &HistoryEntry) -> api::HistoryEntry {
+pub(crate) fn entry(entry: &HistoryEntry) -> v1::HistoryEntry {
     let HistoryEntry {
         revision,
         log_time_ms: _,
@@ -154,7 +154,7 @@ pub(crate) fn entry(entry: &HistoryEntry) -> api::HistoryEntry {
         Ok(answer) => answer.pending(),
         Err(rejection) => Some(rejection.clone()),
     };
-    api::HistoryEntry {
+    v1::HistoryEntry {
         revision: revision.0,
         log_time_ms: entry.time_ms(),
         actor: meta.actor.to_string(),
@@ -164,7 +164,7 @@ pub(crate) fn entry(entry: &HistoryEntry) -> api::HistoryEntry {
             .map(|key| key.to_string())
             .unwrap_or_default(),
         via: meta.via.0,
-        request_id: Some(api::RequestId {
+        request_id: Some(v1::RequestId {
             time_ms: meta.request.time_ms,
             random: meta.request.random.to_vec(),
         }),
@@ -179,14 +179,14 @@ pub(crate) fn entry(entry: &HistoryEntry) -> api::HistoryEntry {
         rejection_message: rejection.map_or_else(String::new, |it| it.to_string()),
         decided_at: decided_at.0,
         records_head: match command {
-            Command::NoteCalls(head) => Some(api::RecordsHead {
+            Command::NoteCalls(head) => Some(v1::RecordsHead {
                 node: head.node.0,
                 segment: head.segment,
                 length: head.length,
                 hash: head.hash.to_vec(),
                 ..api::RecordsHead::default()
             }),
-            Command::NoteRecords(head) => Some(api::RecordsHead {
+            Command::NoteRecords(head) => Some(v1::RecordsHead {
                 node: head.node.0,
                 segment: head.segment,
                 length: head.length,
@@ -194,7 +194,7 @@ pub(crate) fn entry(entry: &HistoryEntry) -> api::HistoryEntry {
                 hash: head.hash.to_vec(),
                 lineage_generation: head.lineage.generation,
                 lineage_random: head.lineage.random,
-                sums: head.sums.map(|sums| api::SumsHead {
+                sums: head.sums.map(|sums| v1::SumsHead {
                     file: sums.file,
                     hash: sums.hash.to_vec(),
                 }),

@@ -6,7 +6,7 @@ use std::{fmt::Display, str::FromStr};
 use chancery_authority::{AboutKind, Command};
 use chancery_credential::{PrincipalName, SpiffeId};
 use chancery_server_replica::parse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 const ACTORS: &str = "operator:NAME, agent:SPIFFE-ID, service:NAME, node:NUMBER, birth";
@@ -15,7 +15,7 @@ const ACTORS: &str = "operator:NAME, agent:SPIFFE-ID, service:NAME, node:NUMBER,
 ///
 /// # Errors
 /// `INVALID_FIELD`, with the values that are allowed.
-pub(crate) fn check(message: &api::ListHistoryRequest) -> Result<(), Status> {
+pub(crate) fn check(message: &v1::ListHistoryRequest) -> Result<(), Status> {
     let refused = |field: &'static str| move |why: String| parse::invalid(field, why);
     actor(&message.actor).map_err(refused("actor"))?;
     about(&message.about).map_err(refused("about"))?;
@@ -151,7 +151,7 @@ mod tests {
     #[test]
     fn a_time_range_that_ends_before_it_begins_is_refused() {
         let between = |since_ms, until_ms| {
-            check(&api::ListHistoryRequest {
+            check(&v1::ListHistoryRequest {
                 since_ms,
                 until_ms,
                 ..api::ListHistoryRequest::default()

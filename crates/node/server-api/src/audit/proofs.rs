@@ -15,8 +15,8 @@ use chancery_transparency::{
     Checkpoint, Hash, TreeHead, consistency_path, inclusion_path, origin, root,
 };
 use chancery_wire::{
-    api::{self, proof_service_server::ProofService},
     peer::forward_request::Call,
+    v1::{self, proof_service_server::ProofService},
 };
 use prost::Message as _;
 use tokio::sync::Semaphore;
@@ -66,8 +66,8 @@ struct Tree {
 impl ProofService for Proofs {
     async fn get_checkpoint(
         &self,
-        request: Request<api::GetCheckpointRequest>,
-    ) -> Result<Response<api::GetCheckpointResponse>, Status> {
+        request: Request<v1::GetCheckpointRequest>,
+    ) -> Result<Response<v1::GetCheckpointResponse>, Status> {
         let request = request.into_inner();
         // A pool replica asks a core node to sign the checkpoint, because auditors know only the
         // keys of permanent nodes.
@@ -86,9 +86,9 @@ impl ProofService for Proofs {
 
     async fn prove_mint(
         &self,
-        request: Request<api::ProveMintRequest>,
-    ) -> Result<Response<api::ProveMintResponse>, Status> {
-        let api::ProveMintRequest { token_id, node } = request.into_inner();
+        request: Request<v1::ProveMintRequest>,
+    ) -> Result<Response<v1::ProveMintResponse>, Status> {
+        let v1::ProveMintRequest { token_id, node } = request.into_inner();
         let proved = match node == 0 || node == self.replica.consensus.node().0 {
             true => self.prove_here(&token_id).await,
             false => {
@@ -108,8 +108,8 @@ impl ProofService for Proofs {
 impl Proofs {
     pub(crate) async fn checkpoint_here(
         &self,
-        message: api::GetCheckpointRequest,
-    ) -> Result<api::GetCheckpointResponse, Status> {
+        message: v1::GetCheckpointRequest,
+    ) -> Result<v1::GetCheckpointResponse, Status> {
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
@@ -164,7 +164,7 @@ impl Proofs {
             refuse(Code::Unimplemented, "LOG_UNNAMED", why, remedy)
         })?;
         let path = |path: Vec<Hash>| path.into_iter().map(|hash| hash.to_vec()).collect();
-        Ok(api::GetCheckpointResponse {
+        Ok(v1::GetCheckpointResponse {
             consistency_token: self.replica.token_for(current.revision),
             checkpoint: note.to_string(),
             key: key.to_string(),
@@ -173,10 +173,7 @@ impl Proofs {
         })
     }
 
-    pub(crate) async fn prove_here(
-        &self,
-        token_id: &str,
-    ) -> Result<api::ProveMintResponse, Status> {
+    pub(crate) async fn prove_here(&self, token_id: &str) -> Result<v1::ProveMintResponse, Status> {
         let token: TokenId = parse::field("token_id", token_id)?;
         self.replica.read(|| ())?;
         let _permit = self.one_at_a_time.try_acquire().map_err(|_| {
@@ -242,7 +239,7 @@ impl Proofs {
             )
         })?;
         let ((), current) = self.replica.read(|| ())?;
-        Ok(api::ProveMintResponse {
+        Ok(v1::ProveMintResponse {
             consistency_token: self.replica.token_for(current.revision),
             head,
             proof: serde_json::to_string(&proof).map_err(|error| unreadable(&error.into()))?,

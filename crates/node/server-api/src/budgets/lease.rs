@@ -9,7 +9,7 @@ use chancery_authority::{
 use chancery_credential::{ConsistencyToken, Revision};
 use chancery_server_listener::caller::Caller;
 use chancery_server_replica::parse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 use super::Budgets;
@@ -23,8 +23,8 @@ impl Budgets {
     pub(super) async fn lease(
         &self,
         caller: &Caller,
-        request: &api::LeaseBudgetsRequest,
-    ) -> Result<Vec<api::SliceLease>, Status> {
+        request: &v1::LeaseBudgetsRequest,
+    ) -> Result<Vec<v1::SliceLease>, Status> {
         let replica = &self.replica;
         gateway_key(replica, caller)?;
         let reports = read_reports(&request.reports)?;
@@ -55,7 +55,7 @@ impl Budgets {
     }
 }
 
-fn read_reports(reports: &[api::SliceReport]) -> Result<Vec<SliceReport>, Status> {
+fn read_reports(reports: &[v1::SliceReport]) -> Result<Vec<SliceReport>, Status> {
     if reports.len() > MAX_SLICE_REPORTS {
         let why = format_args!("the list has more than {MAX_SLICE_REPORTS} entries");
         return Err(parse::invalid("reports", why));
@@ -83,9 +83,9 @@ fn read_reports(reports: &[api::SliceReport]) -> Result<Vec<SliceReport>, Status
             needed: report.needed,
             is_new: report.is_new,
             overdraft: match report.overdraft() {
-                api::OverdraftClaim::Unspecified => OverdraftClaim::None,
-                api::OverdraftClaim::Wanted => OverdraftClaim::Wanted,
-                api::OverdraftClaim::InUse => OverdraftClaim::InUse,
+                v1::OverdraftClaim::Unspecified => OverdraftClaim::None,
+                v1::OverdraftClaim::Wanted => OverdraftClaim::Wanted,
+                v1::OverdraftClaim::InUse => OverdraftClaim::InUse,
             },
         })
     });
@@ -95,11 +95,11 @@ fn read_reports(reports: &[api::SliceReport]) -> Result<Vec<SliceReport>, Status
 /// Builds the response for one leased slice. `now_ms` is the time of a log entry written after the
 /// gateway sent its request. The gateway counts `resets_in` from when it sent the request, so its
 /// slice ends no later than the period.
-fn lease_message(budget: &BudgetRecord, slice: u64, now_ms: u64) -> api::SliceLease {
+fn lease_message(budget: &BudgetRecord, slice: u64, now_ms: u64) -> v1::SliceLease {
     let lease = budget.ledger.lease(slice, now_ms);
     // Log time is rounded down to milliseconds.
     let resets_in = Duration::from_millis(lease.resets_ms.saturating_sub(now_ms).saturating_sub(1));
-    api::SliceLease {
+    v1::SliceLease {
         size: lease.size,
         sequence: lease.sequence,
         unleased: lease.unleased,
@@ -108,8 +108,8 @@ fn lease_message(budget: &BudgetRecord, slice: u64, now_ms: u64) -> api::SliceLe
         resets_in: resets_in.try_into().ok(),
         overdraft: match lease.overdraft {
             OverdraftState::Unavailable => None,
-            OverdraftState::Available => Some(api::OverdraftState::Available.into()),
-            OverdraftState::Granted => Some(api::OverdraftState::Granted.into()),
+            OverdraftState::Available => Some(v1::OverdraftState::Available.into()),
+            OverdraftState::Granted => Some(v1::OverdraftState::Granted.into()),
         },
     }
 }
@@ -122,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_full_lease_request_fits_and_excess_or_duplicate_reports_are_rejected() {
-        let report = |number| api::SliceReport {
+        let report = |number| v1::SliceReport {
             budget: u64::MAX - number,
             slice: u64::MAX,
             sequence: u64::MAX,
@@ -133,7 +133,7 @@ mod tests {
             overdraft: Some(2),
             person: None,
         };
-        let mut request = api::LeaseBudgetsRequest {
+        let mut request = v1::LeaseBudgetsRequest {
             reports: (0..MAX_SLICE_REPORTS as u64).map(report).collect(),
             consistency_token: "0".repeat(100),
         };

@@ -9,7 +9,7 @@ use chancery_authority::{
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, QuotaKey};
 use chancery_server_replica::parse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message as _;
 use tonic::Status;
 
@@ -26,9 +26,9 @@ impl Budgets {
     pub(super) async fn list(
         &self,
         caller: &Caller,
-        request: &api::ListBudgetsRequest,
+        request: &v1::ListBudgetsRequest,
         has_unit: fn(BudgetUnit) -> bool,
-    ) -> Result<api::ListBudgetStatusesResponse, Status> {
+    ) -> Result<v1::ListBudgetStatusesResponse, Status> {
         let size = parse::page_size(request.page_size)?;
         let (after, filter) = (read_page_token(&request.page_token)?, Filter::of(request)?);
         let replica = &self.replica;
@@ -79,15 +79,15 @@ impl Budgets {
         let ((found, now_ms), revision) = replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let name = |(_, record): &(bool, Arc<BudgetRecord>)| name(record);
-        let entry = |(is_default, record): &(bool, Arc<BudgetRecord>)| api::BudgetStatus {
-            budget: Some(api::Budget {
+        let entry = |(is_default, record): &(bool, Arc<BudgetRecord>)| v1::BudgetStatus {
+            budget: Some(v1::Budget {
                 is_default: is_default.then_some(true),
                 ..budget_message(record, Some(record.ledger.usage(now_ms)))
             }),
             refused: record.blocked_amount(now_ms).unwrap_or(0),
             ..Default::default()
         };
-        let mut response = api::ListBudgetStatusesResponse::default();
+        let mut response = v1::ListBudgetStatusesResponse::default();
         (response.statuses, response.next_page_token) = found.page(PAGE_BYTES, name, entry);
         response.consistency_token = replica.token_for(revision);
         Ok(response)
@@ -100,7 +100,7 @@ struct Filter {
 }
 
 impl Filter {
-    fn of(request: &api::ListBudgetsRequest) -> Result<Self, Status> {
+    fn of(request: &v1::ListBudgetsRequest) -> Result<Self, Status> {
         let connection = parse::optional("connection", &request.connection)?;
         let subject = match (request.agent.as_str(), request.owner.as_str()) {
             ("", "") => None,
@@ -200,7 +200,7 @@ fn read_page_token(token: &str) -> Result<Option<BudgetKey>, Status> {
         return Ok(None);
     }
     let bytes = hex::decode(token).ok();
-    let message = bytes.and_then(|bytes| api::BudgetKey::decode(&*bytes).ok());
+    let message = bytes.and_then(|bytes| v1::BudgetKey::decode(&*bytes).ok());
     match message.and_then(|message| read_key(message).ok()) {
         None => Err(parse::invalid(
             "page_token",

@@ -6,18 +6,18 @@ use chancery_authority::{
 };
 use chancery_budget::Unit;
 use chancery_server_replica::parse;
-use chancery_wire::api::{self, budget_key::Subject};
+use chancery_wire::v1::{self, budget_key::Subject};
 use tonic::Status;
 
-pub(crate) fn read_put(request: api::PutBudgetRequest) -> Result<Command, Status> {
+pub(crate) fn read_put(request: v1::PutBudgetRequest) -> Result<Command, Status> {
     Ok(Command::PutBudget {
         key: read_key(parse::required("key", request.key)?)?,
         limit: request.limit,
         reservation: match request.reservation.unwrap_or(0).try_into() {
-            Ok(api::ReservationRule::Unspecified) => None,
-            Ok(api::ReservationRule::Requested) => Some(ReservationRule::Requested),
-            Ok(api::ReservationRule::Incremental) => Some(ReservationRule::Incremental),
-            Ok(api::ReservationRule::WorstCase) => Some(ReservationRule::WorstCase),
+            Ok(v1::ReservationRule::Unspecified) => None,
+            Ok(v1::ReservationRule::Requested) => Some(ReservationRule::Requested),
+            Ok(v1::ReservationRule::Incremental) => Some(ReservationRule::Incremental),
+            Ok(v1::ReservationRule::WorstCase) => Some(ReservationRule::WorstCase),
             Err(_) => {
                 let why = "expected requested, incremental or the worst case";
                 return Err(parse::invalid("reservation", why));
@@ -26,7 +26,7 @@ pub(crate) fn read_put(request: api::PutBudgetRequest) -> Result<Command, Status
     })
 }
 
-pub(crate) fn read_key(key: api::BudgetKey) -> Result<BudgetKey, Status> {
+pub(crate) fn read_key(key: v1::BudgetKey) -> Result<BudgetKey, Status> {
     let unit = match Unit::of(&key) {
         Unit::Calls => BudgetUnit::Calls,
         Unit::Tokens => BudgetUnit::Tokens,
@@ -39,10 +39,10 @@ pub(crate) fn read_key(key: api::BudgetKey) -> Result<BudgetKey, Status> {
         }
     };
     let period = match key.period() {
-        api::BudgetPeriod::Hour => BudgetPeriod::Hour,
-        api::BudgetPeriod::Day => BudgetPeriod::Day,
-        api::BudgetPeriod::Month => BudgetPeriod::Month,
-        api::BudgetPeriod::Unspecified => {
+        v1::BudgetPeriod::Hour => BudgetPeriod::Hour,
+        v1::BudgetPeriod::Day => BudgetPeriod::Day,
+        v1::BudgetPeriod::Month => BudgetPeriod::Month,
+        v1::BudgetPeriod::Unspecified => {
             return Err(parse::invalid("key.period", "expected hour, day or month"));
         }
     };
@@ -61,18 +61,18 @@ pub(crate) fn read_key(key: api::BudgetKey) -> Result<BudgetKey, Status> {
     })
 }
 
-pub(super) fn key_message(key: &BudgetKey) -> api::BudgetKey {
+pub(super) fn key_message(key: &BudgetKey) -> v1::BudgetKey {
     let unit = match key.unit {
         BudgetUnit::Calls => Unit::Calls,
         BudgetUnit::Tokens => Unit::Tokens,
         BudgetUnit::Nanodollars => Unit::Nanodollars,
     };
     let period = match key.period {
-        BudgetPeriod::Hour => api::BudgetPeriod::Hour,
-        BudgetPeriod::Day => api::BudgetPeriod::Day,
-        BudgetPeriod::Month => api::BudgetPeriod::Month,
+        BudgetPeriod::Hour => v1::BudgetPeriod::Hour,
+        BudgetPeriod::Day => v1::BudgetPeriod::Day,
+        BudgetPeriod::Month => v1::BudgetPeriod::Month,
     };
-    api::BudgetKey {
+    v1::BudgetKey {
         connection: key.connection.to_string(),
         subject: Some(match &key.subject {
             BudgetSubject::Agent(id) => Subject::Agent(id.to_string()),
@@ -84,19 +84,19 @@ pub(super) fn key_message(key: &BudgetKey) -> api::BudgetKey {
     }
 }
 
-pub(crate) fn budget_message(record: &BudgetRecord, usage: Option<BudgetUsage>) -> api::Budget {
+pub(crate) fn budget_message(record: &BudgetRecord, usage: Option<BudgetUsage>) -> v1::Budget {
     let rule = match record.ledger.reservation {
-        ReservationRule::Requested => api::ReservationRule::Requested,
-        ReservationRule::Incremental => api::ReservationRule::Incremental,
-        ReservationRule::WorstCase => api::ReservationRule::WorstCase,
+        ReservationRule::Requested => v1::ReservationRule::Requested,
+        ReservationRule::Incremental => v1::ReservationRule::Incremental,
+        ReservationRule::WorstCase => v1::ReservationRule::WorstCase,
     };
-    api::Budget {
+    v1::Budget {
         reservation: (record.key.unit != BudgetUnit::Calls).then_some(rule.into()),
         key: Some(key_message(&record.key)),
         limit: record.ledger.limit,
         id: record.id.0,
         is_default: None,
-        usage: usage.map(|usage| api::BudgetUsage {
+        usage: usage.map(|usage| v1::BudgetUsage {
             spent: usage.spent,
             leased: usage.leased,
             left: usage.left,

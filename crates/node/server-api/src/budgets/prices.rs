@@ -7,7 +7,7 @@ use chancery_budget::prices::{Prices, Rate};
 use chancery_credential::{ConnectionName, Revision};
 use chancery_server_listener::caller::QuotaKey;
 use chancery_server_replica::parse;
-use chancery_wire::api::{self, price_service_server::PriceService};
+use chancery_wire::v1::{self, price_service_server::PriceService};
 use tonic::{Request, Response, Status};
 
 use super::Budgets;
@@ -20,8 +20,8 @@ pub(crate) const PRICES_REQUEST_BYTES: usize = 1 << 20;
 impl PriceService for Budgets {
     async fn put_prices(
         &self,
-        request: Request<api::PutPricesRequest>,
-    ) -> Result<Response<api::PutPricesResponse>, Status> {
+        request: Request<v1::PutPricesRequest>,
+    ) -> Result<Response<v1::PutPricesResponse>, Status> {
         let (caller, message) = split(request)?;
         let mut list = read_list(parse::required("prices", message.prices)?)?;
         let stored = |state: &State| state.prices(&list.connection).cloned();
@@ -30,7 +30,7 @@ impl PriceService for Budgets {
         }
         let command = Command::PutPrices(Arc::new(list));
         let done = self.replica.command(&caller, message.meta, command).await?;
-        let response = api::PutPricesResponse {
+        let response = v1::PutPricesResponse {
             committed: Some(self.replica.committed(&done)),
             ..Default::default()
         };
@@ -39,8 +39,8 @@ impl PriceService for Budgets {
 
     async fn get_prices(
         &self,
-        request: Request<api::GetPricesRequest>,
-    ) -> Result<Response<api::GetPricesResponse>, Status> {
+        request: Request<v1::GetPricesRequest>,
+    ) -> Result<Response<v1::GetPricesResponse>, Status> {
         let (caller, message) = split(request)?;
         let name: ConnectionName = parse::field("connection", &message.connection)?;
         let replica = &self.replica;
@@ -52,7 +52,7 @@ impl PriceService for Budgets {
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let mut prices = list.as_deref().map(price_list_message).unwrap_or_default();
         prices.connection = message.connection;
-        let response = api::GetPricesResponse {
+        let response = v1::GetPricesResponse {
             consistency_token: replica.token_for(revision),
             prices: Some(prices),
             supports_details: Some(true),
@@ -61,9 +61,9 @@ impl PriceService for Budgets {
     }
 }
 
-fn read_list(list: api::PriceList) -> Result<PriceList, Status> {
+fn read_list(list: v1::PriceList) -> Result<PriceList, Status> {
     Prices::new(&list.models).map_err(|why| parse::invalid("prices.models", why))?;
-    let rate = |it: api::PriceRate| {
+    let rate = |it: v1::PriceRate| {
         let rate = Rate::of(&it);
         let (prices, further) = rate.split();
         PriceRate {
@@ -79,7 +79,7 @@ fn read_list(list: api::PriceList) -> Result<PriceList, Status> {
             min_context: it.min_context,
         }
     };
-    let model = |it: api::ModelPrice| ModelPrice {
+    let model = |it: v1::ModelPrice| ModelPrice {
         name: it.name,
         patterns: it.patterns,
         rates: it.rates.into_iter().map(rate).collect(),
@@ -95,9 +95,9 @@ fn read_list(list: api::PriceList) -> Result<PriceList, Status> {
     })
 }
 
-pub(crate) fn price_list_message(list: &PriceList) -> api::PriceList {
+pub(crate) fn price_list_message(list: &PriceList) -> v1::PriceList {
     let rate = |rate: &PriceRate| {
-        let mut message = api::PriceRate {
+        let mut message = v1::PriceRate {
             service_tier: rate.service_tier.clone(),
             starts_at: rate.starts_at,
             from_second_of_day: rate.from_second_of_day,
@@ -114,7 +114,7 @@ pub(crate) fn price_list_message(list: &PriceList) -> api::PriceList {
         message.details.take_if(|_| rate.details.is_none());
         message
     };
-    let model = |model: &ModelPrice| api::ModelPrice {
+    let model = |model: &ModelPrice| v1::ModelPrice {
         name: model.name.clone(),
         patterns: model.patterns.clone(),
         rates: model.rates.iter().map(rate).collect(),
@@ -122,7 +122,7 @@ pub(crate) fn price_list_message(list: &PriceList) -> api::PriceList {
         max_output: model.max_output,
         tokens_per_second: model.tokens_per_second,
     };
-    api::PriceList {
+    v1::PriceList {
         connection: list.connection.to_string(),
         models: list.models.iter().map(model).collect(),
         revision: list.revision.0,

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use chancery_calls::Batch;
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::Identity;
-use chancery_wire::api;
+use chancery_wire::v1;
 
 use super::{Calls, LocalCalls, gaps::Cause};
 
@@ -55,24 +55,24 @@ impl Attempts {
         }
     }
 
-    fn take(&mut self, now_ms: u64) -> Vec<api::RecordCallsRequest> {
+    fn take(&mut self, now_ms: u64) -> Vec<v1::RecordCallsRequest> {
         let mut entries = Vec::with_capacity(std::mem::take(&mut self.kinds));
         for (agent, kinds) in std::mem::take(&mut self.waiting) {
             for (kind, (time_ms, count)) in kinds {
                 let [audience, method, tool] = kind.call;
-                entries.push(api::DetailedCalls {
-                    token: Some(api::CallToken {
+                entries.push(v1::DetailedCalls {
+                    token: Some(v1::CallToken {
                         audience,
                         subject: agent.clone(),
                         instance: kind.instance,
                         ..api::CallToken::default()
                     }),
-                    calls: vec![api::DetailedCall {
+                    calls: vec![v1::DetailedCall {
                         time_ms,
                         count,
                         method,
                         tool,
-                        outcome: api::CallOutcome::Refused.into(),
+                        outcome: v1::CallOutcome::Refused.into(),
                         reason: kind.reason.to_owned(),
                         ..api::DetailedCall::default()
                     }],
@@ -82,7 +82,7 @@ impl Attempts {
         // This many fit into a batch, even with the longest SPIFFE IDs.
         let reports = entries.chunks(32).map(|entries| {
             self.sequence += 1;
-            let mut report = api::RecordCallsRequest::default();
+            let mut report = v1::RecordCallsRequest::default();
             (report.process, report.sequence) = (self.process, self.sequence);
             (report.time_ms, report.tokens) = (now_ms, entries.to_vec());
             report.dropped = std::mem::take(&mut self.dropped);

@@ -10,8 +10,8 @@ use std::{
 use chancery_authority::State;
 use chancery_credential::{Audience, AudiencePattern, Subject};
 use chancery_wire::{
-    api,
     peer::{ForwardRequest, forward_request::Call},
+    v1,
 };
 use futures::future::join_all;
 use prost::Message as _;
@@ -31,11 +31,11 @@ impl Calls {
     pub(super) async fn coverage(
         &self,
         subject: &Subject,
-    ) -> Result<api::ListCoverageResponse, Status> {
+    ) -> Result<v1::ListCoverageResponse, Status> {
         let read = |state: &State| (granted(state, subject), registered(state));
         let ((granted, registered), _) = self.replica.read_state(read).await?;
-        let mut response = api::ListCoverageResponse::default();
-        let mut uses = BTreeMap::<String, Vec<api::VerifierUse>>::new();
+        let mut response = v1::ListCoverageResponse::default();
+        let mut uses = BTreeMap::<String, Vec<v1::VerifierUse>>::new();
         let members = self.peers.all_members();
         let answers = join_all(members.iter().map(|member| self.uses_at(member))).await;
         for (member, answer) in members.into_iter().zip(answers) {
@@ -57,7 +57,7 @@ impl Calls {
                 Ok(audience) => drop(exact.insert(audience)),
                 Err(_) => wildcards.push(pattern.clone()),
             }
-            audiences.insert(pattern.to_string(), api::AudienceCoverage::default());
+            audiences.insert(pattern.to_string(), v1::AudienceCoverage::default());
         }
         for (audience, coverage) in registered {
             if *subject == Subject::Everything
@@ -92,7 +92,7 @@ impl Calls {
         Ok(response)
     }
 
-    async fn uses_at(&self, member: &Member) -> Option<api::AudienceCoverage> {
+    async fn uses_at(&self, member: &Member) -> Option<v1::AudienceCoverage> {
         let consensus = &self.replica.consensus;
         if member.number == consensus.node() {
             return Some(self.uses.listed());
@@ -103,7 +103,7 @@ impl Calls {
             ForwardRequest { from: 0, call },
             PEER_TIMEOUT,
         );
-        api::AudienceCoverage::decode(answer.await.ok()?.response).ok()
+        v1::AudienceCoverage::decode(answer.await.ok()?.response).ok()
     }
 }
 
@@ -132,9 +132,9 @@ fn granted(state: &State, subject: &Subject) -> BTreeSet<AudiencePattern> {
 
 /// The audiences that a registered service accepts or that have audience settings, each with its
 /// verifiers.
-fn registered(state: &State) -> BTreeMap<Audience, api::AudienceCoverage> {
-    let mut audiences = BTreeMap::<_, api::AudienceCoverage>::new();
-    let verifier = |principal, settings| api::VerifierUse {
+fn registered(state: &State) -> BTreeMap<Audience, v1::AudienceCoverage> {
+    let mut audiences = BTreeMap::<_, v1::AudienceCoverage>::new();
+    let verifier = |principal, settings| v1::VerifierUse {
         principal,
         introspection: introspection_messages::message(settings),
         ..api::VerifierUse::default()

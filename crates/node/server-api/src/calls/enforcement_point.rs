@@ -16,7 +16,7 @@ use chancery_credential::{Audience, Claims};
 use chancery_enforcement::{Buffer, Entry, Throttles};
 use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, Clock as _};
-use chancery_wire::api;
+use chancery_wire::v1;
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::{
@@ -161,7 +161,7 @@ impl Calls {
             // calls are waiting for it. If this node goes down, a search of the call log reports
             // that anyway.
             let (_, promise) =
-                self.next_batch(&mut reporter, api::RecordCallsRequest::default(), true);
+                self.next_batch(&mut reporter, v1::RecordCallsRequest::default(), true);
             let _ = timeout(PROMISE_TIMEOUT, self.local.append(promise)).await;
             point.queue.lock().is_promised = true;
             point.promised.send_replace(());
@@ -184,7 +184,7 @@ impl Calls {
         }
         let count = batches.len();
         for (number, batch) in (1..).zip(batches) {
-            let mut report = api::RecordCallsRequest::decode(&*batch.encoded).unwrap_or_default();
+            let mut report = v1::RecordCallsRequest::decode(&*batch.encoded).unwrap_or_default();
             report.dropped = if number == 1 { taken.dropped } else { 0 };
             let calls = batch.calls.saturating_add(report.dropped);
             let (report, batch) = self.next_batch(&mut reporter, report, is_open || number < count);
@@ -209,9 +209,9 @@ impl Calls {
     fn next_batch(
         &self,
         reporter: &mut Reporter,
-        mut report: api::RecordCallsRequest,
+        mut report: v1::RecordCallsRequest,
         is_open: bool,
-    ) -> (api::RecordCallsRequest, axum::body::Bytes) {
+    ) -> (v1::RecordCallsRequest, axum::body::Bytes) {
         reporter.sequence += 1;
         reporter.last_batch = Some(SystemClock::boot());
         // Each process ID has its own sequence numbers, and this node needs three independent

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use chancery_calls::{Batch, Gap};
-use chancery_wire::api;
+use chancery_wire::v1;
 
 /// Why this node did not record a report.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,7 +84,7 @@ impl PendingGaps {
             .retain(|stored| stored.sequence != gap.sequence);
     }
 
-    pub(super) fn listed(&self) -> Vec<api::CallGap> {
+    pub(super) fn listed(&self) -> Vec<v1::CallGap> {
         let batches = self.growing.values().chain(&self.storing);
         batches.filter_map(Batch::listed_gap).collect()
     }

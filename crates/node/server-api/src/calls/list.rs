@@ -6,7 +6,7 @@ use chancery_calls::Query;
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::{Caller, QuotaKey};
 use chancery_server_replica::parse;
-use chancery_wire::{api, peer};
+use chancery_wire::{peer, v1};
 use futures::future::join_all;
 use prost::Message as _;
 use tonic::Status;
@@ -27,9 +27,9 @@ impl Calls {
     pub(super) async fn list(
         &self,
         caller: &Caller,
-        request: api::ListCallsRequest,
-        filter: api::CallFilter,
-    ) -> Result<api::SearchCallsResponse, Status> {
+        request: v1::ListCallsRequest,
+        filter: v1::CallFilter,
+    ) -> Result<v1::SearchCallsResponse, Status> {
         let now_ms = SystemClock::wall_ms();
         let query =
             Query::new(request, now_ms).map_err(|error| parse::invalid(error.field, error))?;
@@ -57,7 +57,7 @@ impl Calls {
         member: Member,
         query: &Query,
         timeout: Duration,
-    ) -> api::SearchCallsResponse {
+    ) -> v1::SearchCallsResponse {
         let page = if member.number == self.replica.consensus.node() {
             let found = tokio::time::timeout(timeout, self.local.find(query.clone())).await;
             let found = found.unwrap_or_else(|late| Err(late.into()));
@@ -69,9 +69,9 @@ impl Calls {
                 filter: query.filter().encode_to_vec().into(),
             };
             let found = self.peers.ask(member.number, request, timeout).await;
-            found.and_then(|found| api::SearchCallsResponse::decode(found.response).ok())
+            found.and_then(|found| v1::SearchCallsResponse::decode(found.response).ok())
         };
-        page.unwrap_or_else(|| api::SearchCallsResponse {
+        page.unwrap_or_else(|| v1::SearchCallsResponse {
             unanswered_nodes: vec![member.name],
             ..api::SearchCallsResponse::default()
         })

@@ -17,7 +17,7 @@ use chancery_consensus::{PeerContext, PeerHandler};
 use chancery_credential::NodeNumber;
 use chancery_machine::SystemClock;
 use chancery_server_activity::AgentsActivity;
-use chancery_wire::{api, peer};
+use chancery_wire::{peer, v1};
 use parking_lot::Mutex;
 use prost::Message as _;
 use tokio::{runtime::Handle, sync::Semaphore};
@@ -142,7 +142,7 @@ impl LocalCalls {
         };
         opened.runtime.spawn(async move {
             let tokens = batch.tokens.into_iter();
-            let tokens = tokens.filter_map(|bytes| api::TokenCalls::decode(bytes).ok());
+            let tokens = tokens.filter_map(|bytes| v1::TokenCalls::decode(bytes).ok());
             activity.add_copied_calls(&tokens.collect::<Vec<_>>());
         });
     }
@@ -162,7 +162,7 @@ impl LocalCalls {
 
     /// Searches the call logs stored on this node, and adds pending gaps. The page lists this node
     /// as unanswered if corruption may hide calls.
-    pub(super) async fn find(&self, query: Query) -> io::Result<api::SearchCallsResponse> {
+    pub(super) async fn find(&self, query: Query) -> io::Result<v1::SearchCallsResponse> {
         // Read the pending gaps before the log, so that a gap that is stored meanwhile is not
         // missed.
         let mut pending = self.gaps.lock().listed();
@@ -203,13 +203,13 @@ impl LocalCalls {
 
 impl Opened {
     /// Searches this node's log, and its copies of other nodes' logs.
-    fn find(&self, query: &Query) -> io::Result<api::SearchCallsResponse> {
+    fn find(&self, query: &Query) -> io::Result<v1::SearchCallsResponse> {
         let request = query.request();
         let is_first_page = request.page_token.is_empty();
         let page_of = |found: Found, writer: NodeNumber| {
             let mut page = found.page;
             if let Some(time_ms) = found.deleted_before_ms.filter(|_| is_first_page) {
-                page.gaps.push(api::CallGap {
+                page.gaps.push(v1::CallGap {
                     id: format!("deleted-{}", writer.0),
                     time_ms,
                     cause: format!("node {} has deleted its older calls", self.name),
@@ -231,13 +231,13 @@ impl Opened {
     }
 
     /// A gap for each node that was removed without a handover since `from_ms`.
-    pub(super) fn lost_nodes(&self, from_ms: u64) -> Vec<api::CallGap> {
+    pub(super) fn lost_nodes(&self, from_ms: u64) -> Vec<v1::CallGap> {
         let lost = self
             .copies
             .receipts()
             .into_iter()
             .filter(|(_, it)| !it.complete && !it.is_pooled && it.time_ms >= from_ms);
-        lost.map(|(node, receipt)| api::CallGap {
+        lost.map(|(node, receipt)| v1::CallGap {
             id: format!("removed-{}", node.0),
             time_ms: receipt.time_ms,
             cause: format!("node {node} was removed without handing over all of its logs"),
@@ -278,8 +278,8 @@ impl PeerHandler<peer::FindCallsRequest> for LocalCalls {
         _: PeerContext<'_>,
         request: peer::FindCallsRequest,
     ) -> Result<peer::FindCallsResponse, Status> {
-        let filter = api::CallFilter::decode(request.filter).unwrap_or_default();
-        let request = api::ListCallsRequest::decode(request.request).ok();
+        let filter = v1::CallFilter::decode(request.filter).unwrap_or_default();
+        let request = v1::ListCallsRequest::decode(request.request).ok();
         let query = request.and_then(|it| Query::new(it, SystemClock::wall_ms()).ok());
         let query = query.ok_or_else(|| Status::invalid_argument("the query is invalid"))?;
         let page = self.find(query.with_filter(filter)).await;

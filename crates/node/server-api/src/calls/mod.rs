@@ -23,7 +23,7 @@ use chancery_authority::State;
 use chancery_credential::NodeNumber;
 use chancery_server_listener::{caller::refuse, scheduler::FairScheduler};
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::api::{self, call_service_server::CallService};
+use chancery_wire::v1::{self, call_service_server::CallService};
 use futures::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status};
 
@@ -131,15 +131,15 @@ async fn repeat<F: Future<Output = ()>>(work: impl Fn() -> F) {
 #[tonic::async_trait]
 impl CallService for Calls {
     type WatchCallPolicyStream =
-        Pin<Box<dyn Stream<Item = Result<api::WatchCallPolicyResponse, Status>> + Send>>;
+        Pin<Box<dyn Stream<Item = Result<v1::WatchCallPolicyResponse, Status>> + Send>>;
 
     async fn report_calls(
         &self,
-        request: Request<api::ReportCallsRequest>,
-    ) -> Result<Response<api::ReportCallsResponse>, Status> {
+        request: Request<v1::ReportCallsRequest>,
+    ) -> Result<Response<v1::ReportCallsResponse>, Status> {
         let (caller, report) = split(request)?;
         let stored = self.report(&caller, report::widen(report)).await?;
-        Ok(Response::new(api::ReportCallsResponse {
+        Ok(Response::new(v1::ReportCallsResponse {
             copies: stored.copies,
             refused_audiences: stored.refused_audiences,
         }))
@@ -147,27 +147,27 @@ impl CallService for Calls {
 
     async fn list_calls(
         &self,
-        request: Request<api::ListCallsRequest>,
-    ) -> Result<Response<api::ListCallsResponse>, Status> {
+        request: Request<v1::ListCallsRequest>,
+    ) -> Result<Response<v1::ListCallsResponse>, Status> {
         let (caller, request) = split(request)?;
         let page = self
-            .list(&caller, request, api::CallFilter::default())
+            .list(&caller, request, v1::CallFilter::default())
             .await?;
         Ok(Response::new(chancery_calls::without_details(page)))
     }
 
     async fn record_calls(
         &self,
-        request: Request<api::RecordCallsRequest>,
-    ) -> Result<Response<api::RecordCallsResponse>, Status> {
+        request: Request<v1::RecordCallsRequest>,
+    ) -> Result<Response<v1::RecordCallsResponse>, Status> {
         let (caller, request) = split(request)?;
         self.report(&caller, request).await.map(Response::new)
     }
 
     async fn search_calls(
         &self,
-        request: Request<api::SearchCallsRequest>,
-    ) -> Result<Response<api::SearchCallsResponse>, Status> {
+        request: Request<v1::SearchCallsRequest>,
+    ) -> Result<Response<v1::SearchCallsResponse>, Status> {
         let (caller, request) = split(request)?;
         let (query, filter) = (
             request.query.unwrap_or_default(),
@@ -190,8 +190,8 @@ impl CallService for Calls {
 
     async fn read_call_logs(
         &self,
-        request: Request<api::ReadCallLogsRequest>,
-    ) -> Result<Response<api::ReadCallLogsResponse>, Status> {
+        request: Request<v1::ReadCallLogsRequest>,
+    ) -> Result<Response<v1::ReadCallLogsResponse>, Status> {
         let (caller, request) = split(request)?;
         self.read_logs(&request, list::member_timeout(&caller))
             .await
@@ -200,8 +200,8 @@ impl CallService for Calls {
 
     async fn list_spending(
         &self,
-        request: Request<api::ListSpendingRequest>,
-    ) -> Result<Response<api::ListSpendingResponse>, Status> {
+        request: Request<v1::ListSpendingRequest>,
+    ) -> Result<Response<v1::ListSpendingResponse>, Status> {
         let (caller, mut request) = split(request)?;
         if let Some(person) = own_person(&caller, request.person())? {
             request.person = Some(person.to_string());
@@ -211,7 +211,7 @@ impl CallService for Calls {
 
     async fn watch_call_policy(
         &self,
-        request: Request<api::WatchCallPolicyRequest>,
+        request: Request<v1::WatchCallPolicyRequest>,
     ) -> Result<Response<Self::WatchCallPolicyStream>, Status> {
         let (caller, _) = split(request)?;
         let watching = self.uses.watch_call_policy(&caller.identity);
@@ -223,8 +223,8 @@ impl CallService for Calls {
 
     async fn list_coverage(
         &self,
-        request: Request<api::ListCoverageRequest>,
-    ) -> Result<Response<api::ListCoverageResponse>, Status> {
+        request: Request<v1::ListCoverageRequest>,
+    ) -> Result<Response<v1::ListCoverageResponse>, Status> {
         let subject = parse::subject(request.into_inner().subject)?;
         self.coverage(&subject).await.map(Response::new)
     }

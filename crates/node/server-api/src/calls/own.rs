@@ -3,7 +3,7 @@
 
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, refuse};
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::{Code, Status};
 
 use super::Calls;
@@ -13,18 +13,18 @@ impl Calls {
         &self,
         caller: &Caller,
         person: &SpiffeId,
-        query: api::ListCallsRequest,
-        filter: api::CallFilter,
-    ) -> Result<api::SearchCallsResponse, Status> {
+        query: v1::ListCallsRequest,
+        filter: v1::CallFilter,
+    ) -> Result<v1::SearchCallsResponse, Status> {
         // The search is always for the person, so that no page token reveals what others did.
         let party = query.principal.clone();
-        let query = api::ListCallsRequest {
+        let query = v1::ListCallsRequest {
             principal: person.to_string(),
             ..query
         };
         let _turn = self.agents_search.lock().await;
         let mut page = self.list(caller, query, filter).await?;
-        let is_own = |it: &api::CallToken| {
+        let is_own = |it: &v1::CallToken| {
             it.subject == person.as_str()
                 && (party.is_empty() || party == it.subject || it.actors.contains(&party))
         };
@@ -39,8 +39,8 @@ impl Calls {
         &self,
         caller: &Caller,
         agent: &SpiffeId,
-        query: api::ListCallsRequest,
-    ) -> Result<api::SearchCallsResponse, Status> {
+        query: v1::ListCallsRequest,
+    ) -> Result<v1::SearchCallsResponse, Status> {
         let instance = caller
             .identity
             .instance()
@@ -54,7 +54,7 @@ impl Calls {
             ));
         };
         // With further filters, page tokens would reveal what other instances did.
-        let query = api::ListCallsRequest {
+        let query = v1::ListCallsRequest {
             principal: query.principal,
             since_ms: query.since_ms,
             page_token: query.page_token,
@@ -62,8 +62,8 @@ impl Calls {
             ..api::ListCallsRequest::default()
         };
         let _turn = self.agents_search.lock().await;
-        let mut page = self.list(caller, query, api::CallFilter::default()).await?;
-        let is_own = |it: &api::CallToken| {
+        let mut page = self.list(caller, query, v1::CallFilter::default()).await?;
+        let is_own = |it: &v1::CallToken| {
             it.instance == instance.0
                 && it.actors.first().unwrap_or(&it.subject) == agent.as_str()
                 && it.audience.starts_with("connection:")

@@ -6,7 +6,7 @@ use chancery_authority::{Settings, Slowed};
 use chancery_credential::SpiffeId;
 use chancery_machine::SystemClock;
 use chancery_server_replica::{Replica, consistency::stale};
-use chancery_wire::api;
+use chancery_wire::v1;
 use futures::{Stream, StreamExt as _};
 use tokio::sync::watch;
 use tokio_stream::wrappers::WatchStream;
@@ -23,7 +23,7 @@ struct Published {
     settings: Arc<Settings>,
     /// When the earliest of the policy's throttles expires, in Unix milliseconds.
     until_ms: u64,
-    message: api::WatchCallPolicyResponse,
+    message: v1::WatchCallPolicyResponse,
 }
 
 pub(super) struct Policy {
@@ -42,7 +42,7 @@ impl Policy {
 
     pub(super) fn watch(
         &self,
-    ) -> Result<impl Stream<Item = Result<api::WatchCallPolicyResponse, Status>> + use<>, Status>
+    ) -> Result<impl Stream<Item = Result<v1::WatchCallPolicyResponse, Status>> + use<>, Status>
     {
         self.refresh();
         let changes = self.published.subscribe();
@@ -82,7 +82,7 @@ impl Policy {
             // The state is never behind the directory, and knows its revision.
             let (current, revision) =
                 (self.replica.consensus).read_state(|state| (state.slowed(), state.revision()));
-            let message = api::WatchCallPolicyResponse {
+            let message = v1::WatchCallPolicyResponse {
                 consistency_token: self.replica.token_for(revision),
                 throttles: in_force(&current, now_ms),
                 sensitive_audiences: settings.sensitive.iter().map(ToString::to_string).collect(),
@@ -101,12 +101,12 @@ impl Policy {
     }
 }
 
-pub(super) fn in_force(throttles: &Throttles, now_ms: u64) -> Vec<api::CallThrottle> {
+pub(super) fn in_force(throttles: &Throttles, now_ms: u64) -> Vec<v1::CallThrottle> {
     let of_agents = throttles.iter().flat_map(|(agent, all)| {
         let active = all
             .iter()
             .filter(move |throttle| throttle.until_ms > now_ms);
-        active.map(move |it| api::CallThrottle {
+        active.map(move |it| v1::CallThrottle {
             agent: agent.to_string(),
             calls: it.tokens,
             until_ms: it.until_ms,

@@ -7,7 +7,7 @@ use chancery_consensus::{PeerContext, PeerHandler};
 use chancery_credential::NodeNumber;
 use chancery_machine::SystemClock;
 use chancery_records::inherited_directory;
-use chancery_wire::{api, peer};
+use chancery_wire::{peer, v1};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use prost::Message as _;
@@ -25,16 +25,16 @@ impl Stragglers {
     async fn gather<F>(
         &self,
         members: Vec<(NodeNumber, F)>,
-    ) -> (Vec<api::ReadCallLogsResponse>, BTreeSet<NodeNumber>)
+    ) -> (Vec<v1::ReadCallLogsResponse>, BTreeSet<NodeNumber>)
     where
-        F: Future<Output = Option<Vec<api::ReadCallLogsResponse>>>,
+        F: Future<Output = Option<Vec<v1::ReadCallLogsResponse>>>,
     {
         let (mut reading, mut unanswered) = (FuturesUnordered::new(), BTreeSet::new());
         for (node, read) in members {
             unanswered.insert(node);
             reading.push(async move { (node, read.await) });
         }
-        let mut reads: Vec<api::ReadCallLogsResponse> = Vec::new();
+        let mut reads: Vec<v1::ReadCallLogsResponse> = Vec::new();
         while let Some((node, read)) = reading.next().await {
             let mut stragglers = self.0.lock();
             if let Some(logs) = read {
@@ -55,9 +55,9 @@ impl Stragglers {
 impl Calls {
     pub(super) async fn read_logs(
         &self,
-        request: &api::ReadCallLogsRequest,
+        request: &v1::ReadCallLogsRequest,
         timeout: Duration,
-    ) -> Result<api::ReadCallLogsResponse, Status> {
+    ) -> Result<v1::ReadCallLogsResponse, Status> {
         self.replica.read(|| ())?;
         let (now_ms, members) = (SystemClock::wall_ms(), self.peers.members());
         let message = peer::ReadCallsRequest {
@@ -92,7 +92,7 @@ impl Calls {
         node: NodeNumber,
         message: peer::ReadCallsRequest,
         timeout: Duration,
-    ) -> Option<Vec<api::ReadCallLogsResponse>> {
+    ) -> Option<Vec<v1::ReadCallLogsResponse>> {
         if node == self.replica.consensus.node() {
             return tokio::time::timeout(timeout, self.local.read(message))
                 .await
@@ -103,7 +103,7 @@ impl Calls {
         response
             .logs
             .into_iter()
-            .map(|it| api::ReadCallLogsResponse::decode(it).ok())
+            .map(|it| v1::ReadCallLogsResponse::decode(it).ok())
             .collect()
     }
 }
@@ -113,10 +113,10 @@ impl LocalCalls {
     async fn read(
         &self,
         message: peer::ReadCallsRequest,
-    ) -> io::Result<Vec<api::ReadCallLogsResponse>> {
+    ) -> io::Result<Vec<v1::ReadCallLogsResponse>> {
         self.on_disk(move |opened| {
             let request =
-                api::ReadCallLogsRequest::decode(message.request).map_err(io::Error::other)?;
+                v1::ReadCallLogsRequest::decode(message.request).map_err(io::Error::other)?;
             let own = read_log_with(&opened.usage, &opened.directory, &request, true)?;
             let mut reads = vec![own];
             for node in opened
@@ -174,7 +174,7 @@ mod tests {
         let stragglers = Stragglers::default();
         // The number of unanswered members, or `None` if the page waits.
         let gather = |has_more: bool, other| {
-            let read = api::ReadCallLogsResponse {
+            let read = v1::ReadCallLogsResponse {
                 has_more,
                 ..Default::default()
             };

@@ -7,7 +7,7 @@ use chancery_authority::{Principal, Role};
 use chancery_calls::{AppendError, Batch};
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::{Caller, Identity, QuotaKey, refuse};
-use chancery_wire::api;
+use chancery_wire::v1;
 use metrics::counter;
 use prost::Message as _;
 use tonic::{Code, Status};
@@ -18,8 +18,8 @@ impl Calls {
     pub(super) async fn report(
         &self,
         caller: &Caller,
-        mut report: api::RecordCallsRequest,
-    ) -> Result<api::RecordCallsResponse, Status> {
+        mut report: v1::RecordCallsRequest,
+    ) -> Result<v1::RecordCallsResponse, Status> {
         validation::check(&report, SystemClock::wall_ms())?;
         let refused_audiences = self.leave_out_foreign(caller, &mut report).await?;
         let counts = report.tokens.iter().flat_map(|token| &token.calls);
@@ -47,7 +47,7 @@ impl Calls {
                 copies
             }
         };
-        let mut response = api::RecordCallsResponse::default();
+        let mut response = v1::RecordCallsResponse::default();
         (response.copies, response.refused_audiences) = (copies, refused_audiences);
         response.is_at_majority = self.peers.is_majority(copies);
         Ok(response)
@@ -57,7 +57,7 @@ impl Calls {
     async fn leave_out_foreign(
         &self,
         caller: &Caller,
-        report: &mut api::RecordCallsRequest,
+        report: &mut v1::RecordCallsRequest,
     ) -> Result<Vec<String>, Status> {
         if caller.identity.has_role(Role::Admin) {
             return Ok(Vec::new());
@@ -116,7 +116,7 @@ impl Calls {
     fn foreign_audiences(
         &self,
         caller: &Caller,
-        report: &api::RecordCallsRequest,
+        report: &v1::RecordCallsRequest,
     ) -> BTreeSet<String> {
         let (directory, principal) = (self.replica.consensus.directory(), self.principal(caller));
         let is_served = |audience: &str| match (&principal, audience.parse()) {
@@ -140,7 +140,7 @@ impl Calls {
     async fn accept(
         &self,
         caller: &Identity,
-        report: api::RecordCallsRequest,
+        report: v1::RecordCallsRequest,
         calls: u64,
     ) -> Result<u32, Status> {
         let turn = self.report_turns.take(QuotaKey::of(caller)).await;
@@ -166,8 +166,8 @@ impl Calls {
 
     /// Adds a new report's calls to the activity counts and metrics. Do not call it for a peer's
     /// copy or a known retry.
-    pub(super) fn count_first_acceptance(&self, report: api::RecordCallsRequest) {
-        let counted = api::ReportCallsRequest {
+    pub(super) fn count_first_acceptance(&self, report: v1::RecordCallsRequest) {
+        let counted = v1::ReportCallsRequest {
             tokens: report
                 .tokens
                 .into_iter()
@@ -223,8 +223,8 @@ impl Calls {
 }
 
 /// A report of `ReportCalls`, as one without details.
-pub(super) fn widen(report: api::ReportCallsRequest) -> api::RecordCallsRequest {
-    let call = |it: api::CallCount| api::DetailedCall {
+pub(super) fn widen(report: v1::ReportCallsRequest) -> v1::RecordCallsRequest {
+    let call = |it: v1::CallCount| v1::DetailedCall {
         time_ms: it.time_ms,
         span_ms: it.span_ms,
         count: it.count,
@@ -234,11 +234,11 @@ pub(super) fn widen(report: api::ReportCallsRequest) -> api::RecordCallsRequest 
         reason: it.reason,
         details: None,
     };
-    let entry = |it: api::TokenCalls| api::DetailedCalls {
+    let entry = |it: v1::TokenCalls| v1::DetailedCalls {
         token: it.token,
         calls: it.calls.into_iter().map(call).collect(),
     };
-    let mut wide = api::RecordCallsRequest::default();
+    let mut wide = v1::RecordCallsRequest::default();
     (wide.process, wide.sequence) = (report.process, report.sequence);
     (wide.time_ms, wide.dropped) = (report.time_ms, report.dropped);
     wide.tokens = report.tokens.into_iter().map(entry).collect();

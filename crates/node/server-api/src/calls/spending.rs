@@ -18,8 +18,8 @@ use chancery_machine::SystemClock;
 use chancery_server_listener::caller::refuse;
 use chancery_server_replica::parse::invalid;
 use chancery_wire::{
-    api,
     peer::{self, forward_request::Call},
+    v1,
 };
 use prost::Message as _;
 use tokio::time::{Instant, sleep};
@@ -247,8 +247,8 @@ impl Calls {
 
     pub(super) async fn spending(
         &self,
-        request: api::ListSpendingRequest,
-    ) -> Result<api::ListSpendingResponse, Status> {
+        request: v1::ListSpendingRequest,
+    ) -> Result<v1::ListSpendingResponse, Status> {
         if request.group_by.len() > GROUPS.len()
             || request
                 .group_by
@@ -269,8 +269,8 @@ impl Calls {
 
     pub(crate) async fn local_spending(
         &self,
-        request: api::ListSpendingRequest,
-    ) -> Result<api::ListSpendingResponse, Status> {
+        request: v1::ListSpendingRequest,
+    ) -> Result<v1::ListSpendingResponse, Status> {
         self.replica.read(|| ())?;
         let unavailable = || {
             refuse(

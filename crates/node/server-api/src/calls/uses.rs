@@ -6,7 +6,7 @@ use chancery_credential::Claims;
 use chancery_machine::SystemClock;
 use chancery_revocation::BootTime;
 use chancery_server_listener::caller::Identity;
-use chancery_wire::api;
+use chancery_wire::v1;
 use parking_lot::Mutex;
 
 /// How long a service counts as using an endpoint after its last request to it.
@@ -73,10 +73,10 @@ impl Uses {
         })
     }
 
-    pub(crate) fn listed(&self) -> api::AudienceCoverage {
+    pub(crate) fn listed(&self) -> v1::AudienceCoverage {
         let now = SystemClock::boot();
         let is_recent = |at: Option<BootTime>| at.is_some_and(|it| now < it.plus(RECENT));
-        let listed = |(caller, it): (&Identity, &Use)| api::VerifierUse {
+        let listed = |(caller, it): (&Identity, &Use)| v1::VerifierUse {
             principal: caller.to_string(),
             introspection: None,
             watches_revocations: Arc::strong_count(&it.revocations) > 1,
@@ -86,7 +86,7 @@ impl Uses {
             got_bound_token: it.got_bound_token,
             got_tool_limited_token: it.got_tool_limited_token,
         };
-        api::AudienceCoverage {
+        v1::AudienceCoverage {
             verifiers: self.0.lock().iter().map(listed).collect(),
             ..api::AudienceCoverage::default()
         }

@@ -2,14 +2,14 @@
 
 use chancery_credential::MAX_ACTORS;
 use chancery_server_replica::parse::invalid;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 /// How far a reporter's clock may be ahead of this node's.
 const LEEWAY_MS: u64 = 300_000;
 
 /// Checks a report. An error names the field, but never repeats its value.
-pub(super) fn check(report: &api::RecordCallsRequest, now_ms: u64) -> Result<(), Status> {
+pub(super) fn check(report: &v1::RecordCallsRequest, now_ms: u64) -> Result<(), Status> {
     if report.sequence == 0 {
         return Err(invalid("sequence", "batches are numbered from 1"));
     }
@@ -35,7 +35,7 @@ pub(super) fn check(report: &api::RecordCallsRequest, now_ms: u64) -> Result<(),
     Ok(())
 }
 
-fn check_token(token: &api::CallToken) -> Result<(), Status> {
+fn check_token(token: &v1::CallToken) -> Result<(), Status> {
     if token.audience.is_empty() {
         return Err(invalid("tokens.token.audience", "the field is required"));
     }
@@ -55,11 +55,11 @@ fn check_token(token: &api::CallToken) -> Result<(), Status> {
     (token.actors.iter()).try_for_each(|actor| check_principal("tokens.token.actors", actor))
 }
 
-fn check_call(call: &api::DetailedCall, now_ms: u64) -> Result<(), Status> {
+fn check_call(call: &v1::DetailedCall, now_ms: u64) -> Result<(), Status> {
     if call.count == 0 {
         return Err(invalid("tokens.calls.count", "expected at least 1"));
     }
-    if call.outcome() == api::CallOutcome::Unspecified {
+    if call.outcome() == v1::CallOutcome::Unspecified {
         let why = "expected accepted, refused or throttled";
         return Err(invalid("tokens.calls.outcome", why));
     }
@@ -69,7 +69,7 @@ fn check_call(call: &api::DetailedCall, now_ms: u64) -> Result<(), Status> {
     check_text("tokens.calls.reason", &call.reason, 64)
 }
 
-fn check_details(details: &api::CallDetails) -> Result<(), Status> {
+fn check_details(details: &v1::CallDetails) -> Result<(), Status> {
     if details.is_pending && details.number == 0 {
         return Err(invalid("details.number", "a pending call needs a number"));
     }
@@ -137,24 +137,24 @@ mod tests {
     use super::*;
 
     const NOW_MS: u64 = 1_800_000_000_000;
-    type Change = fn(&mut api::CallToken, &mut api::CallCount);
+    type Change = fn(&mut v1::CallToken, &mut v1::CallCount);
 
     fn checked(change: Change) -> Result<(), Status> {
-        let mut token = api::CallToken {
+        let mut token = v1::CallToken {
             audience: "https://ledger.example".to_owned(),
             ..api::CallToken::default()
         };
-        let mut call = api::CallCount {
+        let mut call = v1::CallCount {
             time_ms: NOW_MS + LEEWAY_MS,
             count: 1,
-            outcome: api::CallOutcome::Refused.into(),
+            outcome: v1::CallOutcome::Refused.into(),
             ..api::CallCount::default()
         };
         change(&mut token, &mut call);
-        let report = api::ReportCallsRequest {
+        let report = v1::ReportCallsRequest {
             sequence: 1,
             time_ms: NOW_MS,
-            tokens: vec![api::TokenCalls {
+            tokens: vec![v1::TokenCalls {
                 token: Some(token),
                 calls: vec![call],
             }],

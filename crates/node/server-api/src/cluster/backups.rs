@@ -7,8 +7,8 @@ use chancery_consensus::{Export, ExportHead, Row};
 use chancery_server_listener::caller::{Refusal, refuse};
 use chancery_server_replica::Replica;
 use chancery_wire::{
-    api::{self, backup_part::Part, backup_service_server::BackupService},
     reasons,
+    v1::{self, backup_part::Part, backup_service_server::BackupService},
 };
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
@@ -58,11 +58,11 @@ impl Backups {
 
 #[tonic::async_trait]
 impl BackupService for Backups {
-    type CreateStream = ReceiverStream<Result<api::BackupPart, Status>>;
+    type CreateStream = ReceiverStream<Result<v1::BackupPart, Status>>;
 
     async fn create(
         &self,
-        _: Request<api::CreateBackupRequest>,
+        _: Request<v1::CreateBackupRequest>,
     ) -> Result<Response<Self::CreateStream>, Status> {
         let turn = self.turn()?;
         let consensus = &self.replica.consensus;
@@ -107,10 +107,10 @@ fn unreadable(message: String) -> Status {
 fn send(
     mut export: Export,
     ledger: &Ledger,
-    parts: &mpsc::Sender<Result<api::BackupPart, Status>>,
+    parts: &mpsc::Sender<Result<v1::BackupPart, Status>>,
 ) -> io::Result<()> {
     let send = |part| {
-        let part = api::BackupPart { part: Some(part) };
+        let part = v1::BackupPart { part: Some(part) };
         parts.blocking_send(Ok(part)).is_ok()
     };
     if !send(Part::Head(head(export.head()))) {
@@ -122,14 +122,14 @@ fn send(
             break;
         }
         let rows = rows.into_iter().map(row).collect();
-        if !send(Part::Rows(api::BackupRows { rows })) {
+        if !send(Part::Rows(v1::BackupRows { rows })) {
             return Ok(());
         }
     }
     for file in ledger.backup() {
         let (number, bytes) = file?;
         for part in export.spending_rows(number, &bytes) {
-            if !send(Part::Rows(api::BackupRows {
+            if !send(Part::Rows(v1::BackupRows {
                 rows: vec![row(part)],
             })) {
                 return Ok(());
@@ -137,15 +137,15 @@ fn send(
         }
     }
     let tally = export.tally();
-    send(Part::End(api::BackupEnd {
+    send(Part::End(v1::BackupEnd {
         rows: tally.rows,
         sha256: tally.digest.to_vec(),
     }));
     Ok(())
 }
 
-fn head(head: &ExportHead) -> api::BackupHead {
-    api::BackupHead {
+fn head(head: &ExportHead) -> v1::BackupHead {
+    v1::BackupHead {
         format: FORMAT,
         lineage_generation: head.lineage.generation,
         lineage_random: head.lineage.random,
@@ -158,8 +158,8 @@ fn head(head: &ExportHead) -> api::BackupHead {
     }
 }
 
-fn row(row: Row) -> api::BackupRow {
-    api::BackupRow {
+fn row(row: Row) -> v1::BackupRow {
+    v1::BackupRow {
         table: u32::from(row.table),
         key: row.key.into(),
         value: row.value.into(),

@@ -6,7 +6,7 @@ use chancery_authority::{NodeRecord, State};
 use chancery_credential::{NodeNumber, Revision};
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::{Connection, Identity, MembershipReport};
-use chancery_wire::api::{
+use chancery_wire::v1::{
     self, dependent_client::Cause, membership_service_server::MembershipService,
 };
 use tonic::{Request, Response, Status};
@@ -31,8 +31,8 @@ pub(crate) struct Members {
 impl MembershipService for Members {
     async fn list_members(
         &self,
-        request: Request<api::ListMembersRequest>,
-    ) -> Result<Response<api::ListMembersResponse>, Status> {
+        request: Request<v1::ListMembersRequest>,
+    ) -> Result<Response<v1::ListMembersResponse>, Status> {
         let node = &self.node;
         let (revision, list) = self.lists.read();
         let report = |connection: &Connection| MembershipReport {
@@ -43,7 +43,7 @@ impl MembershipService for Members {
             unreachable: list.numbers_of(&request.get_ref().unreachable),
         };
         let health = node.status.health();
-        let mut response = api::ListMembersResponse {
+        let mut response = v1::ListMembersResponse {
             consistency_token: node.replica.token_for(revision),
             serving: health.serving(),
             ready: health.ready(),
@@ -60,8 +60,8 @@ impl MembershipService for Members {
 
     async fn list_dependent_clients(
         &self,
-        request: Request<api::ListDependentClientsRequest>,
-    ) -> Result<Response<api::ListDependentClientsResponse>, Status> {
+        request: Request<v1::ListDependentClientsRequest>,
+    ) -> Result<Response<v1::ListDependentClientsResponse>, Status> {
         let number = request.into_inner().number;
         self.node
             .dependent_clients_of(number)
@@ -71,11 +71,11 @@ impl MembershipService for Members {
 }
 
 impl ThisNode {
-    pub(super) fn dependent_clients(&self) -> api::ListDependentClientsResponse {
+    pub(super) fn dependent_clients(&self) -> v1::ListDependentClientsResponse {
         let consensus = &self.replica.consensus;
         let Some(others) = consensus.read_state(|state| OtherMembers::of(state, consensus.node()))
         else {
-            return api::ListDependentClientsResponse::default();
+            return v1::ListDependentClientsResponse::default();
         };
         let connected = self.callers.connected().into_iter();
         let dependent = connected.filter_map(|(identity, address, client)| {
@@ -85,7 +85,7 @@ impl ThisNode {
             // Any other address may be that of a load balancer, which finds the other members.
             let is_direct = (client.authority.get()?).eq_ignore_ascii_case(&others.own_address);
             let cause = others.cause(report, &registered).filter(|_| is_direct)?;
-            Some(api::DependentClient {
+            Some(v1::DependentClient {
                 principal,
                 address: address.to_string(),
                 cause: cause.into(),
@@ -97,7 +97,7 @@ impl ThisNode {
         clients.dedup();
         let omitted = clients.len().saturating_sub(MAX_CLIENTS) as u64;
         clients.truncate(MAX_CLIENTS);
-        api::ListDependentClientsResponse { clients, omitted }
+        v1::ListDependentClientsResponse { clients, omitted }
     }
 }
 

@@ -12,9 +12,8 @@ use chancery_credential::NodeNumber;
 use chancery_server_listener::caller::refuse;
 use chancery_server_replica::Replica;
 use chancery_wire::{
-    api,
     peer::{ForwardRequest, ForwardResponse, forward_request::Call},
-    reasons,
+    reasons, v1,
 };
 use prost::Message;
 use tokio::runtime::Handle;
@@ -85,7 +84,7 @@ impl ThisNode {
     pub(super) async fn inspect_member(
         &self,
         number: u64,
-    ) -> Result<api::InspectNodeResponse, Status> {
+    ) -> Result<v1::InspectNodeResponse, Status> {
         match self.other_member(number) {
             Some(node) => forward(&self.replica, node, Call::Inspect(true), TIMEOUT).await,
             None => self.inspect().await,
@@ -96,7 +95,7 @@ impl ThisNode {
     pub(super) async fn dependent_clients_of(
         &self,
         number: u64,
-    ) -> Result<api::ListDependentClientsResponse, Status> {
+    ) -> Result<v1::ListDependentClientsResponse, Status> {
         match self.other_member(number) {
             Some(node) => {
                 forward(
@@ -116,7 +115,7 @@ impl ThisNode {
         &self,
         number: u64,
         chain: String,
-    ) -> Result<api::RenewCertificateResponse, Status> {
+    ) -> Result<v1::RenewCertificateResponse, Status> {
         match self.other_member(number) {
             Some(node) => {
                 forward(&self.replica, node, Call::RenewCertificate(chain), TIMEOUT).await

@@ -5,7 +5,7 @@ use std::time::Duration;
 use chancery_authority::{Answer, Command, IssuerRecord, SigningKeyStatus};
 use chancery_credential::{EpochNumber, IssuerKeys, IssuerNumber, NodeNumber};
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::api::{self, key_service_server::KeyService, revoke_key_request::Keys as Which};
+use chancery_wire::v1::{self, key_service_server::KeyService, revoke_key_request::Keys as Which};
 use tonic::{Request, Response, Status};
 
 use crate::split;
@@ -19,8 +19,8 @@ pub(crate) struct Keys {
 impl KeyService for Keys {
     async fn list(
         &self,
-        request: Request<api::ListKeysRequest>,
-    ) -> Result<Response<api::ListKeysResponse>, Status> {
+        request: Request<v1::ListKeysRequest>,
+    ) -> Result<Response<v1::ListKeysResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
@@ -31,7 +31,7 @@ impl KeyService for Keys {
                 (state.epoch().map_or(0, |epoch| epoch.number.0), issuers)
             })
         })?;
-        Ok(Response::new(api::ListKeysResponse {
+        Ok(Response::new(v1::ListKeysResponse {
             consistency_token: self.replica.token_for(current.revision),
             epoch,
             issuers,
@@ -40,8 +40,8 @@ impl KeyService for Keys {
 
     async fn rotate(
         &self,
-        request: Request<api::RotateRequest>,
-    ) -> Result<Response<api::RotateResponse>, Status> {
+        request: Request<v1::RotateRequest>,
+    ) -> Result<Response<v1::RotateResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::OpenEpoch {
             emergency: message.emergency,
@@ -56,7 +56,7 @@ impl KeyService for Keys {
         } else {
             (self.lead_ms(), 0)
         };
-        Ok(Response::new(api::RotateResponse {
+        Ok(Response::new(v1::RotateResponse {
             committed: Some(self.replica.committed(&done)),
             epoch,
             lead: duration(lead),
@@ -66,8 +66,8 @@ impl KeyService for Keys {
 
     async fn revoke(
         &self,
-        request: Request<api::RevokeKeyRequest>,
-    ) -> Result<Response<api::RevokeKeyResponse>, Status> {
+        request: Request<v1::RevokeKeyRequest>,
+    ) -> Result<Response<v1::RevokeKeyResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = match parse::required("keys", message.keys)? {
             Which::Issuer(number) => Command::RevokeIssuer(IssuerNumber(number)),
@@ -79,7 +79,7 @@ impl KeyService for Keys {
             Answer::Issuers(issuers) => issuers.iter().map(|number| number.0).collect(),
             _ => Vec::new(),
         };
-        Ok(Response::new(api::RevokeKeyResponse {
+        Ok(Response::new(v1::RevokeKeyResponse {
             committed: Some(self.replica.committed(&done)),
             issuers,
             // A process whose issuer was revoked signs with a new one at once, which the oldest
@@ -107,15 +107,15 @@ fn duration(milliseconds: u64) -> Option<prost_types::Duration> {
     prost_types::Duration::try_from(Duration::from_millis(milliseconds)).ok()
 }
 
-fn issuer(record: &IssuerRecord) -> api::Issuer {
-    use api::issuer::State;
+fn issuer(record: &IssuerRecord) -> v1::Issuer {
+    use v1::issuer::State;
     let (state, retired_at) = match record.standing {
         SigningKeyStatus::Open => (State::Open, 0),
         SigningKeyStatus::Retired(at) => (State::Retired, at.0),
         SigningKeyStatus::Revoked(_) => (State::Revoked, 0),
     };
     let IssuerKeys { ed25519, p256 } = record.keys;
-    api::Issuer {
+    v1::Issuer {
         number: record.number.0,
         node: record.node.0,
         epoch: record.epoch.0,

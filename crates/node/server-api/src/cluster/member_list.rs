@@ -13,7 +13,7 @@ use chancery_credential::{Lineage, NodeNumber, Revision};
 use chancery_machine::SystemClock;
 use chancery_revocation::BootTime;
 use chancery_server_listener::caller::{Callers, ConnectedClient, Connection, MembershipReport};
-use chancery_wire::api;
+use chancery_wire::v1;
 use parking_lot::Mutex;
 use tonic::Request;
 
@@ -37,7 +37,7 @@ pub(super) const fn takes_clients(node: &NodeRecord) -> bool {
 
 /// The members that take clients, and the addresses that were given up.
 pub(super) struct MemberList {
-    pub(super) members: Vec<(NodeNumber, api::MemberEndpoint)>,
+    pub(super) members: Vec<(NodeNumber, v1::MemberEndpoint)>,
     pub(super) removed: Vec<String>,
     /// A hash, so that it survives a restart. It covers the members' numbers, because a report about
     /// an address says nothing about the next node at that address.
@@ -46,7 +46,7 @@ pub(super) struct MemberList {
 
 impl MemberList {
     fn of(state: &State, cluster: Lineage) -> Self {
-        let endpoint = |node: &NodeRecord| api::MemberEndpoint {
+        let endpoint = |node: &NodeRecord| v1::MemberEndpoint {
             address: node.api_address.clone(),
             voter: node.votes,
             check_only: node.check_only,

@@ -14,9 +14,8 @@ use chancery_server_replica::{
     removals::{Blocked, advance},
 };
 use chancery_wire::{
-    api,
     peer::{ForwardRequest, forward_request::Call},
-    reasons,
+    reasons, v1,
 };
 use prost::Message as _;
 use tonic::{Code, Status};
@@ -31,7 +30,7 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 /// The caller, command metadata and error prefix of a request to change the membership.
 pub(super) struct MembershipRequest<'a> {
     pub caller: &'a Caller,
-    pub(crate) meta: Option<api::CommandMeta>,
+    pub(crate) meta: Option<v1::CommandMeta>,
     /// The start of the error message for a refused change, which says what was not done.
     pub(super) not_done: &'static str,
 }
@@ -169,10 +168,10 @@ impl Membership {
         let reason = meta.as_ref().map(|meta| meta.reason.clone());
         let wait = meta
             .as_ref()
-            .map_or(api::Wait::Unspecified, api::CommandMeta::wait);
+            .map_or(v1::Wait::Unspecified, v1::CommandMeta::wait);
         // For the further commands of the same request, each under a request id of its own.
         let next_meta = || {
-            Some(api::CommandMeta {
+            Some(v1::CommandMeta {
                 wait: wait.into(),
                 reason: reason.clone().unwrap_or_default(),
                 ..api::CommandMeta::default()
@@ -281,7 +280,7 @@ impl Membership {
         &self,
         node: NodeNumber,
         caller: &Caller,
-        meta: Option<api::CommandMeta>,
+        meta: Option<v1::CommandMeta>,
     ) -> Result<(), Status> {
         if self.replica.consensus.status().leader != Some(node) {
             return Ok(());

@@ -22,7 +22,7 @@ use chancery_consensus::{
 use chancery_credential::{NodeNumber, PeerPublicKey, Revision};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::{Replica, command, enforcement, parse, reason};
-use chancery_wire::api::{self, cluster_service_server::ClusterService};
+use chancery_wire::v1::{self, cluster_service_server::ClusterService};
 use tonic::{Code, Request, Response, Status};
 
 use self::{
@@ -44,8 +44,8 @@ impl ClusterService for Clusters {
     /// `age_ms` report the staleness.
     async fn status(
         &self,
-        request: Request<api::StatusRequest>,
-    ) -> Result<Response<api::StatusResponse>, Status> {
+        request: Request<v1::StatusRequest>,
+    ) -> Result<Response<v1::StatusResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
@@ -55,8 +55,8 @@ impl ClusterService for Clusters {
 
     async fn inspect_node(
         &self,
-        request: Request<api::InspectNodeRequest>,
-    ) -> Result<Response<api::InspectNodeResponse>, Status> {
+        request: Request<v1::InspectNodeRequest>,
+    ) -> Result<Response<v1::InspectNodeResponse>, Status> {
         let number = request.into_inner().number;
         self.this_node
             .inspect_member(number)
@@ -66,8 +66,8 @@ impl ClusterService for Clusters {
 
     async fn renew_certificate(
         &self,
-        request: Request<api::RenewCertificateRequest>,
-    ) -> Result<Response<api::RenewCertificateResponse>, Status> {
+        request: Request<v1::RenewCertificateRequest>,
+    ) -> Result<Response<v1::RenewCertificateResponse>, Status> {
         let chain = request.into_inner().chain;
         self.this_node
             .renew_certificate(chain)
@@ -77,19 +77,19 @@ impl ClusterService for Clusters {
 
     async fn renew_member_certificate(
         &self,
-        request: Request<api::RenewMemberCertificateRequest>,
-    ) -> Result<Response<api::RenewMemberCertificateResponse>, Status> {
-        let api::RenewMemberCertificateRequest { number, chain } = request.into_inner();
+        request: Request<v1::RenewMemberCertificateRequest>,
+    ) -> Result<Response<v1::RenewMemberCertificateResponse>, Status> {
+        let v1::RenewMemberCertificateRequest { number, chain } = request.into_inner();
         let certificate = Some(self.this_node.renew_certificate_of(number, chain).await?);
-        Ok(Response::new(api::RenewMemberCertificateResponse {
+        Ok(Response::new(v1::RenewMemberCertificateResponse {
             certificate,
         }))
     }
 
     async fn relay_join(
         &self,
-        request: Request<api::RelayJoinRequest>,
-    ) -> Result<Response<api::RelayJoinResponse>, Status> {
+        request: Request<v1::RelayJoinRequest>,
+    ) -> Result<Response<v1::RelayJoinResponse>, Status> {
         join_relay::relay(request.into_inner())
             .await
             .map(Response::new)
@@ -99,8 +99,8 @@ impl ClusterService for Clusters {
     /// retry with the same name and key skips the first step.
     async fn add_node(
         &self,
-        request: Request<api::AddNodeRequest>,
-    ) -> Result<Response<api::AddNodeResponse>, Status> {
+        request: Request<v1::AddNodeRequest>,
+    ) -> Result<Response<v1::AddNodeResponse>, Status> {
         let (caller, message) = split(request)?;
         let peer_key = PeerPublicKey::from_spki(&message.peer_public_key)
             .map_err(|error| parse::invalid("peer_public_key", error))?;
@@ -124,8 +124,8 @@ impl ClusterService for Clusters {
 
     async fn promote(
         &self,
-        request: Request<api::PromoteRequest>,
-    ) -> Result<Response<api::PromoteResponse>, Status> {
+        request: Request<v1::PromoteRequest>,
+    ) -> Result<Response<v1::PromoteResponse>, Status> {
         let (caller, message) = split(request)?;
         let change_request = MembershipRequest {
             caller: &caller,
@@ -137,13 +137,13 @@ impl ClusterService for Clusters {
             .seat(change_request, change, Seat::Voter)
             .await?;
         let committed = Some(self.committed_now().await?);
-        Ok(Response::new(api::PromoteResponse { committed }))
+        Ok(Response::new(v1::PromoteResponse { committed }))
     }
 
     async fn demote(
         &self,
-        request: Request<api::DemoteRequest>,
-    ) -> Result<Response<api::DemoteResponse>, Status> {
+        request: Request<v1::DemoteRequest>,
+    ) -> Result<Response<v1::DemoteResponse>, Status> {
         let (caller, message) = split(request)?;
         let change_request = MembershipRequest {
             caller: &caller,
@@ -155,13 +155,13 @@ impl ClusterService for Clusters {
             .seat(change_request, change, Seat::Learner)
             .await?;
         let committed = Some(self.committed_now().await?);
-        Ok(Response::new(api::DemoteResponse { committed }))
+        Ok(Response::new(v1::DemoteResponse { committed }))
     }
 
     async fn transfer(
         &self,
-        request: Request<api::TransferRequest>,
-    ) -> Result<Response<api::TransferResponse>, Status> {
+        request: Request<v1::TransferRequest>,
+    ) -> Result<Response<v1::TransferResponse>, Status> {
         let (caller, message) = split(request)?;
         let change_request = MembershipRequest {
             caller: &caller,
@@ -177,7 +177,7 @@ impl ClusterService for Clusters {
         // followed.
         let committed = Some(self.committed_now().await?);
         let leader = self.replica.consensus.status().leader;
-        Ok(Response::new(api::TransferResponse {
+        Ok(Response::new(v1::TransferResponse {
             committed,
             leader: leader.map_or(0, |leader| leader.0),
         }))
@@ -185,9 +185,9 @@ impl ClusterService for Clusters {
 
     async fn remove_node(
         &self,
-        request: Request<api::RemoveNodeRequest>,
-    ) -> Result<Response<api::RemoveNodeResponse>, Status> {
-        use api::remove_node_request::Departure as Wire;
+        request: Request<v1::RemoveNodeRequest>,
+    ) -> Result<Response<v1::RemoveNodeResponse>, Status> {
+        use v1::remove_node_request::Departure as Wire;
         let (caller, message) = split(request)?;
         let how = match Wire::try_from(message.how) {
             Ok(Wire::Graceful) => Departure::Graceful,
@@ -206,7 +206,7 @@ impl ClusterService for Clusters {
         );
         let change_request = MembershipRequest {
             caller: &caller,
-            meta: message.meta.map(|meta| api::CommandMeta { reason, ..meta }),
+            meta: message.meta.map(|meta| v1::CommandMeta { reason, ..meta }),
             not_done: "the node was not removed",
         };
         let requested_wait = change_request.meta.as_ref().map_or(0, |meta| meta.wait);
@@ -219,8 +219,8 @@ impl ClusterService for Clusters {
             Progress::Waits(wait) => wait.try_into().ok(),
             Progress::Done | Progress::Possible(_) => None,
         };
-        Ok(Response::new(api::RemoveNodeResponse {
-            committed: Some(api::Committed {
+        Ok(Response::new(v1::RemoveNodeResponse {
+            committed: Some(v1::Committed {
                 reason_cut,
                 ..self.enforced_now(wait, &caller).await?
             }),
@@ -231,8 +231,8 @@ impl ClusterService for Clusters {
 
     async fn upgrade(
         &self,
-        request: Request<api::UpgradeRequest>,
-    ) -> Result<Response<api::UpgradeResponse>, Status> {
+        request: Request<v1::UpgradeRequest>,
+    ) -> Result<Response<v1::UpgradeResponse>, Status> {
         let (caller, message) = split(request)?;
         let version = match message.version {
             0 => CLUSTER_VERSION,
@@ -240,7 +240,7 @@ impl ClusterService for Clusters {
         };
         let command = Command::RaiseVersion(version);
         let done = self.replica.command(&caller, message.meta, command).await?;
-        Ok(Response::new(api::UpgradeResponse {
+        Ok(Response::new(v1::UpgradeResponse {
             committed: Some(self.replica.committed(&done)),
             version: self.replica.consensus.read_state(State::version),
         }))
@@ -250,8 +250,8 @@ impl ClusterService for Clusters {
     /// adopts the key. A retry skips the first step if it is done.
     async fn readmit_node(
         &self,
-        request: Request<api::ReadmitNodeRequest>,
-    ) -> Result<Response<api::ReadmitNodeResponse>, Status> {
+        request: Request<v1::ReadmitNodeRequest>,
+    ) -> Result<Response<v1::ReadmitNodeResponse>, Status> {
         let (caller, message) = split(request)?;
         let number = NodeNumber(message.number);
         let peer_key = PeerPublicKey::from_spki(&message.peer_public_key)
@@ -269,7 +269,7 @@ impl ClusterService for Clusters {
         let not_done = "the node is readmitted, but its peers do not know its new key yet";
         self.membership.enrol(number, not_done).await?;
         let committed = self.committed_now().await?;
-        Ok(Response::new(api::ReadmitNodeResponse {
+        Ok(Response::new(v1::ReadmitNodeResponse {
             admitted: Some(admitted(&self.replica, number, committed)),
         }))
     }
@@ -279,7 +279,7 @@ impl Clusters {
     async fn admit(
         &self,
         caller: &Caller,
-        meta: Option<api::CommandMeta>,
+        meta: Option<v1::CommandMeta>,
         spec: NodeSpec,
     ) -> Result<NodeNumber, Status> {
         let done = self
@@ -332,14 +332,14 @@ impl Clusters {
 
     /// The revision that is committed by now. It includes a membership change made before this
     /// call, since the read lease renewal begins after it.
-    async fn committed_now(&self) -> Result<api::Committed, Status> {
+    async fn committed_now(&self) -> Result<v1::Committed, Status> {
         self.replica.prove().await?;
         let revision = self.replica.consensus.view().revision();
         Ok(self.committed_message(revision, &Enforcement::only(EnforcementState::Committed)))
     }
 
     /// Like [`Self::committed_now`], and waits for the enforcement that `wait` requests.
-    async fn enforced_now(&self, wait: Wait, caller: &Caller) -> Result<api::Committed, Status> {
+    async fn enforced_now(&self, wait: Wait, caller: &Caller) -> Result<v1::Committed, Status> {
         self.replica.prove().await?;
         let revision = self.replica.consensus.view().revision();
         let within = command::answered_within(caller);
@@ -347,8 +347,8 @@ impl Clusters {
         Ok(self.committed_message(revision, &enforcement))
     }
 
-    fn committed_message(&self, revision: Revision, enforcement: &Enforcement) -> api::Committed {
-        api::Committed {
+    fn committed_message(&self, revision: Revision, enforcement: &Enforcement) -> v1::Committed {
+        v1::Committed {
             consistency_token: self.replica.token_for(revision),
             enforcement: Some(self.replica.enforcement_message(revision, enforcement)),
             reason_cut: false,
@@ -360,22 +360,22 @@ impl Clusters {
 fn admitted(
     replica: &Replica,
     number: NodeNumber,
-    committed: api::Committed,
-) -> api::AddNodeResponse {
+    committed: v1::Committed,
+) -> v1::AddNodeResponse {
     let lineage = replica.consensus.view().lineage();
     // List the peers that the new node should trust. Omit nodes that are revoked or being removed.
     let peers = replica.consensus.read_state(|state| {
         let peers = state
             .permanent_nodes()
             .filter(|it| it.number != number && it.stands());
-        let peer = |record: &Arc<NodeRecord>| api::Peer {
+        let peer = |record: &Arc<NodeRecord>| v1::Peer {
             number: record.number.0,
             peer_address: record.peer_address.to_string(),
             peer_public_key: record.peer_key.spki().to_vec(),
         };
         peers.map(peer).collect()
     });
-    api::AddNodeResponse {
+    v1::AddNodeResponse {
         committed: Some(committed),
         number: number.0,
         peers,

@@ -12,7 +12,7 @@ use chancery_server_replica::{
     command::{answered_within, not_proposed, rejected},
     parse,
 };
-use chancery_wire::api::{self, pool_service_server::PoolService};
+use chancery_wire::v1::{self, pool_service_server::PoolService};
 use tonic::{Code, Request, Response, Status};
 
 use super::admitted;
@@ -27,8 +27,8 @@ pub(crate) struct Pools {
 impl PoolService for Pools {
     async fn put_pool(
         &self,
-        request: Request<api::PutPoolRequest>,
-    ) -> Result<Response<api::PutPoolResponse>, Status> {
+        request: Request<v1::PutPoolRequest>,
+    ) -> Result<Response<v1::PutPoolResponse>, Status> {
         let (caller, message) = split(request)?;
         let networks = parse::list("networks", &message.networks)?;
         let change = PoolChange {
@@ -41,13 +41,13 @@ impl PoolService for Pools {
         };
         let command = Command::PutPool(Box::new(change));
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::PutPoolResponse { committed }))
+        Ok(Response::new(v1::PutPoolResponse { committed }))
     }
 
     async fn list_pools(
         &self,
-        request: Request<api::ListPoolsRequest>,
-    ) -> Result<Response<api::ListPoolsResponse>, Status> {
+        request: Request<v1::ListPoolsRequest>,
+    ) -> Result<Response<v1::ListPoolsResponse>, Status> {
         let read = |state: &State| {
             state
                 .pools()
@@ -58,7 +58,7 @@ impl PoolService for Pools {
             .replica
             .read_after(&request.get_ref().min_revision, read)
             .await?;
-        Ok(Response::new(api::ListPoolsResponse {
+        Ok(Response::new(v1::ListPoolsResponse {
             consistency_token: self.replica.token_for(revision),
             pools,
         }))
@@ -66,21 +66,21 @@ impl PoolService for Pools {
 
     async fn remove_pool(
         &self,
-        request: Request<api::RemovePoolRequest>,
-    ) -> Result<Response<api::RemovePoolResponse>, Status> {
+        request: Request<v1::RemovePoolRequest>,
+    ) -> Result<Response<v1::RemovePoolResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::RemovePool {
             name: parse::field("name", &message.name)?,
             compromised: message.compromised,
         };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RemovePoolResponse { committed }))
+        Ok(Response::new(v1::RemovePoolResponse { committed }))
     }
 
     async fn join_pool(
         &self,
-        request: Request<api::JoinPoolRequest>,
-    ) -> Result<Response<api::JoinPoolResponse>, Status> {
+        request: Request<v1::JoinPoolRequest>,
+    ) -> Result<Response<v1::JoinPoolResponse>, Status> {
         let (caller, message) = split(request)?;
         let secret = caller.evidence.key().ok_or_else(|| {
             refuse(
@@ -125,11 +125,11 @@ impl PoolService for Pools {
                 state.revision(),
             )
         });
-        let committed = api::Committed {
+        let committed = v1::Committed {
             consistency_token: self.replica.token_for(revision),
             ..api::Committed::default()
         };
-        Ok(Response::new(api::JoinPoolResponse {
+        Ok(Response::new(v1::JoinPoolResponse {
             admitted: Some(admitted(&self.replica, number, committed)),
             name,
             certificate_chain,
@@ -138,8 +138,8 @@ impl PoolService for Pools {
 
     async fn get_replica(
         &self,
-        request: Request<api::GetReplicaRequest>,
-    ) -> Result<Response<api::GetReplicaResponse>, Status> {
+        request: Request<v1::GetReplicaRequest>,
+    ) -> Result<Response<v1::GetReplicaResponse>, Status> {
         let key: KeyThumbprint = parse::field(
             "peer_key_thumbprint",
             &request.get_ref().peer_key_thumbprint,
@@ -151,7 +151,7 @@ impl PoolService for Pools {
             _ => None,
         };
         let is_member = self.replica.find_in_state(find).await?.0.is_some();
-        Ok(Response::new(api::GetReplicaResponse { is_member }))
+        Ok(Response::new(v1::GetReplicaResponse { is_member }))
     }
 }
 
@@ -189,7 +189,7 @@ async fn connect_back(join: &PoolJoin) -> Result<(), Status> {
     ))
 }
 
-fn secret_change(request: &api::PutPoolRequest) -> Result<Option<SecretChange>, Status> {
+fn secret_change(request: &v1::PutPoolRequest) -> Result<Option<SecretChange>, Status> {
     let chain = request.certificate_chain.clone();
     if chain.is_empty() {
         return Ok(request
@@ -218,12 +218,12 @@ fn secret_change(request: &api::PutPoolRequest) -> Result<Option<SecretChange>, 
     })))
 }
 
-fn pool_message(state: &State, pool: &PoolRecord) -> api::Pool {
+fn pool_message(state: &State, pool: &PoolRecord) -> v1::Pool {
     let secret = |secret: &PoolSecret| {
         let replicas = state.replicas_of(&pool.name).filter(|node| node.stands());
         let replicas =
             replicas.filter(|node| node.pool.as_ref().is_some_and(|it| it.secret == secret.key));
-        api::PoolSecret {
+        v1::PoolSecret {
             key_thumbprint: secret.key.to_string(),
             certificate_chain: secret.chain.clone(),
             certificate_expires_at: Leaf::of(&secret.chain)
@@ -233,7 +233,7 @@ fn pool_message(state: &State, pool: &PoolRecord) -> api::Pool {
             exposed: secret.is_exposed,
         }
     };
-    api::Pool {
+    v1::Pool {
         name: pool.name.to_string(),
         max_size: pool.max_size,
         networks: pool.networks.iter().map(ToString::to_string).collect(),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use chancery_authority::{Command, Inequality, Settings, SettingsChange, WhenBehind};
 use chancery_credential::AudiencePattern;
 use chancery_server_replica::{Replica, consistency::stale, parse};
-use chancery_wire::api::{self, settings_service_server::SettingsService};
+use chancery_wire::v1::{self, settings_service_server::SettingsService};
 use tonic::{Request, Response, Status};
 
 use crate::split;
@@ -19,14 +19,14 @@ pub(crate) struct SettingsHandler {
 impl SettingsService for SettingsHandler {
     async fn get(
         &self,
-        request: Request<api::GetSettingsRequest>,
-    ) -> Result<Response<api::GetSettingsResponse>, Status> {
+        request: Request<v1::GetSettingsRequest>,
+    ) -> Result<Response<v1::GetSettingsResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
         let (settings, consistency_token) = self.current_settings()?;
-        Ok(Response::new(api::GetSettingsResponse {
+        Ok(Response::new(v1::GetSettingsResponse {
             consistency_token,
             settings: Some(settings_message(&settings)),
             spans: Some(spans(&settings)),
@@ -35,15 +35,15 @@ impl SettingsService for SettingsHandler {
 
     async fn explain(
         &self,
-        request: Request<api::ExplainSettingsRequest>,
-    ) -> Result<Response<api::ExplainSettingsResponse>, Status> {
+        request: Request<v1::ExplainSettingsRequest>,
+    ) -> Result<Response<v1::ExplainSettingsResponse>, Status> {
         let message = request.into_inner();
         self.replica
             .wait_for_min_revision(&message.min_revision)
             .await?;
         let (current_settings, consistency_token) = self.current_settings()?;
         let settings = change(message.change.unwrap_or_default())?.applied_to(&current_settings);
-        Ok(Response::new(api::ExplainSettingsResponse {
+        Ok(Response::new(v1::ExplainSettingsResponse {
             consistency_token,
             settings: Some(settings_message(&settings)),
             spans: Some(spans(&settings)),
@@ -53,8 +53,8 @@ impl SettingsService for SettingsHandler {
 
     async fn set(
         &self,
-        request: Request<api::SetSettingsRequest>,
-    ) -> Result<Response<api::SetSettingsResponse>, Status> {
+        request: Request<v1::SetSettingsRequest>,
+    ) -> Result<Response<v1::SetSettingsResponse>, Status> {
         let (caller, message) = split(request)?;
         let change = change(parse::required("change", message.change)?)?;
         if change.is_empty() {
@@ -66,7 +66,7 @@ impl SettingsService for SettingsHandler {
         let command = Command::SetSettings(change);
         let done = self.replica.command(&caller, message.meta, command).await?;
         let settings = self.replica.settings();
-        Ok(Response::new(api::SetSettingsResponse {
+        Ok(Response::new(v1::SetSettingsResponse {
             committed: Some(self.replica.committed(&done)),
             settings: settings.as_deref().map(settings_message),
             spans: settings.as_deref().map(spans),
@@ -84,12 +84,12 @@ impl SettingsHandler {
 
 macro_rules! convert {
     ($($(#[$_doc:meta])+ $name:ident = $_default:literal,)+) => {
-        fn settings_message(settings: &Settings) -> api::Settings {
+        fn settings_message(settings: &Settings) -> v1::Settings {
             let behind = match settings.records_when_behind {
-                WhenBehind::Refuse => api::RecordsWhenBehind::Refuse,
-                WhenBehind::Drop => api::RecordsWhenBehind::Drop,
+                WhenBehind::Refuse => v1::RecordsWhenBehind::Refuse,
+                WhenBehind::Drop => v1::RecordsWhenBehind::Drop,
             };
-            api::Settings {
+            v1::Settings {
                 trust_domain: settings.trust_domain.to_string(),
                 issuer_url: settings.issuer_url.clone(),
                 rho_percent: settings.rho_percent,
@@ -106,7 +106,7 @@ macro_rules! convert {
             }
         }
 
-        fn change(message: api::SettingsChange) -> Result<SettingsChange, Status> {
+        fn change(message: v1::SettingsChange) -> Result<SettingsChange, Status> {
             let behind = (message.records_when_behind)
                 .map(|_| when_behind(message.records_when_behind()))
                 .transpose()?;
@@ -129,32 +129,32 @@ macro_rules! convert {
 
 chancery_authority::number_settings!(convert);
 
-fn sensitive(all: api::AudiencePatterns) -> Result<Vec<AudiencePattern>, Status> {
+fn sensitive(all: v1::AudiencePatterns) -> Result<Vec<AudiencePattern>, Status> {
     let read = |pattern: &String| parse::field("change.sensitive", pattern);
     all.patterns.iter().map(read).collect()
 }
 
-fn when_behind(what: api::RecordsWhenBehind) -> Result<WhenBehind, Status> {
+fn when_behind(what: v1::RecordsWhenBehind) -> Result<WhenBehind, Status> {
     match what {
-        api::RecordsWhenBehind::Refuse => Ok(WhenBehind::Refuse),
-        api::RecordsWhenBehind::Drop => Ok(WhenBehind::Drop),
-        api::RecordsWhenBehind::Unspecified => Err(parse::invalid(
+        v1::RecordsWhenBehind::Refuse => Ok(WhenBehind::Refuse),
+        v1::RecordsWhenBehind::Drop => Ok(WhenBehind::Drop),
+        v1::RecordsWhenBehind::Unspecified => Err(parse::invalid(
             "change.records_when_behind",
             "this node does not recognize the value",
         )),
     }
 }
 
-fn spans(settings: &Settings) -> api::Spans {
-    api::Spans {
+fn spans(settings: &Settings) -> v1::Spans {
+    v1::Spans {
         w_ms: settings.w_ms(),
         rotation_lead_ms: settings.rotation_lead_ms(),
         issuer_expiry_ms: settings.issuer_expiry_ms(),
     }
 }
 
-fn rule(rule: Inequality) -> api::Rule {
-    api::Rule {
+fn rule(rule: Inequality) -> v1::Rule {
+    v1::Rule {
         setting: rule.setting.to_owned(),
         arithmetic: rule.arithmetic,
         holds: rule.holds,

@@ -17,7 +17,7 @@ use chancery_consensus::SnapshotProgress;
 use chancery_machine::{cpu_time, resident_bytes};
 use chancery_server_listener::caller::{Callers, refuse, route::METRICS_PATH};
 use chancery_server_replica::{Replica, command::rejected};
-use chancery_wire::api::{self, platform_service_server::PlatformService as _};
+use chancery_wire::v1::{self, platform_service_server::PlatformService as _};
 use tonic::{Code, Request, Status};
 use tower::ServiceExt as _;
 
@@ -42,7 +42,7 @@ pub(crate) struct ThisNode {
 }
 
 impl ThisNode {
-    pub(super) fn status(&self) -> api::StatusResponse {
+    pub(super) fn status(&self) -> v1::StatusResponse {
         let raft = self.replica.consensus.status();
         let health = self.status.health();
         let settings = self.replica.settings();
@@ -58,7 +58,7 @@ impl ThisNode {
             )
         });
         let (cluster_version, revision, digest, agents, epoch, nodes) = state;
-        api::StatusResponse {
+        v1::StatusResponse {
             cluster_version,
             consistency_token: self.replica.token_for(revision),
             node: self.replica.consensus.node().0,
@@ -96,11 +96,11 @@ impl ThisNode {
         }
     }
 
-    pub(super) async fn inspect(&self) -> Result<api::InspectNodeResponse, Status> {
+    pub(super) async fn inspect(&self) -> Result<v1::InspectNodeResponse, Status> {
         let status = self.status();
         let mut platforms = Vec::new();
         if status.fresh {
-            let request = Request::new(api::ListPlatformsRequest::default());
+            let request = Request::new(v1::ListPlatformsRequest::default());
             let listed = self.platforms.list(request).await;
             platforms.extend(
                 listed
@@ -108,7 +108,7 @@ impl ThisNode {
                     .flat_map(|response| response.into_inner().platforms),
             );
         }
-        Ok(api::InspectNodeResponse {
+        Ok(v1::InspectNodeResponse {
             status: Some(status),
             metrics: self.metrics().await?,
             platforms,
@@ -127,7 +127,7 @@ impl ThisNode {
     pub(super) async fn renew_certificate(
         &self,
         chain: String,
-    ) -> Result<api::RenewCertificateResponse, Status> {
+    ) -> Result<v1::RenewCertificateResponse, Status> {
         if self.replica.consensus.is_pooled() && !chain.is_empty() {
             return Err(rejected(&Rejection::new(
                 Reason::PoolReplica,
@@ -147,7 +147,7 @@ impl ThisNode {
                     "issue a certificate from the cluster's root CA, for the same key and address",
                 )
             })?;
-        Ok(api::RenewCertificateResponse {
+        Ok(v1::RenewCertificateResponse {
             chain: admission.server_certificate_chain,
             name: admission.name.to_string(),
             api_address: admission.api_address,
@@ -168,8 +168,8 @@ fn renew(directory: &Path, chain: String) -> Result<Admission, AdmissionError> {
     Ok(renewed)
 }
 
-fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> api::Node {
-    use api::node::Standing;
+fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> v1::Node {
+    use v1::node::Standing;
     let member = raft
         .members
         .iter()
@@ -181,7 +181,7 @@ fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> api::Node {
         None => Standing::Admitted,
     };
     let heard = member.and_then(|member| member.heard);
-    api::Node {
+    v1::Node {
         number: record.number.0,
         name: record.name.clone(),
         api_address: record.api_address.clone(),
@@ -205,8 +205,8 @@ fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> api::Node {
     }
 }
 
-fn progress(progress: SnapshotProgress) -> api::SnapshotProgress {
-    api::SnapshotProgress {
+fn progress(progress: SnapshotProgress) -> v1::SnapshotProgress {
+    v1::SnapshotProgress {
         rows: progress.rows,
         bytes: progress.bytes,
         of_rows: progress.of_rows,

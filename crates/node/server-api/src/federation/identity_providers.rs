@@ -11,7 +11,7 @@ use chancery_server_federation::identity_providers::{
     ProviderJwks, ProviderKeys, join_roots, split_roots,
 };
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::api::{self, platform::Keys, platform_service_server::PlatformService};
+use chancery_wire::v1::{self, platform::Keys, platform_service_server::PlatformService};
 use tonic::{Request, Response, Status};
 
 use crate::{
@@ -39,20 +39,20 @@ pub(crate) struct Platforms {
 impl PlatformService for Platforms {
     async fn put(
         &self,
-        request: Request<api::PutPlatformRequest>,
-    ) -> Result<Response<api::PutPlatformResponse>, Status> {
+        request: Request<v1::PutPlatformRequest>,
+    ) -> Result<Response<v1::PutPlatformResponse>, Status> {
         let (caller, message) = split(request)?;
         let platform = parse::required("platform", message.platform)?;
         let spec = self.spec(platform)?;
         let command = Command::PutPlatform(spec);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::PutPlatformResponse { committed }))
+        Ok(Response::new(v1::PutPlatformResponse { committed }))
     }
 
     async fn list(
         &self,
-        request: Request<api::ListPlatformsRequest>,
-    ) -> Result<Response<api::ListPlatformsResponse>, Status> {
+        request: Request<v1::ListPlatformsRequest>,
+    ) -> Result<Response<v1::ListPlatformsResponse>, Status> {
         let message = request.into_inner();
         let list = |state: &State| {
             let namesakes = state.namesakes().take(MAX_RENAMED_LISTED);
@@ -70,13 +70,13 @@ impl PlatformService for Platforms {
             self.replica.read_after(&message.min_revision, list).await?;
         let status = |record: &Arc<PlatformRecord>| {
             let (keys, problem) = self.provider_keys.status(&record.spec.name);
-            api::PlatformStatus {
+            v1::PlatformStatus {
                 platform: Some(platform_message(&record.spec)),
                 keys: u32::try_from(keys).unwrap_or(u32::MAX),
                 problem,
             }
         };
-        Ok(Response::new(api::ListPlatformsResponse {
+        Ok(Response::new(v1::ListPlatformsResponse {
             consistency_token: self.replica.token_for(revision),
             platforms: platforms.iter().map(status).collect(),
             renamed_people,
@@ -86,19 +86,19 @@ impl PlatformService for Platforms {
 
     async fn remove(
         &self,
-        request: Request<api::RemovePlatformRequest>,
-    ) -> Result<Response<api::RemovePlatformResponse>, Status> {
+        request: Request<v1::RemovePlatformRequest>,
+    ) -> Result<Response<v1::RemovePlatformResponse>, Status> {
         let (caller, message) = split(request)?;
         let name = parse::field("name", &message.name)?;
         let command = Command::RemovePlatform(name);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RemovePlatformResponse { committed }))
+        Ok(Response::new(v1::RemovePlatformResponse { committed }))
     }
 
     async fn release_names(
         &self,
-        request: Request<api::ReleaseNamesRequest>,
-    ) -> Result<Response<api::ReleaseNamesResponse>, Status> {
+        request: Request<v1::ReleaseNamesRequest>,
+    ) -> Result<Response<v1::ReleaseNamesResponse>, Status> {
         let (caller, message) = split(request)?;
         if message.people.is_empty() != message.everyone {
             return Err(parse::invalid(
@@ -112,12 +112,12 @@ impl PlatformService for Platforms {
             people: people.collect::<Result<_, _>>()?,
         };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::ReleaseNamesResponse { committed }))
+        Ok(Response::new(v1::ReleaseNamesResponse { committed }))
     }
 }
 
 impl Platforms {
-    fn spec(&self, platform: api::Platform) -> Result<PlatformSpec, Status> {
+    fn spec(&self, platform: v1::Platform) -> Result<PlatformSpec, Status> {
         let settings = self.replica.settings();
         let audience = match platform.audience {
             empty if empty.is_empty() => settings.map_or(empty, |it| it.issuer_url.clone()),
@@ -165,7 +165,7 @@ impl Platforms {
     }
 }
 
-fn rule(rule: api::PlatformRule) -> Result<PlatformRule, Status> {
+fn rule(rule: v1::PlatformRule) -> Result<PlatformRule, Status> {
     let claims = rule.claims.into_iter();
     let mut claims: Vec<_> = claims
         .map(|(name, value)| PlatformClaim { name, value })
@@ -192,21 +192,21 @@ fn rule(rule: api::PlatformRule) -> Result<PlatformRule, Status> {
     })
 }
 
-fn people(people: api::People) -> Result<People, Status> {
+fn people(people: v1::People) -> Result<People, Status> {
     Ok(People {
         grant_set: parse::field("platform.rules.people.grant_set", &people.grant_set)?,
         agents: parse::list("platform.rules.people.agents", &people.agents)?,
     })
 }
 
-fn operators(operators: api::OperatorRule) -> Result<Operators, Status> {
+fn operators(operators: v1::OperatorRule) -> Result<Operators, Status> {
     Ok(Operators {
         roles: roles(&operators.roles)?,
         owners: parse::list("platform.rules.operators.owners", &operators.owners)?,
     })
 }
 
-fn platform_message(spec: &PlatformSpec) -> api::Platform {
+fn platform_message(spec: &PlatformSpec) -> v1::Platform {
     let PlatformSpec {
         name,
         issuer,
@@ -227,7 +227,7 @@ fn platform_message(spec: &PlatformSpec) -> api::Platform {
             (url.map(Keys::KeysUrl), roots.clone())
         }
     };
-    api::Platform {
+    v1::Platform {
         name: name.to_string(),
         issuer: issuer.clone(),
         audience: audience.clone(),
@@ -240,9 +240,9 @@ fn platform_message(spec: &PlatformSpec) -> api::Platform {
     }
 }
 
-pub(crate) fn rule_message(rule: &PlatformRule) -> api::PlatformRule {
+pub(crate) fn rule_message(rule: &PlatformRule) -> v1::PlatformRule {
     let claim = |claim: &PlatformClaim| (claim.name.clone(), claim.value.clone());
-    api::PlatformRule {
+    v1::PlatformRule {
         claims: rule.claims.iter().map(claim).collect(),
         agent: rule.agent.clone(),
         like: rule
@@ -250,11 +250,11 @@ pub(crate) fn rule_message(rule: &PlatformRule) -> api::PlatformRule {
             .as_ref()
             .map_or_else(String::new, SpiffeId::to_string),
         instance_lasts: Duration::from_millis(rule.lifetime_ms).try_into().ok(),
-        people: rule.people.as_ref().map(|people| api::People {
+        people: rule.people.as_ref().map(|people| v1::People {
             grant_set: people.grant_set.to_string(),
             agents: people.agents.iter().map(SpiffeId::to_string).collect(),
         }),
-        operators: rule.operators.as_ref().map(|operators| api::OperatorRule {
+        operators: rule.operators.as_ref().map(|operators| v1::OperatorRule {
             roles: (operators.roles.iter())
                 .map(|role| wire_role(role).into())
                 .collect(),

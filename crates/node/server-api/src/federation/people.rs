@@ -12,7 +12,7 @@ use chancery_oauth::providers;
 use chancery_server_federation::identity_providers::{ProviderToken, Purpose};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::{command::rejected, parse};
-use chancery_wire::{api, reasons};
+use chancery_wire::{reasons, v1};
 use tonic::{Code, Status};
 
 use super::{provider_tokens::ProviderTokens, sign_in::no_key};
@@ -109,8 +109,8 @@ impl ProviderTokens {
     pub(crate) async fn log_in(
         &self,
         caller: &Caller,
-        message: api::LogInRequest,
-    ) -> Result<api::LogInResponse, Status> {
+        message: v1::LogInRequest,
+    ) -> Result<v1::LogInResponse, Status> {
         let key = *caller.evidence.key().ok_or_else(no_key)?;
         let lasts_ms = milliseconds(
             "lasts",
@@ -140,7 +140,7 @@ impl ProviderTokens {
                 .login(&key)
                 .map(|it| person_message(state, &it.person, it.expires_at))
         };
-        Ok(api::LogInResponse {
+        Ok(v1::LogInResponse {
             committed: Some(self.replica.committed(&done)),
             person: self.replica.find_in_state(find).await?.0,
         })
@@ -153,7 +153,7 @@ impl ProviderTokens {
         &self,
         key: &KeyThumbprint,
         token: &str,
-    ) -> Result<api::ConfirmPersonResponse, Status> {
+    ) -> Result<v1::ConfirmPersonResponse, Status> {
         let (person, _, naming) = self.named_person(token).await?;
         let refused = |reason, about: &dyn Display| rejected(&Rejection::new(reason, about));
         let naming = naming.ok_or_else(|| refused(Reason::OtherPerson, &person.id))?;
@@ -192,7 +192,7 @@ impl ProviderTokens {
         &self,
         caller: &Caller,
         token: &str,
-    ) -> Result<api::ConfirmPersonResponse, Status> {
+    ) -> Result<v1::ConfirmPersonResponse, Status> {
         if let Some(key) = caller.identity.person().and(caller.evidence.key()) {
             return self.confirm_login(key, token).await;
         }
@@ -230,8 +230,8 @@ impl ProviderTokens {
     /// token was not recorded.
     async fn confirmed(
         &self,
-        settled: impl Fn(&State) -> Option<api::Person>,
-    ) -> Result<api::ConfirmPersonResponse, Status> {
+        settled: impl Fn(&State) -> Option<v1::Person>,
+    ) -> Result<v1::ConfirmPersonResponse, Status> {
         let (stored, revision) = self.replica.find_in_state(settled).await?;
         let stored = stored.ok_or_else(|| {
             refuse(
@@ -241,14 +241,14 @@ impl ProviderTokens {
                 "send it again, to any node",
             )
         })?;
-        Ok(api::ConfirmPersonResponse {
+        Ok(v1::ConfirmPersonResponse {
             consistency_token: self.replica.token_for(revision),
             person: Some(stored),
         })
     }
 
     /// The caller if it is a person, or else the person of the calling instance.
-    pub(crate) fn person_of_caller(&self, caller: &Caller) -> Option<api::Person> {
+    pub(crate) fn person_of_caller(&self, caller: &Caller) -> Option<v1::Person> {
         let consensus = &self.replica.consensus;
         match consensus.directory().principal(caller.evidence.key()?)? {
             Principal::Person(login) => Some(
@@ -265,7 +265,7 @@ impl ProviderTokens {
 }
 
 /// The person for whom an instance acts.
-pub(crate) fn person_of(state: &State, instance: &InstanceRecord) -> Option<api::Person> {
+pub(crate) fn person_of(state: &State, instance: &InstanceRecord) -> Option<v1::Person> {
     Some(person_message(
         state,
         instance.person()?,
@@ -273,12 +273,12 @@ pub(crate) fn person_of(state: &State, instance: &InstanceRecord) -> Option<api:
     ))
 }
 
-fn person_message(state: &State, person: &Person, valid_until: u64) -> api::Person {
+fn person_message(state: &State, person: &Person, valid_until: u64) -> v1::Person {
     let agents = state
         .platform(&person.platform)
         .into_iter()
         .flat_map(|it| person.agents(it));
-    api::Person {
+    v1::Person {
         id: person.id.to_string(),
         platform: person.platform.to_string(),
         grant_set: person.grant_set.to_string(),

@@ -13,7 +13,7 @@ use chancery_server_federation::identity_providers::{
 };
 use chancery_server_listener::caller::{Caller, Connection, Identity, refuse};
 use chancery_server_replica::{Replica, command::rejected, instance_renewal::Batch};
-use chancery_wire::api;
+use chancery_wire::v1;
 use futures::FutureExt as _;
 use tonic::{Code, Status};
 
@@ -32,7 +32,7 @@ impl ProviderTokens {
         &self,
         caller: &Caller,
         key: KeyThumbprint,
-        message: api::EnrolByPlatformRequest,
+        message: v1::EnrolByPlatformRequest,
     ) -> Result<InstanceNumber, Status> {
         let shown = self.shown(message.token.trim(), Purpose::Enrolment).await?;
         self.enrol_validated(caller, key, shown, message).await
@@ -44,7 +44,7 @@ impl ProviderTokens {
         caller: &Caller,
         key: KeyThumbprint,
         (platform, shown): (Arc<PlatformRecord>, ProviderToken),
-        message: api::EnrolByPlatformRequest,
+        message: v1::EnrolByPlatformRequest,
     ) -> Result<InstanceNumber, Status> {
         let is_enrolled = |state: &State| {
             let used = state.platform_token(&shown.hash)?;
@@ -97,7 +97,7 @@ impl ProviderTokens {
         let (signed, _) = token.rsplit_once('.').unwrap_or_default();
         // This cannot collide with a real key, because DER begins with a different byte.
         let key = KeyThumbprint::of_spki(format!("platform token {signed}").as_bytes());
-        let message = api::EnrolByPlatformRequest {
+        let message = v1::EnrolByPlatformRequest {
             meta: None,
             token: token.to_owned(),
             description: "a client of the token endpoint".to_owned(),

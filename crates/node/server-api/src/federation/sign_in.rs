@@ -10,7 +10,7 @@ use chancery_authority::{
 use chancery_server_federation::identity_providers::{Purpose, roots_of};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::command::rejected;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::{Code, Status};
 
 use super::provider_tokens::{ProviderTokens, no_rule};
@@ -20,9 +20,9 @@ const LONGEST: Duration = Duration::from_millis(LONGEST_SIGN_IN_MS);
 
 impl ProviderTokens {
     /// Lists the identity providers at which operators and people can sign in.
-    pub(crate) async fn sign_in_providers(&self) -> Result<api::ListSignInsResponse, Status> {
+    pub(crate) async fn sign_in_providers(&self) -> Result<v1::ListSignInsResponse, Status> {
         let places = |state: &State| {
-            let place = |platform: &Arc<PlatformRecord>| api::SignInPlace {
+            let place = |platform: &Arc<PlatformRecord>| v1::SignInPlace {
                 platform: platform.spec.name.to_string(),
                 issuer: platform.spec.issuer.clone(),
                 client_id: platform.spec.audience.clone(),
@@ -34,7 +34,7 @@ impl ProviderTokens {
                     .filter(move |it| purpose.rules(&it.spec).next().is_some())
             };
             let people = with(Purpose::Login);
-            api::ListSignInsResponse {
+            v1::ListSignInsResponse {
                 places: with(Purpose::SignIn).map(place).collect(),
                 people: people.map(place).collect(),
             }
@@ -46,8 +46,8 @@ impl ProviderTokens {
     pub(crate) async fn sign_in(
         &self,
         caller: &Caller,
-        message: api::SignInRequest,
-    ) -> Result<api::SignInResponse, Status> {
+        message: v1::SignInRequest,
+    ) -> Result<v1::SignInResponse, Status> {
         let key = *caller.evidence.key().ok_or_else(no_key)?;
         let lasts_ms = milliseconds("lasts", message.lasts, LONGEST)?;
         let (platform, shown) = self.shown(message.token.trim(), Purpose::SignIn).await?;
@@ -90,13 +90,13 @@ impl ProviderTokens {
         let (operator, revision) = self.replica.find_in_state(operator).await?;
         let committed = match &done {
             Some(done) => self.replica.committed(done),
-            None => api::Committed {
+            None => v1::Committed {
                 consistency_token: self.replica.token_for(revision),
                 enforcement: None,
                 reason_cut: false,
             },
         };
-        Ok(api::SignInResponse {
+        Ok(v1::SignInResponse {
             committed: Some(committed),
             operator,
         })

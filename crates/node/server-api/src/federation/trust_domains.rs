@@ -15,7 +15,7 @@ use chancery_server_federation::{
     trust_domains::PublishedBundle,
 };
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::api::{self, trust_domain_service_server::TrustDomainService};
+use chancery_wire::v1::{self, trust_domain_service_server::TrustDomainService};
 use serde_json::Value;
 use tonic::{Request, Response, Status};
 
@@ -31,25 +31,25 @@ pub(crate) struct TrustDomains {
 impl TrustDomainService for TrustDomains {
     async fn put(
         &self,
-        request: Request<api::PutTrustDomainRequest>,
-    ) -> Result<Response<api::PutTrustDomainResponse>, Status> {
+        request: Request<v1::PutTrustDomainRequest>,
+    ) -> Result<Response<v1::PutTrustDomainResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let command = Command::PutTrustDomain(spec(message)?);
         let committed = self.replica.commit(&caller, meta, command).await?;
-        Ok(Response::new(api::PutTrustDomainResponse { committed }))
+        Ok(Response::new(v1::PutTrustDomainResponse { committed }))
     }
 
     async fn list(
         &self,
-        request: Request<api::ListTrustDomainsRequest>,
-    ) -> Result<Response<api::ListTrustDomainsResponse>, Status> {
+        request: Request<v1::ListTrustDomainsRequest>,
+    ) -> Result<Response<v1::ListTrustDomainsResponse>, Status> {
         let message = request.into_inner();
         let (records, revision) = self
             .replica
             .read_after(&message.min_revision, records)
             .await?;
-        Ok(Response::new(api::ListTrustDomainsResponse {
+        Ok(Response::new(v1::ListTrustDomainsResponse {
             consistency_token: self.replica.token_for(revision),
             trust_domains: records
                 .iter()
@@ -63,26 +63,26 @@ impl TrustDomainService for TrustDomains {
 
     async fn remove(
         &self,
-        request: Request<api::RemoveTrustDomainRequest>,
-    ) -> Result<Response<api::RemoveTrustDomainResponse>, Status> {
+        request: Request<v1::RemoveTrustDomainRequest>,
+    ) -> Result<Response<v1::RemoveTrustDomainResponse>, Status> {
         let (caller, message) = split(request)?;
         let name = parse::field("name", &message.name)?;
         let command = Command::RemoveTrustDomain(name);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RemoveTrustDomainResponse { committed }))
+        Ok(Response::new(v1::RemoveTrustDomainResponse { committed }))
     }
 
     async fn bundles(
         &self,
-        request: Request<api::BundlesRequest>,
-    ) -> Result<Response<api::BundlesResponse>, Status> {
+        request: Request<v1::BundlesRequest>,
+    ) -> Result<Response<v1::BundlesResponse>, Status> {
         let known = request.into_inner().version;
         let (records, _) = self.replica.read_state(records).await?;
         let version = version_of(&records);
         let bundle = |record: &Arc<TrustDomainRecord>| {
             let bundle = record.bundle()?;
             let certificates = bundle.x509_authorities.iter();
-            Some(api::TrustBundle {
+            Some(v1::TrustBundle {
                 trust_domain: record.spec.name.to_string(),
                 x509_authorities: certificates.map(|it| it.to_vec()).collect(),
                 jwt_authorities: bundle.jwt_authorities.clone(),
@@ -92,7 +92,7 @@ impl TrustDomainService for TrustDomains {
             true => Vec::new(),
             false => records.iter().filter_map(bundle).collect(),
         };
-        Ok(Response::new(api::BundlesResponse { version, bundles }))
+        Ok(Response::new(v1::BundlesResponse { version, bundles }))
     }
 }
 
@@ -115,8 +115,8 @@ fn version_of(records: &[Arc<TrustDomainRecord>]) -> u64 {
     hasher.finish().max(1)
 }
 
-fn spec(message: api::PutTrustDomainRequest) -> Result<TrustDomainSpec, Status> {
-    let api::TrustDomain {
+fn spec(message: v1::PutTrustDomainRequest) -> Result<TrustDomainSpec, Status> {
+    let v1::TrustDomain {
         name,
         bundle_url,
         endpoint_id,
@@ -147,7 +147,7 @@ fn spec(message: api::PutTrustDomainRequest) -> Result<TrustDomainSpec, Status> 
     })
 }
 
-fn status(record: &TrustDomainRecord, heard: Option<LastPoll>) -> api::TrustDomainStatus {
+fn status(record: &TrustDomainRecord, heard: Option<LastPoll>) -> v1::TrustDomainStatus {
     let TrustDomainSpec {
         name,
         bundle_url,
@@ -161,8 +161,8 @@ fn status(record: &TrustDomainRecord, heard: Option<LastPoll>) -> api::TrustDoma
     let count = |number: usize| u32::try_from(number).unwrap_or(u32::MAX);
     let certificates = |bundle: &TrustBundle| count(bundle.x509_authorities.len());
     let failure = record.failure.as_ref();
-    api::TrustDomainStatus {
-        trust_domain: Some(api::TrustDomain {
+    v1::TrustDomainStatus {
+        trust_domain: Some(v1::TrustDomain {
             name: name.to_string(),
             bundle_url: bundle_url.clone(),
             endpoint_id,
@@ -180,7 +180,7 @@ fn status(record: &TrustDomainRecord, heard: Option<LastPoll>) -> api::TrustDoma
             u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)
         }),
         agents: (heard.into_iter().flat_map(|heard| heard.agents))
-            .map(|(agent, stopped)| api::AgentElsewhere { agent, stopped })
+            .map(|(agent, stopped)| v1::AgentElsewhere { agent, stopped })
             .collect(),
     }
 }

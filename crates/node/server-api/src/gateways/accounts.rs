@@ -6,7 +6,7 @@ use chancery_authority::{
 };
 use chancery_server_listener::caller::Caller;
 use chancery_server_replica::parse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 use super::{Gateways, gateway_key, messages::spec_message, named_by_grants};
@@ -15,8 +15,8 @@ impl Gateways {
     pub(super) async fn accounts(
         &self,
         caller: &Caller,
-        request: &api::ListAccountsRequest,
-    ) -> Result<api::ListAccountsResponse, Status> {
+        request: &v1::ListAccountsRequest,
+    ) -> Result<v1::ListAccountsResponse, Status> {
         let read = |state: &State| {
             let records = match caller.identity.agent() {
                 Some(agent) => named_by_grants(state, agent),
@@ -31,7 +31,7 @@ impl Gateways {
             "" => it.current.is_some(),
             name => it.name.as_str() == name,
         });
-        let response = api::ListAccountsResponse {
+        let response = v1::ListAccountsResponse {
             consistency_token: self.replica.token_for(revision),
             is_supported: true,
             accounts: records
@@ -46,8 +46,8 @@ impl Gateways {
     pub(super) async fn change_account(
         &self,
         caller: &Caller,
-        request: api::UpdateAccountRequest,
-    ) -> Result<api::UpdateAccountResponse, Status> {
+        request: v1::UpdateAccountRequest,
+    ) -> Result<v1::UpdateAccountResponse, Status> {
         gateway_key(&self.replica, caller)?;
         let step = request.step();
         let tokens = request.tokens.map(|it| SealedSecret {
@@ -63,19 +63,19 @@ impl Gateways {
             },
             holder: request.holder,
             step: match step {
-                api::AccountStep::Claim => AccountStep::Claim,
-                api::AccountStep::Commit => AccountStep::Commit(parse::required("tokens", tokens)?),
-                api::AccountStep::Release => AccountStep::Release(request.wait_ms),
-                api::AccountStep::SignOut => AccountStep::SignOut,
-                api::AccountStep::Reseal => AccountStep::Reseal(parse::required("tokens", tokens)?),
-                api::AccountStep::Revoked => AccountStep::Close(true),
-                api::AccountStep::NotRevoked => AccountStep::Close(false),
+                v1::AccountStep::Claim => AccountStep::Claim,
+                v1::AccountStep::Commit => AccountStep::Commit(parse::required("tokens", tokens)?),
+                v1::AccountStep::Release => AccountStep::Release(request.wait_ms),
+                v1::AccountStep::SignOut => AccountStep::SignOut,
+                v1::AccountStep::Reseal => AccountStep::Reseal(parse::required("tokens", tokens)?),
+                v1::AccountStep::Revoked => AccountStep::Close(true),
+                v1::AccountStep::NotRevoked => AccountStep::Close(false),
                 _ => return Err(parse::invalid("step", "expected a known step")),
             },
             detail: request.detail,
         }));
         let done = self.replica.command(caller, None, command).await?;
-        let response = api::UpdateAccountResponse {
+        let response = v1::UpdateAccountResponse {
             consistency_token: self.replica.token_for(done.revision),
             ..Default::default()
         };
@@ -85,7 +85,7 @@ impl Gateways {
 
 /// The accounts with their ciphertexts, for a gateway. Removed ones are limited in number, and the
 /// rest follow as those are closed.
-pub(super) fn with_ciphertexts(state: &State) -> Vec<api::Account> {
+pub(super) fn with_ciphertexts(state: &State) -> Vec<v1::Account> {
     let (current, removed): (Vec<_>, Vec<_>) =
         state.accounts().partition(|it| it.current.is_some());
     let records = current
@@ -103,28 +103,28 @@ pub(super) fn with_ciphertexts(state: &State) -> Vec<api::Account> {
 }
 
 /// An account without its ciphertext.
-fn message(record: &ConnectionRecord, now_ms: u64) -> Option<api::Account> {
+fn message(record: &ConnectionRecord, now_ms: u64) -> Option<v1::Account> {
     let account = record.account.as_ref()?;
-    let mut message = api::Account {
+    let mut message = v1::Account {
         connection: record.name.to_string(),
         ..Default::default()
     };
     message.detail.clone_from(&account.detail);
     message.set_state(match account.phase {
-        AccountPhase::Ready => api::AccountState::SignedIn,
-        AccountPhase::Claimed(_) => api::AccountState::Refreshing,
-        AccountPhase::SignedOut => api::AccountState::SignInNeeded,
-        AccountPhase::Revoked => api::AccountState::Revoked,
-        AccountPhase::NotRevoked => api::AccountState::NotRevoked,
+        AccountPhase::Ready => v1::AccountState::SignedIn,
+        AccountPhase::Claimed(_) => v1::AccountState::Refreshing,
+        AccountPhase::SignedOut => v1::AccountState::SignInNeeded,
+        AccountPhase::Revoked => v1::AccountState::Revoked,
+        AccountPhase::NotRevoked => v1::AccountState::NotRevoked,
     });
     if account.is_overdue(now_ms) {
-        message.set_state(api::AccountState::SignInNeeded);
+        message.set_state(v1::AccountState::SignInNeeded);
         "a gateway did not finish a refresh".clone_into(&mut message.detail);
     }
     message.sign_in = account.position.sign_in;
     message.generation = account.position.generation;
     message.attempt = account.position.attempt;
-    message.tokens = account.tokens.as_ref().map(|it| api::SealedSecret {
+    message.tokens = account.tokens.as_ref().map(|it| v1::SealedSecret {
         key_id: it.key_id.clone(),
         ciphertext: Vec::new(),
     });

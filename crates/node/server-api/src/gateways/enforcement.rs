@@ -6,13 +6,13 @@ use chancery_consensus::Wait;
 use chancery_credential::ConsistencyToken;
 use chancery_machine::SystemClock;
 use chancery_server_replica::{Replica, command::wait_limit, parse};
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 pub(super) async fn await_gateways(
     replica: &Replica,
-    request: api::AwaitGatewaysRequest,
-) -> Result<api::AwaitGatewaysResponse, Status> {
+    request: v1::AwaitGatewaysRequest,
+) -> Result<v1::AwaitGatewaysResponse, Status> {
     let began = SystemClock::boot();
     let within = wait_limit("wait_at_most", request.wait_at_most)?;
     let token: ConsistencyToken = parse::field("consistency_token", &request.consistency_token)?;
@@ -32,7 +32,7 @@ pub(super) async fn await_gateways(
     } else {
         enforcement.at_most
     };
-    Ok(api::AwaitGatewaysResponse {
+    Ok(v1::AwaitGatewaysResponse {
         enforced: enforcement.reaches(wait),
         has_gateways,
         at_most: at_most.and_then(|span| span.try_into().ok()),

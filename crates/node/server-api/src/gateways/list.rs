@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use chancery_authority::{ConnectionRecord, State};
 use chancery_credential::SpiffeId;
 use chancery_server_listener::caller::{Caller, QuotaKey};
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 use super::{
@@ -17,8 +17,8 @@ impl Gateways {
     pub(super) async fn list(
         &self,
         caller: &Caller,
-        request: &api::ListConnectionsRequest,
-    ) -> Result<api::ListConnectionsResponse, Status> {
+        request: &v1::ListConnectionsRequest,
+    ) -> Result<v1::ListConnectionsResponse, Status> {
         let replica = &self.replica;
         replica.wait_for_min_revision(&request.min_revision).await?;
         let find = |state: &State| {
@@ -31,7 +31,7 @@ impl Gateways {
         };
         let ((connections, gateways, trust_domain), revision) = replica.read_state(find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
-        Ok(api::ListConnectionsResponse {
+        Ok(v1::ListConnectionsResponse {
             consistency_token: replica.token_for(revision),
             connections: (connections.iter())
                 .filter_map(|record| connection_message(record))

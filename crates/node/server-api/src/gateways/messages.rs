@@ -6,16 +6,16 @@ use chancery_authority::{
     ServiceRecord, State, Upstream, UpstreamCredential,
 };
 use chancery_server_replica::parse;
-use chancery_wire::api::{self, upstream::Credential};
+use chancery_wire::v1::{self, upstream::Credential};
 use tonic::Status;
 
 /// Parses a connection and its sealed secret. Most values are validated later, by the state
 /// machine.
 pub(crate) fn read_connection(
-    spec: Option<api::ConnectionSpec>,
-    secret: Option<api::SealedSecret>,
+    spec: Option<v1::ConnectionSpec>,
+    secret: Option<v1::SealedSecret>,
 ) -> Result<Connection, Status> {
-    let api::ConnectionSpec {
+    let v1::ConnectionSpec {
         name,
         upstreams,
         mcp_path,
@@ -43,21 +43,21 @@ pub(crate) fn read_connection(
                 .map(|name| parse::field("spec.api_kind", &name))
                 .transpose()?,
         },
-        secret: secret.map(|api::SealedSecret { key_id, ciphertext }| SealedSecret {
+        secret: secret.map(|v1::SealedSecret { key_id, ciphertext }| SealedSecret {
             key_id,
             ciphertext: ciphertext.into(),
         }),
     })
 }
 
-fn read_provider(api::Provider { kind, settings }: api::Provider) -> Provider {
-    let setting = |api::ProviderSetting { name, value }| ProviderSetting { name, value };
+fn read_provider(v1::Provider { kind, settings }: v1::Provider) -> Provider {
+    let setting = |v1::ProviderSetting { name, value }| ProviderSetting { name, value };
     let settings = settings.into_iter().map(setting).collect();
     Provider { kind, settings }
 }
 
-fn read_upstream(upstream: api::Upstream) -> Result<Upstream, Status> {
-    let api::Upstream {
+fn read_upstream(upstream: v1::Upstream) -> Result<Upstream, Status> {
+    let v1::Upstream {
         host,
         port,
         credential,
@@ -67,7 +67,7 @@ fn read_upstream(upstream: api::Upstream) -> Result<Upstream, Status> {
         port: u16::try_from(port)
             .map_err(|_| parse::invalid("spec.upstreams.port", "expected 1 to 65535"))?,
         credential: match credential {
-            Some(Credential::Header(api::HeaderCredential { name, prefix })) => {
+            Some(Credential::Header(v1::HeaderCredential { name, prefix })) => {
                 UpstreamCredential::Header { name, prefix }
             }
             Some(Credential::BasicUser(user)) => UpstreamCredential::BasicUser(user),
@@ -78,11 +78,11 @@ fn read_upstream(upstream: api::Upstream) -> Result<Upstream, Status> {
 }
 
 /// A connection without its ciphertext; `None` if it was removed.
-pub(super) fn connection_message(record: &ConnectionRecord) -> Option<api::Connection> {
+pub(super) fn connection_message(record: &ConnectionRecord) -> Option<v1::Connection> {
     let Connection { spec, secret } = record.current.as_ref()?;
-    Some(api::Connection {
+    Some(v1::Connection {
         spec: Some(spec_message(spec.clone())),
-        secret: secret.as_ref().map(|secret| api::SealedSecret {
+        secret: secret.as_ref().map(|secret| v1::SealedSecret {
             key_id: secret.key_id.clone(),
             ciphertext: Vec::new(),
         }),
@@ -94,7 +94,7 @@ pub(super) fn connection_message(record: &ConnectionRecord) -> Option<api::Conne
 }
 
 /// Like [`connection_message`], with the ciphertext, for a gateway.
-pub(super) fn connection_with_ciphertext(record: &ConnectionRecord) -> Option<api::Connection> {
+pub(super) fn connection_with_ciphertext(record: &ConnectionRecord) -> Option<v1::Connection> {
     let mut message = connection_message(record)?;
     if let (Some(sent), Some(stored)) = (&mut message.secret, &record.current.as_ref()?.secret) {
         sent.ciphertext = stored.ciphertext.to_vec();
@@ -102,7 +102,7 @@ pub(super) fn connection_with_ciphertext(record: &ConnectionRecord) -> Option<ap
     Some(message)
 }
 
-pub(super) fn spec_message(spec: ConnectionSpec) -> api::ConnectionSpec {
+pub(super) fn spec_message(spec: ConnectionSpec) -> v1::ConnectionSpec {
     let ConnectionSpec {
         name,
         upstreams,
@@ -115,7 +115,7 @@ pub(super) fn spec_message(spec: ConnectionSpec) -> api::ConnectionSpec {
         provider,
         api_kind,
     } = spec;
-    api::ConnectionSpec {
+    v1::ConnectionSpec {
         name: name.to_string(),
         upstreams: upstreams.into_iter().map(upstream_message).collect(),
         mcp_path,
@@ -129,24 +129,24 @@ pub(super) fn spec_message(spec: ConnectionSpec) -> api::ConnectionSpec {
     }
 }
 
-fn provider_message(Provider { kind, settings }: Provider) -> api::Provider {
-    let setting = |ProviderSetting { name, value }| api::ProviderSetting { name, value };
+fn provider_message(Provider { kind, settings }: Provider) -> v1::Provider {
+    let setting = |ProviderSetting { name, value }| v1::ProviderSetting { name, value };
     let settings = settings.into_iter().map(setting).collect();
-    api::Provider { kind, settings }
+    v1::Provider { kind, settings }
 }
 
-fn upstream_message(upstream: Upstream) -> api::Upstream {
+fn upstream_message(upstream: Upstream) -> v1::Upstream {
     let Upstream {
         host,
         port,
         credential,
     } = upstream;
-    api::Upstream {
+    v1::Upstream {
         host,
         port: port.into(),
         credential: match credential {
             UpstreamCredential::Header { name, prefix } => {
-                Some(Credential::Header(api::HeaderCredential { name, prefix }))
+                Some(Credential::Header(v1::HeaderCredential { name, prefix }))
             }
             UpstreamCredential::BasicUser(user) => Some(Credential::BasicUser(user)),
             UpstreamCredential::QueryParameter(name) => Some(Credential::QueryParameter(name)),
@@ -155,8 +155,8 @@ fn upstream_message(upstream: Upstream) -> api::Upstream {
     }
 }
 
-pub(super) fn gateway_message(record: &ServiceRecord) -> api::Gateway {
-    api::Gateway {
+pub(super) fn gateway_message(record: &ServiceRecord) -> v1::Gateway {
+    v1::Gateway {
         name: record.name.to_string(),
         key_thumbprints: record.keys.iter().map(ToString::to_string).collect(),
         addresses: record.addresses().to_vec(),

@@ -17,7 +17,7 @@ use chancery_server_listener::{
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, feed::recent::Recent, parse};
-use chancery_wire::api::{self, gateway_service_server::GatewayService};
+use chancery_wire::v1::{self, gateway_service_server::GatewayService};
 use futures::Stream;
 use tonic::{Code, Request, Response, Status};
 
@@ -95,12 +95,12 @@ impl Gateways {
 #[tonic::async_trait]
 impl GatewayService for Gateways {
     type WatchConfigurationStream =
-        Pin<Box<dyn Stream<Item = Result<api::WatchConfigurationResponse, Status>> + Send>>;
+        Pin<Box<dyn Stream<Item = Result<v1::WatchConfigurationResponse, Status>> + Send>>;
 
     async fn put_gateway(
         &self,
-        request: Request<api::PutGatewayRequest>,
-    ) -> Result<Response<api::PutGatewayResponse>, Status> {
+        request: Request<v1::PutGatewayRequest>,
+    ) -> Result<Response<v1::PutGatewayResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::PutGateway(GatewaySpec {
             name: parse::field("name", &message.name)?,
@@ -108,23 +108,23 @@ impl GatewayService for Gateways {
             addresses: message.addresses,
         });
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::PutGatewayResponse { committed }))
+        Ok(Response::new(v1::PutGatewayResponse { committed }))
     }
 
     async fn remove_gateway(
         &self,
-        request: Request<api::RemoveGatewayRequest>,
-    ) -> Result<Response<api::RemoveGatewayResponse>, Status> {
+        request: Request<v1::RemoveGatewayRequest>,
+    ) -> Result<Response<v1::RemoveGatewayResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::RemoveGateway(parse::field("name", &message.name)?);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RemoveGatewayResponse { committed }))
+        Ok(Response::new(v1::RemoveGatewayResponse { committed }))
     }
 
     async fn put_connection(
         &self,
-        request: Request<api::PutConnectionRequest>,
-    ) -> Result<Response<api::PutConnectionResponse>, Status> {
+        request: Request<v1::PutConnectionRequest>,
+    ) -> Result<Response<v1::PutConnectionResponse>, Status> {
         let (caller, message) = split(request)?;
         let may_unset_api_kind = message.may_unset_api_kind();
         let connection = Box::new(messages::read_connection(message.spec, message.secret)?);
@@ -140,29 +140,29 @@ impl GatewayService for Gateways {
             replaces: Some(Revision(message.replaces_revision)).filter(|revision| revision.0 != 0),
         };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::PutConnectionResponse { committed }))
+        Ok(Response::new(v1::PutConnectionResponse { committed }))
     }
 
     async fn remove_connection(
         &self,
-        request: Request<api::RemoveConnectionRequest>,
-    ) -> Result<Response<api::RemoveConnectionResponse>, Status> {
+        request: Request<v1::RemoveConnectionRequest>,
+    ) -> Result<Response<v1::RemoveConnectionResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::RemoveConnection(parse::field("name", &message.name)?);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RemoveConnectionResponse { committed }))
+        Ok(Response::new(v1::RemoveConnectionResponse { committed }))
     }
 
     async fn put_provider_policy(
         &self,
-        request: Request<api::PutProviderPolicyRequest>,
-    ) -> Result<Response<api::PutProviderPolicyResponse>, Status> {
+        request: Request<v1::PutProviderPolicyRequest>,
+    ) -> Result<Response<v1::PutProviderPolicyResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::PutProviderPolicy {
             connection: parse::field("connection", &message.connection)?,
             requires_grants: parse::required("requires_grants", message.requires_grants)?,
         };
-        let response = api::PutProviderPolicyResponse {
+        let response = v1::PutProviderPolicyResponse {
             committed: self.replica.commit(&caller, message.meta, command).await?,
             ..Default::default()
         };
@@ -171,8 +171,8 @@ impl GatewayService for Gateways {
 
     async fn put_recording(
         &self,
-        request: Request<api::PutRecordingRequest>,
-    ) -> Result<Response<api::PutRecordingResponse>, Status> {
+        request: Request<v1::PutRecordingRequest>,
+    ) -> Result<Response<v1::PutRecordingResponse>, Status> {
         let (caller, message) = split(request)?;
         let settings = parse::required("recording", message.recording)?;
         let command = Command::PutRecording {
@@ -183,7 +183,7 @@ impl GatewayService for Gateways {
                 required: settings.required,
             },
         };
-        let response = api::PutRecordingResponse {
+        let response = v1::PutRecordingResponse {
             committed: self.replica.commit(&caller, message.meta, command).await?,
             ..Default::default()
         };
@@ -192,14 +192,14 @@ impl GatewayService for Gateways {
 
     async fn put_routes(
         &self,
-        request: Request<api::PutRoutesRequest>,
-    ) -> Result<Response<api::PutRoutesResponse>, Status> {
+        request: Request<v1::PutRoutesRequest>,
+    ) -> Result<Response<v1::PutRoutesResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::PutRoutes {
             connection: parse::field("connection", &message.connection)?,
             routes: message.routes,
         };
-        let response = api::PutRoutesResponse {
+        let response = v1::PutRoutesResponse {
             committed: self.replica.commit(&caller, message.meta, command).await?,
             ..Default::default()
         };
@@ -208,15 +208,15 @@ impl GatewayService for Gateways {
 
     async fn list_connections(
         &self,
-        request: Request<api::ListConnectionsRequest>,
-    ) -> Result<Response<api::ListConnectionsResponse>, Status> {
+        request: Request<v1::ListConnectionsRequest>,
+    ) -> Result<Response<v1::ListConnectionsResponse>, Status> {
         let (caller, message) = split(request)?;
         self.list(&caller, &message).await.map(Response::new)
     }
 
     async fn watch_configuration(
         &self,
-        request: Request<api::WatchConfigurationRequest>,
+        request: Request<v1::WatchConfigurationRequest>,
     ) -> Result<Response<Self::WatchConfigurationStream>, Status> {
         let (caller, message) = split(request)?;
         let stream = watch::configuration(self, caller, &message.capabilities).await?;
@@ -225,8 +225,8 @@ impl GatewayService for Gateways {
 
     async fn list_requirements(
         &self,
-        request: Request<api::ListRequirementsRequest>,
-    ) -> Result<Response<api::ListRequirementsResponse>, Status> {
+        request: Request<v1::ListRequirementsRequest>,
+    ) -> Result<Response<v1::ListRequirementsResponse>, Status> {
         let (caller, message) = split(request)?;
         self.requirements(&caller, &message)
             .await
@@ -235,16 +235,16 @@ impl GatewayService for Gateways {
 
     async fn list_accounts(
         &self,
-        request: Request<api::ListAccountsRequest>,
-    ) -> Result<Response<api::ListAccountsResponse>, Status> {
+        request: Request<v1::ListAccountsRequest>,
+    ) -> Result<Response<v1::ListAccountsResponse>, Status> {
         let (caller, message) = split(request)?;
         self.accounts(&caller, &message).await.map(Response::new)
     }
 
     async fn update_account(
         &self,
-        request: Request<api::UpdateAccountRequest>,
-    ) -> Result<Response<api::UpdateAccountResponse>, Status> {
+        request: Request<v1::UpdateAccountRequest>,
+    ) -> Result<Response<v1::UpdateAccountResponse>, Status> {
         let (caller, message) = split(request)?;
         self.change_account(&caller, message)
             .await
@@ -253,25 +253,25 @@ impl GatewayService for Gateways {
 
     async fn mint_assertion(
         &self,
-        request: Request<api::MintAssertionRequest>,
-    ) -> Result<Response<api::MintAssertionResponse>, Status> {
+        request: Request<v1::MintAssertionRequest>,
+    ) -> Result<Response<v1::MintAssertionResponse>, Status> {
         let (caller, message) = split(request)?;
         let assertion = self.tokens.assertion_for(&caller, &message.token).await?;
-        Ok(Response::new(api::MintAssertionResponse { assertion }))
+        Ok(Response::new(v1::MintAssertionResponse { assertion }))
     }
 
     async fn authorize_streams(
         &self,
-        request: Request<api::AuthorizeStreamsRequest>,
-    ) -> Result<Response<api::AuthorizeStreamsResponse>, Status> {
+        request: Request<v1::AuthorizeStreamsRequest>,
+    ) -> Result<Response<v1::AuthorizeStreamsResponse>, Status> {
         let (caller, message) = split(request)?;
         self.authorize(&caller, &message).await.map(Response::new)
     }
 
     async fn await_gateways(
         &self,
-        request: Request<api::AwaitGatewaysRequest>,
-    ) -> Result<Response<api::AwaitGatewaysResponse>, Status> {
+        request: Request<v1::AwaitGatewaysRequest>,
+    ) -> Result<Response<v1::AwaitGatewaysResponse>, Status> {
         let response = enforcement::await_gateways(&self.replica, request.into_inner());
         response.await.map(Response::new)
     }

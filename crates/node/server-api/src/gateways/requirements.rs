@@ -2,7 +2,7 @@
 
 use chancery_authority::{Requirements, State};
 use chancery_server_listener::caller::Caller;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 use super::{Gateways, named_by_grants};
@@ -11,8 +11,8 @@ impl Gateways {
     pub(super) async fn requirements(
         &self,
         caller: &Caller,
-        request: &api::ListRequirementsRequest,
-    ) -> Result<api::ListRequirementsResponse, Status> {
+        request: &v1::ListRequirementsRequest,
+    ) -> Result<v1::ListRequirementsResponse, Status> {
         let read = |state: &State| {
             let mut all = state.requirements();
             if let Some(agent) = caller.identity.agent() {
@@ -22,7 +22,7 @@ impl Gateways {
             all
         };
         let (all, revision) = self.replica.read_after(&request.min_revision, read).await?;
-        let response = api::ListRequirementsResponse {
+        let response = v1::ListRequirementsResponse {
             consistency_token: self.replica.token_for(revision),
             requirements: all.iter().map(requirements_message).collect(),
             ..Default::default()
@@ -31,8 +31,8 @@ impl Gateways {
     }
 }
 
-pub(super) fn requirements_message(requirements: &Requirements) -> api::ConnectionRequirements {
-    let mut message = api::ConnectionRequirements {
+pub(super) fn requirements_message(requirements: &Requirements) -> v1::ConnectionRequirements {
+    let mut message = v1::ConnectionRequirements {
         connection: requirements.connection.to_string(),
         is_model_api: requirements.is_model_api,
         routes: requirements.routes.to_string(),

@@ -6,7 +6,7 @@ use chancery_credential::{Claims, Revision, Subject, UnverifiedToken};
 use chancery_machine::SystemClock;
 use chancery_server_listener::caller::{Caller, QuotaKey};
 use chancery_server_minting::tokens::{StreamGrant, authorize_stream};
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 use super::{Gateways, gateway_key};
@@ -15,15 +15,15 @@ impl Gateways {
     pub(super) async fn authorize(
         &self,
         caller: &Caller,
-        request: &api::AuthorizeStreamsRequest,
-    ) -> Result<api::AuthorizeStreamsResponse, Status> {
+        request: &v1::AuthorizeStreamsRequest,
+    ) -> Result<v1::AuthorizeStreamsResponse, Status> {
         let replica = &self.replica;
         replica.wait_for_min_revision(&request.min_revision).await?;
         gateway_key(replica, caller)?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let decide = |stream| {
             self.decide(stream)
-                .unwrap_or_else(|why| api::StreamAuthorization {
+                .unwrap_or_else(|why| v1::StreamAuthorization {
                     refusal: why.to_string(),
                     ..api::StreamAuthorization::default()
                 })
@@ -31,13 +31,13 @@ impl Gateways {
         // As in a mint, the revision is read first, so a concurrent revocation is newer than it.
         let (authorizations, current) =
             replica.read(|| request.streams.iter().map(decide).collect())?;
-        Ok(api::AuthorizeStreamsResponse {
+        Ok(v1::AuthorizeStreamsResponse {
             consistency_token: replica.token_for(current.revision),
             authorizations,
         })
     }
 
-    fn decide(&self, stream: &api::OpenStream) -> Result<api::StreamAuthorization, Box<dyn Error>> {
+    fn decide(&self, stream: &v1::OpenStream) -> Result<v1::StreamAuthorization, Box<dyn Error>> {
         let token = UnverifiedToken::parse(&stream.token)?;
         let (token, consensus) = (token.claims(), &self.replica.consensus);
         let view = consensus.view();
@@ -53,7 +53,7 @@ impl Gateways {
                 return Err(format!("the tokens of {subject} were revoked").into());
             }
         }
-        Ok(api::StreamAuthorization {
+        Ok(v1::StreamAuthorization {
             valid_for_ms: granted.until_ms.saturating_sub(now_ms),
             refusal: String::new(),
             owners: added(&granted.owners, &token.own),
@@ -65,7 +65,7 @@ impl Gateways {
 /// The agents, owners and grant sets, past and current, whose revocation ends the stream.
 fn subjects(
     token: &Claims,
-    stream: &api::OpenStream,
+    stream: &v1::OpenStream,
     granted: &StreamGrant,
 ) -> Result<Vec<Subject>, Box<dyn Error>> {
     let mut subjects = vec![Subject::Everything, Subject::Agent(token.sub.clone())];

@@ -8,7 +8,7 @@ use chancery_server_listener::{
     spawn_abort_on_drop::spawn_abort_on_drop,
 };
 use chancery_server_replica::Replica;
-use chancery_wire::{api, cluster_version};
+use chancery_wire::{cluster_version, v1};
 use futures::{Stream, StreamExt as _, stream};
 use tokio::{sync::Mutex, time::Instant};
 use tonic::Status;
@@ -36,7 +36,7 @@ struct Snapshot {
     /// connection or a budget's definition changes, and the state is never behind the directory.
     seen: Arc<Connections>,
     taken_at: Instant,
-    message: api::WatchConfigurationResponse,
+    message: v1::WatchConfigurationResponse,
 }
 
 struct Watcher {
@@ -54,7 +54,7 @@ pub(super) async fn configuration(
     service: &Gateways,
     caller: Caller,
     capabilities: &[String],
-) -> Result<impl Stream<Item = Result<api::WatchConfigurationResponse, Status>> + use<>, Status> {
+) -> Result<impl Stream<Item = Result<v1::WatchConfigurationResponse, Status>> + use<>, Status> {
     // A gateway that comes from another node must not go back to an older secret.
     service.replica.next_read_lease().await?;
     let mut watcher = Watcher {
@@ -120,7 +120,7 @@ impl Snapshot {
             (connections, accounts, budgets, prices, requirements, (trust_domain, people)),
             revision,
         ) = replica.read_state(read).await?;
-        let registry = api::WatchConnectionsResponse {
+        let registry = v1::WatchConnectionsResponse {
             consistency_token: replica.token_for(revision),
             connections: (connections.iter())
                 .filter_map(|record| connection_with_ciphertext(record))
@@ -128,7 +128,7 @@ impl Snapshot {
             trust_domain,
             budgets: budgets.iter().map(|it| budget_message(it, None)).collect(),
         };
-        let message = api::WatchConfigurationResponse {
+        let message = v1::WatchConfigurationResponse {
             registry: Some(registry),
             people,
             accounts,
@@ -145,7 +145,7 @@ impl Snapshot {
 }
 
 impl Watcher {
-    async fn read(&mut self) -> Result<api::WatchConfigurationResponse, Status> {
+    async fn read(&mut self) -> Result<v1::WatchConfigurationResponse, Status> {
         // A stream is polled only while its gateway reads, so it must not hold the lock itself.
         let (replica, latest) = (self.replica.clone(), self.latest.clone());
         let seen = self.seen.take();

@@ -9,8 +9,8 @@ use chancery_machine::SystemClock;
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_replica::parse;
 use chancery_wire::{
-    api::{self, LogState, export_service_server::ExportService},
     peer::{self, log_file::Kind},
+    v1::{self, LogState, export_service_server::ExportService},
 };
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use tonic::{Code, Request, Response, Status};
@@ -35,18 +35,18 @@ pub(crate) struct Exports {
 impl ExportService for Exports {
     async fn report_exporter(
         &self,
-        request: Request<api::ReportExporterRequest>,
-    ) -> Result<Response<api::ReportExporterResponse>, Status> {
+        request: Request<v1::ReportExporterRequest>,
+    ) -> Result<Response<v1::ReportExporterResponse>, Status> {
         self.exporters
             .report(request.into_inner(), SystemClock::boot())?;
-        Ok(Response::new(api::ReportExporterResponse::default()))
+        Ok(Response::new(v1::ReportExporterResponse::default()))
     }
 
     async fn list_exporters(
         &self,
-        _: Request<api::ListExportersRequest>,
-    ) -> Result<Response<api::ListExportersResponse>, Status> {
-        let response = api::ListExportersResponse {
+        _: Request<v1::ListExportersRequest>,
+    ) -> Result<Response<v1::ListExportersResponse>, Status> {
+        let response = v1::ListExportersResponse {
             exporters: self.exporters.list(SystemClock::boot()),
             ..Default::default()
         };
@@ -55,8 +55,8 @@ impl ExportService for Exports {
 
     async fn list_log_writers(
         &self,
-        _: Request<api::ListLogWritersRequest>,
-    ) -> Result<Response<api::ListLogWritersResponse>, Status> {
+        _: Request<v1::ListLogWritersRequest>,
+    ) -> Result<Response<v1::ListLogWritersResponse>, Status> {
         let replica = &self.handover.replica;
         replica.read(|| ())?;
         let (mut nodes, has_forgotten, now_ms) = replica.consensus.read_state(|state| {
@@ -85,7 +85,7 @@ impl ExportService for Exports {
             .consensus
             .read_state(State::lineage)
             .unwrap_or_default();
-        let response = api::ListLogWritersResponse {
+        let response = v1::ListLogWritersResponse {
             nodes: nodes.into_iter().map(|node| node.0).collect(),
             lineage_generation: lineage.generation,
             lineage_random: lineage.random,
@@ -96,8 +96,8 @@ impl ExportService for Exports {
 
     async fn list_log_segments(
         &self,
-        request: Request<api::ListLogSegmentsRequest>,
-    ) -> Result<Response<api::ListLogSegmentsResponse>, Status> {
+        request: Request<v1::ListLogSegmentsRequest>,
+    ) -> Result<Response<v1::ListLogSegmentsResponse>, Status> {
         let (caller, request) = split(request)?;
         let (handover, node) = (&self.handover, NodeNumber(request.node));
         handover.replica.read(|| ())?;
@@ -108,7 +108,7 @@ impl ExportService for Exports {
             .in_time(&caller, node, handover.list_at(holder, node))
             .await?;
         files.retain(|file| matches!(file.kind(), Kind::Segment | Kind::Compressed));
-        let mut response = api::ListLogSegmentsResponse {
+        let mut response = v1::ListLogSegmentsResponse {
             newest: files.last().map_or(0, |file| file.number),
             holder: holder.0,
             ..Default::default()
@@ -116,7 +116,7 @@ impl ExportService for Exports {
         response.set_state(state);
         files.retain(|file| file.number >= request.first);
         for file in files.iter().take(PAGE_SEGMENTS) {
-            let mut segment = api::LogSegment::default();
+            let mut segment = v1::LogSegment::default();
             (segment.number, segment.bytes) = (file.number, file.bytes);
             segment.compressed = file.kind() == Kind::Compressed;
             response.segments.push(segment);
@@ -126,8 +126,8 @@ impl ExportService for Exports {
 
     async fn read_log_segment(
         &self,
-        request: Request<api::ReadLogSegmentRequest>,
-    ) -> Result<Response<api::ReadLogSegmentResponse>, Status> {
+        request: Request<v1::ReadLogSegmentRequest>,
+    ) -> Result<Response<v1::ReadLogSegmentResponse>, Status> {
         let (caller, request) = split(request)?;
         let segment = parse::required("segment", request.segment.as_ref())?;
         let file = peer::LogFile {
@@ -142,7 +142,7 @@ impl ExportService for Exports {
         self.handover.replica.read(|| ())?;
         let (holder, node) = (NodeNumber(request.holder), NodeNumber(request.node));
         let reading = self.handover.read_at(holder, node, file, request.offset);
-        let response = api::ReadLogSegmentResponse {
+        let response = v1::ReadLogSegmentResponse {
             chunk: self.handover.in_time(&caller, node, reading).await?,
             ..Default::default()
         };
@@ -151,8 +151,8 @@ impl ExportService for Exports {
 
     async fn read_audit_log(
         &self,
-        request: Request<api::ReadAuditLogRequest>,
-    ) -> Result<Response<api::ReadAuditLogResponse>, Status> {
+        request: Request<v1::ReadAuditLogRequest>,
+    ) -> Result<Response<v1::ReadAuditLogResponse>, Status> {
         let (caller, request) = split(request)?;
         let replica = &self.handover.replica;
         replica.read(|| ())?;
@@ -161,7 +161,7 @@ impl ExportService for Exports {
             .consensus
             .history_from(Revision(request.first_revision));
         let page = page.await.map_err(history::unreadable)?;
-        let response = api::ReadAuditLogResponse {
+        let response = v1::ReadAuditLogResponse {
             entries: page.entries.iter().map(history::entry).collect(),
             has_more: page.has_more,
             evicted_before_revision: page.evicted_before.map_or(0, |revision| revision.0),

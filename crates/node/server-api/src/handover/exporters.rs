@@ -4,7 +4,7 @@ use std::{collections::VecDeque, time::Duration};
 
 use chancery_revocation::BootTime;
 use chancery_server_replica::parse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use parking_lot::Mutex;
 use tonic::Status;
 
@@ -15,12 +15,12 @@ const REMEMBERED_FOR: Duration = Duration::from_secs(7 * 86_400);
 
 /// The reports with their times, oldest first.
 #[derive(Default)]
-pub(crate) struct Exporters(Mutex<VecDeque<(api::ReportExporterRequest, BootTime)>>);
+pub(crate) struct Exporters(Mutex<VecDeque<(v1::ReportExporterRequest, BootTime)>>);
 
 impl Exporters {
     pub(super) fn report(
         &self,
-        report: api::ReportExporterRequest,
+        report: v1::ReportExporterRequest,
         now: BootTime,
     ) -> Result<(), Status> {
         if !(1..=MAX_DESTINATION_BYTES).contains(&report.destination.len()) {
@@ -42,12 +42,12 @@ impl Exporters {
         Ok(())
     }
 
-    pub(super) fn list(&self, now: BootTime) -> Vec<api::ExporterStatus> {
+    pub(super) fn list(&self, now: BootTime) -> Vec<v1::ExporterStatus> {
         let mut listed = Vec::new();
         for (report, at) in self.0.lock().iter() {
             let age = now.since(*at).unwrap_or_default();
             if age < REMEMBERED_FOR {
-                let mut status = api::ExporterStatus::default();
+                let mut status = v1::ExporterStatus::default();
                 (status.destination, status.delay_ms) =
                     (report.destination.clone(), report.delay_ms);
                 status.state.clone_from(&report.state);
@@ -67,7 +67,7 @@ mod tests {
     fn reports_are_limited_in_size_number_and_age() {
         let exporters = Exporters::default();
         let report = |destination: String| {
-            let report = api::ReportExporterRequest {
+            let report = v1::ReportExporterRequest {
                 destination,
                 ..Default::default()
             };

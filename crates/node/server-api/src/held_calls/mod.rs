@@ -11,7 +11,7 @@ use chancery_authority::{
 use chancery_credential::{Revision, Subject, UnverifiedToken};
 use chancery_server_listener::caller::Caller;
 use chancery_server_replica::{Replica, command::rejected, parse};
-use chancery_wire::api::{self, held_call_service_server::HeldCallService};
+use chancery_wire::v1::{self, held_call_service_server::HeldCallService};
 use tonic::{Request, Response, Status};
 
 pub use self::previews::Previews;
@@ -37,8 +37,8 @@ pub(crate) struct HeldCalls {
 impl HeldCallService for HeldCalls {
     async fn list_held_calls(
         &self,
-        request: Request<api::ListHeldCallsRequest>,
-    ) -> Result<Response<api::ListHeldCallsResponse>, Status> {
+        request: Request<v1::ListHeldCallsRequest>,
+    ) -> Result<Response<v1::ListHeldCallsResponse>, Status> {
         let (caller, message) = split(request)?;
         if message.number != 0 {
             return self.get(&caller, &message).await.map(Response::new);
@@ -61,7 +61,7 @@ impl HeldCallService for HeldCalls {
         let (found, revision) = self.replica.read_after(&message.min_revision, find).await?;
         let (calls, next_page_token) =
             found.page(PAGE_BYTES, |it| it.number.to_string(), Clone::clone);
-        Ok(Response::new(api::ListHeldCallsResponse {
+        Ok(Response::new(v1::ListHeldCallsResponse {
             consistency_token: self.replica.token_for(revision),
             calls,
             next_page_token,
@@ -72,8 +72,8 @@ impl HeldCallService for HeldCalls {
 
     async fn answer_held_call(
         &self,
-        request: Request<api::AnswerHeldCallRequest>,
-    ) -> Result<Response<api::AnswerHeldCallResponse>, Status> {
+        request: Request<v1::AnswerHeldCallRequest>,
+    ) -> Result<Response<v1::AnswerHeldCallResponse>, Status> {
         let (caller, message) = split(request)?;
         let answer = match (message.approve, message.lasts) {
             (true, None) => CallAnswer::Once,
@@ -98,15 +98,15 @@ impl HeldCallService for HeldCalls {
             );
             return Err(rejected(&Rejection::new(Reason::HeldCallChanged, about)));
         }
-        Ok(Response::new(api::AnswerHeldCallResponse {
+        Ok(Response::new(v1::AnswerHeldCallResponse {
             committed: Some(self.replica.committed(&done)),
         }))
     }
 
     async fn hold_call(
         &self,
-        request: Request<api::HoldCallRequest>,
-    ) -> Result<Response<api::HoldCallResponse>, Status> {
+        request: Request<v1::HoldCallRequest>,
+    ) -> Result<Response<v1::HoldCallResponse>, Status> {
         let (caller, message) = split(request)?;
         gateway_key(&self.replica, &caller)?;
         let spec = read_spec(&message)?;
@@ -131,12 +131,12 @@ impl HeldCallService for HeldCalls {
             (call, revision) = self.replica.find_in_state(find).await?;
         }
         let (call, is_own) = call.unwrap_or_default();
-        if is_own && call.state() == api::HeldCallState::Pending {
+        if is_own && call.state() == v1::HeldCallState::Pending {
             let preview = Preview::new(message.preview_state(), message.preview);
             self.previews
                 .keep(&self.replica.consensus, Revision(call.number), preview);
         }
-        Ok(Response::new(api::HoldCallResponse {
+        Ok(Response::new(v1::HoldCallResponse {
             consistency_token: self.replica.token_for(revision),
             call: Some(call),
         }))
@@ -144,8 +144,8 @@ impl HeldCallService for HeldCalls {
 
     async fn poll_held_calls(
         &self,
-        request: Request<api::PollHeldCallsRequest>,
-    ) -> Result<Response<api::PollHeldCallsResponse>, Status> {
+        request: Request<v1::PollHeldCallsRequest>,
+    ) -> Result<Response<v1::PollHeldCallsResponse>, Status> {
         let (caller, message) = split(request)?;
         gateway_key(&self.replica, &caller)?;
         if message.numbers.len() > MAX_POLLED {
@@ -157,7 +157,7 @@ impl HeldCallService for HeldCalls {
         let read = |state: &State| {
             let of = |&number: &u64| match state.held_call(Revision(number)) {
                 Some(call) => status_message(call),
-                None => api::HeldCall {
+                None => v1::HeldCall {
                     number,
                     ..api::HeldCall::default()
                 },
@@ -165,13 +165,13 @@ impl HeldCallService for HeldCalls {
             message.numbers.iter().map(of).collect()
         };
         let (calls, _) = self.replica.read_after(&message.min_revision, read).await?;
-        Ok(Response::new(api::PollHeldCallsResponse { calls }))
+        Ok(Response::new(v1::PollHeldCallsResponse { calls }))
     }
 
     async fn claim_held_call(
         &self,
-        request: Request<api::ClaimHeldCallRequest>,
-    ) -> Result<Response<api::ClaimHeldCallResponse>, Status> {
+        request: Request<v1::ClaimHeldCallRequest>,
+    ) -> Result<Response<v1::ClaimHeldCallResponse>, Status> {
         let (caller, message) = split(request)?;
         gateway_key(&self.replica, &caller)?;
         let (number, holder, release) = (Revision(message.number), message.holder, message.release);
@@ -189,7 +189,7 @@ impl HeldCallService for HeldCalls {
             Some(_) => return Err(parse::invalid("api_status", "expected 100 to 999")),
         };
         self.replica.command(&caller, None, command).await?;
-        Ok(Response::new(api::ClaimHeldCallResponse {}))
+        Ok(Response::new(v1::ClaimHeldCallResponse {}))
     }
 }
 
@@ -198,8 +198,8 @@ impl HeldCalls {
     async fn get(
         &self,
         caller: &Caller,
-        message: &api::ListHeldCallsRequest,
-    ) -> Result<api::ListHeldCallsResponse, Status> {
+        message: &v1::ListHeldCallsRequest,
+    ) -> Result<v1::ListHeldCallsResponse, Status> {
         let (actor, number) = (caller.actor()?, Revision(message.number));
         self.replica
             .wait_for_min_revision(&message.min_revision)
@@ -224,7 +224,7 @@ impl HeldCalls {
             true => self.previews.find(&self.replica.consensus, number).await,
             false => None,
         };
-        Ok(api::ListHeldCallsResponse {
+        Ok(v1::ListHeldCallsResponse {
             consistency_token: self.replica.token_for(revision),
             calls: vec![call],
             next_page_token: String::new(),
@@ -267,21 +267,21 @@ fn request_for<'a>(
 /// If `call` awaits approval, adds to `message` the caller's latest earlier call that differs from
 /// it only in headers. Responses that list many held calls skip this, because the lookup scans all
 /// of the run's calls.
-fn with_earlier(state: &State, call: &HeldCallRecord, message: api::HeldCall) -> api::HeldCall {
+fn with_earlier(state: &State, call: &HeldCallRecord, message: v1::HeldCall) -> v1::HeldCall {
     let earlier = (call.state == CallState::Pending).then(|| state.earlier_attempt(call));
     let earlier = earlier
         .flatten()
-        .map(|(earlier, headers)| api::EarlierAttempt {
+        .map(|(earlier, headers)| v1::EarlierAttempt {
             number: earlier.number.0,
             differing_headers: headers.into_iter().cloned().collect(),
             api_status: status_message(earlier).api_status,
             state: status_message(earlier).state,
         });
-    api::HeldCall { earlier, ..message }
+    v1::HeldCall { earlier, ..message }
 }
 
 /// The call in a request. The gateway has verified its token.
-fn read_spec(message: &api::HoldCallRequest) -> Result<CallSpec, Status> {
+fn read_spec(message: &v1::HoldCallRequest) -> Result<CallSpec, Status> {
     let token =
         UnverifiedToken::parse(&message.token).map_err(|why| parse::invalid("token", why))?;
     let token = token.claims();
@@ -324,16 +324,16 @@ fn read_spec(message: &api::HoldCallRequest) -> Result<CallSpec, Status> {
     })
 }
 
-fn status_message(call: &HeldCallRecord) -> api::HeldCall {
+fn status_message(call: &HeldCallRecord) -> v1::HeldCall {
     let state = match call.state {
-        CallState::Pending => api::HeldCallState::Pending,
-        CallState::Approved => api::HeldCallState::Approved,
-        CallState::Claimed => api::HeldCallState::Claimed,
-        CallState::ApprovedForATime => api::HeldCallState::ApprovedForATime,
-        CallState::Declined => api::HeldCallState::Declined,
-        CallState::Superseded => api::HeldCallState::Superseded,
+        CallState::Pending => v1::HeldCallState::Pending,
+        CallState::Approved => v1::HeldCallState::Approved,
+        CallState::Claimed => v1::HeldCallState::Claimed,
+        CallState::ApprovedForATime => v1::HeldCallState::ApprovedForATime,
+        CallState::Declined => v1::HeldCallState::Declined,
+        CallState::Superseded => v1::HeldCallState::Superseded,
     };
-    api::HeldCall {
+    v1::HeldCall {
         number: call.number.0,
         state: state.into(),
         answered_by: call
@@ -347,7 +347,7 @@ fn status_message(call: &HeldCallRecord) -> api::HeldCall {
     }
 }
 
-fn call_message(state: &State, call: &HeldCallRecord) -> api::HeldCall {
+fn call_message(state: &State, call: &HeldCallRecord) -> v1::HeldCall {
     let spec = &call.spec;
     let person =
         Some(&spec.subject).filter(|it| !spec.actors.is_empty() && state.agent(it).is_none());
@@ -355,7 +355,7 @@ fn call_message(state: &State, call: &HeldCallRecord) -> api::HeldCall {
     let instance = spec.instances().next();
     let origin = instance.and_then(|it| state.instance(it)?.origin.as_ref());
     let ends_in = Duration::from_millis(state.held_call_left_ms(call));
-    api::HeldCall {
+    v1::HeldCall {
         agent: spec.agent().to_string(),
         person: person.map(ToString::to_string).unwrap_or_default(),
         delegators: delegators.map(ToString::to_string).collect(),
@@ -371,9 +371,9 @@ fn call_message(state: &State, call: &HeldCallRecord) -> api::HeldCall {
     }
 }
 
-fn listed(state: &State, caller: &Caller, actor: &Actor, call: &HeldCallRecord) -> api::HeldCall {
+fn listed(state: &State, caller: &Caller, actor: &Actor, call: &HeldCallRecord) -> v1::HeldCall {
     let checked = state.check_approver(actor, caller.evidence.key(), call, CallAnswer::Once);
-    api::HeldCall {
+    v1::HeldCall {
         cannot_approve: checked.err().map(|it| it.to_string()).unwrap_or_default(),
         ..call_message(state, call)
     }

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, time::Duration};
 use chancery_authority::{CallState, MAX_HELD_CALLS, State};
 use chancery_consensus::{Consensus, PeerContext, PeerHandler};
 use chancery_credential::Revision;
-use chancery_wire::{api::PreviewState, peer};
+use chancery_wire::{peer, v1::PreviewState};
 use futures::{StreamExt as _, stream::FuturesUnordered};
 use parking_lot::Mutex;
 use tonic::Status;

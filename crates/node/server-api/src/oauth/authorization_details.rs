@@ -5,7 +5,7 @@ use std::fmt;
 use chancery_credential::{Alternatives, MAX_TOOL_CALLS, ToolCalls};
 use chancery_enforcement::tool_limit::ToolLimit;
 use chancery_server_listener::caller::refuse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use serde::{
     Deserialize, Deserializer,
     de::{self, MapAccess, Visitor},
@@ -30,7 +30,7 @@ struct Detail {
     #[serde(default, deserialize_with = "non_empty")]
     locations: Vec<String>,
     #[serde(default, deserialize_with = "arguments")]
-    arguments: Vec<api::ArgumentLimit>,
+    arguments: Vec<v1::ArgumentLimit>,
     #[serde(default, deserialize_with = "required")]
     approval: bool,
 }
@@ -77,7 +77,7 @@ pub(crate) fn parse(json: &str) -> Result<Vec<ToolCalls>, Status> {
             "only the type `{TOOL_CALL}` is supported"
         )));
     }
-    let message = |detail: Detail| api::ToolCalls {
+    let message = |detail: Detail| v1::ToolCalls {
         tool: detail.tool,
         actions: detail.actions,
         locations: detail.locations,
@@ -113,11 +113,11 @@ fn non_empty<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<String>, D::Error
 
 /// Deserializes argument limits into a list. Unlike a map, it keeps duplicate names, so that
 /// validation can reject them.
-fn arguments<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<api::ArgumentLimit>, D::Error> {
+fn arguments<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<v1::ArgumentLimit>, D::Error> {
     struct Arguments;
 
     impl<'de> Visitor<'de> for Arguments {
-        type Value = Vec<api::ArgumentLimit>;
+        type Value = Vec<v1::ArgumentLimit>;
 
         fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
             f.write_str("an object with a limit for each argument")
@@ -141,7 +141,7 @@ fn arguments<'de, D: Deserializer<'de>>(json: D) -> Result<Vec<api::ArgumentLimi
                          `absent`) or a range (`minimum`, `maximum` or both)";
                     return Err(de::Error::custom(why));
                 }
-                all.push(api::ArgumentLimit {
+                all.push(v1::ArgumentLimit {
                     name,
                     one_of,
                     minimum: limit.minimum.unwrap_or(0),

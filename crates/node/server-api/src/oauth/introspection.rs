@@ -17,7 +17,7 @@ use chancery_enforcement::Entry;
 use chancery_machine::SystemClock;
 use chancery_revocation::{Clock, Presented};
 use chancery_server_listener::caller::{Identity, refuse};
-use chancery_wire::api::CallOutcome;
+use chancery_wire::v1::CallOutcome;
 use http::{HeaderValue, header};
 use serde_json::{Value, json};
 use tonic::{Code, Status};

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{extract::State, response::Response};
 use chancery_server_listener::caller::{reason_of, refuse};
-use chancery_wire::api::{self, revocation_service_server::RevocationService};
+use chancery_wire::v1::{self, revocation_service_server::RevocationService};
 use tonic::{Code, Request, Status};
 
 use super::{OauthContext, request::OauthRequest};
@@ -25,8 +25,8 @@ pub(super) async fn serve(
 async fn revoke(context: Arc<OauthContext>, request: &mut OauthRequest) -> Result<(), Status> {
     let caller = request.client(REVOKE).await?;
     let token = request.form.required("token")?;
-    let mut message = Request::new(api::RevokeRequest {
-        credential: Some(api::revoke_request::Credential::Token(token_in(&token))),
+    let mut message = Request::new(v1::RevokeRequest {
+        credential: Some(v1::revoke_request::Credential::Token(token_in(&token))),
         ..api::RevokeRequest::default()
     });
     message.extensions_mut().insert(caller);
@@ -51,10 +51,10 @@ fn token_in(text: &str) -> String {
 
 /// Fails with `NOT_ENFORCED` unless all nodes enforce the revocation, because a 200 response
 /// promises that (RFC 7009 §2).
-fn enforced(answer: &api::RevokeResponse) -> Result<(), Status> {
+fn enforced(answer: &v1::RevokeResponse) -> Result<(), Status> {
     let committed = answer.committed.as_ref();
     let enforcement = committed.and_then(|committed| committed.enforcement.as_ref());
-    if enforcement.is_some_and(|it| it.state() == api::EnforcementState::Enforced) {
+    if enforcement.is_some_and(|it| it.state() == v1::EnforcementState::Enforced) {
         return Ok(());
     }
     Err(refuse(
@@ -71,9 +71,9 @@ mod tests {
 
     #[test]
     fn revocation_is_not_confirmed_while_a_node_may_accept_the_token() {
-        let answer = |state: api::EnforcementState| api::RevokeResponse {
-            committed: Some(api::Committed {
-                enforcement: Some(api::Enforcement {
+        let answer = |state: v1::EnforcementState| v1::RevokeResponse {
+            committed: Some(v1::Committed {
+                enforcement: Some(v1::Enforcement {
                     state: state.into(),
                     ..api::Enforcement::default()
                 }),
@@ -81,8 +81,8 @@ mod tests {
             }),
             ..api::RevokeResponse::default()
         };
-        assert!(enforced(&answer(api::EnforcementState::Enforced)).is_ok());
-        let early = enforced(&answer(api::EnforcementState::Committed)).unwrap_err();
+        assert!(enforced(&answer(v1::EnforcementState::Enforced)).is_ok());
+        let early = enforced(&answer(v1::EnforcementState::Committed)).unwrap_err();
         assert_eq!(early.code(), Code::Unavailable);
     }
 }

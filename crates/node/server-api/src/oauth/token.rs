@@ -5,7 +5,7 @@ use std::sync::Arc;
 use axum::{Json, extract::State, response::Response};
 use chancery_server_listener::caller::{Caller, reason_of, refuse};
 use chancery_server_minting::tokens::TokenRequest;
-use chancery_wire::api;
+use chancery_wire::v1;
 use http::HeaderValue;
 use serde::Serialize;
 use serde_json::Value;
@@ -151,7 +151,7 @@ async fn by_assertion(request: &mut OauthRequest) -> Result<TokenAnswer, Status>
 }
 
 impl TokenAnswer {
-    fn of(minted: api::MintResponse, wanted: &TokenRequest, kind: Option<&'static str>) -> Self {
+    fn of(minted: v1::MintResponse, wanted: &TokenRequest, kind: Option<&'static str>) -> Self {
         let claim = || {
             let mut claims = part_of(&minted.token, 1)?;
             claims

@@ -5,22 +5,19 @@ use std::sync::Arc;
 use chancery_authority::{AgentRecord, AgentSpec, AgentTerms, Limits, State};
 use chancery_credential::{Conditions, Grant, KeyThumbprint, Subject};
 use chancery_server_replica::{Replica, feed::watch::wire_subject, parse};
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 use crate::tokens::restrictions::{tool_calls, tool_calls_message};
 
 /// Reads the agent in the field `name`.
-pub(crate) fn spec(name: &str, message: Option<api::AgentSpec>) -> Result<AgentSpec, Status> {
+pub(crate) fn spec(name: &str, message: Option<v1::AgentSpec>) -> Result<AgentSpec, Status> {
     spec_with(name, &parse::required(name, message)?, None)
 }
 
 /// Parses the agent in an update request. If `people_only` or `any_tenant` is absent, the stored
 /// value is kept.
-pub(super) fn updated_spec(
-    replica: &Replica,
-    message: api::AgentSpec,
-) -> Result<AgentSpec, Status> {
+pub(super) fn updated_spec(replica: &Replica, message: v1::AgentSpec) -> Result<AgentSpec, Status> {
     let mut spec = spec_with("agent", &message, None)?;
     let stored = |state: &State| state.agent(&spec.id).map(|it| it.terms.limits);
     let stored = replica.consensus.read_state(stored).unwrap_or_default();
@@ -35,7 +32,7 @@ pub(super) fn updated_spec(
 
 /// Parses the agents in the field `name`. Agents in a batch usually have the same owners, grants
 /// and limits, which are then parsed only once.
-pub(super) fn specs(name: &str, messages: &[api::AgentSpec]) -> Result<Vec<AgentSpec>, Status> {
+pub(super) fn specs(name: &str, messages: &[v1::AgentSpec]) -> Result<Vec<AgentSpec>, Status> {
     let mut specs: Vec<AgentSpec> = Vec::new();
     for alike in messages.chunk_by(|one, next| terms_of(one) == terms_of(next)) {
         let mut terms = None;
@@ -51,7 +48,7 @@ pub(super) fn specs(name: &str, messages: &[api::AgentSpec]) -> Result<Vec<Agent
 /// Parses an agent. `known` supplies its owners, grants and limits if they are already parsed.
 fn spec_with(
     name: &str,
-    message: &api::AgentSpec,
+    message: &v1::AgentSpec,
     known: Option<Arc<AgentTerms>>,
 ) -> Result<AgentSpec, Status> {
     let field = |field| [name, field].join(".");
@@ -70,7 +67,7 @@ fn spec_with(
 }
 
 /// An agent message's owners, grants, grant sets and limits: the fields that [`terms`] parses.
-fn terms_of(message: &api::AgentSpec) -> (&[String], &[api::Grant], &[String], Limits) {
+fn terms_of(message: &v1::AgentSpec) -> (&[String], &[v1::Grant], &[String], Limits) {
     let limits = message.limits.unwrap_or_default();
     let limits = Limits {
         rate: limits.rate,
@@ -85,7 +82,7 @@ fn terms_of(message: &api::AgentSpec) -> (&[String], &[api::Grant], &[String], L
     )
 }
 
-fn terms(name: &str, message: &api::AgentSpec) -> Result<Arc<AgentTerms>, Status> {
+fn terms(name: &str, message: &v1::AgentSpec) -> Result<Arc<AgentTerms>, Status> {
     let field = |field| [name, field].join(".");
     let (owners, granted, grant_sets, limits) = terms_of(message);
     Ok(Arc::new(AgentTerms {
@@ -97,12 +94,12 @@ fn terms(name: &str, message: &api::AgentSpec) -> Result<Arc<AgentTerms>, Status
 }
 
 /// Parses grant messages. `name` is the request field to name in errors.
-pub(crate) fn grants(name: &str, messages: &[api::Grant]) -> Result<Vec<Grant>, Status> {
+pub(crate) fn grants(name: &str, messages: &[v1::Grant]) -> Result<Vec<Grant>, Status> {
     let parse = |(position, message)| grant(&format!("{name}[{position}]"), message);
     messages.iter().enumerate().map(parse).collect()
 }
 
-fn grant(at: &str, message: &api::Grant) -> Result<Grant, Status> {
+fn grant(at: &str, message: &v1::Grant) -> Result<Grant, Status> {
     let name = |field: &str| format!("{at}.{field}");
     let limited = conditions(at, message)?.boxed();
     if limited.is_some() && !message.audience.is_empty() {
@@ -124,7 +121,7 @@ fn grant(at: &str, message: &api::Grant) -> Result<Grant, Status> {
     })
 }
 
-fn conditions(at: &str, message: &api::Grant) -> Result<Conditions, Status> {
+fn conditions(at: &str, message: &v1::Grant) -> Result<Conditions, Status> {
     let name = |field: &str| format!("{at}.{field}");
     let depth = message.depth.map(u8::try_from).transpose().ok();
     let depth = depth.filter(|depth| {
@@ -140,9 +137,9 @@ fn conditions(at: &str, message: &api::Grant) -> Result<Conditions, Status> {
     })
 }
 
-pub(crate) fn agent(record: &AgentRecord, suspensions: &[Subject]) -> api::Agent {
+pub(crate) fn agent(record: &AgentRecord, suspensions: &[Subject]) -> v1::Agent {
     let spec = spec_message(&record.spec);
-    api::Agent {
+    v1::Agent {
         key_thumbprints: spec.key_thumbprints.clone(),
         spec: Some(spec),
         suspended: suspensions
@@ -155,7 +152,7 @@ pub(crate) fn agent(record: &AgentRecord, suspensions: &[Subject]) -> api::Agent
     }
 }
 
-fn spec_message(spec: &AgentSpec) -> api::AgentSpec {
+fn spec_message(spec: &AgentSpec) -> v1::AgentSpec {
     // Every field is named, so that a new one does not compile until the API has it.
     let AgentSpec {
         id,
@@ -175,14 +172,14 @@ fn spec_message(spec: &AgentSpec) -> api::AgentSpec {
                 any_tenant,
             },
     } = &**terms;
-    api::AgentSpec {
+    v1::AgentSpec {
         id: id.to_string(),
         owners: texts(owners),
         // Only the thumbprint of a key is stored.
         public_keys: Vec::new(),
         grants: grants.iter().map(grant_message).collect(),
         grant_sets: texts(grant_sets),
-        limits: Some(api::Limits {
+        limits: Some(v1::Limits {
             rate: *rate,
             people_only: people_only.then_some(true),
             any_tenant: any_tenant.then_some(true),
@@ -197,7 +194,7 @@ fn texts<T: ToString>(list: &[T]) -> Vec<String> {
     list.iter().map(ToString::to_string).collect()
 }
 
-pub(super) fn grant_message(grant: &Grant) -> api::Grant {
+pub(super) fn grant_message(grant: &Grant) -> v1::Grant {
     let Conditions {
         from,
         until,
@@ -209,7 +206,7 @@ pub(super) fn grant_message(grant: &Grant) -> api::Grant {
         None => (audience, String::new()),
         Some(_) => (String::new(), audience),
     };
-    api::Grant {
+    v1::Grant {
         audience,
         limited_audience,
         scopes: grant.scopes.iter().map(ToString::to_string).collect(),
@@ -226,8 +223,8 @@ pub(super) fn grant_message(grant: &Grant) -> api::Grant {
 mod tests {
     use super::*;
 
-    fn plain() -> api::AgentSpec {
-        api::AgentSpec {
+    fn plain() -> v1::AgentSpec {
+        v1::AgentSpec {
             id: "spiffe://example.org/agent".into(),
             owners: vec!["team".into()],
             ..api::AgentSpec::default()
@@ -236,12 +233,12 @@ mod tests {
 
     #[test]
     fn each_agent_in_a_batch_keeps_its_own_grants_and_limits() {
-        let changes: [fn(&mut api::AgentSpec); 4] = [
+        let changes: [fn(&mut v1::AgentSpec); 4] = [
             |it| it.owners.push("other".into()),
             |it| it.grant_sets.push("set".into()),
             |it| it.limits.get_or_insert_default().rate = 1,
             |it| {
-                it.grants.push(api::Grant {
+                it.grants.push(v1::Grant {
                     audience: "*".into(),
                     ..api::Grant::default()
                 });

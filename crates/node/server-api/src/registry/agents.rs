@@ -15,8 +15,8 @@ use chancery_server_listener::{
 use chancery_server_minting::tokens::{Mint, authorize};
 use chancery_server_replica::{Replica, consistency::stale, feed::watch::wire_subject, parse};
 use chancery_wire::{
-    api::{self, agent_service_server::AgentService},
     reasons,
+    v1::{self, agent_service_server::AgentService},
 };
 use tonic::{Code, Request, Response, Status};
 
@@ -42,14 +42,14 @@ pub(crate) struct Agents {
 impl AgentService for Agents {
     async fn register(
         &self,
-        request: Request<api::RegisterRequest>,
-    ) -> Result<Response<api::RegisterResponse>, Status> {
+        request: Request<v1::RegisterRequest>,
+    ) -> Result<Response<v1::RegisterResponse>, Status> {
         let (caller, message) = split(request)?;
         let spec = agent_messages::spec("agent", message.agent)?;
         let id = spec.id.clone();
         let command = Command::RegisterAgent(spec);
         let done = self.replica.command(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RegisterResponse {
+        Ok(Response::new(v1::RegisterResponse {
             committed: Some(self.replica.committed(&done)),
             agent: self
                 .replica
@@ -60,19 +60,19 @@ impl AgentService for Agents {
 
     async fn batch_register(
         &self,
-        request: Request<api::BatchRegisterRequest>,
-    ) -> Result<Response<api::BatchRegisterResponse>, Status> {
+        request: Request<v1::BatchRegisterRequest>,
+    ) -> Result<Response<v1::BatchRegisterResponse>, Status> {
         let (caller, message) = split(request)?;
         let specs = agent_messages::specs("agents", &message.agents)?;
         let command = Command::RegisterAgents(specs);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::BatchRegisterResponse { committed }))
+        Ok(Response::new(v1::BatchRegisterResponse { committed }))
     }
 
     async fn get(
         &self,
-        request: Request<api::GetRequest>,
-    ) -> Result<Response<api::GetResponse>, Status> {
+        request: Request<v1::GetRequest>,
+    ) -> Result<Response<v1::GetResponse>, Status> {
         let message = request.into_inner();
         let id: SpiffeId = parse::field("id", &message.id)?;
         self.replica
@@ -83,7 +83,7 @@ impl AgentService for Agents {
             .find_in_state(|state| agent_message(state, &id))
             .await?;
         let agent = agent.ok_or_else(|| not_registered(&id))?;
-        Ok(Response::new(api::GetResponse {
+        Ok(Response::new(v1::GetResponse {
             consistency_token: self.replica.token_for(revision),
             agent: Some(agent),
         }))
@@ -91,8 +91,8 @@ impl AgentService for Agents {
 
     async fn keep_public_key(
         &self,
-        request: Request<api::KeepPublicKeyRequest>,
-    ) -> Result<Response<api::KeepPublicKeyResponse>, Status> {
+        request: Request<v1::KeepPublicKeyRequest>,
+    ) -> Result<Response<v1::KeepPublicKeyResponse>, Status> {
         let (caller, message) = split(request)?;
         let key = parse::public_key(&message.public_key);
         let key = key.map_err(|why| parse::invalid("public_key", why))?;
@@ -107,13 +107,13 @@ impl AgentService for Agents {
         }
         let command = Command::KeepPublicKey(message.public_key.into());
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::KeepPublicKeyResponse { committed }))
+        Ok(Response::new(v1::KeepPublicKeyResponse { committed }))
     }
 
     async fn can(
         &self,
-        request: Request<api::CanRequest>,
-    ) -> Result<Response<api::CanResponse>, Status> {
+        request: Request<v1::CanRequest>,
+    ) -> Result<Response<v1::CanResponse>, Status> {
         let message = request.into_inner();
         let id: SpiffeId = parse::field("agent", &message.agent)?;
         let mut wanted = parse::required("request", message.request)?;
@@ -130,7 +130,7 @@ impl AgentService for Agents {
             })
         };
         let (entry, revision) = self.replica.find_in_state(entry).await?;
-        let mut answer = api::CanResponse {
+        let mut answer = v1::CanResponse {
             consistency_token: self.replica.token_for(revision),
             ..api::CanResponse::default()
         };
@@ -172,8 +172,8 @@ impl AgentService for Agents {
 
     async fn find_removed_keys(
         &self,
-        request: Request<api::FindRemovedKeysRequest>,
-    ) -> Result<Response<api::FindRemovedKeysResponse>, Status> {
+        request: Request<v1::FindRemovedKeysRequest>,
+    ) -> Result<Response<v1::FindRemovedKeysResponse>, Status> {
         let wanted = request.into_inner().key_thumbprints;
         if wanted.len() > MAX_KEYS_TO_FIND {
             let why = format_args!("the list has more than {MAX_KEYS_TO_FIND} entries");
@@ -185,7 +185,7 @@ impl AgentService for Agents {
         let wanted: Vec<KeyThumbprint> = wanted.collect::<Result<_, _>>()?;
         let find = |state: &State| {
             let removed = |key| {
-                Some(api::RemovedKey {
+                Some(v1::RemovedKey {
                     agent: state.removed_key_of(key)?.to_string(),
                     key_thumbprint: key.to_string(),
                 })
@@ -193,13 +193,13 @@ impl AgentService for Agents {
             wanted.iter().filter_map(removed).collect()
         };
         let (keys, _) = self.replica.read_state(find).await?;
-        Ok(Response::new(api::FindRemovedKeysResponse { keys }))
+        Ok(Response::new(v1::FindRemovedKeysResponse { keys }))
     }
 
     async fn list(
         &self,
-        request: Request<api::ListRequest>,
-    ) -> Result<Response<api::ListResponse>, Status> {
+        request: Request<v1::ListRequest>,
+    ) -> Result<Response<v1::ListResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
         let after = parse::optional::<SpiffeId>("page_token", &message.page_token)?;
@@ -223,7 +223,7 @@ impl AgentService for Agents {
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let name = |status: &AgentStatus| status.record.id.to_string();
         let (agents, next_page_token) = found.page(PAGE_BYTES, name, AgentStatus::message);
-        Ok(Response::new(api::ListResponse {
+        Ok(Response::new(v1::ListResponse {
             consistency_token: self.replica.token_for(revision),
             agents,
             next_page_token,
@@ -232,8 +232,8 @@ impl AgentService for Agents {
 
     async fn update(
         &self,
-        request: Request<api::UpdateRequest>,
-    ) -> Result<Response<api::UpdateResponse>, Status> {
+        request: Request<v1::UpdateRequest>,
+    ) -> Result<Response<v1::UpdateResponse>, Status> {
         let (caller, message) = split(request)?;
         let spec =
             agent_messages::updated_spec(&self.replica, parse::required("agent", message.agent)?)?;
@@ -255,7 +255,7 @@ impl AgentService for Agents {
         };
         let done = self.replica.command(&caller, message.meta, command).await?;
         consensus.read_state(|state| left.retain(|subject| state.is_suspended(subject)));
-        Ok(Response::new(api::UpdateResponse {
+        Ok(Response::new(v1::UpdateResponse {
             committed: Some(self.replica.committed(&done)),
             agent: self
                 .replica
@@ -268,8 +268,8 @@ impl AgentService for Agents {
 
     async fn suspend(
         &self,
-        request: Request<api::SuspendRequest>,
-    ) -> Result<Response<api::SuspendResponse>, Status> {
+        request: Request<v1::SuspendRequest>,
+    ) -> Result<Response<v1::SuspendResponse>, Status> {
         let (caller, message) = split(request)?;
         let subject = parse::subject(message.subject.clone())?;
         let command = Command::Suspend(subject.clone());
@@ -294,7 +294,7 @@ impl AgentService for Agents {
         let has_ended = !is_known && matches!(&subject, Subject::GrantSet(it) if it.is_reserved());
         let is_lifted =
             |state: &State| state.revision() > done.revision && !state.is_suspended(&subject);
-        Ok(Response::new(api::SuspendResponse {
+        Ok(Response::new(v1::SuspendResponse {
             resumed: self.replica.consensus.read_state(is_lifted) && !has_ended,
             derived_agents,
             unknown: !is_known,
@@ -304,8 +304,8 @@ impl AgentService for Agents {
 
     async fn resume(
         &self,
-        request: Request<api::ResumeRequest>,
-    ) -> Result<Response<api::ResumeResponse>, Status> {
+        request: Request<v1::ResumeRequest>,
+    ) -> Result<Response<v1::ResumeResponse>, Status> {
         let (caller, message) = split(request)?;
         let subject = parse::subject(message.subject.clone())?;
         let by = |state: &State| state.suspension(&subject).map(|record| record.by.clone());
@@ -320,11 +320,11 @@ impl AgentService for Agents {
         // A repeated request gets its first response, which a later suspension may have outdated.
         let is_suspended =
             (self.replica.consensus).read_state(|state| state.is_suspended(&subject));
-        let lifted = lifted.into_iter().map(|by| api::SuspendedBy {
+        let lifted = lifted.into_iter().map(|by| v1::SuspendedBy {
             actor: by.actor.to_string(),
             reason: by.reason,
         });
-        Ok(Response::new(api::ResumeResponse {
+        Ok(Response::new(v1::ResumeResponse {
             lifted: lifted.collect(),
             was_not_suspended,
             committed: Some(self.replica.committed(&done)),
@@ -334,8 +334,8 @@ impl AgentService for Agents {
 
     async fn remove(
         &self,
-        request: Request<api::RemoveRequest>,
-    ) -> Result<Response<api::RemoveResponse>, Status> {
+        request: Request<v1::RemoveRequest>,
+    ) -> Result<Response<v1::RemoveResponse>, Status> {
         let (caller, message) = split(request)?;
         let id: SpiffeId = parse::field("id", &message.id)?;
         let consensus = &self.replica.consensus;
@@ -347,7 +347,7 @@ impl AgentService for Agents {
         });
         let may_return =
             |state: &State| !state.is_removed(&id) && state.templates_for(&id).count() > 0;
-        Ok(Response::new(api::RemoveResponse {
+        Ok(Response::new(v1::RemoveResponse {
             may_return: consensus.read_state(may_return),
             committed: Some(self.replica.committed(&done)),
             suspensions: suspensions.iter().map(wire_subject).collect(),
@@ -415,7 +415,7 @@ fn not_registered(id: &SpiffeId) -> Status {
     )
 }
 
-fn agent_message(state: &State, id: &SpiffeId) -> Option<api::Agent> {
+fn agent_message(state: &State, id: &SpiffeId) -> Option<v1::Agent> {
     let record = state.agent(id)?;
     Some(AgentStatus::of(state, record.clone()).message())
 }
@@ -436,7 +436,7 @@ impl AgentStatus {
         }
     }
 
-    fn message(&self) -> api::Agent {
+    fn message(&self) -> v1::Agent {
         agent_messages::agent(&self.record, &self.suspensions)
     }
 }

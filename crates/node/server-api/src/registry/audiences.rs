@@ -3,7 +3,7 @@
 use chancery_authority::{AudienceRecord, Command, Introspection, State, TokenRules};
 use chancery_credential::Audience;
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::api::{self, audience_service_server::AudienceService};
+use chancery_wire::v1::{self, audience_service_server::AudienceService};
 use tonic::{Request, Response, Status};
 
 use super::introspection_messages;
@@ -18,25 +18,25 @@ pub(crate) struct Audiences {
 impl AudienceService for Audiences {
     async fn put(
         &self,
-        request: Request<api::PutAudienceRequest>,
-    ) -> Result<Response<api::PutAudienceResponse>, Status> {
+        request: Request<v1::PutAudienceRequest>,
+    ) -> Result<Response<v1::PutAudienceResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = match message.change {
             Some(change) => changed(&change)?,
             None => chosen(&parse::required("settings", message.settings)?)?,
         };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::PutAudienceResponse { committed }))
+        Ok(Response::new(v1::PutAudienceResponse { committed }))
     }
 
     async fn list(
         &self,
-        request: Request<api::ListAudiencesRequest>,
-    ) -> Result<Response<api::ListAudiencesResponse>, Status> {
+        request: Request<v1::ListAudiencesRequest>,
+    ) -> Result<Response<v1::ListAudiencesResponse>, Status> {
         let message = request.into_inner();
         let list = |state: &State| state.audiences().map(|it| settings(state, it)).collect();
         let (audiences, revision) = self.replica.read_after(&message.min_revision, list).await?;
-        Ok(Response::new(api::ListAudiencesResponse {
+        Ok(Response::new(v1::ListAudiencesResponse {
             consistency_token: self.replica.token_for(revision),
             audiences,
         }))
@@ -44,17 +44,17 @@ impl AudienceService for Audiences {
 
     async fn remove(
         &self,
-        request: Request<api::RemoveAudienceRequest>,
-    ) -> Result<Response<api::RemoveAudienceResponse>, Status> {
+        request: Request<v1::RemoveAudienceRequest>,
+    ) -> Result<Response<v1::RemoveAudienceResponse>, Status> {
         let (caller, message) = split(request)?;
         let audience = parse::field("audience", &message.audience)?;
         let command = Command::RemoveAudience(audience);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RemoveAudienceResponse { committed }))
+        Ok(Response::new(v1::RemoveAudienceResponse { committed }))
     }
 }
 
-pub(super) fn changed(change: &api::AudienceChange) -> Result<Command, Status> {
+pub(super) fn changed(change: &v1::AudienceChange) -> Result<Command, Status> {
     let algorithm = Some(&*change.algorithm).filter(|algorithm| !algorithm.is_empty());
     let introspection = introspection_messages::read(change.introspection)?;
     let agent = change
@@ -106,7 +106,7 @@ pub(super) fn changed(change: &api::AudienceChange) -> Result<Command, Status> {
     })
 }
 
-fn chosen(settings: &api::AudienceSettings) -> Result<Command, Status> {
+fn chosen(settings: &v1::AudienceSettings) -> Result<Command, Status> {
     let has_rules =
         settings.claims.is_some() || settings.onward.is_some() || settings.ttl_seconds.is_some();
     if settings.agent.is_some() || settings.introspection.is_some() || has_rules {
@@ -129,8 +129,8 @@ fn chosen(settings: &api::AudienceSettings) -> Result<Command, Status> {
     })
 }
 
-fn settings(state: &State, record: &AudienceRecord) -> api::AudienceSettings {
-    api::AudienceSettings {
+fn settings(state: &State, record: &AudienceRecord) -> v1::AudienceSettings {
+    v1::AudienceSettings {
         audience: record.audience.to_string(),
         algorithm: record
             .algorithm
@@ -145,7 +145,7 @@ fn settings(state: &State, record: &AudienceRecord) -> api::AudienceSettings {
     }
 }
 
-fn rules(rules: &[impl ToString]) -> api::AudienceRules {
+fn rules(rules: &[impl ToString]) -> v1::AudienceRules {
     let rules = rules.iter().map(ToString::to_string).collect();
-    api::AudienceRules { rules }
+    v1::AudienceRules { rules }
 }

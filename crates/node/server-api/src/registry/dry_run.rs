@@ -4,7 +4,7 @@ use chancery_authority::{Command, DryRun, GatewaySpec, Meta, State};
 use chancery_credential::Revision;
 use chancery_server_listener::{caller::QuotaKey, scheduler::FairScheduler};
 use chancery_server_replica::{Replica, command::rejected, parse};
-use chancery_wire::api::{self, registry_change::Kind, registry_service_server::RegistryService};
+use chancery_wire::v1::{self, registry_change::Kind, registry_service_server::RegistryService};
 use tonic::{Code, Request, Response, Status};
 
 use super::{agent_messages, principals};
@@ -22,15 +22,15 @@ pub(crate) struct Registry {
 impl RegistryService for Registry {
     async fn dry_run(
         &self,
-        request: Request<api::DryRunRequest>,
-    ) -> Result<Response<api::DryRunResponse>, Status> {
+        request: Request<v1::DryRunRequest>,
+    ) -> Result<Response<v1::DryRunResponse>, Status> {
         let (caller, message) = split(request)?;
         if message.changes.len() > MAX_CHANGES {
             let why = format_args!("the list has more than {MAX_CHANGES} entries");
             return Err(parse::invalid("changes", why));
         }
         let refused = |index, status: &Status| {
-            Ok(Response::new(api::DryRunResponse {
+            Ok(Response::new(v1::DryRunResponse {
                 refusal: Some(refusal(status)),
                 index,
             }))
@@ -64,11 +64,11 @@ impl RegistryService for Registry {
             }
             turns.acquire(1).await;
         }
-        Ok(Response::new(api::DryRunResponse::default()))
+        Ok(Response::new(v1::DryRunResponse::default()))
     }
 }
 
-fn command(replica: &Replica, change: api::RegistryChange) -> Result<Command, Status> {
+fn command(replica: &Replica, change: v1::RegistryChange) -> Result<Command, Status> {
     Ok(match parse::required("kind", change.kind)? {
         Kind::AddOwner(it) => Command::AddOwner {
             name: parse::field("name", &it.name)?,

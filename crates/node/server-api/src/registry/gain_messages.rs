@@ -4,7 +4,7 @@ use std::collections::HashSet;
 
 use chancery_authority::{Effect, Gain, Grantee, Roles, Sensitivity, State};
 use chancery_credential::{Grant, may_bypass_approval};
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::Message;
 
 use super::agent_messages::grant_message;
@@ -20,7 +20,7 @@ pub(super) fn gain_messages(
     state: &State,
     sensitivity: &Sensitivity<'_>,
     effects: &[Effect],
-) -> (Vec<api::Gain>, u32) {
+) -> (Vec<v1::Gain>, u32) {
     let all = effects.iter().flat_map(|Effect { grantee, gains }| {
         (gains.iter()).map(move |gain| (is_sensitive(sensitivity, grantee, gain), grantee, gain))
     });
@@ -40,7 +40,7 @@ pub(super) fn gain_messages(
         let mut seen = HashSet::new();
         let grants = reach.into_iter().map(grant_message);
         let grants = grants.filter(|grant| seen.insert(grant.encode_to_vec()));
-        let message = api::Gain {
+        let message = v1::Gain {
             subject: grantee.to_string(),
             kind: kind.to_owned(),
             value,
@@ -56,7 +56,7 @@ pub(super) fn gain_messages(
                 _ => 0,
             },
         };
-        let without_approval = (!bypassed.is_empty()).then(|| api::Gain {
+        let without_approval = (!bypassed.is_empty()).then(|| v1::Gain {
             kind: "without-approval".to_owned(),
             value: String::new(),
             grants: bypassed,
@@ -72,7 +72,7 @@ pub(super) fn gain_messages(
 }
 
 /// The grantee's present grants with `approval=required` whose calls `gained` may allow without it.
-fn bypassed_approvals(state: &State, grantee: &Grantee, gained: &[&Grant]) -> Vec<api::Grant> {
+fn bypassed_approvals(state: &State, grantee: &Grantee, gained: &[&Grant]) -> Vec<v1::Grant> {
     let (own, sets) = match grantee {
         Grantee::Agent {
             before: Some(terms),

@@ -10,8 +10,8 @@ use chancery_server_listener::{
 };
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
-    api::{self, grant_set_service_server::GrantSetService},
     reasons,
+    v1::{self, grant_set_service_server::GrantSetService},
 };
 use tonic::{Code, Request, Response, Status};
 
@@ -31,8 +31,8 @@ pub(crate) struct GrantSets {
 impl GrantSetService for GrantSets {
     async fn put(
         &self,
-        request: Request<api::PutGrantSetRequest>,
-    ) -> Result<Response<api::PutGrantSetResponse>, Status> {
+        request: Request<v1::PutGrantSetRequest>,
+    ) -> Result<Response<v1::PutGrantSetResponse>, Status> {
         let (caller, message) = split(request)?;
         let name: GrantSetName = parse::field("name", &message.name)?;
         let command = Command::PutGrantSet {
@@ -41,7 +41,7 @@ impl GrantSetService for GrantSets {
             keep_tokens: message.keep_held,
         };
         let done = self.replica.command(&caller, message.meta, command).await?;
-        Ok(Response::new(api::PutGrantSetResponse {
+        Ok(Response::new(v1::PutGrantSetResponse {
             committed: Some(self.replica.committed(&done)),
             grant_set: self.current(&name),
             held_killed: matches!(done.answer, Answer::TokensRevoked(true)),
@@ -50,8 +50,8 @@ impl GrantSetService for GrantSets {
 
     async fn get(
         &self,
-        request: Request<api::GetGrantSetRequest>,
-    ) -> Result<Response<api::GetGrantSetResponse>, Status> {
+        request: Request<v1::GetGrantSetRequest>,
+    ) -> Result<Response<v1::GetGrantSetResponse>, Status> {
         let message = request.into_inner();
         let name: GrantSetName = parse::field("name", &message.name)?;
         self.replica
@@ -67,7 +67,7 @@ impl GrantSetService for GrantSets {
                 "check the name; `chancery grant-set list` shows all grant sets",
             )
         })?;
-        Ok(Response::new(api::GetGrantSetResponse {
+        Ok(Response::new(v1::GetGrantSetResponse {
             consistency_token: self.replica.token_for(revision),
             grant_set: Some(set.message()),
         }))
@@ -75,8 +75,8 @@ impl GrantSetService for GrantSets {
 
     async fn list(
         &self,
-        request: Request<api::ListGrantSetsRequest>,
-    ) -> Result<Response<api::ListGrantSetsResponse>, Status> {
+        request: Request<v1::ListGrantSetsRequest>,
+    ) -> Result<Response<v1::ListGrantSetsResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
         let after = parse::optional::<GrantSetName>("page_token", &message.page_token)?;
@@ -89,7 +89,7 @@ impl GrantSetService for GrantSets {
         let (found, revision) = self.replica.read_after(&message.min_revision, find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let (grant_sets, next_page_token) = found.page(PAGE_BYTES, name, GrantSetStatus::message);
-        Ok(Response::new(api::ListGrantSetsResponse {
+        Ok(Response::new(v1::ListGrantSetsResponse {
             consistency_token: self.replica.token_for(revision),
             grant_sets,
             next_page_token,
@@ -98,31 +98,31 @@ impl GrantSetService for GrantSets {
 
     async fn remove(
         &self,
-        request: Request<api::RemoveGrantSetRequest>,
-    ) -> Result<Response<api::RemoveGrantSetResponse>, Status> {
+        request: Request<v1::RemoveGrantSetRequest>,
+    ) -> Result<Response<v1::RemoveGrantSetResponse>, Status> {
         let (caller, message) = split(request)?;
         let name: GrantSetName = parse::field("name", &message.name)?;
         let command = Command::RemoveGrantSet(name);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RemoveGrantSetResponse { committed }))
+        Ok(Response::new(v1::RemoveGrantSetResponse { committed }))
     }
 
     async fn share(
         &self,
-        request: Request<api::ShareGrantSetRequest>,
-    ) -> Result<Response<api::ShareGrantSetResponse>, Status> {
+        request: Request<v1::ShareGrantSetRequest>,
+    ) -> Result<Response<v1::ShareGrantSetResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::ShareGrantSet {
             name: parse::field("name", &message.name)?,
             owners: parse::list("owners", &message.owners)?,
         };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::ShareGrantSetResponse { committed }))
+        Ok(Response::new(v1::ShareGrantSetResponse { committed }))
     }
 }
 
 impl GrantSets {
-    fn current(&self, name: &GrantSetName) -> Option<api::GrantSet> {
+    fn current(&self, name: &GrantSetName) -> Option<v1::GrantSet> {
         let find = |state: &State| Some(GrantSetStatus::of(state, state.grant_set(name)?));
         let set = self.replica.consensus.read_state(find)?;
         Some(set.message())
@@ -145,9 +145,9 @@ impl GrantSetStatus {
         }
     }
 
-    fn message(&self) -> api::GrantSet {
+    fn message(&self) -> v1::GrantSet {
         let grants = self.record.grants.iter();
-        api::GrantSet {
+        v1::GrantSet {
             name: self.record.name.to_string(),
             grants: grants.map(agent_messages::grant_message).collect(),
             suspended: self.suspended,

@@ -12,7 +12,7 @@ use chancery_server_listener::{
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, command, parse};
-use chancery_wire::api::{self, instance_service_server::InstanceService};
+use chancery_wire::v1::{self, instance_service_server::InstanceService};
 use tonic::{Code, Request, Response, Status};
 use tracing::warn;
 
@@ -45,8 +45,8 @@ pub(crate) struct Instances {
 impl InstanceService for Instances {
     async fn add_enrolment(
         &self,
-        request: Request<api::AddEnrolmentRequest>,
-    ) -> Result<Response<api::AddEnrolmentResponse>, Status> {
+        request: Request<v1::AddEnrolmentRequest>,
+    ) -> Result<Response<v1::AddEnrolmentResponse>, Status> {
         let (caller, message) = split(request)?;
         let secret = message.secret_sha256.as_slice().try_into();
         let lasts = match caller.identity.person() {
@@ -64,13 +64,13 @@ impl InstanceService for Instances {
         };
         let command = Command::AddEnrolment(spec);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::AddEnrolmentResponse { committed }))
+        Ok(Response::new(v1::AddEnrolmentResponse { committed }))
     }
 
     async fn enrol(
         &self,
-        request: Request<api::EnrolRequest>,
-    ) -> Result<Response<api::EnrolResponse>, Status> {
+        request: Request<v1::EnrolRequest>,
+    ) -> Result<Response<v1::EnrolResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let meta = message.meta.take();
         let key = *caller.evidence.key().ok_or_else(no_key)?;
@@ -93,8 +93,8 @@ impl InstanceService for Instances {
         let agent = match found {
             // The response to an earlier attempt was lost.
             Some(Enrolling::Done(record)) => {
-                return Ok(Response::new(api::EnrolResponse {
-                    committed: Some(api::Committed {
+                return Ok(Response::new(v1::EnrolResponse {
+                    committed: Some(v1::Committed {
                         consistency_token: self.replica.token_for(revision),
                         enforcement: None,
                         reason_cut: false,
@@ -129,7 +129,7 @@ impl InstanceService for Instances {
                 "the enrolment command returned no instance",
             ));
         };
-        Ok(Response::new(api::EnrolResponse {
+        Ok(Response::new(v1::EnrolResponse {
             committed: Some(self.replica.committed(&done)),
             agent: agent.to_string(),
             instance: self.instance(number),
@@ -138,8 +138,8 @@ impl InstanceService for Instances {
 
     async fn enrol_by_platform(
         &self,
-        request: Request<api::EnrolByPlatformRequest>,
-    ) -> Result<Response<api::EnrolResponse>, Status> {
+        request: Request<v1::EnrolByPlatformRequest>,
+    ) -> Result<Response<v1::EnrolResponse>, Status> {
         let (caller, message) = split(request)?;
         let key = *caller.evidence.key().ok_or_else(no_key)?;
         let number = self
@@ -150,8 +150,8 @@ impl InstanceService for Instances {
         let (record, revision) = self.replica.find_in_state(find).await?;
         let record = record
             .ok_or_else(|| Status::internal("the instance was enrolled, but has already ended"))?;
-        Ok(Response::new(api::EnrolResponse {
-            committed: Some(api::Committed {
+        Ok(Response::new(v1::EnrolResponse {
+            committed: Some(v1::Committed {
                 consistency_token: self.replica.token_for(revision),
                 enforcement: None,
                 reason_cut: false,
@@ -163,8 +163,8 @@ impl InstanceService for Instances {
 
     async fn list(
         &self,
-        request: Request<api::ListInstancesRequest>,
-    ) -> Result<Response<api::ListInstancesResponse>, Status> {
+        request: Request<v1::ListInstancesRequest>,
+    ) -> Result<Response<v1::ListInstancesResponse>, Status> {
         let (caller, message) = split(request)?;
         let starter = own_person(&caller, message.person())?.map(Actor::Person);
         let agent: Option<SpiffeId> = match message.agent.is_empty() && starter.is_some() {
@@ -191,9 +191,9 @@ impl InstanceService for Instances {
         };
         let (found, revision) = self.replica.read_after(&message.min_revision, find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
-        let name = |instance: &api::Instance| instance.number.to_string();
+        let name = |instance: &v1::Instance| instance.number.to_string();
         let (instances, next_page_token) = found.page(PAGE_BYTES, name, Clone::clone);
-        Ok(Response::new(api::ListInstancesResponse {
+        Ok(Response::new(v1::ListInstancesResponse {
             consistency_token: self.replica.token_for(revision),
             instances,
             next_page_token,
@@ -202,8 +202,8 @@ impl InstanceService for Instances {
 
     async fn begin_run(
         &self,
-        request: Request<api::BeginRunRequest>,
-    ) -> Result<Response<api::BeginRunResponse>, Status> {
+        request: Request<v1::BeginRunRequest>,
+    ) -> Result<Response<v1::BeginRunResponse>, Status> {
         let (caller, mut message) = split(request)?;
         let Some(instance) = caller.identity.instance() else {
             return Err(refuse(
@@ -240,7 +240,7 @@ impl InstanceService for Instances {
         let done = self.replica.command(&caller, Some(meta), command).await?;
         let Answer::KeyCopied(other) = done.answer else {
             let exclusive = exclusive.is_some();
-            return Ok(Response::new(api::BeginRunResponse { exclusive }));
+            return Ok(Response::new(v1::BeginRunResponse { exclusive }));
         };
         warn!(agent = %caller.identity, %instance, %other, %from, "suspended an instance because \
             its key was copied");
@@ -261,8 +261,8 @@ impl InstanceService for Instances {
 
     async fn confirm_person(
         &self,
-        request: Request<api::ConfirmPersonRequest>,
-    ) -> Result<Response<api::ConfirmPersonResponse>, Status> {
+        request: Request<v1::ConfirmPersonRequest>,
+    ) -> Result<Response<v1::ConfirmPersonResponse>, Status> {
         let (caller, message) = split(request)?;
         self.provider_tokens
             .confirm(&caller, &message.id_token)
@@ -272,8 +272,8 @@ impl InstanceService for Instances {
 
     async fn expose_key(
         &self,
-        request: Request<api::ExposeKeyRequest>,
-    ) -> Result<Response<api::ExposeKeyResponse>, Status> {
+        request: Request<v1::ExposeKeyRequest>,
+    ) -> Result<Response<v1::ExposeKeyResponse>, Status> {
         let (caller, message) = split(request)?;
         let (actor, key) = (
             caller.actor()?,
@@ -291,17 +291,17 @@ impl InstanceService for Instances {
                 .command(&caller, None, Command::ExposeKey(number))
                 .await?;
         }
-        Ok(Response::new(api::ExposeKeyResponse {}))
+        Ok(Response::new(v1::ExposeKeyResponse {}))
     }
 
     async fn end(
         &self,
-        request: Request<api::EndInstanceRequest>,
-    ) -> Result<Response<api::EndInstanceResponse>, Status> {
+        request: Request<v1::EndInstanceRequest>,
+    ) -> Result<Response<v1::EndInstanceResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::EndInstance(InstanceNumber(message.number));
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::EndInstanceResponse { committed }))
+        Ok(Response::new(v1::EndInstanceResponse { committed }))
     }
 }
 
@@ -310,7 +310,7 @@ impl Instances {
     async fn run_start(
         &self,
         caller: &Caller,
-        message: &api::AddEnrolmentRequest,
+        message: &v1::AddEnrolmentRequest,
     ) -> Result<Option<Box<RunStart>>, Status> {
         let person = match (caller.identity.person(), &message.id_token) {
             (Some(_), Some(token)) => Some(self.provider_tokens.person(token).await?.0),
@@ -361,7 +361,7 @@ enum Enrolling {
 }
 
 impl Instances {
-    fn instance(&self, number: InstanceNumber) -> Option<api::Instance> {
+    fn instance(&self, number: InstanceNumber) -> Option<v1::Instance> {
         let find = |state: &State| Some(message_of(state, state.instance(number)?));
         self.replica.consensus.read_state(find)
     }
@@ -374,10 +374,10 @@ fn instance_of_key(state: &State, key: &KeyThumbprint) -> Option<Arc<InstanceRec
     }
 }
 
-fn message_of(state: &State, record: &InstanceRecord) -> api::Instance {
+fn message_of(state: &State, record: &InstanceRecord) -> v1::Instance {
     let left = record.ends_ms.saturating_sub(state.log_time_ms());
     let name = record.number.set_name();
-    api::Instance {
+    v1::Instance {
         number: record.number.0,
         description: record.description.to_string(),
         key_thumbprint: record.key.to_string(),

@@ -2,20 +2,20 @@
 
 use chancery_authority::{Checks, IntrospectedCalls, Introspection};
 use chancery_server_replica::parse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
-pub(super) fn read(message: Option<api::IntrospectionSettings>) -> Result<Introspection, Status> {
-    let api::IntrospectionSettings { checks, calls } = message.unwrap_or_default();
-    let calls = match api::IntrospectedCalls::try_from(calls.unwrap_or_default()) {
-        Ok(api::IntrospectedCalls::Unspecified) => None,
-        Ok(api::IntrospectedCalls::Record) => Some(IntrospectedCalls::Record),
-        Ok(api::IntrospectedCalls::Throttle) => Some(IntrospectedCalls::Throttle),
-        Ok(api::IntrospectedCalls::SelfReported) => Some(IntrospectedCalls::SelfReported),
+pub(super) fn read(message: Option<v1::IntrospectionSettings>) -> Result<Introspection, Status> {
+    let v1::IntrospectionSettings { checks, calls } = message.unwrap_or_default();
+    let calls = match v1::IntrospectedCalls::try_from(calls.unwrap_or_default()) {
+        Ok(v1::IntrospectedCalls::Unspecified) => None,
+        Ok(v1::IntrospectedCalls::Record) => Some(IntrospectedCalls::Record),
+        Ok(v1::IntrospectedCalls::Throttle) => Some(IntrospectedCalls::Throttle),
+        Ok(v1::IntrospectedCalls::SelfReported) => Some(IntrospectedCalls::SelfReported),
         Err(unknown) => return Err(parse::invalid("introspection.calls", unknown)),
     };
     let checks = checks.map(
-        |api::ServiceChecks {
+        |v1::ServiceChecks {
              binding,
              tool_limits,
          }| Checks {
@@ -26,18 +26,18 @@ pub(super) fn read(message: Option<api::IntrospectionSettings>) -> Result<Intros
     Ok(Introspection { checks, calls })
 }
 
-pub(crate) fn message(settings: Introspection) -> Option<api::IntrospectionSettings> {
+pub(crate) fn message(settings: Introspection) -> Option<v1::IntrospectionSettings> {
     let calls = settings.calls.map(|calls| match calls {
-        IntrospectedCalls::Record => api::IntrospectedCalls::Record,
-        IntrospectedCalls::Throttle => api::IntrospectedCalls::Throttle,
-        IntrospectedCalls::SelfReported => api::IntrospectedCalls::SelfReported,
+        IntrospectedCalls::Record => v1::IntrospectedCalls::Record,
+        IntrospectedCalls::Throttle => v1::IntrospectedCalls::Throttle,
+        IntrospectedCalls::SelfReported => v1::IntrospectedCalls::SelfReported,
     });
-    (!settings.is_empty()).then(|| api::IntrospectionSettings {
+    (!settings.is_empty()).then(|| v1::IntrospectionSettings {
         checks: settings.checks.map(
             |Checks {
                  binding,
                  tool_limits,
-             }| api::ServiceChecks {
+             }| v1::ServiceChecks {
                 binding,
                 tool_limits,
             },

@@ -3,7 +3,7 @@
 use chancery_authority::{Command, PendingRecord, Sensitivity, State};
 use chancery_credential::Revision;
 use chancery_server_replica::Replica;
-use chancery_wire::api::{self, approval_service_server::ApprovalService};
+use chancery_wire::v1::{self, approval_service_server::ApprovalService};
 use tonic::{Request, Response, Status};
 
 use super::gain_messages::gain_messages;
@@ -18,8 +18,8 @@ pub(crate) struct PendingChanges {
 impl ApprovalService for PendingChanges {
     async fn list(
         &self,
-        request: Request<api::ListPendingRequest>,
-    ) -> Result<Response<api::ListPendingResponse>, Status> {
+        request: Request<v1::ListPendingRequest>,
+    ) -> Result<Response<v1::ListPendingResponse>, Status> {
         let message = request.into_inner();
         let list = |state: &State| {
             let now_ms = state.calendar_ms();
@@ -30,7 +30,7 @@ impl ApprovalService for PendingChanges {
             (waiting.map(|pending| entry(state, &sensitivity, pending))).collect()
         };
         let (commands, revision) = self.replica.read_after(&message.min_revision, list).await?;
-        Ok(Response::new(api::ListPendingResponse {
+        Ok(Response::new(v1::ListPendingResponse {
             consistency_token: self.replica.token_for(revision),
             commands,
         }))
@@ -38,22 +38,22 @@ impl ApprovalService for PendingChanges {
 
     async fn approve(
         &self,
-        request: Request<api::ApproveRequest>,
-    ) -> Result<Response<api::ApproveResponse>, Status> {
+        request: Request<v1::ApproveRequest>,
+    ) -> Result<Response<v1::ApproveResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::Approve(Revision(message.number));
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::ApproveResponse { committed }))
+        Ok(Response::new(v1::ApproveResponse { committed }))
     }
 
     async fn decline(
         &self,
-        request: Request<api::DeclineRequest>,
-    ) -> Result<Response<api::DeclineResponse>, Status> {
+        request: Request<v1::DeclineRequest>,
+    ) -> Result<Response<v1::DeclineResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::Decline(Revision(message.number));
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::DeclineResponse { committed }))
+        Ok(Response::new(v1::DeclineResponse { committed }))
     }
 }
 
@@ -61,10 +61,10 @@ fn entry(
     state: &State,
     sensitivity: &Sensitivity<'_>,
     pending: &PendingRecord,
-) -> api::PendingCommand {
+) -> v1::PendingCommand {
     let effects = state.gains(&pending.meta.actor, &pending.command);
     let (gains, gains_omitted) = gain_messages(state, sensitivity, &effects);
-    api::PendingCommand {
+    v1::PendingCommand {
         gains,
         gains_omitted,
         number: pending.number.0,

@@ -13,7 +13,7 @@ use chancery_server_listener::{
 };
 use chancery_server_minting::tokens::common_grants;
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::api::{
+use chancery_wire::v1::{
     self, principal_service_server::PrincipalService, remove_principal_request::Principal,
 };
 use tonic::{Request, Response, Status};
@@ -37,8 +37,8 @@ pub(crate) struct Principals {
 impl PrincipalService for Principals {
     async fn add_operator(
         &self,
-        request: Request<api::AddOperatorRequest>,
-    ) -> Result<Response<api::AddOperatorResponse>, Status> {
+        request: Request<v1::AddOperatorRequest>,
+    ) -> Result<Response<v1::AddOperatorResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::AddOperator(OperatorSpec {
             name: parse::field("name", &message.name)?,
@@ -48,23 +48,23 @@ impl PrincipalService for Principals {
             owners: parse::list("owners", &message.owners)?,
         });
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::AddOperatorResponse { committed }))
+        Ok(Response::new(v1::AddOperatorResponse { committed }))
     }
 
     async fn add_service(
         &self,
-        request: Request<api::AddServiceRequest>,
-    ) -> Result<Response<api::AddServiceResponse>, Status> {
+        request: Request<v1::AddServiceRequest>,
+    ) -> Result<Response<v1::AddServiceResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::AddService(service_spec(&message)?);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::AddServiceResponse { committed }))
+        Ok(Response::new(v1::AddServiceResponse { committed }))
     }
 
     async fn update_operator(
         &self,
-        request: Request<api::UpdateOperatorRequest>,
-    ) -> Result<Response<api::UpdateOperatorResponse>, Status> {
+        request: Request<v1::UpdateOperatorRequest>,
+    ) -> Result<Response<v1::UpdateOperatorResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::UpdateOperator(OperatorChange {
             name: parse::field("name", &message.name)?,
@@ -83,23 +83,23 @@ impl PrincipalService for Principals {
             require_responder(&self.replica, &command).await?;
         }
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::UpdateOperatorResponse { committed }))
+        Ok(Response::new(v1::UpdateOperatorResponse { committed }))
     }
 
     async fn update_service(
         &self,
-        request: Request<api::UpdateServiceRequest>,
-    ) -> Result<Response<api::UpdateServiceResponse>, Status> {
+        request: Request<v1::UpdateServiceRequest>,
+    ) -> Result<Response<v1::UpdateServiceResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::UpdateService(service_change(&message)?);
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::UpdateServiceResponse { committed }))
+        Ok(Response::new(v1::UpdateServiceResponse { committed }))
     }
 
     async fn list(
         &self,
-        request: Request<api::ListPrincipalsRequest>,
-    ) -> Result<Response<api::ListPrincipalsResponse>, Status> {
+        request: Request<v1::ListPrincipalsRequest>,
+    ) -> Result<Response<v1::ListPrincipalsResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
         let after = PageCursor::parse(&message.page_token)?;
@@ -113,7 +113,7 @@ impl PrincipalService for Principals {
                 .read_state(|state| record.message(state))
         };
         let (principals, next_page_token) = found.page(PAGE_BYTES, PrincipalRecord::name, message);
-        Ok(Response::new(api::ListPrincipalsResponse {
+        Ok(Response::new(v1::ListPrincipalsResponse {
             consistency_token: self.replica.token_for(revision),
             principals,
             next_page_token,
@@ -122,8 +122,8 @@ impl PrincipalService for Principals {
 
     async fn remove(
         &self,
-        request: Request<api::RemovePrincipalRequest>,
-    ) -> Result<Response<api::RemovePrincipalResponse>, Status> {
+        request: Request<v1::RemovePrincipalRequest>,
+    ) -> Result<Response<v1::RemovePrincipalResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = match parse::required("principal", message.principal.clone())? {
             Principal::Operator(name) => Command::RemoveOperator(parse::field("operator", &name)?),
@@ -133,13 +133,13 @@ impl PrincipalService for Principals {
             require_responder(&self.replica, &command).await?;
         }
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RemovePrincipalResponse { committed }))
+        Ok(Response::new(v1::RemovePrincipalResponse { committed }))
     }
 
     async fn add_owner(
         &self,
-        request: Request<api::AddOwnerRequest>,
-    ) -> Result<Response<api::AddOwnerResponse>, Status> {
+        request: Request<v1::AddOwnerRequest>,
+    ) -> Result<Response<v1::AddOwnerResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::AddOwner {
             name: parse::field("name", &message.name)?,
@@ -147,13 +147,13 @@ impl PrincipalService for Principals {
             is_tenant: message.tenant(),
         };
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::AddOwnerResponse { committed }))
+        Ok(Response::new(v1::AddOwnerResponse { committed }))
     }
 
     async fn list_owners(
         &self,
-        request: Request<api::ListOwnersRequest>,
-    ) -> Result<Response<api::ListOwnersResponse>, Status> {
+        request: Request<v1::ListOwnersRequest>,
+    ) -> Result<Response<v1::ListOwnersResponse>, Status> {
         let (caller, message) = split(request)?;
         let size = parse::page_size(message.page_size)?;
         let after = parse::optional::<OwnerName>("page_token", &message.page_token)?;
@@ -168,7 +168,7 @@ impl PrincipalService for Principals {
         let (found, revision) = self.replica.read_after(&message.min_revision, find).await?;
         let _permit = self.scheduler.take(QuotaKey::of(&caller.identity)).await;
         let (owners, next_page_token) = found.page(PAGE_BYTES, name, owner);
-        Ok(Response::new(api::ListOwnersResponse {
+        Ok(Response::new(v1::ListOwnersResponse {
             consistency_token: self.replica.token_for(revision),
             owners,
             next_page_token,
@@ -177,12 +177,12 @@ impl PrincipalService for Principals {
 
     async fn who_am_i(
         &self,
-        request: Request<api::WhoAmIRequest>,
-    ) -> Result<Response<api::WhoAmIResponse>, Status> {
+        request: Request<v1::WhoAmIRequest>,
+    ) -> Result<Response<v1::WhoAmIResponse>, Status> {
         let (caller, _) = split(request)?;
         // The identity comes from this node's state too, which has to be recent.
         self.replica.read(|| ())?;
-        Ok(Response::new(api::WhoAmIResponse {
+        Ok(Response::new(v1::WhoAmIResponse {
             principal: caller.identity.to_string(),
             roles: caller
                 .identity
@@ -207,8 +207,8 @@ impl PrincipalService for Principals {
 
     async fn list_sign_ins(
         &self,
-        _: Request<api::ListSignInsRequest>,
-    ) -> Result<Response<api::ListSignInsResponse>, Status> {
+        _: Request<v1::ListSignInsRequest>,
+    ) -> Result<Response<v1::ListSignInsResponse>, Status> {
         self.provider_tokens
             .sign_in_providers()
             .await
@@ -217,8 +217,8 @@ impl PrincipalService for Principals {
 
     async fn sign_in(
         &self,
-        request: Request<api::SignInRequest>,
-    ) -> Result<Response<api::SignInResponse>, Status> {
+        request: Request<v1::SignInRequest>,
+    ) -> Result<Response<v1::SignInResponse>, Status> {
         let (caller, message) = split(request)?;
         self.provider_tokens
             .sign_in(&caller, message)
@@ -228,8 +228,8 @@ impl PrincipalService for Principals {
 
     async fn log_in(
         &self,
-        request: Request<api::LogInRequest>,
-    ) -> Result<Response<api::LogInResponse>, Status> {
+        request: Request<v1::LogInRequest>,
+    ) -> Result<Response<v1::LogInResponse>, Status> {
         let (caller, message) = split(request)?;
         self.provider_tokens
             .log_in(&caller, message)
@@ -239,12 +239,12 @@ impl PrincipalService for Principals {
 
     async fn sign_out(
         &self,
-        request: Request<api::SignOutRequest>,
-    ) -> Result<Response<api::SignOutResponse>, Status> {
+        request: Request<v1::SignOutRequest>,
+    ) -> Result<Response<v1::SignOutResponse>, Status> {
         let (caller, message) = split(request)?;
         let command = Command::SignOut;
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::SignOutResponse { committed }))
+        Ok(Response::new(v1::SignOutResponse { committed }))
     }
 }
 
@@ -301,7 +301,7 @@ impl Principals {
         run.map_or(0, |run| run.number)
     }
 
-    fn operator_of(&self, caller: &Caller) -> Option<api::Operator> {
+    fn operator_of(&self, caller: &Caller) -> Option<v1::Operator> {
         let directory = self.replica.consensus.directory();
         match directory.principal(caller.evidence.key()?) {
             Some(chancery_authority::Principal::Operator(record)) => {
@@ -313,7 +313,7 @@ impl Principals {
 
     /// The calling agent's own grants and those of its unsuspended grant sets, as far as its person
     /// has them too; empty for other callers.
-    fn grants_of(&self, caller: &Caller) -> Vec<api::Grant> {
+    fn grants_of(&self, caller: &Caller) -> Vec<v1::Grant> {
         let directory = self.replica.consensus.directory();
         let Some(agent) = self.replica.agent_of(caller) else {
             return Vec::new();
@@ -334,7 +334,7 @@ impl Principals {
         }
         // Clients never write these grants back, so they can use the plain audience that older
         // releases understand.
-        let message = |grant: chancery_credential::Grant| api::Grant {
+        let message = |grant: chancery_credential::Grant| v1::Grant {
             audience: grant.audience.to_string(),
             limited_audience: String::new(),
             ..agent_messages::grant_message(&grant)
@@ -402,7 +402,7 @@ impl PrincipalRecord {
         }
     }
 
-    fn message(&self, state: &State) -> api::Principal {
+    fn message(&self, state: &State) -> v1::Principal {
         match self {
             Self::Operator(record) => operator(state, record),
             Self::Service(record) => service(record),
@@ -410,8 +410,8 @@ impl PrincipalRecord {
     }
 }
 
-fn owner((record, suspended): &(Arc<OwnerRecord>, bool)) -> api::Owner {
-    api::Owner {
+fn owner((record, suspended): &(Arc<OwnerRecord>, bool)) -> v1::Owner {
+    v1::Owner {
         name: record.name.to_string(),
         suspended: *suspended,
         description: record.description.to_string(),
@@ -419,18 +419,18 @@ fn owner((record, suspended): &(Arc<OwnerRecord>, bool)) -> api::Owner {
     }
 }
 
-fn operator(state: &State, record: &OperatorRecord) -> api::Principal {
-    api::Principal {
-        kind: Some(api::principal::Kind::Operator(operator_message(
+fn operator(state: &State, record: &OperatorRecord) -> v1::Principal {
+    v1::Principal {
+        kind: Some(v1::principal::Kind::Operator(operator_message(
             state, record,
         ))),
         key_thumbprints: record.keys.iter().map(ToString::to_string).collect(),
     }
 }
 
-pub(crate) fn operator_message(state: &State, record: &OperatorRecord) -> api::Operator {
+pub(crate) fn operator_message(state: &State, record: &OperatorRecord) -> v1::Operator {
     let signed_in = record.signed_in.as_ref();
-    let limit = |role| api::RoleLimit {
+    let limit = |role| v1::RoleLimit {
         role: wire_role(role).into(),
         owners: (state
             .owner_limit(record, role)
@@ -441,7 +441,7 @@ pub(crate) fn operator_message(state: &State, record: &OperatorRecord) -> api::O
     let mut role_limits: Vec<_> = record.roles.iter().map(limit).collect();
     role_limits.retain(|limit| !limit.owners.is_empty());
     let owners: BTreeSet<_> = role_limits.iter().flat_map(|it| &it.owners).collect();
-    api::Operator {
+    v1::Operator {
         name: record.name.to_string(),
         roles: record
             .roles
@@ -455,9 +455,9 @@ pub(crate) fn operator_message(state: &State, record: &OperatorRecord) -> api::O
     }
 }
 
-fn service(record: &ServiceRecord) -> api::Principal {
-    api::Principal {
-        kind: Some(api::principal::Kind::Service(api::Service {
+fn service(record: &ServiceRecord) -> v1::Principal {
+    v1::Principal {
+        kind: Some(v1::principal::Kind::Service(v1::Service {
             name: record.name.to_string(),
             audiences: record.audiences.iter().map(ToString::to_string).collect(),
             introspection: introspection_messages::message(record.introspection),
@@ -468,28 +468,28 @@ fn service(record: &ServiceRecord) -> api::Principal {
 
 pub(crate) fn roles(wire: &[i32]) -> Result<Roles, Status> {
     wire.iter()
-        .map(|role| match api::Role::try_from(*role) {
-            Ok(api::Role::Registrar) => Ok(Role::Registrar),
-            Ok(api::Role::Responder) => Ok(Role::Responder),
-            Ok(api::Role::Keeper) => Ok(Role::Admin),
-            Ok(api::Role::Auditor) => Ok(Role::Auditor),
-            Ok(api::Role::Unspecified) | Err(_) => {
+        .map(|role| match v1::Role::try_from(*role) {
+            Ok(v1::Role::Registrar) => Ok(Role::Registrar),
+            Ok(v1::Role::Responder) => Ok(Role::Responder),
+            Ok(v1::Role::Keeper) => Ok(Role::Admin),
+            Ok(v1::Role::Auditor) => Ok(Role::Auditor),
+            Ok(v1::Role::Unspecified) | Err(_) => {
                 Err(parse::invalid("roles", format!("{role} is not a role")))
             }
         })
         .collect()
 }
 
-pub(crate) const fn wire_role(role: Role) -> api::Role {
+pub(crate) const fn wire_role(role: Role) -> v1::Role {
     match role {
-        Role::Registrar => api::Role::Registrar,
-        Role::Responder => api::Role::Responder,
-        Role::Admin => api::Role::Keeper,
-        Role::Auditor => api::Role::Auditor,
+        Role::Registrar => v1::Role::Registrar,
+        Role::Responder => v1::Role::Responder,
+        Role::Admin => v1::Role::Keeper,
+        Role::Auditor => v1::Role::Auditor,
     }
 }
 
-pub(super) fn service_spec(message: &api::AddServiceRequest) -> Result<ServiceSpec, Status> {
+pub(super) fn service_spec(message: &v1::AddServiceRequest) -> Result<ServiceSpec, Status> {
     Ok(ServiceSpec {
         name: parse::field("name", &message.name)?,
         audiences: parse::list("audiences", &message.audiences)?,
@@ -498,7 +498,7 @@ pub(super) fn service_spec(message: &api::AddServiceRequest) -> Result<ServiceSp
     })
 }
 
-pub(super) fn service_change(message: &api::UpdateServiceRequest) -> Result<ServiceChange, Status> {
+pub(super) fn service_change(message: &v1::UpdateServiceRequest) -> Result<ServiceChange, Status> {
     let audiences = parse::list("audiences", &message.audiences)?;
     Ok(ServiceChange {
         name: parse::field("name", &message.name)?,

@@ -8,7 +8,7 @@ use chancery_revocation::{
 };
 use chancery_server_listener::{caller::Caller, scheduler::PermitBudget};
 use chancery_server_replica::{consistency::stale, parse};
-use chancery_wire::api::{self, credential::Credential};
+use chancery_wire::v1::{self, credential::Credential};
 use prost::Message as _;
 use tonic::Status;
 
@@ -47,7 +47,7 @@ pub(super) async fn check_batch(
     caller: &Caller,
     message: chancery_wire::EncodedCheckStreamRequest,
     pace: &mut StreamPacer,
-) -> Result<api::CheckedBatch, Status> {
+) -> Result<v1::CheckedBatch, Status> {
     caller.hear()?;
     let count = message.credentials.len();
     if count == 0 || count > MAX_CREDENTIALS {
@@ -206,8 +206,8 @@ impl ParsedCredential {
         if let Some(stated) = encoded_facts(encoded).and_then(StatedFacts::decode) {
             return Ok(Self::Facts(stated));
         }
-        let credential = api::Credential::decode(encoded)
-            .map_err(|error| parse::invalid("credential", error))?;
+        let credential =
+            v1::Credential::decode(encoded).map_err(|error| parse::invalid("credential", error))?;
         match parse::required("credential", credential.credential)? {
             Credential::Token(token) => {
                 let presented = checker.read_token(&token)?;
@@ -252,7 +252,7 @@ impl ParsedCredential {
     }
 }
 
-fn batch_message(checker: &Checker, verdicts: Vec<Judged<'_>>) -> api::CheckedBatch {
+fn batch_message(checker: &Checker, verdicts: Vec<Judged<'_>>) -> v1::CheckedBatch {
     let count = |is: fn(&Judged<'_>) -> bool| verdicts.iter().filter(|it| is(it)).count();
     count_checks(
         count(|judged| matches!(judged, Ok(Verdict::Valid(..)))),
@@ -276,7 +276,7 @@ fn batch_message(checker: &Checker, verdicts: Vec<Judged<'_>>) -> api::CheckedBa
             (checker.replica.consensus.view().revision(), age_ms)
         }
     };
-    api::CheckedBatch {
+    v1::CheckedBatch {
         results,
         consistency_token: checker.replica.token_for(revision),
         age_ms,
@@ -291,17 +291,17 @@ fn weaker(one: Option<Standing>, other: Standing) -> Standing {
     })
 }
 
-fn result(judged: Judged<'_>) -> api::Checked {
-    let refused = |status: &Status| api::Checked {
+fn result(judged: Judged<'_>) -> v1::Checked {
+    let refused = |status: &Status| v1::Checked {
         refusal: Some(refusal(status)),
         ..api::Checked::default()
     };
     match judged {
-        Ok(Verdict::Valid((), _)) => api::Checked {
+        Ok(Verdict::Valid((), _)) => v1::Checked {
             in_force: true,
             ..api::Checked::default()
         },
-        Ok(Verdict::Refused(reason)) => api::Checked {
+        Ok(Verdict::Refused(reason)) => v1::Checked {
             reason: reason.code().to_owned(),
             message: reason.to_string(),
             ..api::Checked::default()

@@ -21,7 +21,7 @@ use chancery_server_listener::{
     scheduler::PermitBudget,
     spawn_abort_on_drop::spawn_abort_on_drop,
 };
-use chancery_wire::api::{self, check_stream_response::Outcome};
+use chancery_wire::v1::{self, check_stream_response::Outcome};
 use futures::{FutureExt, Stream, StreamExt, stream};
 use tokio::sync::mpsc;
 use tonic::{Status, Streaming};
@@ -29,7 +29,7 @@ use tonic::{Status, Streaming};
 use super::{batch, checker::Checker};
 use crate::stream_refusal::refusal;
 
-type Answer = Result<api::CheckStreamResponse, Status>;
+type Answer = Result<v1::CheckStreamResponse, Status>;
 
 const CHECK_STREAM: &str = "/chancery.v1.RevocationService/CheckStream";
 
@@ -121,7 +121,7 @@ async fn answer(
             Outcome::Refusal(refusal(&status))
         }
     };
-    Ok(api::CheckStreamResponse {
+    Ok(v1::CheckStreamResponse {
         sequence,
         outcome: Some(outcome),
     })
@@ -170,12 +170,12 @@ mod tests {
             out,
         };
         pace.acquire_permit(1).await;
-        pace.answered.push(Ok(api::CheckStreamResponse::default()));
+        pace.answered.push(Ok(v1::CheckStreamResponse::default()));
         pace.acquire_permit(1).await;
         assert!(sent.try_recv().is_err(), "its turn still lasts");
         pace.acquire_permit(PermitBudget::PIECES).await;
         assert_eq!(sent.try_recv().unwrap().len(), 1, "it waits for a turn");
-        pace.answered.push(Ok(api::CheckStreamResponse::default()));
+        pace.answered.push(Ok(v1::CheckStreamResponse::default()));
         pace.pause().await;
         assert_eq!(sent.try_recv().unwrap().len(), 1);
         pace.budget.acquire(1).await;

@@ -14,7 +14,7 @@ use chancery_server_listener::{
     scheduler::FairScheduler,
 };
 use chancery_server_replica::{Replica, consistency::stale, parse};
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::{Code, Status};
 
 use super::check_metrics::count_checks;
@@ -273,7 +273,7 @@ pub(crate) fn json_of(extra: &ExtraClaims) -> Option<String> {
     serde_json::to_string(extra.as_map()?).ok()
 }
 
-pub(crate) fn claims(claims: &Verified<Claims>, key_id: String) -> api::TokenClaims {
+pub(crate) fn claims(claims: &Verified<Claims>, key_id: String) -> v1::TokenClaims {
     // Every field is named, so that a new one does not compile until the API has it.
     let Restrictions {
         key,
@@ -283,7 +283,7 @@ pub(crate) fn claims(claims: &Verified<Claims>, key_id: String) -> api::TokenCla
         transaction,
         svid,
     } = claims.restrictions();
-    api::TokenClaims {
+    v1::TokenClaims {
         issuer: claims.iss.clone(),
         subject: claims.sub.to_string(),
         audience: claims.aud.to_string(),

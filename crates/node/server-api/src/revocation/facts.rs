@@ -5,7 +5,7 @@ use std::str::FromStr;
 use chancery_credential::{GrantSetName, KeyId, OwnerName, Revision, SpiffeId, TokenId};
 use chancery_revocation::Facts;
 use chancery_server_replica::parse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use prost::encoding::decode_varint;
 use smallvec::SmallVec;
 use tonic::Status;
@@ -36,7 +36,7 @@ pub(crate) struct StatedFacts {
 }
 
 impl StatedFacts {
-    pub(crate) fn parse(message: &api::TokenFacts) -> Result<Self, Status> {
+    pub(crate) fn parse(message: &v1::TokenFacts) -> Result<Self, Status> {
         let mut agents =
             parse::short_list("facts.agents", &message.agents, 1 + MAX_NAMES)?.into_iter();
         let subject = agents.next().ok_or_else(|| {
@@ -138,15 +138,15 @@ fn push_field<T: FromStr, const N: usize>(
 
 #[cfg(test)]
 mod tests {
-    use api::credential::Credential;
     use prost::Message as _;
+    use v1::credential::Credential;
 
     use super::*;
 
-    fn message(names: usize) -> api::TokenFacts {
+    fn message(names: usize) -> v1::TokenFacts {
         let list = |prefix: &str| Vec::from_iter((0..names).map(|at| format!("{prefix}{at}")));
         let id = TokenId::from_bytes([7; 16]).to_string();
-        api::TokenFacts {
+        v1::TokenFacts {
             token_id: id.clone(),
             revision: 300,
             agents: [
@@ -176,7 +176,7 @@ mod tests {
     #[test]
     fn facts_that_a_later_field_replaces_are_not_taken_for_facts() {
         let encode = |it| {
-            api::Credential {
+            v1::Credential {
                 credential: Some(it),
             }
             .encode_to_vec()

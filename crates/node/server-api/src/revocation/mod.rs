@@ -28,7 +28,7 @@ use chancery_server_replica::{
     feed::{RevocationFeed, watch},
     parse,
 };
-use chancery_wire::api::{
+use chancery_wire::v1::{
     self, check_request, revocation_service_server::RevocationService, revoke_request,
 };
 use futures::{Stream, TryStreamExt as _};
@@ -57,8 +57,8 @@ pub(crate) struct Revocations {
 impl RevocationService for Revocations {
     async fn revoke(
         &self,
-        request: Request<api::RevokeRequest>,
-    ) -> Result<Response<api::RevokeResponse>, Status> {
+        request: Request<v1::RevokeRequest>,
+    ) -> Result<Response<v1::RevokeResponse>, Status> {
         let (caller, message) = split(request)?;
         let credential = parse::required("credential", message.credential.clone())?;
         let command = match credential {
@@ -87,7 +87,7 @@ impl RevocationService for Revocations {
             _ => (String::new(), None),
         };
         let done = self.replica.command(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RevokeResponse {
+        Ok(Response::new(v1::RevokeResponse {
             committed: Some(self.replica.committed(&done)),
             token_id,
             issuer: by_id.and_then(|number| self.issuer(number)),
@@ -96,13 +96,13 @@ impl RevocationService for Revocations {
 
     async fn revoke_held(
         &self,
-        request: Request<api::RevokeHeldRequest>,
-    ) -> Result<Response<api::RevokeHeldResponse>, Status> {
+        request: Request<v1::RevokeHeldRequest>,
+    ) -> Result<Response<v1::RevokeHeldResponse>, Status> {
         let (caller, message) = split(request)?;
         let subject: Subject = parse::subject(message.subject.clone())?;
         let command = Command::RevokeTokens(subject);
         let done = self.replica.command(&caller, message.meta, command).await?;
-        Ok(Response::new(api::RevokeHeldResponse {
+        Ok(Response::new(v1::RevokeHeldResponse {
             committed: Some(self.replica.committed(&done)),
             may_mint_anew: matches!(done.answer, Answer::MayMintAnew(true)),
         }))
@@ -110,8 +110,8 @@ impl RevocationService for Revocations {
 
     async fn check(
         &self,
-        request: Request<api::CheckRequest>,
-    ) -> Result<Response<api::CheckResponse>, Status> {
+        request: Request<v1::CheckRequest>,
+    ) -> Result<Response<v1::CheckResponse>, Status> {
         let (caller, message) = split(request)?;
         self.replica
             .wait_for_min_revision(&message.min_revision)
@@ -127,8 +127,8 @@ impl RevocationService for Revocations {
     /// enforced. Any node can answer.
     async fn await_enforced(
         &self,
-        request: Request<api::AwaitEnforcedRequest>,
-    ) -> Result<Response<api::AwaitEnforcedResponse>, Status> {
+        request: Request<v1::AwaitEnforcedRequest>,
+    ) -> Result<Response<v1::AwaitEnforcedResponse>, Status> {
         let (caller, message) = split(request)?;
         let began = SystemClock.now().boot;
         let within =
@@ -157,7 +157,7 @@ impl RevocationService for Revocations {
             let passed = SystemClock.now().boot.since(began).unwrap_or_default();
             tokio::time::sleep(within.saturating_sub(passed)).await;
         }
-        Ok(Response::new(api::AwaitEnforcedResponse {
+        Ok(Response::new(v1::AwaitEnforcedResponse {
             consistency_token: message.consistency_token,
             enforcement: Some(
                 self.replica
@@ -167,7 +167,7 @@ impl RevocationService for Revocations {
     }
 
     type CheckStreamStream =
-        Pin<Box<dyn Stream<Item = Result<api::CheckStreamResponse, Status>> + Send>>;
+        Pin<Box<dyn Stream<Item = Result<v1::CheckStreamResponse, Status>> + Send>>;
 
     async fn check_stream(
         &self,
@@ -178,11 +178,11 @@ impl RevocationService for Revocations {
         Ok(Response::new(Box::pin(answers)))
     }
 
-    type WatchStream = Pin<Box<dyn Stream<Item = Result<api::WatchResponse, Status>> + Send>>;
+    type WatchStream = Pin<Box<dyn Stream<Item = Result<v1::WatchResponse, Status>> + Send>>;
 
     async fn watch(
         &self,
-        request: Request<Streaming<api::WatchRequest>>,
+        request: Request<Streaming<v1::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
         let mut announcer = self.member_lists.announcer(&request);
         let (caller, requests) = split(request)?;
@@ -198,14 +198,14 @@ impl RevocationService for Revocations {
 
     async fn list_changes(
         &self,
-        request: Request<api::ListChangesRequest>,
-    ) -> Result<Response<api::ListChangesResponse>, Status> {
+        request: Request<v1::ListChangesRequest>,
+    ) -> Result<Response<v1::ListChangesResponse>, Status> {
         let (caller, message) = split(request)?;
         let page = self
             .feed
             .changes(&caller.identity, &message.since, PAGE_BYTES)
             .await?;
-        Ok(Response::new(api::ListChangesResponse {
+        Ok(Response::new(v1::ListChangesResponse {
             resync: page.resync,
             changes: page.changes.iter().map(watch::change).collect(),
             next: page.next,
@@ -246,12 +246,12 @@ impl Revocations {
     }
 
     /// Describes the signing key `number` for a revocation response; `None` if unknown or expired.
-    fn issuer(&self, number: IssuerNumber) -> Option<api::TokenIssuer> {
+    fn issuer(&self, number: IssuerNumber) -> Option<v1::TokenIssuer> {
         let now = SystemClock.now().wall;
         self.replica.consensus.read_state(|state| {
             let issuer = state.issuer(number)?;
             let node = state.node(issuer.node);
-            Some(api::TokenIssuer {
+            Some(v1::TokenIssuer {
                 number: number.0,
                 node: issuer.node.0,
                 node_name: node.map_or_else(String::new, |node| node.name.to_string()),
@@ -282,20 +282,20 @@ impl Revocations {
         })
     }
 
-    async fn check_facts(&self, message: &api::TokenFacts) -> Result<Checked, Status> {
+    async fn check_facts(&self, message: &v1::TokenFacts) -> Result<Checked, Status> {
         let stated = StatedFacts::parse(message)?;
         self.checker.judge_facts(&stated.facts()).await
     }
 
-    fn checked(&self, judgement: Checked) -> api::CheckResponse {
+    fn checked(&self, judgement: Checked) -> v1::CheckResponse {
         match judgement {
-            CheckOutcome::Valid(_, standing) => api::CheckResponse {
+            CheckOutcome::Valid(_, standing) => v1::CheckResponse {
                 in_force: true,
                 consistency_token: self.replica.token_for(standing.revision),
                 age_ms: u64::try_from(standing.age.as_millis()).unwrap_or(u64::MAX),
                 ..api::CheckResponse::default()
             },
-            CheckOutcome::Refused(reason, message) => api::CheckResponse {
+            CheckOutcome::Refused(reason, message) => v1::CheckResponse {
                 in_force: false,
                 reason: reason.to_owned(),
                 message,

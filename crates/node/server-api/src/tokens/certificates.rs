@@ -17,7 +17,7 @@ use chancery_server_minting::{
     tokens::Minter,
 };
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::api::{self, certificate_service_server::CertificateService};
+use chancery_wire::v1::{self, certificate_service_server::CertificateService};
 use tonic::{Code, Request, Response, Status};
 
 use super::{mint_refusal::mint_refusal, requester};
@@ -38,8 +38,8 @@ pub(crate) struct Certificates {
 impl CertificateService for Certificates {
     async fn issue(
         &self,
-        request: Request<api::IssueCertificateRequest>,
-    ) -> Result<Response<api::IssueCertificateResponse>, Status> {
+        request: Request<v1::IssueCertificateRequest>,
+    ) -> Result<Response<v1::IssueCertificateResponse>, Status> {
         let (caller, message) = split(request)?;
         let requester = requester(&caller, "")?;
         let names: Vec<DnsName> = parse::list("dns_names", &message.dns_names)?;
@@ -71,8 +71,8 @@ impl CertificateService for Certificates {
 
     async fn authorities(
         &self,
-        request: Request<api::AuthoritiesRequest>,
-    ) -> Result<Response<api::AuthoritiesResponse>, Status> {
+        request: Request<v1::AuthoritiesRequest>,
+    ) -> Result<Response<v1::AuthoritiesResponse>, Status> {
         let message = request.into_inner();
         let read = |state: &State| {
             let issuing = state.issuing_cas().filter_map(|ca| {
@@ -80,7 +80,7 @@ impl CertificateService for Certificates {
                 Some(authority(ca, node))
             });
             let settings = state.settings();
-            api::AuthoritiesResponse {
+            v1::AuthoritiesResponse {
                 consistency_token: String::new(),
                 root: (state.workload_root()).map_or_else(Vec::new, |it| it.certificate.to_vec()),
                 root_crl: (state.workload_root()).map_or_else(Vec::new, |it| it.crl.to_vec()),
@@ -96,8 +96,8 @@ impl CertificateService for Certificates {
 
     async fn certify(
         &self,
-        request: Request<api::CertifyRequest>,
-    ) -> Result<Response<api::CertifyResponse>, Status> {
+        request: Request<v1::CertifyRequest>,
+    ) -> Result<Response<v1::CertifyResponse>, Status> {
         let (caller, message) = split(request)?;
         let certified = message.certified.into_iter().map(certified);
         let command = Command::CertifyIssuingCas(WorkloadCertification {
@@ -106,7 +106,7 @@ impl CertificateService for Certificates {
             certificates: certified.collect::<Result<_, _>>()?,
         });
         let committed = self.replica.commit(&caller, message.meta, command).await?;
-        Ok(Response::new(api::CertifyResponse { committed }))
+        Ok(Response::new(v1::CertifyResponse { committed }))
     }
 }
 
@@ -157,8 +157,8 @@ fn answer(
     certificate: Vec<u8>,
     claims: &chancery_credential::Claims,
     ca: &CertifiedCa,
-) -> api::IssueCertificateResponse {
-    api::IssueCertificateResponse {
+) -> v1::IssueCertificateResponse {
+    v1::IssueCertificateResponse {
         chain: vec![certificate, ca.certificate().to_vec()],
         root: ca.root.certificate.to_vec(),
         issued_at: claims.iat,
@@ -167,8 +167,8 @@ fn answer(
     }
 }
 
-fn authority(ca: &IssuingCaRecord, node: &NodeRecord) -> api::IssuingAuthority {
-    api::IssuingAuthority {
+fn authority(ca: &IssuingCaRecord, node: &NodeRecord) -> v1::IssuingAuthority {
+    v1::IssuingAuthority {
         node: ca.node.0,
         node_name: node.name.clone(),
         public_key: ca.key.spki().to_vec(),
@@ -179,7 +179,7 @@ fn authority(ca: &IssuingCaRecord, node: &NodeRecord) -> api::IssuingAuthority {
     }
 }
 
-fn certified(authority: api::CertifiedAuthority) -> Result<IssuingCaCertificate, Status> {
+fn certified(authority: v1::CertifiedAuthority) -> Result<IssuingCaCertificate, Status> {
     let key = PeerPublicKey::from_spki(&authority.public_key)
         .map_err(|error| parse::invalid("certified.public_key", error))?;
     let serial = authority.serial.as_slice().try_into();

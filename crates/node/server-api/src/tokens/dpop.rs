@@ -5,7 +5,7 @@ use chancery_credential::{DpopError, DpopNonce, DpopProof, DpopTarget, KeyId};
 use chancery_server_listener::caller::{refuse, route::TOKEN_PATH};
 use chancery_server_minting::signing_keys::Signer;
 use chancery_server_replica::{Replica, consistency::stale, parse};
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::{Code, Status};
 
 /// The HTTP header that carries a DPoP proof to the token endpoint.
@@ -14,7 +14,7 @@ pub(crate) const HTTP_HEADER: &str = "DPoP";
 const NONCE_S: u64 = 300;
 
 /// Issues the nonce for the client's next DPoP proofs.
-pub(crate) fn nonce(replica: &Replica, signer: &Signer) -> Result<api::NonceResponse, Status> {
+pub(crate) fn nonce(replica: &Replica, signer: &Signer) -> Result<v1::NonceResponse, Status> {
     let issuer = signer.active().ok_or_else(|| {
         refuse(
             Code::Unavailable,
@@ -24,7 +24,7 @@ pub(crate) fn nonce(replica: &Replica, signer: &Signer) -> Result<api::NonceResp
         )
     })?;
     let nonce = DpopNonce::sign(issuer.number, replica.now_s(), &issuer.ed25519);
-    Ok(api::NonceResponse {
+    Ok(v1::NonceResponse {
         nonce: nonce.to_string(),
         url: issuer_url(replica)?,
         // Report the expiry a minute early, so that no proof arrives with an expired nonce.
@@ -94,7 +94,7 @@ fn is_nonce(replica: &Replica, nonce: Option<&str>) -> bool {
 /// must detect replays itself.
 pub(super) fn verify_for_service(
     replica: &Replica,
-    proof: Option<&api::KeyProof>,
+    proof: Option<&v1::KeyProof>,
     token: &str,
 ) -> Result<Option<KeyId>, Status> {
     let Some(message) = proof else {

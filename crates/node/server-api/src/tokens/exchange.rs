@@ -7,7 +7,7 @@ use chancery_server_federation::identity_providers::{MAY_ACT, ProviderToken, Pur
 use chancery_server_listener::caller::{Caller, Refusal, refuse};
 use chancery_server_minting::tokens::{Delegator, SignedIn, TokenRequest};
 use chancery_server_replica::{command::rejected, parse};
-use chancery_wire::{api, cause};
+use chancery_wire::{cause, v1};
 use tonic::{Code, Status};
 
 use super::{
@@ -60,8 +60,8 @@ impl Tokens {
     pub(super) async fn exchange_one(
         &self,
         caller: &Caller,
-        message: api::ExchangeRequest,
-    ) -> Result<api::MintResponse, Status> {
+        message: v1::ExchangeRequest,
+    ) -> Result<v1::MintResponse, Status> {
         let mut request = parse::required("request", message.request)?;
         requester(caller, &request.agent)?;
         self.0
@@ -87,7 +87,7 @@ impl Tokens {
         token: &str,
         proof: Option<&str>,
         wanted: impl FnOnce(SubjectDefaults) -> Result<TokenRequest, Status>,
-    ) -> Result<api::MintResponse, Status> {
+    ) -> Result<v1::MintResponse, Status> {
         let requester = requester(caller, "")?;
         let Ok(unverified) = UnverifiedToken::parse(token) else {
             let shown = self.0.provider_tokens.shown(token, Purpose::Delegation);

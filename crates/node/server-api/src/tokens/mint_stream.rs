@@ -8,7 +8,7 @@ use chancery_server_listener::{
     spawn_abort_on_drop::spawn_abort_on_drop,
 };
 use chancery_server_replica::parse;
-use chancery_wire::api::{self, mint_stream_response::Outcome};
+use chancery_wire::v1::{self, mint_stream_response::Outcome};
 use futures::{
     Stream, StreamExt as _,
     future::{BoxFuture, Either, Ready, join_all, ready},
@@ -44,13 +44,13 @@ impl Tokens {
     pub(super) fn serve_stream(
         self,
         caller: Caller,
-        requests: Streaming<api::MintStreamRequest>,
+        requests: Streaming<v1::MintStreamRequest>,
     ) -> impl Stream<Item = Answer> + Send {
         let (caller, context) = (Arc::new(caller), self.0.clone());
         requests
             .ready_chunks(REQUESTS_PER_PERMIT)
             .flat_map(move |requests| {
-                let waits = |message: &api::MintStreamRequest| {
+                let waits = |message: &v1::MintStreamRequest| {
                     (message.request.as_ref())
                         .is_some_and(|request| !context.replica.has_applied(&request.min_revision))
                 };
@@ -66,7 +66,7 @@ impl Tokens {
     fn serve_batch(
         &self,
         caller: &Arc<Caller>,
-        batch: RequestBatch<api::MintStreamRequest>,
+        batch: RequestBatch<v1::MintStreamRequest>,
     ) -> Answering {
         let RequestBatch { requests, waits } = batch;
         let observation = Observation::begin(&caller.identity, &requests);
@@ -100,7 +100,7 @@ impl Tokens {
     fn sign_batch(
         &self,
         caller: &Caller,
-        requests: Vec<Result<api::MintStreamRequest, Status>>,
+        requests: Vec<Result<v1::MintStreamRequest, Status>>,
         states: Vec<Result<(), Status>>,
         _permit: Permit,
     ) -> SignedBatch {
@@ -145,7 +145,7 @@ impl Tokens {
 
     async fn state_for(
         &self,
-        request: &Result<api::MintStreamRequest, Status>,
+        request: &Result<v1::MintStreamRequest, Status>,
     ) -> Result<(), Status> {
         match request.as_ref().ok().and_then(|it| it.request.as_ref()) {
             Some(request) => {
@@ -163,13 +163,13 @@ impl Tokens {
     fn answer_one(
         &self,
         caller: &Caller,
-        message: api::MintStreamRequest,
+        message: v1::MintStreamRequest,
         state: Result<(), Status>,
         is_listed: &mut bool,
-    ) -> Result<api::MintStreamResponse, Status> {
+    ) -> Result<v1::MintStreamResponse, Status> {
         // Several messages can arrive in one frame, and the caller layer authorizes frames.
         caller.check_still_authorized()?;
-        let mint = |request: api::MintRequest| {
+        let mint = |request: v1::MintRequest| {
             let requester = requester(caller, &request.agent)?;
             let wanted = parse_request(&self.0.replica, &request)?;
             state?;
@@ -186,7 +186,7 @@ impl Tokens {
                 Outcome::Refusal(refusal(&status))
             }
         };
-        Ok(api::MintStreamResponse {
+        Ok(v1::MintStreamResponse {
             sequence: message.sequence,
             outcome: Some(outcome),
             members_version: None,

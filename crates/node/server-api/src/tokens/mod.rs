@@ -30,8 +30,8 @@ use chancery_server_listener::{
 use chancery_server_minting::tokens::{Delegator, MintError, Minter, Requester, TokenRequest};
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::{
-    api::{self, token_service_server::TokenService},
     headers, reasons,
+    v1::{self, token_service_server::TokenService},
 };
 use futures::{Stream, TryStreamExt as _};
 use metrics::{Counter, counter};
@@ -68,7 +68,7 @@ pub(crate) struct TokenContext {
 
 /// A mint response that may have to wait until its record is synced.
 struct Signed {
-    response: api::MintResponse,
+    response: v1::MintResponse,
     is_listed: bool,
 }
 
@@ -84,19 +84,19 @@ async fn synced_in_time(minter: &Minter<SystemClock>, caller: &Caller) -> Result
 impl TokenService for Tokens {
     async fn mint(
         &self,
-        request: Request<api::MintRequest>,
-    ) -> Result<Response<api::MintResponse>, Status> {
+        request: Request<v1::MintRequest>,
+    ) -> Result<Response<v1::MintResponse>, Status> {
         let is_prefetch = request.metadata().contains_key(headers::PREFETCH);
         let (caller, message) = split(request)?;
         counted(self.mint_one(&caller, message, is_prefetch).await).map(Response::new)
     }
 
     type MintStreamStream =
-        Pin<Box<dyn Stream<Item = Result<api::MintStreamResponse, Status>> + Send>>;
+        Pin<Box<dyn Stream<Item = Result<v1::MintStreamResponse, Status>> + Send>>;
 
     async fn mint_stream(
         &self,
-        request: Request<Streaming<api::MintStreamRequest>>,
+        request: Request<Streaming<v1::MintStreamRequest>>,
     ) -> Result<Response<Self::MintStreamStream>, Status> {
         let mut announcer = self.0.member_lists.announcer(&request);
         let (caller, requests) = split(request)?;
@@ -110,31 +110,31 @@ impl TokenService for Tokens {
 
     async fn exchange(
         &self,
-        request: Request<api::ExchangeRequest>,
-    ) -> Result<Response<api::MintResponse>, Status> {
+        request: Request<v1::ExchangeRequest>,
+    ) -> Result<Response<v1::MintResponse>, Status> {
         let (caller, message) = split(request)?;
         counted(self.exchange_one(&caller, message).await).map(Response::new)
     }
 
     async fn nonce(
         &self,
-        _: Request<api::NonceRequest>,
-    ) -> Result<Response<api::NonceResponse>, Status> {
+        _: Request<v1::NonceRequest>,
+    ) -> Result<Response<v1::NonceResponse>, Status> {
         dpop::nonce(&self.0.replica, &self.0.minter.signer).map(Response::new)
     }
 
     async fn redeem(
         &self,
-        request: Request<api::RedeemRequest>,
-    ) -> Result<Response<api::VerifyResponse>, Status> {
+        request: Request<v1::RedeemRequest>,
+    ) -> Result<Response<v1::VerifyResponse>, Status> {
         let (caller, message) = split(request)?;
         self.redeem_one(&caller, message).await.map(Response::new)
     }
 
     async fn verify(
         &self,
-        request: Request<api::VerifyRequest>,
-    ) -> Result<Response<api::VerifyResponse>, Status> {
+        request: Request<v1::VerifyRequest>,
+    ) -> Result<Response<v1::VerifyResponse>, Status> {
         let (caller, message) = split(request)?;
         let audience: Audience = parse::field("audience", &message.audience)?;
         self.0.checker.may_check(&caller, &audience).await?;
@@ -166,9 +166,9 @@ impl Tokens {
     async fn mint_one(
         &self,
         caller: &Caller,
-        message: api::MintRequest,
+        message: v1::MintRequest,
         is_prefetch: bool,
-    ) -> Result<api::MintResponse, Status> {
+    ) -> Result<v1::MintResponse, Status> {
         let requester = Requester {
             is_prefetch,
             ..requester(caller, &message.agent)?
@@ -187,7 +187,7 @@ impl Tokens {
         &self,
         caller: &Caller,
         wanted: &TokenRequest,
-    ) -> Result<api::MintResponse, Status> {
+    ) -> Result<v1::MintResponse, Status> {
         let requester = requester(caller, "")?;
         counted(self.mint_with_permit(caller, requester, wanted, None).await)
     }
@@ -200,7 +200,7 @@ impl Tokens {
         requester: Requester<'_>,
         wanted: &TokenRequest,
         delegator: Option<Delegator<'_>>,
-    ) -> Result<api::MintResponse, Status> {
+    ) -> Result<v1::MintResponse, Status> {
         let turn = self
             .0
             .scheduler
@@ -252,7 +252,7 @@ impl Tokens {
             .minter
             .mint_for(requester, wanted, delegator)
             .map_err(|error| self.mint_refusal(&error))?;
-        let response = api::MintResponse {
+        let response = v1::MintResponse {
             token: minted.token,
             expires_at: minted.expires_at,
             expires_in: u32::try_from(minted.expires_in).unwrap_or(u32::MAX),
@@ -269,18 +269,18 @@ impl Tokens {
     pub(crate) fn verified(
         &self,
         judgement: checker::CheckOutcome<Arc<SignedToken>>,
-    ) -> api::VerifyResponse {
+    ) -> v1::VerifyResponse {
         let current = self.0.replica.consensus.view().revision();
         match judgement {
-            checker::CheckOutcome::Valid(token, standing) => api::VerifyResponse {
-                verdict: api::verify_response::Verdict::Valid.into(),
+            checker::CheckOutcome::Valid(token, standing) => v1::VerifyResponse {
+                verdict: v1::verify_response::Verdict::Valid.into(),
                 claims: Some(checker::claims(token.claims(), token.key_id().to_string())),
                 consistency_token: self.0.replica.token_for(standing.revision),
                 age_ms: u64::try_from(standing.age.as_millis()).unwrap_or(u64::MAX),
                 ..api::VerifyResponse::default()
             },
-            checker::CheckOutcome::Refused(reason, message) => api::VerifyResponse {
-                verdict: api::verify_response::Verdict::Refused.into(),
+            checker::CheckOutcome::Refused(reason, message) => v1::VerifyResponse {
+                verdict: v1::verify_response::Verdict::Refused.into(),
                 reason: reason.to_owned(),
                 message,
                 consistency_token: self.0.replica.token_for(current),
@@ -291,7 +291,7 @@ impl Tokens {
     }
 }
 
-fn counted(minted: Result<api::MintResponse, Status>) -> Result<api::MintResponse, Status> {
+fn counted(minted: Result<v1::MintResponse, Status>) -> Result<v1::MintResponse, Status> {
     match &minted {
         Ok(_) => MINTS.increment(1),
         Err(status) => count_refusal(status),

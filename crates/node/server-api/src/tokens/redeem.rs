@@ -8,7 +8,7 @@ use chancery_revocation::{Possession, SignedToken};
 use chancery_server_listener::caller::{Caller, refuse};
 use chancery_server_minting::tokens::Redeemed;
 use chancery_server_replica::parse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::{Code, Status};
 
 use super::{Tokens, certificate, dpop, restrictions::transaction};
@@ -21,8 +21,8 @@ impl Tokens {
     pub(super) async fn redeem_one(
         &self,
         caller: &Caller,
-        message: api::RedeemRequest,
-    ) -> Result<api::VerifyResponse, Status> {
+        message: v1::RedeemRequest,
+    ) -> Result<v1::VerifyResponse, Status> {
         let audience: Audience = parse::field("audience", &message.audience)?;
         self.0.checker.may_check(caller, &audience).await?;
         let read = |message| transaction("transaction", message);

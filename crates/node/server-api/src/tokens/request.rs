@@ -3,7 +3,7 @@
 use chancery_credential::{Algorithm, Restrictions, Scopes};
 use chancery_server_minting::tokens::TokenRequest;
 use chancery_server_replica::{Replica, parse};
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 use super::{
@@ -14,7 +14,7 @@ use super::{
 /// Parses a `MintRequest`, and verifies its DPoP proof if it has one.
 pub(crate) fn parse_request(
     replica: &Replica,
-    message: &api::MintRequest,
+    message: &v1::MintRequest,
 ) -> Result<TokenRequest, Status> {
     if !message.limited_audience.is_empty() && message.limited_audience != audience_in(message) {
         let why =
@@ -78,7 +78,7 @@ pub(crate) fn parse_request(
 }
 
 /// The audience that a request names, in either field.
-pub(super) fn audience_in(message: &api::MintRequest) -> &str {
+pub(super) fn audience_in(message: &v1::MintRequest) -> &str {
     match message.audience.as_str() {
         "" => &message.limited_audience,
         audience => audience,

@@ -2,17 +2,14 @@
 
 use chancery_credential::{ArgumentLimit, ArgumentValues, ToolCalls, Transaction};
 use chancery_server_replica::parse;
-use chancery_wire::api;
+use chancery_wire::v1;
 use tonic::Status;
 
 /// Reads the tool calls in the field `name`.
-pub(crate) fn tool_calls(
-    name: &str,
-    messages: &[api::ToolCalls],
-) -> Result<Vec<ToolCalls>, Status> {
-    let read = |(position, message): (usize, &api::ToolCalls)| {
+pub(crate) fn tool_calls(name: &str, messages: &[v1::ToolCalls]) -> Result<Vec<ToolCalls>, Status> {
+    let read = |(position, message): (usize, &v1::ToolCalls)| {
         let at = |field: &str| format!("{name}[{position}].{field}");
-        let has_both = |limit: &api::ArgumentLimit| {
+        let has_both = |limit: &v1::ArgumentLimit| {
             !limit.one_of.is_empty() && (limit.minimum, limit.maximum) != (0, 0)
         };
         if message.arguments.iter().any(has_both) {
@@ -41,7 +38,7 @@ pub(crate) fn tool_calls(
     messages.iter().enumerate().map(read).collect()
 }
 
-fn argument(message: &api::ArgumentLimit) -> ArgumentLimit {
+fn argument(message: &v1::ArgumentLimit) -> ArgumentLimit {
     ArgumentLimit {
         name: message.name.clone(),
         values: match &*message.one_of {
@@ -51,7 +48,7 @@ fn argument(message: &api::ArgumentLimit) -> ArgumentLimit {
     }
 }
 
-pub(crate) fn tool_calls_message(calls: &ToolCalls) -> api::ToolCalls {
+pub(crate) fn tool_calls_message(calls: &ToolCalls) -> v1::ToolCalls {
     let ToolCalls {
         tool,
         actions,
@@ -63,14 +60,14 @@ pub(crate) fn tool_calls_message(calls: &ToolCalls) -> api::ToolCalls {
             ArgumentValues::OneOf(values) => (values.clone(), 0, 0),
             ArgumentValues::Between(least, most) => (Vec::new(), *least, *most),
         };
-        api::ArgumentLimit {
+        v1::ArgumentLimit {
             name: limit.name.clone(),
             one_of,
             minimum,
             maximum,
         }
     };
-    api::ToolCalls {
+    v1::ToolCalls {
         tool: tool.to_string(),
         actions: actions.iter().map(ToString::to_string).collect(),
         locations: locations.iter().map(ToString::to_string).collect(),
@@ -80,7 +77,7 @@ pub(crate) fn tool_calls_message(calls: &ToolCalls) -> api::ToolCalls {
 
 /// Parses the method, target and body hash that a transaction token is bound to. `name` is the
 /// field's name for errors.
-pub(crate) fn transaction(name: &str, message: api::Transaction) -> Result<Transaction, Status> {
+pub(crate) fn transaction(name: &str, message: v1::Transaction) -> Result<Transaction, Status> {
     let body = <[u8; 32]>::try_from(&*message.body_sha256);
     let transaction = Transaction {
         method: message.method,
@@ -98,8 +95,8 @@ pub(crate) fn transaction(name: &str, message: api::Transaction) -> Result<Trans
     Ok(transaction)
 }
 
-pub(crate) fn transaction_message(transaction: &Transaction) -> api::Transaction {
-    api::Transaction {
+pub(crate) fn transaction_message(transaction: &Transaction) -> v1::Transaction {
+    v1::Transaction {
         method: transaction.method.clone(),
         target: transaction.target.clone(),
         body_sha256: transaction.body_sha256.to_vec(),

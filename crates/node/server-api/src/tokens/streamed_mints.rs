@@ -6,7 +6,7 @@ use chancery_server_listener::{
     caller::{Identity, record_duration},
     spans::StreamedRequest,
 };
-use chancery_wire::api::{MintStreamRequest, MintStreamResponse, mint_stream_response::Outcome};
+use chancery_wire::v1::{MintStreamRequest, MintStreamResponse, mint_stream_response::Outcome};
 use tonic::{Code, Status};
 
 const MINT_STREAM: &str = "/chancery.v1.TokenService/MintStream";

@@ -22,7 +22,7 @@ use std::{collections::VecDeque, future::Future, sync::Arc};
 use chancery_authority::ViewCursor;
 use chancery_credential::Revision;
 use chancery_revocation::Change;
-use chancery_wire::api::watch_response::Event;
+use chancery_wire::v1::watch_response::Event;
 use tonic::Status;
 
 use super::snapshot::Part;

@@ -17,7 +17,7 @@ use chancery_credential::Revision;
 use chancery_machine::SystemClock;
 use chancery_revocation::{BootTime, Serving};
 use chancery_server_listener::caller::{QuotaKey, refuse};
-use chancery_wire::api::{self, watch_response::Event};
+use chancery_wire::v1::{self, watch_response::Event};
 use tokio::{sync::watch, time::Sleep};
 use tonic::{Code, Status, Streaming};
 
@@ -42,7 +42,7 @@ pub(super) struct VerifierSession {
     pings: Pings,
     settings: watch::Receiver<()>,
     /// The terms that were sent last.
-    terms: api::Terms,
+    terms: v1::Terms,
     /// The settings may have changed since `terms` were read.
     may_be_outdated: bool,
     row: Option<RowId>,
@@ -76,8 +76,8 @@ impl VerifierSession {
         context: Arc<RevocationFeed>,
         watcher: QuotaKey,
         requested_ms: u64,
-        requests: Streaming<api::WatchRequest>,
-    ) -> Result<(Self, api::WatchResponse), Status> {
+        requests: Streaming<v1::WatchRequest>,
+    ) -> Result<(Self, v1::WatchResponse), Status> {
         let consensus = &context.replica.consensus;
         let watcher = Watcher {
             is_gateway: consensus.read_state(|state| is_gateway(state, &watcher)),
@@ -86,7 +86,7 @@ impl VerifierSession {
         // Subscribed before the settings are read, so that no change between the two is missed.
         let settings = context.subscriptions.settings_changed();
         let terms = terms(&context, requested_ms, watcher.is_gateway)?;
-        let response = api::WatchResponse {
+        let response = v1::WatchResponse {
             event: Some(Event::Terms(terms.clone())),
             ..api::WatchResponse::default()
         };
@@ -144,7 +144,7 @@ impl VerifierSession {
     }
 
     /// The terms, if they differ from those that were sent last.
-    fn new_terms(&mut self) -> Result<Option<api::Terms>, Status> {
+    fn new_terms(&mut self) -> Result<Option<v1::Terms>, Status> {
         if !self.may_be_outdated && !self.settings.has_changed().unwrap_or(false) {
             return Ok(None);
         }
@@ -152,7 +152,7 @@ impl VerifierSession {
         self.settings.mark_unchanged();
         let mut terms = terms(&self.context, self.requested_ms, self.watcher.is_gateway)?;
         let token = std::mem::take(&mut terms.consistency_token);
-        let is_same = api::Terms {
+        let is_same = v1::Terms {
             consistency_token: self.terms.consistency_token.clone(),
             ..terms.clone()
         } == self.terms;
@@ -164,7 +164,7 @@ impl VerifierSession {
         Ok(Some(terms))
     }
 
-    fn receive(&mut self, ping: api::Ping) -> Result<(), Status> {
+    fn receive(&mut self, ping: v1::Ping) -> Result<(), Status> {
         let received = SystemClock::boot();
         let applied = Revision(ping.revision);
         if applied < self.applied {
@@ -220,12 +220,12 @@ impl VerifierSession {
     }
 
     /// Answers the pending ping, unless the state that it is answered from is no longer fresh.
-    fn pong(&mut self) -> Option<api::Pong> {
+    fn pong(&mut self) -> Option<v1::Pong> {
         let pending = self.pending.as_mut()?;
         let answer = pending.answer.take()?;
         let current = answer.from.finish(&SystemClock).ok()?;
         let age_us = current.age.as_nanos().div_ceil(1_000);
-        let pong = api::Pong {
+        let pong = v1::Pong {
             sent: pending.sent,
             revision: current.revision.0,
             age_us: u64::try_from(age_us).unwrap_or(u64::MAX),
@@ -240,13 +240,13 @@ impl VerifierSession {
 /// The pings of a watcher: all that it sends after its first message.
 struct Pings {
     /// `None` once the watcher has ended its side of the stream.
-    requests: Option<Streaming<api::WatchRequest>>,
+    requests: Option<Streaming<v1::WatchRequest>>,
     /// No ping is read before this has passed.
     pause: Option<Pin<Box<Sleep>>>,
 }
 
 impl Pings {
-    const fn new(requests: Streaming<api::WatchRequest>) -> Self {
+    const fn new(requests: Streaming<v1::WatchRequest>) -> Self {
         Self {
             requests: Some(requests),
             pause: None,
@@ -259,7 +259,7 @@ impl Pings {
 
     /// The next ping, or the error that ended the requests. Can be dropped while it waits, and no
     /// ping is lost.
-    async fn next(&mut self) -> Result<api::Ping, Status> {
+    async fn next(&mut self) -> Result<v1::Ping, Status> {
         if let Some(pause) = &mut self.pause {
             pause.await;
             self.pause = None;
@@ -277,7 +277,7 @@ impl Pings {
     }
 }
 
-fn ping(request: api::WatchRequest) -> Result<api::Ping, Status> {
+fn ping(request: v1::WatchRequest) -> Result<v1::Ping, Status> {
     if request.max_age_ms != 0 || !request.since.is_empty() {
         let why = "only the first message of a watch may set these fields";
         return Err(parse::invalid("max_age_ms, since", why));
@@ -316,9 +316,9 @@ fn terms(
     context: &RevocationFeed,
     requested_ms: u64,
     is_gateway: bool,
-) -> Result<api::Terms, Status> {
+) -> Result<v1::Terms, Status> {
     let settings = settings(context)?;
-    Ok(api::Terms {
+    Ok(v1::Terms {
         max_age_ms: granted(&settings, requested_ms, is_gateway),
         rho_percent: u32::try_from(settings.rho_percent).unwrap_or(u32::MAX),
         leeway_s: settings.leeway_s,
@@ -364,20 +364,20 @@ mod tests {
 
     #[test]
     fn watch_messages_after_the_first_must_contain_only_a_ping() {
-        let sent = api::Ping {
+        let sent = v1::Ping {
             sent: 5,
             revision: 7,
         };
-        let request = api::WatchRequest {
+        let request = v1::WatchRequest {
             ping: Some(sent),
             ..api::WatchRequest::default()
         };
         assert_eq!(ping(request.clone()).expect("a ping"), sent);
-        let begins_again = api::WatchRequest {
+        let begins_again = v1::WatchRequest {
             since: "x".to_owned(),
             ..request
         };
-        let nothing = api::WatchRequest::default();
+        let nothing = v1::WatchRequest::default();
         for wrong in [begins_again, nothing] {
             let refused = ping(wrong).expect_err("it is no ping");
             assert_eq!(refused.code(), Code::InvalidArgument);

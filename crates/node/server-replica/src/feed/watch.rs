@@ -9,7 +9,7 @@ use chancery_server_listener::{
     caller::{Identity, QuotaKey, refuse},
     spawn_abort_on_drop::spawn_abort_on_drop,
 };
-use chancery_wire::api;
+use chancery_wire::v1;
 use futures::{Stream, StreamExt, stream};
 use tonic::{Code, Status, Streaming};
 
@@ -29,7 +29,7 @@ impl RevocationFeed {
     pub async fn watch(
         self: &Arc<Self>,
         watcher: &Identity,
-        mut requests: Streaming<api::WatchRequest>,
+        mut requests: Streaming<v1::WatchRequest>,
     ) -> Result<Responses, Status> {
         let first = first(&mut requests).await?;
         check_max_age(self, first.max_age_ms)?;
@@ -39,7 +39,7 @@ impl RevocationFeed {
 }
 
 /// The message that a watch begins with.
-async fn first(requests: &mut Streaming<api::WatchRequest>) -> Result<api::WatchRequest, Status> {
+async fn first(requests: &mut Streaming<v1::WatchRequest>) -> Result<v1::WatchRequest, Status> {
     let first = parse::required("max_age_ms, since", requests.message().await?)?;
     match first.ping {
         None => Ok(first),
@@ -83,7 +83,7 @@ async fn since(
     Ok(Some(token.revision))
 }
 
-type Responses = Pin<Box<dyn Stream<Item = Result<api::WatchResponse, Status>> + Send>>;
+type Responses = Pin<Box<dyn Stream<Item = Result<v1::WatchResponse, Status>> + Send>>;
 
 /// Everything that a watcher is sent: the terms that apply to it; then what it missed, if those
 /// changes are still kept, or else a snapshot; then every change, and the answers to its pings. A
@@ -94,7 +94,7 @@ fn responses(
     watcher: &Identity,
     max_age_ms: u64,
     since: Option<Revision>,
-    requests: Streaming<api::WatchRequest>,
+    requests: Streaming<v1::WatchRequest>,
 ) -> Result<Responses, Status> {
     let kept = since.filter(|since| context.recent.after(*since, *since, 0).is_some());
     let ((), current) = context.replica.read(|| ())?;
@@ -194,14 +194,14 @@ fn resync() -> Status {
     )
 }
 
-fn response(context: &RevocationFeed, update: Update) -> api::WatchResponse {
-    use api::watch_response::Event;
+fn response(context: &RevocationFeed, update: Update) -> v1::WatchResponse {
+    use v1::watch_response::Event;
     let event = match update {
-        Update::SnapshotPart(changes) => Event::Snapshot(api::ViewSnapshot {
+        Update::SnapshotPart(changes) => Event::Snapshot(v1::ViewSnapshot {
             changes: changes.iter().map(change).collect(),
             ..api::ViewSnapshot::default()
         }),
-        Update::SnapshotEnd(revision) => Event::Snapshot(api::ViewSnapshot {
+        Update::SnapshotEnd(revision) => Event::Snapshot(v1::ViewSnapshot {
             changes: Vec::new(),
             last: true,
             revision: revision.0,
@@ -211,7 +211,7 @@ fn response(context: &RevocationFeed, update: Update) -> api::WatchResponse {
             previous,
             revision,
             changes,
-        } => Event::Delta(api::ViewDelta {
+        } => Event::Delta(v1::ViewDelta {
             previous: previous.0,
             revision: revision.0,
             changes: changes.iter().map(change).collect(),
@@ -219,15 +219,15 @@ fn response(context: &RevocationFeed, update: Update) -> api::WatchResponse {
         }),
         Update::Event(event) => event,
     };
-    api::WatchResponse {
+    v1::WatchResponse {
         event: Some(event),
         policy: Some(context.subscriptions.policy_revisions()),
         members_version: None,
     }
 }
 
-pub fn change(change: &Change) -> api::ViewChange {
-    use api::view_change::Change as Wire;
+pub fn change(change: &Change) -> v1::ViewChange {
+    use v1::view_change::Change as Wire;
     let wire = match change {
         Change::IssuerOpened {
             number,
@@ -235,7 +235,7 @@ pub fn change(change: &Change) -> api::ViewChange {
             epoch,
             opened_at,
             keys,
-        } => Wire::IssuerOpened(api::IssuerOpened {
+        } => Wire::IssuerOpened(v1::IssuerOpened {
             number: number.0,
             node: node.0,
             epoch: epoch.0,
@@ -245,13 +245,13 @@ pub fn change(change: &Change) -> api::ViewChange {
                 .p256
                 .map_or_else(Vec::new, |key| key.as_bytes().to_vec()),
         }),
-        Change::IssuerRetired { number, retired_at } => Wire::IssuerRetired(api::IssuerRetired {
+        Change::IssuerRetired { number, retired_at } => Wire::IssuerRetired(v1::IssuerRetired {
             number: number.0,
             retired_at: retired_at.0,
         }),
         Change::IssuerExpired(number) => Wire::IssuerExpired(number.0),
         Change::IssuerRevoked(number) => Wire::IssuerRevoked(number.0),
-        Change::Watermark { subject, revision } => Wire::Watermark(api::Watermark {
+        Change::Watermark { subject, revision } => Wire::Watermark(v1::Watermark {
             subject: Some(wire_subject(subject)),
             revision: revision.0,
         }),
@@ -259,12 +259,12 @@ pub fn change(change: &Change) -> api::ViewChange {
         Change::Floor(revision) => Wire::Floor(revision.0),
         Change::Time(seconds) => Wire::Time(*seconds),
     };
-    api::ViewChange { change: Some(wire) }
+    v1::ViewChange { change: Some(wire) }
 }
 
-pub fn wire_subject(subject: &Subject) -> api::Subject {
-    use api::subject::Subject as Wire;
-    api::Subject {
+pub fn wire_subject(subject: &Subject) -> v1::Subject {
+    use v1::subject::Subject as Wire;
+    v1::Subject {
         subject: Some(match subject {
             Subject::Agent(id) => Wire::Agent(id.to_string()),
             Subject::Owner(name) => Wire::Owner(name.to_string()),

@@ -1,6 +1,6 @@
 //! Adds grants to an agent, and registers it if it is new.
 
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, reasons, v1};
 use chancery_connection::rule_from_message;
 use chancery_credential::{ToolCalls, is_provider_operation};
 
@@ -34,7 +34,7 @@ pub enum IfNew<'a> {
 }
 
 pub struct Allowed {
-    pub agent: api::Agent,
+    pub agent: v1::Agent,
     pub is_new: bool,
 }
 
@@ -63,10 +63,10 @@ impl Allow<'_> {
     async fn extend(
         &self,
         client: &Client,
-        previous: api::Agent,
-        grants: &[api::Grant],
+        previous: v1::Agent,
+        grants: &[v1::Grant],
         notes: &dyn Reporter,
-    ) -> Result<api::Agent, Failure> {
+    ) -> Result<v1::Agent, Failure> {
         let mut spec = previous.spec.clone().unwrap_or_default();
         check_effective(self.agent, &spec.grants, grants)?;
         grants.iter().for_each(|grant| add(&mut spec.grants, grant));
@@ -85,10 +85,10 @@ pub async fn register(
     client: &Client,
     id: &str,
     owner: Option<&str>,
-    grants: Vec<api::Grant>,
+    grants: Vec<v1::Grant>,
     reason: &str,
     notes: &dyn Reporter,
-) -> Result<api::Agent, Failure> {
+) -> Result<v1::Agent, Failure> {
     let name = match owner {
         Some(owner) => owner.to_owned(),
         None => own_name(client).await?,
@@ -101,8 +101,8 @@ pub async fn register(
         notes.warn(Warning::NewOwner, &text);
     }
     let write = WriteRequest::step(reason)?;
-    let request = api::RegisterRequest {
-        agent: Some(api::AgentSpec {
+    let request = v1::RegisterRequest {
+        agent: Some(v1::AgentSpec {
             id: id.to_owned(),
             owners: vec![name],
             grants,
@@ -116,7 +116,7 @@ pub async fn register(
 
 /// Fails if a grant in `held` is broader than a grant in `added`, because the added grant's
 /// conditions would then have no effect.
-fn check_effective(holder: &str, held: &[api::Grant], added: &[api::Grant]) -> Result<(), Failure> {
+fn check_effective(holder: &str, held: &[v1::Grant], added: &[v1::Grant]) -> Result<(), Failure> {
     let Some(wider) = added.iter().find_map(|new| wider(held, new)) else {
         return Ok(());
     };
@@ -133,7 +133,7 @@ fn check_effective(holder: &str, held: &[api::Grant], added: &[api::Grant]) -> R
 
 /// Warns about likely mistakes in the `added` grants, such as limits that a broader grant bypasses.
 /// `all` is the full list of grants that the agent or grant set will have.
-pub fn warn_of_mistakes(all: &[api::Grant], added: &[api::Grant], notes: &dyn Reporter) {
+pub fn warn_of_mistakes(all: &[v1::Grant], added: &[v1::Grant], notes: &dyn Reporter) {
     for (new, broader) in added.iter().filter_map(|it| Some((it, wider(all, it)?))) {
         let [new, broader] = [new, broader].map(|it| GrantView::from(it.clone()));
         let text = format!(
@@ -171,8 +171,8 @@ pub fn warn_of_mistakes(all: &[api::Grant], added: &[api::Grant], notes: &dyn Re
 /// Compares the added grants with the agent's others, including those of its grant sets.
 async fn warn_of_bypassed_approvals(
     client: &Client,
-    agent: &api::Agent,
-    added: &[api::Grant],
+    agent: &v1::Agent,
+    added: &[v1::Grant],
     notes: &dyn Reporter,
 ) {
     let Some(spec) = agent
@@ -190,7 +190,7 @@ async fn warn_of_bypassed_approvals(
     {
         bypassed_approvals::warn_within(&[old.clone(), new.clone()], notes);
     }
-    let with_added = api::AgentSpec {
+    let with_added = v1::AgentSpec {
         grants: added.to_vec(),
         ..spec.clone()
     };
@@ -199,7 +199,7 @@ async fn warn_of_bypassed_approvals(
 
 /// Adds `bearer` to a grant for an `http://` audience, because a service without TLS cannot check
 /// certificate-bound tokens.
-pub fn granted(grant: &Grant) -> api::Grant {
+pub fn granted(grant: &Grant) -> v1::Grant {
     let mut grant = grant.0.clone();
     grant.bearer |= audience(&grant).starts_with("http://");
     grant
@@ -207,14 +207,14 @@ pub fn granted(grant: &Grant) -> api::Grant {
 
 /// Finds an existing grant that covers `new` with fewer conditions, which would make the new
 /// conditions ineffective.
-fn wider<'a>(grants: &'a [api::Grant], new: &api::Grant) -> Option<&'a api::Grant> {
+fn wider<'a>(grants: &'a [v1::Grant], new: &v1::Grant) -> Option<&'a v1::Grant> {
     let end = |until: u64| if until == 0 { u64::MAX } else { until };
-    let depth = |grant: &api::Grant| grant.depth.unwrap_or(u32::MAX);
+    let depth = |grant: &v1::Grant| grant.depth.unwrap_or(u32::MAX);
     // A grant without rules allows nothing at a connection.
-    let allows_all = |grant: &api::Grant| {
+    let allows_all = |grant: &v1::Grant| {
         grant.tool_calls.is_empty() && (connection_of(new).is_none() || !new.scopes.is_empty())
     };
-    let covers = |grant: &&api::Grant| {
+    let covers = |grant: &&v1::Grant| {
         audience(grant) == audience(new)
             && new.scopes.iter().all(|scope| grant.scopes.contains(scope))
             && grant.from <= new.from
@@ -222,7 +222,7 @@ fn wider<'a>(grants: &'a [api::Grant], new: &api::Grant) -> Option<&'a api::Gran
             && depth(grant) >= depth(new)
             && (allows_all(grant) || grant.tool_calls == new.tool_calls)
     };
-    let has_fewer = |grant: &&api::Grant| {
+    let has_fewer = |grant: &&v1::Grant| {
         (
             grant.from,
             end(grant.until),
@@ -237,7 +237,7 @@ fn wider<'a>(grants: &'a [api::Grant], new: &api::Grant) -> Option<&'a api::Gran
 
 /// Whether `broad` has a path rule, or a wider rule, beside which the argument limits of `limited`
 /// may have no effect.
-fn may_bypass_limits(broad: &api::Grant, limited: &api::Grant) -> bool {
+fn may_bypass_limits(broad: &v1::Grant, limited: &v1::Grant) -> bool {
     let [wide, narrow] = [broad, limited]
         .map(|it| Vec::from_iter(it.tool_calls.iter().filter_map(rule_from_message)));
     let is_bypassed = |narrow: &ToolCalls| {
@@ -259,11 +259,11 @@ fn may_bypass_limits(broad: &api::Grant, limited: &api::Grant) -> bool {
 
 /// Adds a grant, merging its scopes into a grant with the same audience and conditions, so that one
 /// token can carry them all. A grant that differs only by a later expiry extends the existing one.
-fn add(grants: &mut Vec<api::Grant>, new: &api::Grant) {
+fn add(grants: &mut Vec<v1::Grant>, new: &v1::Grant) {
     let prolonged = grants.iter_mut().find(|grant| {
         let until = grant.until;
         **grant
-            == api::Grant {
+            == v1::Grant {
                 until,
                 ..new.clone()
             }
@@ -275,10 +275,10 @@ fn add(grants: &mut Vec<api::Grant>, new: &api::Grant) {
         };
         return;
     }
-    let of_same = |grant: &&mut api::Grant| {
+    let of_same = |grant: &&mut v1::Grant| {
         let scopes = grant.scopes.clone();
         **grant
-            == api::Grant {
+            == v1::Grant {
                 scopes,
                 ..new.clone()
             }

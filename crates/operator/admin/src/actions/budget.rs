@@ -3,7 +3,7 @@
 use chancery_budget::{ALL_CONNECTIONS, Unit};
 use chancery_client::{
     Client,
-    api::{self, budget_key::Subject},
+    v1::{self, budget_key::Subject},
 };
 use chancery_connection::api_kind;
 
@@ -21,12 +21,12 @@ use crate::{
 /// A change to one budget.
 pub struct SetBudget {
     /// Identifies the budget. If its subject is an agent, it must be given as a full SPIFFE ID.
-    pub key: api::BudgetKey,
+    pub key: v1::BudgetKey,
     /// `None` removes the budget.
     pub limit: Option<u64>,
     /// The rule for how much of the budget a model call reserves in advance. `None` keeps the
     /// budget's current rule.
-    pub rule: Option<api::ReservationRule>,
+    pub rule: Option<v1::ReservationRule>,
     /// Whether the subject is a person. People are not in the registry, so this skips the warning
     /// about an unregistered subject.
     pub is_person: bool,
@@ -92,11 +92,11 @@ impl SetBudget {
     }
 }
 
-async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool, Failure> {
+async fn has_known_subject(client: &Client, key: &v1::BudgetKey) -> Result<bool, Failure> {
     match &key.subject {
         Some(Subject::Agent(id)) => agent::exists(client, id).await,
         Some(Subject::Owner(name)) => {
-            let owners = pages::all(client, api::ListOwnersRequest::default()).await?;
+            let owners = pages::all(client, v1::ListOwnersRequest::default()).await?;
             Ok(owners.iter().any(|it| it.name == *name))
         }
         subject => Ok(subject.is_some()),
@@ -109,8 +109,8 @@ async fn has_known_subject(client: &Client, key: &api::BudgetKey) -> Result<bool
 /// - The budget is for all model APIs, so it does not cover that connection.
 /// - The budget limits that connection's tokens, so it refuses calls whose usage cannot be counted.
 pub fn coverage_warning<'a>(
-    key: &api::BudgetKey,
-    connections: impl Iterator<Item = &'a api::ConnectionSpec>,
+    key: &v1::BudgetKey,
+    connections: impl Iterator<Item = &'a v1::ConnectionSpec>,
     has_prices: impl Fn(&str) -> bool,
 ) -> Option<(Warning, String)> {
     let mut others = connections.filter(|it| !api_kind(it).is_model_api() && !has_prices(&it.name));

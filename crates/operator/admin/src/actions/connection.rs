@@ -1,6 +1,6 @@
 //! Adds or replaces a connection: seals its secret or tokens, sends it, and waits for the gateways.
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::{PublicSealingKey, audience, is_plain_http};
 use serde::Serialize;
 
@@ -25,21 +25,21 @@ pub trait Credential {
     async fn seal(
         &mut self,
         change: &Change<'_>,
-        spec: &mut api::ConnectionSpec,
+        spec: &mut v1::ConnectionSpec,
         key: &PublicSealingKey,
-    ) -> Result<api::SealedSecret, Failure>;
+    ) -> Result<v1::SealedSecret, Failure>;
 
     /// Called to clean up if the request to store the credential failed, or its outcome is unknown.
-    async fn after_failure(&self, _: &Failure, _: &api::ConnectionSpec) {}
+    async fn after_failure(&self, _: &Failure, _: &v1::ConnectionSpec) {}
 }
 
 impl Credential for SecretInput {
     async fn seal(
         &mut self,
         change: &Change<'_>,
-        spec: &mut api::ConnectionSpec,
+        spec: &mut v1::ConnectionSpec,
         key: &PublicSealingKey,
-    ) -> Result<api::SealedSecret, Failure> {
+    ) -> Result<v1::SealedSecret, Failure> {
         self.seal_for(key, &change.registry.trust_domain, spec, change.notes)
     }
 }
@@ -92,7 +92,7 @@ impl<'a> Change<'a> {
     /// retry.
     pub async fn add(
         &self,
-        spec: &api::ConnectionSpec,
+        spec: &v1::ConnectionSpec,
         key: Option<PublicSealingKey>,
         credential: impl Credential,
         replaces: bool,
@@ -138,7 +138,7 @@ impl<'a> Change<'a> {
     /// Seals the secret if there is a key, sends the connection, and waits for the gateways.
     pub async fn put(
         &self,
-        spec: &api::ConnectionSpec,
+        spec: &v1::ConnectionSpec,
         key: Option<PublicSealingKey>,
         mut credential: impl Credential,
         replaces: bool,
@@ -156,7 +156,7 @@ impl<'a> Change<'a> {
         let previous = self.registry.find(&spec.name).filter(|_| replaces);
         // Request IDs expire, so this one is generated after prompting for the secret.
         let write = self.write.request()?;
-        let request = api::PutConnectionRequest {
+        let request = v1::PutConnectionRequest {
             spec: Some(spec.clone()),
             secret,
             replaces_revision: previous.map_or(0, |it| it.changed_revision),
@@ -220,8 +220,8 @@ pub async fn await_setting(
 
 /// Reports the settings that a replacement changes, because omitted options are not carried over.
 fn note_differences(
-    previous: &api::ConnectionSpec,
-    spec: &api::ConnectionSpec,
+    previous: &v1::ConnectionSpec,
+    spec: &v1::ConnectionSpec,
     notes: &dyn Reporter,
 ) {
     if let Some(consequence) = lost_coverage(previous, spec) {

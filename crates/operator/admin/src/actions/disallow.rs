@@ -1,6 +1,6 @@
 //! Removes some of an agent's grants, rules or scopes.
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 
 use crate::{
     Failure, Reporter, Warning,
@@ -14,7 +14,7 @@ use crate::{
 pub struct Disallow<'a> {
     agent: &'a str,
     grants: &'a [String],
-    named: Vec<api::Grant>,
+    named: Vec<v1::Grant>,
     keeps_tokens: bool,
 }
 
@@ -35,7 +35,7 @@ impl<'a> Disallow<'a> {
         client: &Client,
         write: &WriteRequest,
         notes: &dyn Reporter,
-    ) -> Result<api::UpdateResponse, Failure> {
+    ) -> Result<v1::UpdateResponse, Failure> {
         let agent = get_agent(client, self.agent, String::new()).await?;
         let mut spec = agent
             .spec
@@ -74,9 +74,9 @@ impl<'a> Disallow<'a> {
 }
 
 /// A grant, or an audience alone.
-fn selector(text: &str) -> Result<api::Grant, Failure> {
+fn selector(text: &str) -> Result<v1::Grant, Failure> {
     match text.split_ascii_whitespace().count() {
-        1 => Ok(api::Grant {
+        1 => Ok(v1::Grant {
             audience: text.trim().to_owned(),
             ..api::Grant::default()
         }),
@@ -84,7 +84,7 @@ fn selector(text: &str) -> Result<api::Grant, Failure> {
     }
 }
 
-fn listed<'a>(grants: impl Iterator<Item = &'a api::Grant>) -> String {
+fn listed<'a>(grants: impl Iterator<Item = &'a v1::Grant>) -> String {
     let texts = Vec::from_iter(grants.map(|it| format!("'{}'", GrantView::from(it.clone()))));
     if texts.is_empty() {
         "none".to_owned()
@@ -94,10 +94,10 @@ fn listed<'a>(grants: impl Iterator<Item = &'a api::Grant>) -> String {
 }
 
 /// Removes what `named` names, and returns whether all of it was found.
-fn remove(grants: &mut Vec<api::Grant>, mut named: api::Grant) -> bool {
+fn remove(grants: &mut Vec<v1::Grant>, mut named: v1::Grant) -> bool {
     named.tool_calls = named.tool_calls.iter().map(sorted).collect();
-    let options = |it: &api::Grant| (it.max_ttl_seconds, it.from, it.until, it.depth);
-    let has_options = options(&named) != options(&api::Grant::default());
+    let options = |it: &v1::Grant| (it.max_ttl_seconds, it.from, it.until, it.depth);
+    let has_options = options(&named) != options(&v1::Grant::default());
     // At a service, rules are conditions on the scopes, and a grant without any allows more.
     let removes_rules = connection_of(&named).is_some() && named.scopes.is_empty();
     let (mut missing, mut is_found) = (named.clone(), false);
@@ -136,7 +136,7 @@ fn take<T>(items: &mut Vec<T>, matches: impl Fn(&T) -> bool) -> bool {
     had_items && items.is_empty()
 }
 
-fn sorted(rule: &api::ToolCalls) -> api::ToolCalls {
+fn sorted(rule: &v1::ToolCalls) -> v1::ToolCalls {
     let mut rule = rule.clone();
     rule.actions.sort();
     rule.locations.sort();

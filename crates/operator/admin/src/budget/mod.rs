@@ -4,7 +4,7 @@ pub mod syntax;
 
 use chancery_client::{
     Client,
-    api::{self, budget_key::Subject},
+    v1::{self, budget_key::Subject},
 };
 
 use crate::{Failure, pages, write::WriteRequest};
@@ -14,8 +14,8 @@ const PAGE: u32 = 1_000;
 /// Lists all matching budgets, including those for each person.
 pub async fn list_budgets(
     client: &Client,
-    mut request: api::ListBudgetsRequest,
-) -> Result<Vec<api::BudgetStatus>, Failure> {
+    mut request: v1::ListBudgetsRequest,
+) -> Result<Vec<v1::BudgetStatus>, Failure> {
     request.page_size = PAGE;
     request.with_defaults = Some(true);
     let mut budgets = Vec::new();
@@ -24,15 +24,15 @@ pub async fn list_budgets(
 }
 
 /// Whether a budget refuses calls until it resets or is raised.
-pub fn is_exhausted(status: &api::BudgetStatus) -> bool {
+pub fn is_exhausted(status: &v1::BudgetStatus) -> bool {
     let usage = status.budget.as_ref().and_then(|it| it.usage.as_ref());
     status.refused > 0 || usage.is_some_and(|it| it.left == 0)
 }
 
 /// Finds the budget with this key. For a person, the result may be the default budget that applies
 /// to each person separately (`--each-person`).
-pub async fn find(client: &Client, key: &api::BudgetKey) -> Result<Option<api::Budget>, Failure> {
-    let mut request = api::ListBudgetsRequest::default();
+pub async fn find(client: &Client, key: &v1::BudgetKey) -> Result<Option<v1::Budget>, Failure> {
+    let mut request = v1::ListBudgetsRequest::default();
     request.connection.clone_from(&key.connection);
     match key.subject.clone() {
         Some(Subject::Agent(id)) => request.agent = id,
@@ -48,14 +48,14 @@ pub async fn find(client: &Client, key: &api::BudgetKey) -> Result<Option<api::B
 pub async fn send_budget(
     client: &Client,
     write: &WriteRequest,
-    key: api::BudgetKey,
+    key: v1::BudgetKey,
     limit: Option<u64>,
-    rule: Option<api::ReservationRule>,
-) -> Result<api::Committed, Failure> {
+    rule: Option<v1::ReservationRule>,
+) -> Result<v1::Committed, Failure> {
     let key = Some(key);
     let committed = match limit {
         Some(limit) => {
-            let request = api::PutBudgetRequest {
+            let request = v1::PutBudgetRequest {
                 key,
                 limit,
                 reservation: rule.map(i32::from),
@@ -64,7 +64,7 @@ pub async fn send_budget(
             write.send(client.send(request)).await?.committed
         }
         None => {
-            let request = api::RemoveBudgetRequest {
+            let request = v1::RemoveBudgetRequest {
                 key,
                 ..Default::default()
             };

@@ -3,7 +3,7 @@
 use std::{fmt, str::FromStr};
 
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
-use chancery_client::api::{self, BudgetPeriod, ReservationRule, budget_key::Subject};
+use chancery_client::v1::{self, BudgetPeriod, ReservationRule, budget_key::Subject};
 
 /// The subject of a budget that each person has separately.
 pub const EACH_PERSON: &str = "each-person";
@@ -63,15 +63,15 @@ pub struct Measure {
 }
 
 impl Measure {
-    pub fn of(key: &api::BudgetKey) -> Self {
+    pub fn of(key: &v1::BudgetKey) -> Self {
         Self {
             unit: Unit::of(key),
             period: key.period(),
         }
     }
 
-    pub fn key(self, subject: Subject, connection: &str) -> api::BudgetKey {
-        api::BudgetKey {
+    pub fn key(self, subject: Subject, connection: &str) -> v1::BudgetKey {
+        v1::BudgetKey {
             connection: connection.to_owned(),
             subject: Some(subject),
             unit: self.unit.number(),
@@ -144,7 +144,7 @@ pub const RULES: [(&str, ReservationRule); 3] = [
 ];
 
 /// The name of a budget's rule for reservations. A budget of calls has none.
-pub fn rule_of(budget: &api::Budget) -> Option<&'static str> {
+pub fn rule_of(budget: &v1::Budget) -> Option<&'static str> {
     budget
         .key
         .as_ref()
@@ -176,7 +176,7 @@ impl Measure {
 }
 
 /// Formats a budget's subject as `agent:ID`, `owner:NAME` or `each-person`.
-pub fn subject_of(key: &api::BudgetKey) -> String {
+pub fn subject_of(key: &v1::BudgetKey) -> String {
     match &key.subject {
         Some(Subject::Agent(id)) => format!("agent:{id}"),
         Some(Subject::Owner(name)) => format!("owner:{name}"),
@@ -186,7 +186,7 @@ pub fn subject_of(key: &api::BudgetKey) -> String {
 }
 
 /// A unique name for a budget, such as `owner:research openai tokens/month`.
-pub fn describe(key: &api::BudgetKey) -> String {
+pub fn describe(key: &v1::BudgetKey) -> String {
     format!(
         "{} {} {}",
         subject_of(key),

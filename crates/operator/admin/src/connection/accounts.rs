@@ -4,7 +4,7 @@ use std::{fmt, time::Duration};
 
 use chancery_client::{
     Client,
-    api::{self, AccountState},
+    v1::{self, AccountState},
 };
 pub use chancery_connection::account::has_account;
 use serde::Serialize;
@@ -20,8 +20,8 @@ pub async fn list(
     client: &Client,
     connection: &str,
     min_revision: &str,
-) -> Result<api::ListAccountsResponse, Failure> {
-    let mut request = api::ListAccountsRequest::default();
+) -> Result<v1::ListAccountsResponse, Failure> {
+    let mut request = v1::ListAccountsRequest::default();
     connection.clone_into(&mut request.connection);
     min_revision.clone_into(&mut request.min_revision);
     Ok(client.send(request).await?)

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, reasons, v1};
 use chancery_connection::rule_from_message;
 use chancery_credential::{RuleKind, ToolCalls, may_bypass_approval};
 
@@ -19,7 +19,7 @@ use crate::{
 const MAX_PAGES: usize = 10;
 
 /// Compares the grants of one agent or grant set with each other.
-pub fn warn_within(grants: &[api::Grant], notes: &dyn Reporter) {
+pub fn warn_within(grants: &[v1::Grant], notes: &dyn Reporter) {
     warnings(grants, grants).for_each(|it| notes.warn(Warning::BypassedApproval, &it));
 }
 
@@ -27,8 +27,8 @@ pub fn warn_within(grants: &[api::Grant], notes: &dyn Reporter) {
 /// `sets` are written. The sources are an agent's own grants, and each of its grant sets.
 pub async fn warn_across_sets(
     client: &Client,
-    agents: &[&api::AgentSpec],
-    sets: &[(&str, &[api::Grant])],
+    agents: &[&v1::AgentSpec],
+    sets: &[(&str, &[v1::Grant])],
     notes: &dyn Reporter,
 ) {
     let sets_after = sets
@@ -64,7 +64,7 @@ pub async fn warn_across_sets(
 struct Comparison<'a> {
     client: &'a Client,
     /// The grant sets that are being written, or have been read.
-    sets: BTreeMap<String, Vec<api::Grant>>,
+    sets: BTreeMap<String, Vec<v1::Grant>>,
     /// Each warning, and the agents that it applies to.
     found: BTreeMap<String, BTreeSet<String>>,
 }
@@ -72,8 +72,8 @@ struct Comparison<'a> {
 impl Comparison<'_> {
     async fn of_write(
         &mut self,
-        agents: &[&api::AgentSpec],
-        sets: &[(&str, &[api::Grant])],
+        agents: &[&v1::AgentSpec],
+        sets: &[(&str, &[v1::Grant])],
     ) -> Result<(), Failure> {
         for agent in agents {
             self.of_agent(agent).await?;
@@ -89,7 +89,7 @@ impl Comparison<'_> {
     }
 
     async fn of_members(&mut self, set: &str, except: &BTreeSet<&str>) -> Result<(), Failure> {
-        let mut request = api::ListRequest {
+        let mut request = v1::ListRequest {
             grant_set: set.to_owned(),
             page_size: 1_000,
             ..Default::default()
@@ -111,7 +111,7 @@ impl Comparison<'_> {
         )))
     }
 
-    async fn of_agent(&mut self, agent: &api::AgentSpec) -> Result<(), Failure> {
+    async fn of_agent(&mut self, agent: &v1::AgentSpec) -> Result<(), Failure> {
         if agent.grant_sets.len() < 2 && agent.grants.iter().all(|it| connection_of(it).is_none()) {
             return Ok(());
         }
@@ -140,7 +140,7 @@ impl Comparison<'_> {
         if self.sets.contains_key(name) {
             return Ok(());
         }
-        let request = api::GetGrantSetRequest {
+        let request = v1::GetGrantSetRequest {
             name: name.to_owned(),
             ..Default::default()
         };
@@ -155,12 +155,12 @@ impl Comparison<'_> {
 }
 
 /// A warning for each grant in `plain` that bypasses the approval of one in `held`.
-fn warnings(plain: &[api::Grant], held: &[api::Grant]) -> impl Iterator<Item = String> {
+fn warnings(plain: &[v1::Grant], held: &[v1::Grant]) -> impl Iterator<Item = String> {
     let held = held.iter().filter(|it| needs_approval(it));
     held.flat_map(|held| plain.iter().filter_map(|plain| warning(plain, held)))
 }
 
-fn warning(plain: &api::Grant, held: &api::Grant) -> Option<String> {
+fn warning(plain: &v1::Grant, held: &v1::Grant) -> Option<String> {
     let start = now().max(plain.from).max(held.from);
     let are_concurrent = [plain, held]
         .iter()

@@ -4,7 +4,7 @@
 
 use std::path::PathBuf;
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::account::has_account;
 use chancery_files::managed::{create_private_directory, read, replace_public};
 use prost::Message;
@@ -17,17 +17,17 @@ use crate::{ClusterAccess, Failure, Reporter};
 const DIRECTORY: &str = "connections";
 const DIGEST_BYTES: usize = 16;
 
-fn digest(spec: &api::ConnectionSpec) -> String {
+fn digest(spec: &v1::ConnectionSpec) -> String {
     let digest = Sha256::digest(spec.encode_to_vec());
     hex::encode(digest.get(..DIGEST_BYTES).unwrap_or(&digest))
 }
 
-fn file(cluster: &ClusterAccess, spec: &api::ConnectionSpec) -> Option<PathBuf> {
+fn file(cluster: &ClusterAccess, spec: &v1::ConnectionSpec) -> Option<PathBuf> {
     let directory = cluster.profile()?.join(DIRECTORY);
     Some(directory.join(format!("{}.digest", spec.name)))
 }
 
-fn remembered(cluster: &ClusterAccess, spec: &api::ConnectionSpec) -> Option<String> {
+fn remembered(cluster: &ClusterAccess, spec: &v1::ConnectionSpec) -> Option<String> {
     Some(read(&file(cluster, spec)?).ok()?.trim().to_owned())
 }
 
@@ -35,7 +35,7 @@ fn remembered(cluster: &ClusterAccess, spec: &api::ConnectionSpec) -> Option<Str
 /// digest saved in the profile.
 pub fn require(
     cluster: &ClusterAccess,
-    spec: &api::ConnectionSpec,
+    spec: &v1::ConnectionSpec,
     given: Option<&str>,
 ) -> Result<(), Failure> {
     let (name, digest) = (&spec.name, digest(spec));
@@ -61,7 +61,7 @@ pub fn require(
 
 /// Saves the digest of the connection's settings in the profile. A write error only causes a
 /// warning.
-pub fn remember(cluster: &ClusterAccess, spec: &api::ConnectionSpec, notes: &dyn Reporter) {
+pub fn remember(cluster: &ClusterAccess, spec: &v1::ConnectionSpec, notes: &dyn Reporter) {
     let (Some(profile), Some(file)) = (cluster.profile(), file(cluster, spec)) else {
         return;
     };

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
-use chancery_client::api::{self, upstream::Credential};
+use chancery_client::v1::{self, upstream::Credential};
 use chancery_connection::{
     ApiKind, Authority, PLAIN_HTTP_PREFIX,
     account::has_account,
@@ -22,7 +22,7 @@ const SECRET: &str = "{}";
 /// How each kind of token begins, from "About authentication to GitHub" in GitHub's documentation.
 const GITHUB_PREFIXES: [&str; 5] = ["ghp_", "github_pat_", "gho_", "ghu_", "ghs_"];
 
-/// The fields of [`api::ConnectionSpec`], and the sealed secret.
+/// The fields of [`v1::ConnectionSpec`], and the sealed secret.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 pub struct Definition {
@@ -121,13 +121,13 @@ impl Definition {
 
     /// Validates the definition and converts it to a spec. Errors never quote a header or user
     /// name, which may contain a secret by mistake.
-    pub fn spec(&self, name: &str) -> Result<api::ConnectionSpec, String> {
+    pub fn spec(&self, name: &str) -> Result<v1::ConnectionSpec, String> {
         name.parse::<ConnectionName>()
             .map_err(|error| error.to_string())?;
         let provider = self.checked_provider()?;
         let upstreams = self.regional_upstreams();
         let upstreams = upstreams.iter().map(|it| it.message(self.no_secret));
-        let mut spec = api::ConnectionSpec {
+        let mut spec = v1::ConnectionSpec {
             name: name.to_owned(),
             upstreams: upstreams.collect::<Result<_, _>>()?,
             mcp_path: self.mcp_path.clone(),
@@ -180,7 +180,7 @@ impl Definition {
 
     /// Validates the provider's settings, and returns the provider, if any, with its settings
     /// sorted by name.
-    pub fn checked_provider(&self) -> Result<Option<api::Provider>, String> {
+    pub fn checked_provider(&self) -> Result<Option<v1::Provider>, String> {
         if self.provider.is_empty() {
             return match self.settings.is_empty() {
                 true => Ok(None),
@@ -188,8 +188,8 @@ impl Definition {
             };
         }
         let settings = (self.settings.clone().into_iter())
-            .map(|(name, value)| api::ProviderSetting { name, value });
-        let provider = api::Provider {
+            .map(|(name, value)| v1::ProviderSetting { name, value });
+        let provider = v1::Provider {
             kind: self.provider.clone(),
             settings: settings.collect(),
         };
@@ -201,8 +201,8 @@ impl Definition {
     pub fn set_secret(
         &mut self,
         trust_domain: &str,
-        spec: &api::ConnectionSpec,
-        secret: &api::SealedSecret,
+        spec: &v1::ConnectionSpec,
+        secret: &v1::SealedSecret,
     ) {
         let checksum = checksum(trust_domain, spec, secret);
         let ciphertext = URL_SAFE_NO_PAD.encode(&secret.ciphertext);
@@ -215,8 +215,8 @@ impl Definition {
     pub fn secret(
         &self,
         trust_domain: &str,
-        spec: &api::ConnectionSpec,
-    ) -> Result<Option<api::SealedSecret>, &'static str> {
+        spec: &v1::ConnectionSpec,
+    ) -> Result<Option<v1::SealedSecret>, &'static str> {
         if !has_secret(spec) {
             return match self.sealed_secret.is_empty() {
                 true => Ok(None),
@@ -226,7 +226,7 @@ impl Definition {
         let split = || {
             let (key_id, rest) = self.sealed_secret.split_once('.')?;
             let (checksum, ciphertext) = rest.split_once('.')?;
-            let secret = api::SealedSecret {
+            let secret = v1::SealedSecret {
                 key_id: key_id.to_owned(),
                 ciphertext: URL_SAFE_NO_PAD.decode(ciphertext).ok()?,
             };
@@ -244,17 +244,17 @@ impl Definition {
 
 /// Whether the connection needs a sealed secret. An account's tokens do not count: they are never
 /// in a file, from which `apply` could replay them.
-pub fn has_secret(spec: &api::ConnectionSpec) -> bool {
+pub fn has_secret(spec: &v1::ConnectionSpec) -> bool {
     has_credential(spec) && !uses_assertions(spec) && !has_account(spec)
 }
 
 /// Whether gateways present an assertion to the connection's provider, instead of a secret.
-pub fn uses_assertions(spec: &api::ConnectionSpec) -> bool {
+pub fn uses_assertions(spec: &v1::ConnectionSpec) -> bool {
     Kind::of(spec).is_some_and(|kind| !kind.has_secret() && kind != Kind::Account)
 }
 
 /// An unkeyed checksum of a connection's entry. It detects accidental edits, not forgery.
-fn checksum(trust_domain: &str, spec: &api::ConnectionSpec, secret: &api::SealedSecret) -> String {
+fn checksum(trust_domain: &str, spec: &v1::ConnectionSpec, secret: &v1::SealedSecret) -> String {
     let digest = Sha256::new()
         .chain_update(spec.encode_length_delimited_to_vec())
         .chain_update(secret.encode_length_delimited_to_vec())
@@ -264,7 +264,7 @@ fn checksum(trust_domain: &str, spec: &api::ConnectionSpec, secret: &api::Sealed
 }
 
 impl Upstream {
-    fn message(&self, no_secret: bool) -> Result<api::Upstream, String> {
+    fn message(&self, no_secret: bool) -> Result<v1::Upstream, String> {
         let (prefix, authority) = match self.host.strip_prefix(PLAIN_HTTP_PREFIX) {
             Some(host) if host.contains(':') => (PLAIN_HTTP_PREFIX, host.parse::<Authority>()),
             Some(host) => (PLAIN_HTTP_PREFIX, format!("{host}:80").parse()),
@@ -296,7 +296,7 @@ impl Upstream {
                 ));
             }
         };
-        Ok(api::Upstream {
+        Ok(v1::Upstream {
             host: format!("{prefix}{}", authority.host()),
             port: authority.port().into(),
             credential,
@@ -304,13 +304,13 @@ impl Upstream {
     }
 }
 
-fn header(template: &str) -> Result<api::HeaderCredential, &'static str> {
+fn header(template: &str) -> Result<v1::HeaderCredential, &'static str> {
     let split = || {
         let (name, value) = template.split_once(':')?;
         let prefix = value.trim().strip_suffix(SECRET)?;
         let is_text = prefix.bytes().all(|byte| matches!(byte, b' '..=b'~'));
         let name = name.trim().parse::<HeaderName>().ok()?;
-        (is_text && !prefix.contains(SECRET)).then(|| api::HeaderCredential {
+        (is_text && !prefix.contains(SECRET)).then(|| v1::HeaderCredential {
             name: name.as_str().to_owned(),
             prefix: prefix.to_owned(),
         })
@@ -322,7 +322,7 @@ fn header(template: &str) -> Result<api::HeaderCredential, &'static str> {
 }
 
 /// The name of the header that carries the secret, if a header does.
-pub fn header_name(upstream: &api::Upstream) -> Option<&str> {
+pub fn header_name(upstream: &v1::Upstream) -> Option<&str> {
     match &upstream.credential {
         Some(Credential::Header(header)) => Some(&header.name),
         _ => None,
@@ -330,20 +330,20 @@ pub fn header_name(upstream: &api::Upstream) -> Option<&str> {
 }
 
 /// `host`, or `host:port` if the port is not 443. A plain HTTP server is `http://host:port`.
-pub fn host_of(upstream: &api::Upstream) -> String {
+pub fn host_of(upstream: &v1::Upstream) -> String {
     match upstream.port {
         443 if !is_plain_http(upstream) => upstream.host.clone(),
         port => format!("{}:{port}", upstream.host),
     }
 }
 
-pub fn hosts_of(spec: &api::ConnectionSpec) -> Vec<String> {
+pub fn hosts_of(spec: &v1::ConnectionSpec) -> Vec<String> {
     let first_entries = secret_indexes(spec).filter(|(_, index)| *index == 0);
     first_entries.map(|(it, _)| host_of(it)).collect()
 }
 
 /// Where the secret goes in a request.
-pub fn credential_of(upstream: &api::Upstream) -> String {
+pub fn credential_of(upstream: &v1::Upstream) -> String {
     match &upstream.credential {
         Some(Credential::Header(it)) => format!("header {}: {}{SECRET}", it.name, it.prefix),
         Some(Credential::BasicUser(user)) if user.is_empty() => format!("basic {SECRET}"),
@@ -355,7 +355,7 @@ pub fn credential_of(upstream: &api::Upstream) -> String {
 
 /// Describes a connection for display: each host and how it receives the secret, then the non-empty
 /// settings.
-pub fn settings_of(spec: &api::ConnectionSpec) -> Vec<String> {
+pub fn settings_of(spec: &v1::ConnectionSpec) -> Vec<String> {
     let upstreams = spec.upstreams.iter();
     let upstreams = upstreams.map(|it| format!("{} ({})", host_of(it), credential_of(it)));
     let settings = [
@@ -375,8 +375,8 @@ pub fn settings_of(spec: &api::ConnectionSpec) -> Vec<String> {
 
 /// What to tell an operator whose change takes a connection out of budgets across all connections.
 pub fn lost_coverage(
-    previous: &api::ConnectionSpec,
-    next: &api::ConnectionSpec,
+    previous: &v1::ConnectionSpec,
+    next: &v1::ConnectionSpec,
 ) -> Option<&'static str> {
     (api_kind(previous).is_model_api() && !api_kind(next).is_model_api()).then_some(
         "it is then no longer a model API, so a budget across all connections covers it only if it has prices",
@@ -384,7 +384,7 @@ pub fn lost_coverage(
 }
 
 /// A provider with the URL that receives the secret or the assertion, and then its settings.
-fn provider_settings(provider: &api::Provider) -> Vec<String> {
+fn provider_settings(provider: &v1::Provider) -> Vec<String> {
     let kind = match Settings::parse(provider) {
         Ok(settings) => format!("provider {} at {}", provider.kind, settings.token_url()),
         Err(_) => format!("provider {}", provider.kind),
@@ -402,7 +402,7 @@ mod tests {
     fn a_connection_entry_round_trips_through_toml_and_edits_fail_its_checksum() {
         let mut entry = presets().unwrap().remove("github").unwrap().connection;
         let spec = entry.spec("github").unwrap();
-        let secret = api::SealedSecret {
+        let secret = v1::SealedSecret {
             key_id: "0123456789abcdef".to_owned(),
             ciphertext: vec![7; 60],
         };

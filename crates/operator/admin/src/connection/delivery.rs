@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::GatewayStatus;
 use chancery_credential::ConsistencyToken;
 use futures::future::join_all;
@@ -18,20 +18,20 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// What one address of a gateway answered.
 pub struct Probe<'a> {
-    pub gateway: &'a api::Gateway,
+    pub gateway: &'a v1::Gateway,
     pub address: &'a str,
     pub status: Result<GatewayStatus, String>,
 }
 
 /// Fetches the status from every address of every gateway once.
-pub async fn probe(gateways: &[api::Gateway]) -> Vec<Probe<'_>> {
+pub async fn probe(gateways: &[v1::Gateway]) -> Vec<Probe<'_>> {
     probe_until(gateways, |_| true).await
 }
 
 /// Polls each gateway address until its status satisfies `is_final`, a request fails, or
 /// [`TIMEOUT`] passes.
 async fn probe_until(
-    gateways: &[api::Gateway],
+    gateways: &[v1::Gateway],
     is_final: impl Fn(&GatewayStatus) -> bool,
 ) -> Vec<Probe<'_>> {
     let addresses = Vec::from_iter(gateways.iter().flat_map(|it| it.addresses.clone()));

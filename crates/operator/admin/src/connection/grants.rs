@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::{AUDIENCE_PREFIX, ApiKind, Authority, api_kind, rule_from_message};
 use chancery_credential::{Alternatives, ToolCalls};
 
@@ -18,7 +18,7 @@ use crate::{
 const SEARCHED: u32 = 1_000;
 
 /// The name of the connection that a grant is for.
-pub fn connection_of(grant: &api::Grant) -> Option<&str> {
+pub fn connection_of(grant: &v1::Grant) -> Option<&str> {
     audience(grant).strip_prefix(AUDIENCE_PREFIX)
 }
 
@@ -27,7 +27,7 @@ pub fn connection_of(grant: &api::Grant) -> Option<&str> {
 /// will have.
 pub async fn resolve(
     client: &Client,
-    grants: &mut [api::Grant],
+    grants: &mut [v1::Grant],
     notes: &dyn Reporter,
 ) -> Result<(), Failure> {
     expand(client, grants, notes).await?;
@@ -40,7 +40,7 @@ pub async fn resolve(
 /// connection.
 pub(crate) async fn expand(
     client: &Client,
-    grants: &mut [api::Grant],
+    grants: &mut [v1::Grant],
     notes: &dyn Reporter,
 ) -> Result<(), Failure> {
     let registry = match grants.iter().any(|it| connection_of(it).is_some()) {
@@ -60,7 +60,7 @@ pub(crate) async fn expand(
 /// Refuses grants that cannot work with the connections of `catalog`, and warns about other ones.
 pub fn check_against<'a>(
     catalog: &Catalog,
-    grants: impl IntoIterator<Item = &'a api::Grant>,
+    grants: impl IntoIterator<Item = &'a v1::Grant>,
     notes: &dyn Reporter,
 ) -> Result<(), Failure> {
     let mut unknown = BTreeSet::new();
@@ -130,7 +130,7 @@ pub fn check_against<'a>(
 }
 
 /// A warning about a literal value that probably matches no call.
-fn likely_mistake(spec: &api::ConnectionSpec, name: &str, value: &str) -> Option<String> {
+fn likely_mistake(spec: &v1::ConnectionSpec, name: &str, value: &str) -> Option<String> {
     if (name, value) == ("approval", "required") {
         return Some("inside parentheses, `approval=required` limits an argument, and no call is held: write it after the rule".to_owned());
     }
@@ -168,7 +168,7 @@ fn near_miss(scopes: &[String]) -> Option<String> {
 }
 
 /// Explains why the grant's rules do not fit the connection, or returns `None` if they do.
-fn mismatch(spec: &api::ConnectionSpec, grant: &api::Grant) -> Option<String> {
+fn mismatch(spec: &v1::ConnectionSpec, grant: &v1::Grant) -> Option<String> {
     let rules = &grant.tool_calls;
     if rules.is_empty() {
         let hint = near_miss(&grant.scopes).filter(|_| api_kind(spec) != ApiKind::Mcp);
@@ -199,7 +199,7 @@ fn mismatch(spec: &api::ConnectionSpec, grant: &api::Grant) -> Option<String> {
 }
 
 /// An example grant for this connection, for hints.
-pub fn example(spec: &api::ConnectionSpec) -> String {
+pub fn example(spec: &v1::ConnectionSpec) -> String {
     let audience = chancery_connection::audience(&spec.name);
     match api_kind(spec) {
         ApiKind::Mcp => format!("{audience} tool=NAME"),
@@ -215,11 +215,11 @@ pub fn example(spec: &api::ConnectionSpec) -> String {
 /// The agents and grant sets that have a grant for this audience. Searches only the first page of
 /// each.
 pub async fn holders(client: &Client, wanted: &str) -> Vec<String> {
-    let agents = client.send(api::ListRequest {
+    let agents = client.send(v1::ListRequest {
         page_size: SEARCHED,
         ..api::ListRequest::default()
     });
-    let sets = client.send(api::ListGrantSetsRequest {
+    let sets = client.send(v1::ListGrantSetsRequest {
         page_size: SEARCHED,
         ..api::ListGrantSetsRequest::default()
     });
@@ -241,7 +241,7 @@ mod tests {
     #[test]
     fn a_rule_must_fit_the_kind_and_the_hosts_of_its_connection() {
         let http = presets().unwrap()["github"].connection.spec("x").unwrap();
-        let mcp = api::ConnectionSpec {
+        let mcp = v1::ConnectionSpec {
             mcp_path: "/mcp".to_owned(),
             ..http.clone()
         };

@@ -13,7 +13,7 @@ pub mod secret;
 
 use std::{net::IpAddr, num::NonZeroU16};
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::account::has_account;
 
 use crate::Failure;
@@ -21,17 +21,17 @@ use crate::Failure;
 /// A cluster's connections and gateways.
 #[derive(Debug, Default)]
 pub struct Registry {
-    pub connections: Vec<api::Connection>,
-    pub gateways: Vec<api::Gateway>,
+    pub connections: Vec<v1::Connection>,
+    pub gateways: Vec<v1::Gateway>,
     pub trust_domain: String,
-    pub requirements: Vec<api::ConnectionRequirements>,
-    pub accounts: Vec<api::Account>,
+    pub requirements: Vec<v1::ConnectionRequirements>,
+    pub accounts: Vec<v1::Account>,
 }
 
 impl Registry {
     /// Reads a state that is at least as fresh as the consistency token, which may be empty.
     pub async fn read(client: &Client, min_revision: String) -> Result<Self, Failure> {
-        let request = api::ListConnectionsRequest {
+        let request = v1::ListConnectionsRequest {
             min_revision,
             ..Default::default()
         };
@@ -45,25 +45,25 @@ impl Registry {
         })
     }
 
-    pub fn find(&self, name: &str) -> Option<&api::Connection> {
+    pub fn find(&self, name: &str) -> Option<&v1::Connection> {
         self.connections.iter().find(|it| name_of(it) == name)
     }
 
-    pub fn get(&self, name: &str) -> Result<&api::Connection, Failure> {
+    pub fn get(&self, name: &str) -> Result<&v1::Connection, Failure> {
         self.find(name).ok_or_else(|| {
             Failure::refused(format_args!("there is no connection `{name}`"))
                 .next("`chancery connection list` shows the connections")
         })
     }
 
-    pub fn spec(&self, name: &str) -> Result<&api::ConnectionSpec, Failure> {
+    pub fn spec(&self, name: &str) -> Result<&v1::ConnectionSpec, Failure> {
         self.get(name)?
             .spec
             .as_ref()
             .ok_or_else(|| Failure::unexpected("connection"))
     }
 
-    pub fn account(&self, name: &str) -> Option<&api::Account> {
+    pub fn account(&self, name: &str) -> Option<&v1::Account> {
         self.accounts.iter().find(|it| it.connection == name)
     }
 
@@ -100,7 +100,7 @@ impl Registry {
     }
 
     /// A connection's recording settings; `None` if it does not exist.
-    pub fn recording(&self, name: &str) -> Option<api::RecordingSettings> {
+    pub fn recording(&self, name: &str) -> Option<v1::RecordingSettings> {
         let found = self.requirements.iter().find(|it| it.connection == name);
         found.map(|it| it.recording.unwrap_or_default())
     }
@@ -110,19 +110,19 @@ impl Registry {
     }
 
     /// The connections that have a secret.
-    pub fn sealed(&self) -> impl Iterator<Item = &api::Connection> {
+    pub fn sealed(&self) -> impl Iterator<Item = &v1::Connection> {
         self.connections.iter().filter(|it| it.secret.is_some())
     }
 
-    pub fn specs(&self) -> impl Iterator<Item = &api::ConnectionSpec> {
+    pub fn specs(&self) -> impl Iterator<Item = &v1::ConnectionSpec> {
         self.connections.iter().filter_map(|it| it.spec.as_ref())
     }
 }
 
 async fn accounts_of(
     client: &Client,
-    listed: &api::ListConnectionsResponse,
-) -> Result<Vec<api::Account>, Failure> {
+    listed: &v1::ListConnectionsResponse,
+) -> Result<Vec<v1::Account>, Failure> {
     if !listed
         .connections
         .iter()
@@ -138,22 +138,22 @@ async fn accounts_of(
 
 async fn requirements(
     client: &Client,
-    listed: &api::ListConnectionsResponse,
-) -> Result<Vec<api::ConnectionRequirements>, Failure> {
+    listed: &v1::ListConnectionsResponse,
+) -> Result<Vec<v1::ConnectionRequirements>, Failure> {
     if listed.connections.is_empty() {
         return Ok(Vec::new());
     }
-    let mut request = api::ListRequirementsRequest::default();
+    let mut request = v1::ListRequirementsRequest::default();
     request.min_revision.clone_from(&listed.consistency_token);
     Ok(client.send(request).await?.requirements)
 }
 
-pub fn name_of(connection: &api::Connection) -> &str {
+pub fn name_of(connection: &v1::Connection) -> &str {
     connection.spec.as_ref().map_or("", |spec| &spec.name)
 }
 
 /// The id of the key that a connection's secret is sealed to. Empty if it has no secret.
-pub fn key_id_of(connection: &api::Connection) -> &str {
+pub fn key_id_of(connection: &v1::Connection) -> &str {
     connection.secret.as_ref().map_or("", |it| &it.key_id)
 }
 
@@ -175,7 +175,7 @@ pub fn check_address(address: &str) -> Result<(), String> {
 }
 
 /// Refuses to require grants for provider operations at a connection that may have none.
-pub fn check_provider_policy(spec: &api::ConnectionSpec) -> Result<(), Failure> {
+pub fn check_provider_policy(spec: &v1::ConnectionSpec) -> Result<(), Failure> {
     let kind = chancery_connection::api_kind(spec);
     if kind.is_model_api() || kind == chancery_connection::ApiKind::Aws {
         return Ok(());

@@ -2,7 +2,7 @@
 
 use std::{cell::OnceCell, collections::BTreeMap, path::Path, sync::Arc};
 
-use chancery_client::{api, rule_message};
+use chancery_client::{rule_message, v1};
 use chancery_connection::{ApiKind, api_kind, operations::Api, rule_from_message};
 use chancery_credential::{MAX_TOKEN_BYTES, MAX_TOOL_CALLS, ToolCalls, is_provider_operation};
 
@@ -18,7 +18,7 @@ pub fn read_routes(path: &Path) -> Result<String, Failure> {
 }
 
 /// The built-in operations of an HTTP connection, together with those of a route file.
-pub fn api_of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
+pub fn api_of(spec: &v1::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
     let name = &spec.name;
     if api_kind(spec) == ApiKind::Mcp {
         return Err(Failure::usage(format_args!(
@@ -33,7 +33,7 @@ pub fn api_of(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Fail
 
 /// Like [`api_of`], but also accepts an MCP connection. Its route file can only list the headers
 /// that may differ when an approved call is retried (`varying-headers`).
-pub fn check_routes(spec: &api::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
+pub fn check_routes(spec: &v1::ConnectionSpec, routes: &str) -> Result<Arc<Api>, Failure> {
     let name = &spec.name;
     Api::of(spec, routes).map_err(|why| {
         Failure::usage(format_args!(
@@ -61,7 +61,7 @@ pub fn warn(name: &str, api: &Api, notes: Notes) {
 pub struct Catalog(BTreeMap<String, Entry>);
 
 struct Entry {
-    spec: api::ConnectionSpec,
+    spec: v1::ConnectionSpec,
     routes: String,
     api: OnceCell<Arc<Api>>,
 }
@@ -76,13 +76,13 @@ impl Catalog {
     }
 
     /// Adds or replaces a connection.
-    pub fn insert(&mut self, spec: api::ConnectionSpec, routes: &str) {
+    pub fn insert(&mut self, spec: v1::ConnectionSpec, routes: &str) {
         let (routes, api) = (routes.to_owned(), OnceCell::new());
         self.0
             .insert(spec.name.clone(), Entry { spec, routes, api });
     }
 
-    pub fn spec(&self, name: &str) -> Option<&api::ConnectionSpec> {
+    pub fn spec(&self, name: &str) -> Option<&v1::ConnectionSpec> {
         self.0.get(name).map(|entry| &entry.spec)
     }
 
@@ -97,7 +97,7 @@ impl Catalog {
 
     /// Replaces a grant's bundles with their rules, and normalizes values. Fails, without changing
     /// the grant, if a rule names no operation or has a limit that gateways cannot enforce.
-    pub fn expand(&self, grant: &mut api::Grant) -> Result<(), Failure> {
+    pub fn expand(&self, grant: &mut v1::Grant) -> Result<(), Failure> {
         let entry = connection_of(grant).and_then(|name| self.0.get(name));
         let Some(entry) = entry.filter(|it| api_kind(&it.spec) != ApiKind::Mcp) else {
             return Ok(());

@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use chancery_client::api::{self, upstream::Credential};
+use chancery_client::v1::{self, upstream::Credential};
 use chancery_connection::{
     ApiKind, MAX_SECRET_BYTES, PublicSealingKey, api_kind,
     provider::{self, Kind},
@@ -53,9 +53,9 @@ impl SecretInput {
         &self,
         key: &PublicSealingKey,
         trust_domain: &str,
-        spec: &mut api::ConnectionSpec,
+        spec: &mut v1::ConnectionSpec,
         notes: &dyn Reporter,
-    ) -> Result<api::SealedSecret, Failure> {
+    ) -> Result<v1::SealedSecret, Failure> {
         let secret = self.read(spec)?;
         if let Some(why) = doubt(&secret) {
             let text = format!("warning: the secret {why}. It is used exactly as given");
@@ -68,7 +68,7 @@ impl SecretInput {
     }
 
     /// Reads and validates the secret from `--secret-file`, a prompt or standard input.
-    pub fn read(&self, spec: &api::ConnectionSpec) -> Result<Zeroizing<String>, Failure> {
+    pub fn read(&self, spec: &v1::ConnectionSpec) -> Result<Zeroizing<String>, Failure> {
         if Kind::of(spec) == Some(Kind::GitHubApp) {
             return self.private_key(&spec.name);
         }
@@ -97,7 +97,7 @@ impl SecretInput {
     /// Reads a secret for each of several headers.
     fn header_secrets(
         &self,
-        spec: &api::ConnectionSpec,
+        spec: &v1::ConnectionSpec,
         count: usize,
     ) -> Result<Vec<Zeroizing<String>>, Failure> {
         let header = |index: usize| header_name(secret_indexes(spec).find(|it| it.1 == index)?.0);
@@ -174,7 +174,7 @@ impl SecretInput {
 }
 
 /// Why the upstreams cannot be sent this secret. The reason quotes no part of it.
-fn check(secret: &str, index: usize, spec: &api::ConnectionSpec) -> Result<(), String> {
+fn check(secret: &str, index: usize, spec: &v1::ConnectionSpec) -> Result<(), String> {
     if secret.is_empty() {
         return Err("is empty".to_owned());
     } else if secret.len() > MAX_SECRET_BYTES {
@@ -289,14 +289,14 @@ mod tests {
         }
     }
 
-    fn read(saved: &[u8], spec: &api::ConnectionSpec) -> Result<String, String> {
+    fn read(saved: &[u8], spec: &v1::ConnectionSpec) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(file.path(), saved).unwrap();
         let secret = from(file.path()).read(spec);
         secret.map(|it| it.to_string()).map_err(|it| it.to_text())
     }
 
-    fn openai() -> api::ConnectionSpec {
+    fn openai() -> v1::ConnectionSpec {
         presets().unwrap()["openai"].connection.spec("a").unwrap()
     }
 

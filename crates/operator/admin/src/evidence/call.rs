@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{
     WEBSOCKET, digest,
     operations::{Operation, hosted},
@@ -45,13 +45,13 @@ pub(super) struct RecordedOperation {
 
 impl RecordedCall {
     pub(super) fn of(
-        token: api::CallToken,
-        call: &api::CallCount,
-        details: Option<api::CallDetails>,
+        token: v1::CallToken,
+        call: &v1::CallCount,
+        details: Option<v1::CallDetails>,
     ) -> Self {
         let action = digest::action(call, details.as_ref());
         let details = details.unwrap_or_default();
-        let operation = |it: &api::CallOperation| RecordedOperation {
+        let operation = |it: &v1::CallOperation| RecordedOperation {
             name: it.name.clone(),
             resources: it
                 .resources
@@ -179,7 +179,7 @@ impl RecordedOperation {
 }
 
 /// A prefix is always marked as inexact, even if it was neither cut nor masked.
-fn exact_value(operation: &str, resource: &api::CallResource) -> Option<String> {
+fn exact_value(operation: &str, resource: &v1::CallResource) -> Option<String> {
     let value = &resource.value;
     let is_whole_prefix = (operation, resource.name.as_str()) == PREFIX
         && (1..CUT_VALUE_BYTES).contains(&value.len())

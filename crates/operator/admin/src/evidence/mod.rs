@@ -8,7 +8,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::digest;
 
 pub use self::{
@@ -42,12 +42,12 @@ impl Evidence {
     pub async fn read(
         &mut self,
         client: &Client,
-        mut query: api::ListCallsRequest,
+        mut query: v1::ListCallsRequest,
     ) -> Result<(), Failure> {
-        query.outcomes = vec![api::CallOutcome::Accepted.into()];
+        query.outcomes = vec![v1::CallOutcome::Accepted.into()];
         (query.since_ms, query.page_size) = (query.since_ms.max(1), 2_000);
         for _ in 0..MAX_PAGES {
-            let page = digest::search(client, query.clone(), api::CallFilter::default()).await?;
+            let page = digest::search(client, query.clone(), v1::CallFilter::default()).await?;
             self.warnings.extend(page.gaps.iter().map(|it| {
                 format!(
                     "the call log has a gap ({}), so calls may be missing",

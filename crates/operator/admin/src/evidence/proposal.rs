@@ -7,7 +7,7 @@ use std::{
     slice,
 };
 
-use chancery_client::{api, rule_message};
+use chancery_client::{rule_message, v1};
 use chancery_connection::{AUDIENCE_PREFIX, operations::Api};
 use chancery_credential::{Alternative, ArgumentLimit, ArgumentValues, ToolCalls};
 
@@ -28,14 +28,14 @@ const MAX_PARTS: usize = 8;
 /// Grants, and the ways in which they allow more than was recorded.
 #[derive(Debug, Default)]
 pub struct ProposedGrants {
-    pub grants: Vec<api::Grant>,
+    pub grants: Vec<v1::Grant>,
     pub warnings: BTreeSet<String>,
 }
 
 /// Narrows the grants for one connection to the calls that they allow.
 pub fn propose(
     enforcer: &Enforcer,
-    grants: &[api::Grant],
+    grants: &[v1::Grant],
     calls: &[&RecordedCall],
 ) -> ProposedGrants {
     let mut assigned = vec![Vec::new(); grants.len()];
@@ -106,7 +106,7 @@ struct Narrowing<'a> {
 }
 
 impl<'a> Narrowing<'a> {
-    fn new(enforcer: &'a Enforcer, grant: &api::Grant, calls: &[&'a RecordedCall]) -> Self {
+    fn new(enforcer: &'a Enforcer, grant: &v1::Grant, calls: &[&'a RecordedCall]) -> Self {
         let mut values = BTreeMap::<_, BTreeSet<&'a str>>::new();
         for &call in calls {
             values
@@ -133,9 +133,9 @@ impl<'a> Narrowing<'a> {
     /// `None` if the result would be too large, or could refuse one of the calls.
     fn grants(
         &mut self,
-        grant: &api::Grant,
+        grant: &v1::Grant,
         mut calls: Vec<&RecordedCall>,
-    ) -> Option<Vec<api::Grant>> {
+    ) -> Option<Vec<v1::Grant>> {
         calls.sort_by_key(|it| self.is_incidental(it));
         let mut parts: Vec<Vec<ToolCalls>> = Vec::new();
         for call in &calls {
@@ -165,7 +165,7 @@ impl<'a> Narrowing<'a> {
         let grants = parts.into_iter().map(|mut rules| {
             check_size(&rules).ok()?;
             rules.sort_by_cached_key(|it| it.tool.to_string());
-            let narrowed = api::Grant {
+            let narrowed = v1::Grant {
                 tool_calls: rules.iter().map(rule_message).collect(),
                 ..grant.clone()
             };

@@ -5,7 +5,7 @@
 
 use std::{slice, sync::Arc};
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{
     AUDIENCE_PREFIX, Authority, Call, Decision, decide,
     operations::{Api, Kind, Operation},
@@ -57,12 +57,12 @@ pub fn covers(wide: &str, narrow: &str) -> bool {
 }
 
 /// Whether a grant is valid at `now`, in seconds since the Unix epoch.
-pub const fn is_active(grant: &api::Grant, now: u64) -> bool {
+pub const fn is_active(grant: &v1::Grant, now: u64) -> bool {
     grant.from <= now && (grant.until == 0 || now < grant.until)
 }
 
 /// A grant's rules, as they apply to calls that have any approval that they need.
-pub(super) fn rules_of(grant: &api::Grant) -> Vec<ToolCalls> {
+pub(super) fn rules_of(grant: &v1::Grant) -> Vec<ToolCalls> {
     grant
         .tool_calls
         .iter()
@@ -84,12 +84,12 @@ impl Enforcer {
     /// is already refused loses nothing, and counts as allowed.
     pub fn compare(
         &self,
-        before: &[api::Grant],
-        after: &[api::Grant],
+        before: &[v1::Grant],
+        after: &[v1::Grant],
         call: &RecordedCall,
     ) -> Verdict {
-        let depth = |it: &api::Grant| it.depth.unwrap_or(u32::MAX);
-        let replaces = |old: &api::Grant, new: &api::Grant| {
+        let depth = |it: &v1::Grant| it.depth.unwrap_or(u32::MAX);
+        let replaces = |old: &v1::Grant, new: &v1::Grant| {
             let has_scopes = !matches!(self, Self::Service)
                 || old
                     .scopes
@@ -125,7 +125,7 @@ impl Enforcer {
     }
 
     /// Whether a grant's audience and rules allow the call.
-    pub fn grant_verdict(&self, grant: &api::Grant, call: &RecordedCall) -> Verdict {
+    pub fn grant_verdict(&self, grant: &v1::Grant, call: &RecordedCall) -> Verdict {
         let has_audience = match self {
             Self::Service => covers(audience(grant), &call.audience),
             Self::Mcp | Self::Http(_) => audience(grant) == call.audience,

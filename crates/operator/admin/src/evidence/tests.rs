@@ -4,14 +4,14 @@ use super::{Verdict::*, call::RecordedOperation, *};
 use crate::grant::{Grant, GrantView};
 
 fn api(format: &str) -> Enforcer {
-    let spec = api::ConnectionSpec {
+    let spec = v1::ConnectionSpec {
         error_format: format.to_owned(),
         ..api::ConnectionSpec::default()
     };
     Enforcer::Http(Api::of(&spec, "").unwrap())
 }
 
-fn grant(rules: &str) -> api::Grant {
+fn grant(rules: &str) -> v1::Grant {
     format!("connection:a {rules}").parse::<Grant>().unwrap().0
 }
 

@@ -7,7 +7,7 @@ use std::{
 
 use chancery_client::{
     Client,
-    api::{self, dependent_client::Cause},
+    v1::{self, dependent_client::Cause},
 };
 
 use super::{deadline::Deadline, forwarder};
@@ -24,11 +24,11 @@ pub const REMEDY: &str = "let these clients reach another member. If they have f
     restart them with a load balancer or another node as their first endpoint";
 
 /// The clients that depend on one node.
-pub struct Dependents(api::ListDependentClientsResponse);
+pub struct Dependents(v1::ListDependentClientsResponse);
 
 impl Dependents {
     pub async fn of(client: &Client, number: u64) -> Result<Self, Failure> {
-        let request = api::ListDependentClientsRequest {
+        let request = v1::ListDependentClientsRequest {
             number,
             ..Default::default()
         };

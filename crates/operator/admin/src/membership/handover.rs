@@ -1,13 +1,13 @@
 //! Warns when a removed node's logs exist only on its own disk.
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 
 use crate::Notes;
 
 /// Warns if the call log records a gap for the removed node, which means that its logs were not
 /// handed over.
 pub async fn warn_of_gap(client: &Client, node: u64, notes: Notes) {
-    let request = api::ListCallsRequest {
+    let request = v1::ListCallsRequest {
         page_size: 1,
         ..api::ListCallsRequest::default()
     };

@@ -8,13 +8,13 @@ pub mod removal;
 
 use std::time::Duration;
 
-use chancery_client::{Client, RetryPolicy, api};
+use chancery_client::{Client, RetryPolicy, v1};
 
 /// The number of permanent nodes in the cluster, without the removed ones.
 pub async fn members(client: &Client) -> Result<usize, chancery_client::Error> {
     let nodes = status(client).await?.nodes;
     let counts =
-        |node: &&api::Node| node.standing() != api::node::Standing::Removed && node.pool.is_empty();
+        |node: &&v1::Node| node.standing() != v1::node::Standing::Removed && node.pool.is_empty();
     Ok(nodes.iter().filter(counts).count())
 }
 
@@ -27,18 +27,18 @@ pub fn forwarder(client: &Client) -> Client {
     })
 }
 
-pub async fn status(client: &Client) -> Result<api::StatusResponse, chancery_client::Error> {
-    client.send(api::StatusRequest::default()).await
+pub async fn status(client: &Client) -> Result<v1::StatusResponse, chancery_client::Error> {
+    client.send(v1::StatusRequest::default()).await
 }
 
 /// Whether the node is a voter or a learner, and not a pool replica.
-pub fn is_member(node: &api::Node) -> bool {
-    use api::node::Standing;
+pub fn is_member(node: &v1::Node) -> bool {
+    use v1::node::Standing;
     matches!(node.standing(), Standing::Voter | Standing::Learner) && node.pool.is_empty()
 }
 
 /// Advice on raising the cluster version, if the leader reports a member that supports a newer one.
-pub fn upgrade_note(present: u32, nodes: &[api::Node]) -> Option<String> {
+pub fn upgrade_note(present: u32, nodes: &[v1::Node]) -> Option<String> {
     let members = nodes
         .iter()
         .filter(|node| is_member(node) || node.knows_version.is_some() && !node.pool.is_empty());
@@ -62,6 +62,6 @@ pub fn upgrade_note(present: u32, nodes: &[api::Node]) -> Option<String> {
 }
 
 /// The cluster's replica pools.
-pub async fn pools(client: &Client) -> Result<Vec<api::Pool>, chancery_client::Error> {
-    Ok(client.send(api::ListPoolsRequest::default()).await?.pools)
+pub async fn pools(client: &Client) -> Result<Vec<v1::Pool>, chancery_client::Error> {
+    Ok(client.send(v1::ListPoolsRequest::default()).await?.pools)
 }

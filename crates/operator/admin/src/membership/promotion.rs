@@ -1,6 +1,6 @@
 //! Promotes a learner to a voter once it has caught up.
 
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, reasons, v1};
 
 use super::{
     deadline::{Deadline, RETRY_PAUSE},
@@ -53,7 +53,7 @@ pub async fn promotion_problem(
 
 /// Returns `None` if the node serves requests, or else whether it is catching up or unreachable.
 pub async fn catch_up_problem(client: &Client, number: u64) -> Option<String> {
-    let inspected = forwarder(client).send(api::InspectNodeRequest {
+    let inspected = forwarder(client).send(v1::InspectNodeRequest {
         number,
         ..Default::default()
     });
@@ -69,7 +69,7 @@ async fn once(
     write: &WriteRequest,
     number: u64,
 ) -> Result<CommittedView, Failure> {
-    let request = api::PromoteRequest {
+    let request = v1::PromoteRequest {
         number,
         ..Default::default()
     };

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use chancery_client::{
-    Client,
-    api::{self, remove_node_request::Departure},
-    reasons,
+    Client, reasons,
+    v1::{self, remove_node_request::Departure},
 };
 
 use super::deadline::{Deadline, RETRY_PAUSE};
@@ -62,8 +61,8 @@ async fn once(
     write: &Stop,
     number: u64,
     how: Departure,
-) -> Result<api::RemoveNodeResponse, Failure> {
-    let request = api::RemoveNodeRequest {
+) -> Result<v1::RemoveNodeResponse, Failure> {
+    let request = v1::RemoveNodeRequest {
         number,
         how: how.into(),
         ..Default::default()

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use chancery_client::{Client, Error, Refusal, api};
+use chancery_client::{Client, Error, Refusal, v1};
 use tonic::Code;
 
 use super::{WriteRequest, at_most, milliseconds};
@@ -82,7 +82,7 @@ impl<'a> GatewayWait<'a> {
                 Progress::Unknown => Duration::ZERO,
                 _ => left().min(ROUND),
             };
-            let call = client.send(api::AwaitGatewaysRequest {
+            let call = client.send(v1::AwaitGatewaysRequest {
                 consistency_token: self.consistency_token.clone(),
                 wait_at_most: wait.try_into().ok(),
                 ..Default::default()
@@ -99,7 +99,7 @@ impl<'a> GatewayWait<'a> {
         Ok(())
     }
 
-    fn record(&mut self, answer: &api::AwaitGatewaysResponse) {
+    fn record(&mut self, answer: &v1::AwaitGatewaysResponse) {
         // A node stops counting a removed gateway once it has stopped forwarding.
         let has_gateways = answer.has_gateways || self.progress != Progress::Unknown;
         self.progress = match (has_gateways, answer.enforced) {
@@ -162,12 +162,12 @@ pub async fn await_gateways_after_steps(client: &Client, notes: Notes) -> Result
 }
 
 /// Builds a `Committed` from a node's current revision, as a substitute for a lost response.
-pub async fn present_state(client: &Client) -> Result<api::Committed, Failure> {
-    let status = client.send(api::StatusRequest::default()).await?;
-    Ok(api::Committed {
+pub async fn present_state(client: &Client) -> Result<v1::Committed, Failure> {
+    let status = client.send(v1::StatusRequest::default()).await?;
+    Ok(v1::Committed {
         consistency_token: status.consistency_token,
-        enforcement: Some(api::Enforcement {
-            state: api::EnforcementState::Committed.into(),
+        enforcement: Some(v1::Enforcement {
+            state: v1::EnforcementState::Committed.into(),
             may_have_gateways: true,
             ..api::Enforcement::default()
         }),
@@ -186,8 +186,8 @@ mod tests {
         }
     }
 
-    fn answer(has_gateways: bool, enforced: bool) -> api::AwaitGatewaysResponse {
-        api::AwaitGatewaysResponse {
+    fn answer(has_gateways: bool, enforced: bool) -> v1::AwaitGatewaysResponse {
+        v1::AwaitGatewaysResponse {
             enforced,
             has_gateways,
             at_most: Duration::from_millis(3_250).try_into().ok(),

@@ -14,7 +14,7 @@ use chancery_admin::{
 };
 use chancery_client::{
     Client, Error,
-    api::{self, budget_key::Subject},
+    v1::{self, budget_key::Subject},
 };
 use parking_lot::Mutex;
 
@@ -25,7 +25,7 @@ use crate::{
 };
 
 /// Reads a budget's name, as `syntax::describe` writes it.
-pub(super) fn key_of(name: &str) -> Option<api::BudgetKey> {
+pub(super) fn key_of(name: &str) -> Option<v1::BudgetKey> {
     let [subject, connection, measure]: [&str; 3] =
         Vec::from_iter(name.split(' ')).try_into().ok()?;
     let subject = match subject.split_once(':') {
@@ -37,10 +37,7 @@ pub(super) fn key_of(name: &str) -> Option<api::BudgetKey> {
     Some(measure.parse::<Measure>().ok()?.key(subject, connection))
 }
 
-pub(crate) async fn budget_of(
-    client: &Client,
-    key: &api::BudgetKey,
-) -> Result<api::Budget, Problem> {
+pub(crate) async fn budget_of(client: &Client, key: &v1::BudgetKey) -> Result<v1::Budget, Problem> {
     let found = budget::find(client, key).await?;
     found.ok_or_else(|| Problem::new("This budget no longer exists.", ""))
 }
@@ -82,7 +79,7 @@ impl Warnings {
 /// unless `limit` is higher than the current limit.
 pub(super) async fn raise(
     client: &Client,
-    key: &api::BudgetKey,
+    key: &v1::BudgetKey,
     limit: &str,
     reason: &str,
 ) -> Result<Progress, Problem> {
@@ -93,9 +90,9 @@ pub(super) async fn raise(
         let what = format!("Nothing was done: the limit is already {held}.");
         return Err(Problem::new(what, "“chancery budget set” can lower it."));
     }
-    let platforms = match client.send(api::ListPlatformsRequest::default()).await {
+    let platforms = match client.send(v1::ListPlatformsRequest::default()).await {
         // Some roles may not list identity providers, so treat a refusal as an empty list.
-        Err(Error::Refused(_)) => api::ListPlatformsResponse::default(),
+        Err(Error::Refused(_)) => v1::ListPlatformsResponse::default(),
         listed => listed?,
     };
     let is_person =

@@ -7,9 +7,8 @@ use std::{
 
 use chancery_admin::actions::allow::granted;
 use chancery_client::{
-    Client, Error, RetryPolicy,
-    api::{self, subject::Subject},
-    meta,
+    Client, Error, RetryPolicy, meta,
+    v1::{self, subject::Subject},
 };
 
 use super::{Progress, access};
@@ -51,7 +50,7 @@ pub(crate) enum OperatorAction {
     },
     /// Raises a budget to the limit that the operator typed.
     Raise {
-        key: api::BudgetKey,
+        key: v1::BudgetKey,
         limit: String,
     },
     /// Closes a finding, and has it not raised again for a week.
@@ -249,7 +248,7 @@ impl OperatorAction {
         let meta = meta(reason)?.map(Into::into);
         let done: Result<String, Problem> = match self {
             Self::Slow { agent, seconds } => {
-                let request = api::SlowAgentRequest {
+                let request = v1::SlowAgentRequest {
                     meta,
                     agent: agent.clone(),
                     tokens: 0,
@@ -266,7 +265,7 @@ impl OperatorAction {
                 ))
             }
             Self::Suspend { agent } => {
-                let request = api::SuspendRequest {
+                let request = v1::SuspendRequest {
                     meta,
                     subject: subject(agent),
                     ..Default::default()
@@ -294,7 +293,7 @@ impl OperatorAction {
                 return Ok(suspension_outcome(agent, is_enforced, gateways));
             }
             Self::Resume { agent } => {
-                let request = api::ResumeRequest {
+                let request = v1::ResumeRequest {
                     meta,
                     subject: subject(agent),
                     guarded: true,
@@ -317,7 +316,7 @@ impl OperatorAction {
                 return access::raise(&retrying(), key, limit, reason).await;
             }
             Self::Safe { finding } => {
-                let request = api::CloseFindingRequest {
+                let request = v1::CloseFindingRequest {
                     meta,
                     number: *finding,
                     safe: true,
@@ -329,7 +328,7 @@ impl OperatorAction {
             }
             Self::Approve { pending } => {
                 let number = *pending;
-                let approved = client.send(api::ApproveRequest {
+                let approved = client.send(v1::ApproveRequest {
                     meta,
                     number,
                     ..Default::default()
@@ -341,7 +340,7 @@ impl OperatorAction {
             }
             Self::Decline { pending } => {
                 let number = *pending;
-                let declined = client.send(api::DeclineRequest {
+                let declined = client.send(v1::DeclineRequest {
                     meta,
                     number,
                     ..Default::default()
@@ -356,7 +355,7 @@ impl OperatorAction {
                 };
                 let lasts =
                     (seconds != 0).then(|| Duration::from_secs(seconds.min(u32::MAX.into())));
-                let answered = client.send(api::AnswerHeldCallRequest {
+                let answered = client.send(v1::AnswerHeldCallRequest {
                     meta,
                     number: *call,
                     approve,
@@ -374,20 +373,20 @@ impl OperatorAction {
     }
 }
 
-fn subject(agent: &str) -> Option<api::Subject> {
-    Some(api::Subject {
+fn subject(agent: &str) -> Option<v1::Subject> {
+    Some(v1::Subject {
         subject: Some(Subject::Agent(agent.to_owned())),
     })
 }
 
 /// Waits for all nodes to enforce a change. Returns whether they do.
-async fn is_enforced(client: &Client, committed: &api::Committed) -> bool {
+async fn is_enforced(client: &Client, committed: &v1::Committed) -> bool {
     let is_enforced =
-        |enforcement: &api::Enforcement| enforcement.state() == api::EnforcementState::Enforced;
+        |enforcement: &v1::Enforcement| enforcement.state() == v1::EnforcementState::Enforced;
     if committed.enforcement.as_ref().is_some_and(is_enforced) {
         return true;
     }
-    let (token, nodes) = (&committed.consistency_token, api::Wait::Nodes);
+    let (token, nodes) = (&committed.consistency_token, v1::Wait::Nodes);
     let enforced = client.await_enforced(token, nodes, ENFORCED_WITHIN).await;
     enforced.is_ok_and(|enforcement| is_enforced(&enforcement.into()))
 }
@@ -401,12 +400,12 @@ enum Gateways {
     Unconfirmed,
 }
 
-async fn await_gateways(client: &Client, committed: &api::Committed) -> Gateways {
+async fn await_gateways(client: &Client, committed: &v1::Committed) -> Gateways {
     // A release without gateways leaves the field unset.
     if (committed.enforcement.as_ref()).is_some_and(|it| !it.may_have_gateways) {
         return Gateways::Absent;
     }
-    let request = api::AwaitGatewaysRequest {
+    let request = v1::AwaitGatewaysRequest {
         consistency_token: committed.consistency_token.clone(),
         wait_at_most: GATEWAY_POLL.try_into().ok(),
         ..Default::default()

@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use chancery_client::api::CallOutcome;
+use chancery_client::v1::CallOutcome;
 
 use super::Calls;
 use crate::{

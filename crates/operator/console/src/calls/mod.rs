@@ -5,7 +5,7 @@ pub(crate) mod story;
 
 use std::collections::BTreeMap;
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::digest::Digest;
 
 pub(crate) use self::chart::CallChart;
@@ -32,12 +32,12 @@ pub(crate) struct Calls {
     since: u64,
     until: u64,
     /// The time in seconds, outcome and number of calls of each entry, newest first.
-    counts: Vec<(u64, api::CallOutcome, u64)>,
+    counts: Vec<(u64, v1::CallOutcome, u64)>,
     /// Whether the period has older entries that were not read.
     is_cut: bool,
-    gaps: Vec<api::CallGap>,
+    gaps: Vec<v1::CallGap>,
     unanswered: Vec<String>,
-    pub(crate) newest: Vec<api::DetailedRecord>,
+    pub(crate) newest: Vec<v1::DetailedRecord>,
     /// The calls of each agent.
     pub(crate) callers: BTreeMap<String, Digest>,
     /// Call totals for delegated tokens, by the subject on whose behalf the calls were made.
@@ -57,7 +57,7 @@ pub(crate) struct Total {
 
 pub(crate) async fn scan(
     cluster: Cluster,
-    mut filter: api::ListCallsRequest,
+    mut filter: v1::ListCallsRequest,
     partial: Partial<Calls>,
 ) -> Result<Calls, Problem> {
     let mut calls = Calls::ending(now());
@@ -65,7 +65,7 @@ pub(crate) async fn scan(
     filter.page_size = PAGE_SIZE;
     for _ in 0..MAX_PAGES {
         let page = cluster
-            .calls(filter.clone(), api::CallFilter::default())
+            .calls(filter.clone(), v1::CallFilter::default())
             .await?;
         filter.page_token.clone_from(&page.next_page_token);
         calls.add(page);
@@ -88,7 +88,7 @@ impl Calls {
         }
     }
 
-    fn add(&mut self, page: api::SearchCallsResponse) {
+    fn add(&mut self, page: v1::SearchCallsResponse) {
         self.is_cut = !page.next_page_token.is_empty();
         self.gaps.extend(page.gaps);
         self.unanswered.extend(page.unanswered_nodes);
@@ -103,7 +103,7 @@ impl Calls {
             let add = |totals: &mut BTreeMap<String, Total>, name: &str| {
                 let total = totals.entry(name.to_owned()).or_default();
                 total.calls += count;
-                if calls.outcome() != api::CallOutcome::Accepted {
+                if calls.outcome() != v1::CallOutcome::Accepted {
                     total.refused += count;
                 }
                 total.last = total.last.max(at);
@@ -149,7 +149,7 @@ impl Calls {
         }
         if !self.gaps.is_empty() {
             let lost = (self.gaps.iter()).fold(0, |sum: u64, gap| sum.saturating_add(gap.count));
-            let cause = |gap: &api::CallGap| match gap.reporter.as_str() {
+            let cause = |gap: &v1::CallGap| match gap.reporter.as_str() {
                 "" => gap.cause.clone(),
                 reporter => format!("{reporter}: {}", gap.cause),
             };
@@ -188,10 +188,10 @@ mod tests {
     pub(super) const NOW: u64 = 1_000_020;
 
     /// A page with the age in seconds, outcome and number of calls of each entry.
-    pub(super) fn page(entries: &[(u64, api::CallOutcome, u32)]) -> api::SearchCallsResponse {
-        let record = |(ago, outcome, count): &(u64, api::CallOutcome, u32)| api::DetailedRecord {
-            token: Some(api::CallToken::default()),
-            calls: Some(api::CallCount {
+    pub(super) fn page(entries: &[(u64, v1::CallOutcome, u32)]) -> v1::SearchCallsResponse {
+        let record = |(ago, outcome, count): &(u64, v1::CallOutcome, u32)| v1::DetailedRecord {
+            token: Some(v1::CallToken::default()),
+            calls: Some(v1::CallCount {
                 time_ms: (NOW - ago) * 1_000,
                 count: *count,
                 outcome: (*outcome).into(),
@@ -199,7 +199,7 @@ mod tests {
             }),
             ..api::DetailedRecord::default()
         };
-        api::SearchCallsResponse {
+        v1::SearchCallsResponse {
             records: entries.iter().map(record).collect(),
             ..api::SearchCallsResponse::default()
         }
@@ -208,16 +208,16 @@ mod tests {
     #[test]
     fn warnings_report_a_truncated_scan_log_gaps_and_unanswered_nodes() {
         let mut calls = Calls::ending(NOW);
-        calls.add(api::SearchCallsResponse {
+        calls.add(v1::SearchCallsResponse {
             next_page_token: "more".to_owned(),
             unanswered_nodes: vec!["n3".to_owned()],
-            gaps: vec![api::CallGap {
+            gaps: vec![v1::CallGap {
                 count: 1_200,
                 reporter: "service:ledger".to_owned(),
                 cause: "dropped".to_owned(),
                 ..api::CallGap::default()
             }],
-            ..page(&[(90, api::CallOutcome::Accepted, 1)])
+            ..page(&[(90, v1::CallOutcome::Accepted, 1)])
         });
         let warnings = calls.warnings(NOW).join("\n");
         for expected in [

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use chancery_client::api::{self, CallOutcome};
+use chancery_client::v1::{self, CallOutcome};
 use chancery_connection::digest::{Digest, action};
 
 use super::{Calls, MAX_ENTRIES, MAX_PAGES, PAGE_SIZE};
@@ -17,7 +17,7 @@ pub(crate) struct Story {
     /// The calls of each run, by its instance's number and its agent.
     pub(crate) runs: BTreeMap<(u64, String), Digest>,
     /// The newest record of each change and refusal, by its audience, action and reason.
-    pub(crate) samples: BTreeMap<[String; 3], api::DetailedRecord>,
+    pub(crate) samples: BTreeMap<[String; 3], v1::DetailedRecord>,
     /// The kinds of call of which older ones were not read.
     cut: Vec<&'static str>,
     /// Holds only the gaps, and the nodes that did not answer.
@@ -38,11 +38,11 @@ pub(crate) async fn scan(
         ("changes", true, vec![CallOutcome::Accepted as i32]),
         ("refusals", false, refused),
     ] {
-        let filter = api::CallFilter {
+        let filter = v1::CallFilter {
             only_changes,
             ..Default::default()
         };
-        let mut query = api::ListCallsRequest {
+        let mut query = v1::ListCallsRequest {
             principal: agent.clone(),
             since_ms,
             outcomes,
@@ -77,7 +77,7 @@ pub(crate) async fn scan(
 }
 
 impl Story {
-    fn add(&mut self, record: &api::DetailedRecord) {
+    fn add(&mut self, record: &v1::DetailedRecord) {
         self.all.add(record);
         if let (Some(token), Some(calls), Some(details)) =
             (&record.token, &record.calls, &record.details)

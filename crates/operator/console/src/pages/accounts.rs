@@ -1,6 +1,6 @@
 //! The table of OAuth accounts, for the pages of connections.
 
-use chancery_client::api::{self, AccountState};
+use chancery_client::v1::{self, AccountState};
 
 use super::Context;
 use crate::{
@@ -37,7 +37,7 @@ pub(super) async fn section(
     (!accounts.is_empty()).then_some((TITLE, table))
 }
 
-fn state(account: &api::Account) -> Cell {
+fn state(account: &v1::Account) -> Cell {
     match account.state() {
         AccountState::SignInNeeded => Cell::badge(Level::Fault, "sign-in needed")
             .line(&account.detail)
@@ -60,7 +60,7 @@ mod tests {
             (AccountState::SignInNeeded, true),
             (AccountState::Refreshing, false),
         ] {
-            let mut account = api::Account::default();
+            let mut account = v1::Account::default();
             account.set_state(given);
             account.connection.push_str("notes");
             let cell = format!("{:?}", state(&account));

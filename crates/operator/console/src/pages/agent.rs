@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use askama::Template;
 use axum::{extract::State, response::Response};
 use chancery_admin::grant::audience;
-use chancery_client::api;
+use chancery_client::v1;
 use futures::future::try_join_all;
 use http::StatusCode;
 
@@ -119,8 +119,8 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
 async fn read(
     context: &Context,
     frame: Frame,
-    agent: api::Agent,
-    activity: api::AgentActivity,
+    agent: v1::Agent,
+    activity: v1::AgentActivity,
     story: StoryView,
     grants: Result<Grants, Problem>,
 ) -> Agent {
@@ -161,7 +161,7 @@ async fn read(
         id: id.to_owned(),
         badges,
         denied: match frame.may_respond() {
-            true => frame.outside_team(api::Role::Responder, &spec.owners),
+            true => frame.outside_team(v1::Role::Responder, &spec.owners),
             false => Some(frame.lacks("throttle, suspend and resume agents", "responder")),
         },
         any_tenant: spec.limits.is_some_and(|it| it.any_tenant()),
@@ -204,10 +204,10 @@ async fn read(
 }
 
 /// Each grant with its name in activity records: `AUDIENCE` or `GRANT-SET: AUDIENCE`.
-type Grants = Vec<(String, api::Grant)>;
+type Grants = Vec<(String, v1::Grant)>;
 
 /// An agent's own grants, and those in its grant sets.
-async fn grants_of(cluster: &Cluster, spec: &api::AgentSpec) -> Result<Grants, Problem> {
+async fn grants_of(cluster: &Cluster, spec: &v1::AgentSpec) -> Result<Grants, Problem> {
     let sets = try_join_all(spec.grant_sets.iter().map(|name| cluster.grant_set(name))).await?;
     let shared = sets
         .iter()
@@ -224,12 +224,12 @@ async fn grants_of(cluster: &Cluster, spec: &api::AgentSpec) -> Result<Grants, P
 }
 
 /// Builds the table of the agent's grants, audiences, keys or networks (`label`), last used first.
-fn used(uses: &[api::AgentUse], label: &'static str, grants: &Grants, now: u64) -> Table {
+fn used(uses: &[v1::AgentUse], label: &'static str, grants: &Grants, now: u64) -> Table {
     let kind = label.to_lowercase();
-    let last = |used: &api::AgentUse| used.last_at.max(used.last_call_at);
+    let last = |used: &v1::AgentUse| used.last_at.max(used.last_call_at);
     let mut uses: Vec<_> = uses.iter().filter(|used| used.kind == kind).collect();
     uses.sort_by_key(|used| std::cmp::Reverse(last(used)));
-    let row = |used: &api::AgentUse| {
+    let row = |used: &v1::AgentUse| {
         let mut name = Cell::text(&used.name);
         if matches!(kind.as_str(), "grant" | "key") && !used.held {
             name = name.and(Cell::faint("(removed)"));
@@ -259,7 +259,7 @@ fn used(uses: &[api::AgentUse], label: &'static str, grants: &Grants, now: u64) 
 }
 
 impl Instance {
-    fn of(instance: api::Instance) -> Self {
+    fn of(instance: v1::Instance) -> Self {
         let ends_in = instance
             .ends_in
             .and_then(|span| Duration::try_from(span).ok());

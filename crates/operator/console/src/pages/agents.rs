@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{extract::State, response::Response};
-use chancery_client::api;
+use chancery_client::v1;
 use futures::future::try_join_all;
 
 use super::{Context, frame::Tables};
@@ -141,7 +141,7 @@ async fn ranked(
 async fn row(
     cluster: &Cluster,
     id: &str,
-    findings: &[api::Finding],
+    findings: &[v1::Finding],
     now: u64,
 ) -> Result<Option<Vec<Cell>>, Problem> {
     let read = async { Ok((cluster.agent(id).await?, cluster.activity_of(id).await?)) };

@@ -8,7 +8,7 @@ use std::{
 
 use askama::Template;
 use axum::{extract::State, response::Response};
-use chancery_client::api;
+use chancery_client::v1;
 use http::StatusCode;
 
 use super::{Context, changes, frame::Frame, page};
@@ -84,14 +84,14 @@ async fn search(context: &Context, frame: &Frame, fields: &Fields) -> Result<Tab
     })
 }
 
-fn request(frame: &Frame, fields: &Fields) -> Result<api::ListHistoryRequest, Problem> {
+fn request(frame: &Frame, fields: &Fields) -> Result<v1::ListHistoryRequest, Problem> {
     let with_kind = |name: &str| match name {
         _ if name.starts_with("spiffe://") => Some(format!("agent:{name}")),
         "" | "birth" | "everything" => Some(name.to_owned()),
         _ => name.contains(':').then(|| name.to_owned()),
     };
     let (actor, about) = (fields.get("actor"), fields.get("about"));
-    Ok(api::ListHistoryRequest {
+    Ok(v1::ListHistoryRequest {
         actor: with_kind(actor).unwrap_or_else(|| format!("operator:{actor}")),
         about: with_kind(about).unwrap_or_else(|| format!("agent:{}", frame.spiffe_id(about))),
         command: (fields.get("command").to_uppercase()).replace([' ', '-'], "_"),
@@ -120,7 +120,7 @@ fn time_ms(text: &str) -> Result<u64, Problem> {
 }
 
 /// Whether the entry contains each of the words, which are in lower case.
-fn matches(entry: &api::HistoryEntry, words: &[&str]) -> bool {
+fn matches(entry: &v1::HistoryEntry, words: &[&str]) -> bool {
     if words.is_empty() {
         return true;
     }

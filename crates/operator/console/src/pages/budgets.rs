@@ -7,7 +7,7 @@ use askama::Template;
 use axum::{extract::State, response::Response};
 use chancery_admin::budget::syntax::{self, Measure};
 use chancery_budget::{ALL_CONNECTIONS, DOLLAR, Unit};
-use chancery_client::api::{self, budget_key::Subject};
+use chancery_client::v1::{self, budget_key::Subject};
 use futures::future::try_join_all;
 use http::StatusCode;
 
@@ -45,7 +45,7 @@ struct BudgetsPage {
 
 pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) -> Response {
     let frame = context.frame("Budgets").await;
-    let request = api::ListBudgetsRequest {
+    let request = v1::ListBudgetsRequest {
         page_size: PAGE_ROWS,
         page_token: fields.get("after").to_owned(),
         connection: fields.get("connection").to_owned(),
@@ -75,13 +75,13 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
 impl Context {
     /// The budgets of an agent, and those of its owners.
     pub(super) async fn budgets_of(&self, id: &str, owners: &[String], frame: &Frame) -> Table {
-        let own = api::ListBudgetsRequest {
+        let own = v1::ListBudgetsRequest {
             agent: id.to_owned(),
             ..api::ListBudgetsRequest::default()
         };
         let mut filters = vec![(own, href("/budgets", "agent", id))];
         for owner in owners {
-            let shared = api::ListBudgetsRequest {
+            let shared = v1::ListBudgetsRequest {
                 owner: owner.clone(),
                 ..api::ListBudgetsRequest::default()
             };
@@ -92,7 +92,7 @@ impl Context {
 
     /// The budgets at a connection.
     pub(super) async fn budgets_at(&self, connection: &str, frame: &Frame) -> Table {
-        let filter = api::ListBudgetsRequest {
+        let filter = v1::ListBudgetsRequest {
             connection: connection.to_owned(),
             ..api::ListBudgetsRequest::default()
         };
@@ -105,12 +105,12 @@ impl Context {
     /// the URL of its full list, for the "More budgets" link.
     pub(super) async fn budget_summary(
         &self,
-        filters: Vec<(api::ListBudgetsRequest, String)>,
+        filters: Vec<(v1::ListBudgetsRequest, String)>,
         frame: &Frame,
     ) -> Table {
         let (filters, addresses): (Vec<_>, Vec<_>) = filters.into_iter().unzip();
         let requests = filters.into_iter().map(|filter| {
-            self.cluster.budgets(api::ListBudgetsRequest {
+            self.cluster.budgets(v1::ListBudgetsRequest {
                 page_size: SUMMARY_ROWS,
                 with_defaults: Some(true),
                 ..filter
@@ -132,7 +132,7 @@ impl Context {
 }
 
 fn table<'a>(
-    budgets: impl IntoIterator<Item = &'a api::BudgetStatus>,
+    budgets: impl IntoIterator<Item = &'a v1::BudgetStatus>,
     now: u64,
     may_raise: bool,
 ) -> Table {
@@ -142,7 +142,7 @@ fn table<'a>(
     Table::new("Budgets", &HEADINGS, rows)
 }
 
-fn row(status: &api::BudgetStatus, now: u64, may_raise: bool) -> Option<Vec<Cell>> {
+fn row(status: &v1::BudgetStatus, now: u64, may_raise: bool) -> Option<Vec<Cell>> {
     let budget = status.budget.as_ref()?;
     let (key, usage) = (budget.key.as_ref()?, budget.usage.as_ref()?);
     let subject = match &key.subject {
@@ -243,10 +243,10 @@ mod tests {
 
     #[test]
     fn a_money_budget_shows_dollars_and_the_call_that_it_blocks() {
-        let status = api::BudgetStatus {
+        let status = v1::BudgetStatus {
             refused: 2_000 * DOLLAR,
-            budget: Some(api::Budget {
-                key: Some(api::BudgetKey {
+            budget: Some(v1::Budget {
+                key: Some(v1::BudgetKey {
                     connection: ALL_CONNECTIONS.to_owned(),
                     unit: Unit::Nanodollars.number(),
                     ..api::BudgetKey::default()
@@ -254,7 +254,7 @@ mod tests {
                 limit: 1_500 * DOLLAR,
                 id: 1,
                 reservation: None,
-                usage: Some(api::BudgetUsage {
+                usage: Some(v1::BudgetUsage {
                     spent: 4_200,
                     left: 1_500 * DOLLAR - 4_200,
                     ..api::BudgetUsage::default()

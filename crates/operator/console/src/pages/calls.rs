@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use askama::{Template, filters::HtmlSafe};
 use axum::{extract::State, response::Response};
-use chancery_client::api::{self, CallOutcome};
+use chancery_client::v1::{self, CallOutcome};
 use chancery_connection::digest;
 use http::StatusCode;
 
@@ -49,7 +49,7 @@ struct CallsPage {
 }
 
 impl Context {
-    pub(super) async fn calls(&self, filter: api::ListCallsRequest) -> Arc<Scanned<Calls>> {
+    pub(super) async fn calls(&self, filter: v1::ListCallsRequest) -> Arc<Scanned<Calls>> {
         let key = format!("{filter:?}");
         let scan = |partial| calls::scan(self.cluster.clone(), filter, partial);
         self.call_scans.get(key, scan).await
@@ -57,7 +57,7 @@ impl Context {
 
     /// The calls of an agent or a person.
     pub(super) async fn calls_of(&self, id: &str, now: u64) -> RecentCalls {
-        let filter = api::ListCallsRequest {
+        let filter = v1::ListCallsRequest {
             principal: id.to_owned(),
             ..api::ListCallsRequest::default()
         };
@@ -110,7 +110,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     let outcome = OUTCOMES
         .iter()
         .find(|known| known.1 == fields.get("outcome"));
-    let filter = api::ListCallsRequest {
+    let filter = v1::ListCallsRequest {
         principal: frame.spiffe_id(fields.get("principal")),
         audience: fields.get("audience").to_owned(),
         tool: fields.get("tool").to_owned(),
@@ -141,7 +141,7 @@ fn table(calls: &Calls, rows: usize, now: u64) -> Table {
     Table::new("Calls", &headings, rows.filter_map(|it| row(it, now)))
 }
 
-fn row(record: &api::DetailedRecord, now: u64) -> Option<Vec<Cell>> {
+fn row(record: &v1::DetailedRecord, now: u64) -> Option<Vec<Cell>> {
     let (token, calls) = (record.token.as_ref()?, record.calls.as_ref()?);
     let chain = token.actors.iter().chain([&token.subject]);
     let chain = chain.filter(|id| !id.is_empty());

@@ -1,6 +1,6 @@
 //! Renders audit log entries as a table.
 
-use chancery_client::api;
+use chancery_client::v1;
 
 use super::{Context, frame::Frame};
 use crate::{
@@ -27,7 +27,7 @@ pub(super) fn sender(actor: &str) -> &str {
 }
 
 /// Summarizes an audit log entry, such as `suspend: agent:spiffe://example.org/billing`.
-pub(super) fn brief(entry: &api::HistoryEntry) -> String {
+pub(super) fn brief(entry: &v1::HistoryEntry) -> String {
     let about = entry.about.first().map_or("", String::as_str);
     match entry.about.len() {
         0 | 1 => format!("{}: {about}", spoken(&entry.command)),
@@ -35,13 +35,13 @@ pub(super) fn brief(entry: &api::HistoryEntry) -> String {
     }
 }
 
-pub(super) fn table(entries: &[api::HistoryEntry], now: u64) -> Table {
+pub(super) fn table(entries: &[v1::HistoryEntry], now: u64) -> Table {
     let headings = ["When", "Who", "Command", "Target", "Reason"];
     let rows = entries.iter().map(|entry| row(entry, now));
     Table::new("Changes", &headings, rows).if_empty("No changes.")
 }
 
-fn row(entry: &api::HistoryEntry, now: u64) -> Vec<Cell> {
+fn row(entry: &v1::HistoryEntry, now: u64) -> Vec<Cell> {
     let mut command = Cell::text(spoken(&entry.command));
     if entry.rejection == "SECOND_PERSON_NEEDED" {
         command = command.and(Cell::badge(Level::Warning, "needed approval"));
@@ -73,7 +73,7 @@ impl Context {
         }
         let about = format!("agent:{id}");
         let more = href("/audit", "about", &about);
-        let request = api::ListHistoryRequest {
+        let request = v1::ListHistoryRequest {
             about,
             page_size: RECENT,
             ..api::ListHistoryRequest::default()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{extract::State, response::Response};
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::audience;
 use http::StatusCode;
 
@@ -53,11 +53,11 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     Tables::page(frame, "", tables)
 }
 
-fn provider(provider: Option<&api::Provider>) -> Table {
-    let Some(api::Provider { kind, settings }) = provider else {
+fn provider(provider: Option<&v1::Provider>) -> Table {
+    let Some(v1::Provider { kind, settings }) = provider else {
         return Table::message("None. Gateways attach the stored secret itself.".to_owned());
     };
-    let row = |it: &api::ProviderSetting| vec![Cell::text(&it.name), Cell::text(&it.value)];
+    let row = |it: &v1::ProviderSetting| vec![Cell::text(&it.name), Cell::text(&it.value)];
     let note = format!("Gateways get short-lived credentials from the provider “{kind}”.");
     Table::new(
         "Provider settings",

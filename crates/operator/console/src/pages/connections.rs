@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use axum::{extract::State, response::Response};
-use chancery_client::api::{self, upstream::Credential};
+use chancery_client::v1::{self, upstream::Credential};
 use chancery_connection::{GatewayStatus, audience, provider::Kind};
 use futures::future::join_all;
 
@@ -64,7 +64,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     Tables::page(frame, INTRODUCTION, tables)
 }
 
-async fn ask_gateways(gateways: Vec<api::Gateway>) -> Result<Statuses, Problem> {
+async fn ask_gateways(gateways: Vec<v1::Gateway>) -> Result<Statuses, Problem> {
     let requests = gateways.iter().flat_map(|gateway| {
         gateway.addresses.iter().map(move |address| async move {
             let status = GatewayStatus::fetch(gateway, address).await;
@@ -75,7 +75,7 @@ async fn ask_gateways(gateways: Vec<api::Gateway>) -> Result<Statuses, Problem> 
     Ok(join_all(requests).await.into_iter().collect())
 }
 
-async fn connections(context: &Context, frame: &Frame, connections: &[api::Connection]) -> Table {
+async fn connections(context: &Context, frame: &Frame, connections: &[v1::Connection]) -> Table {
     if connections.is_empty() {
         let text = "There are no connections. Add one with “chancery connection add”.";
         return Table::message(text.to_owned());
@@ -83,10 +83,10 @@ async fn connections(context: &Context, frame: &Frame, connections: &[api::Conne
     let find_agents = |partial| grantees::scan(context.cluster.clone(), partial);
     let (agents, scanned, changes) = tokio::join!(
         context.grantee_scans.get(String::new(), find_agents),
-        context.calls(api::ListCallsRequest::default()),
+        context.calls(v1::ListCallsRequest::default()),
         changes(context, frame),
     );
-    let row = |connection: &api::Connection| {
+    let row = |connection: &v1::Connection| {
         let spec = connection.spec.as_ref()?;
         let audience = audience(&spec.name);
         let total: Option<&Total> = scanned.value.audiences.get(&audience);
@@ -118,11 +118,11 @@ async fn connections(context: &Context, frame: &Frame, connections: &[api::Conne
 }
 
 /// The latest changes of connections that the operator can read in the audit log, by revision.
-async fn changes(context: &Context, frame: &Frame) -> BTreeMap<u64, api::HistoryEntry> {
+async fn changes(context: &Context, frame: &Frame) -> BTreeMap<u64, v1::HistoryEntry> {
     if !frame.may_audit() {
         return BTreeMap::new();
     }
-    let request = api::ListHistoryRequest {
+    let request = v1::ListHistoryRequest {
         command: "PUT_CONNECTION".to_owned(),
         page_size: 1_000,
         ..api::ListHistoryRequest::default()
@@ -132,7 +132,7 @@ async fn changes(context: &Context, frame: &Frame) -> BTreeMap<u64, api::History
     entries.map(|entry| (entry.revision, entry)).collect()
 }
 
-pub(super) fn sealing_key(connection: &api::Connection) -> Cell {
+pub(super) fn sealing_key(connection: &v1::Connection) -> Cell {
     match &connection.secret {
         Some(secret) => Cell::text(&secret.key_id),
         None => Cell::faint("no stored secret"),
@@ -140,8 +140,8 @@ pub(super) fn sealing_key(connection: &api::Connection) -> Cell {
 }
 
 /// Builds a table cell with the connection's hosts, and how requests to them carry the credential.
-pub(super) fn hosts(spec: &api::ConnectionSpec) -> Cell {
-    let host = |upstream: &api::Upstream| match upstream.port {
+pub(super) fn hosts(spec: &v1::ConnectionSpec) -> Cell {
+    let host = |upstream: &v1::Upstream| match upstream.port {
         HTTPS_PORT => Cell::text(&upstream.host),
         port => Cell::text(format!("{}:{port}", upstream.host)),
     };
@@ -153,7 +153,7 @@ pub(super) fn hosts(spec: &api::ConnectionSpec) -> Cell {
     })
 }
 
-fn placement(spec: &api::ConnectionSpec, credential: Option<&Credential>) -> String {
+fn placement(spec: &v1::ConnectionSpec, credential: Option<&Credential>) -> String {
     let value = match (&spec.provider, Kind::of(spec)) {
         (_, Some(Kind::Aws)) => return "signed with AWS Signature Version 4".to_owned(),
         (Some(_), _) => "TOKEN",
@@ -177,7 +177,7 @@ fn granted(granted: Option<&Granted>, is_complete: bool) -> Cell {
     Cell::list(named.iter().map(|id| Cell::principal(id)).chain(more)).unsorted()
 }
 
-fn gateways(listed: &api::ListConnectionsResponse, statuses: &Statuses) -> Table {
+fn gateways(listed: &v1::ListConnectionsResponse, statuses: &Statuses) -> Table {
     let mut rows = Vec::new();
     for gateway in &listed.gateways {
         for address in &gateway.addresses {
@@ -196,7 +196,7 @@ fn gateways(listed: &api::ListConnectionsResponse, statuses: &Statuses) -> Table
         .if_empty("There are no gateways. Add one with “chancery gateway add”.")
 }
 
-fn state(answer: Option<&Result<GatewayStatus, String>>, connections: &[api::Connection]) -> Cell {
+fn state(answer: Option<&Result<GatewayStatus, String>>, connections: &[v1::Connection]) -> Cell {
     let status = match answer {
         None => return Cell::faint("waiting for an answer…"),
         Some(Err(error)) => {
@@ -206,7 +206,7 @@ fn state(answer: Option<&Result<GatewayStatus, String>>, connections: &[api::Con
         Some(Ok(status)) => status,
     };
     let is_unusable =
-        |it: &&api::Connection| status.unusable_revisions.contains(&it.changed_revision);
+        |it: &&v1::Connection| status.unusable_revisions.contains(&it.changed_revision);
     let unusable = connections.iter().filter(is_unusable);
     let unusable: Vec<_> = unusable
         .filter_map(|connection| Some(connection.spec.as_ref()?.name.as_str()))

@@ -7,7 +7,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Response},
 };
-use chancery_client::api::Role;
+use chancery_client::v1::Role;
 use http::StatusCode;
 
 use super::{Context, page};

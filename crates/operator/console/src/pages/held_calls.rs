@@ -5,7 +5,7 @@ use chancery_admin::{
     held_call::{HeldCallView, NO_PREVIEW, Preview, earlier_attempt, seconds_left},
     plain::{plain, plain_lines},
 };
-use chancery_client::api;
+use chancery_client::v1;
 
 use super::changes::sender;
 use crate::text::{AgentLink, When, short, span};
@@ -14,7 +14,7 @@ use crate::text::{AgentLink, When, short, span};
 #[derive(Template)]
 #[template(path = "held_call.html")]
 pub(super) struct HeldCall {
-    pub(super) call: api::HeldCall,
+    pub(super) call: v1::HeldCall,
     agent: AgentLink,
     held: When,
     state: &'static str,
@@ -27,7 +27,7 @@ pub(super) struct HeldCall {
 impl HtmlSafe for HeldCall {}
 
 impl HeldCall {
-    pub(super) fn of(call: api::HeldCall, now: u64) -> Self {
+    pub(super) fn of(call: v1::HeldCall, now: u64) -> Self {
         Self {
             agent: AgentLink(call.agent.clone()),
             held: When::at(call.asked_ms / 1_000, now),
@@ -49,12 +49,12 @@ impl HeldCall {
     }
 
     pub(super) fn is_pending(&self) -> bool {
-        self.call.state() == api::HeldCallState::Pending
+        self.call.state() == v1::HeldCallState::Pending
     }
 
     /// Whether the call can be declined, which also withdraws an approval.
     pub(super) fn is_open(&self) -> bool {
-        use api::HeldCallState::{Approved, ApprovedForATime, Pending};
+        use v1::HeldCallState::{Approved, ApprovedForATime, Pending};
         matches!(self.call.state(), Pending | Approved | ApprovedForATime)
     }
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use axum::{extract::State, response::Response};
-use chancery_client::api::{self, node::Standing};
+use chancery_client::v1::{self, node::Standing};
 
 use super::{Context, frame::Tables};
 use crate::{
@@ -48,7 +48,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     Tables::one(frame, introduction, Ok(table))
 }
 
-fn row(node: &api::Node, cluster: &api::StatusResponse, asked: &[Asked]) -> Vec<Cell> {
+fn row(node: &v1::Node, cluster: &v1::StatusResponse, asked: &[Asked]) -> Vec<Cell> {
     let mut answers = asked.iter().filter_map(|poll| poll.status.as_ref());
     let own = answers.find(|status| status.node == node.number);
     let is_polled = asked.iter().any(|poll| poll.endpoint == node.api_address);
@@ -76,7 +76,7 @@ fn row(node: &api::Node, cluster: &api::StatusResponse, asked: &[Asked]) -> Vec<
 
 /// The node's health badges. `own` is its self-reported status, and `is_polled` says whether the
 /// console polls it directly.
-fn state(node: &api::Node, own: Option<&api::StatusResponse>, is_polled: bool) -> Vec<Badge> {
+fn state(node: &v1::Node, own: Option<&v1::StatusResponse>, is_polled: bool) -> Vec<Badge> {
     let health = match (own, node.heard_ms) {
         (Some(status), _) if status.fresh => (Level::Well, "up"),
         (Some(_), _) => (Level::Fault, "not serving"),

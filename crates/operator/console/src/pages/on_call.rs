@@ -7,7 +7,7 @@ use axum::{
     extract::State,
     response::{IntoResponse, Redirect, Response},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use futures::future::join_all;
 use http::StatusCode;
 
@@ -67,7 +67,7 @@ pub(super) struct Finding {
 }
 
 impl Finding {
-    pub(super) fn of(finding: api::Finding, now: u64) -> Self {
+    pub(super) fn of(finding: v1::Finding, now: u64) -> Self {
         let slowed = finding.slowed_until_ms.map(|until| until / 1_000);
         Self {
             number: finding.number,
@@ -93,7 +93,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         return Redirect::to("/approvals").into_response();
     }
     let now = frame.now;
-    let history = api::ListHistoryRequest {
+    let history = v1::ListHistoryRequest {
         since_ms: now.saturating_sub(REACH_S) * 1_000,
         page_size: READ,
         ..api::ListHistoryRequest::default()
@@ -123,7 +123,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         context.cluster.pending(),
         context.cluster.held_calls(false),
         context.cluster.accounts(),
-        context.calls(api::ListCallsRequest::default()),
+        context.calls(v1::ListCallsRequest::default()),
         context.cluster.registry(),
         samples(&context, &frame),
         context.story(""),
@@ -134,7 +134,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     let mut caveats = story::warnings(&week, now);
     caveats.extend(week.problem.as_ref().map(|it| it.what.clone()));
     let changes = history.map(|history| {
-        let by_people = |it: &api::HistoryEntry| it.done && it.actor.starts_with("operator:");
+        let by_people = |it: &v1::HistoryEntry| it.done && it.actor.starts_with("operator:");
         history.map(|page| {
             page.entries
                 .into_iter()
@@ -170,7 +170,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         signed_out: accounts
             .iter()
             .flatten()
-            .filter(|it| it.state() == api::AccountState::SignInNeeded)
+            .filter(|it| it.state() == v1::AccountState::SignInNeeded)
             .count(),
         runs: runs::table(&week.value, &local, &fields, now)
             .if_empty("No recent runs. Start one with “chancery run claude”.")
@@ -211,7 +211,7 @@ async fn samples(context: &Context, frame: &Frame) -> Vec<Sample> {
 
 /// Sets `outside_team` on the findings whose agents the operator's responder role does not cover.
 async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) {
-    if frame.who.team(api::Role::Responder).is_empty() {
+    if frame.who.team(v1::Role::Responder).is_empty() {
         return;
     }
     let mut checks = Vec::new();
@@ -221,7 +221,7 @@ async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) 
             // If the lookup fails, the node decides.
             if let Ok(agent) = context.cluster.agent(&id.0).await {
                 let owners = agent.spec.unwrap_or_default().owners;
-                finding.outside_team = frame.outside_team(api::Role::Responder, &owners);
+                finding.outside_team = frame.outside_team(v1::Role::Responder, &owners);
             }
         });
     }
@@ -229,7 +229,7 @@ async fn check_team(context: &Context, frame: &Frame, findings: &mut [Finding]) 
 }
 
 /// Sorts findings with alerts first, then newest first, and keeps the first `shown`.
-fn by_severity(mut findings: Vec<api::Finding>, shown: usize, now: u64) -> Vec<Finding> {
+fn by_severity(mut findings: Vec<v1::Finding>, shown: usize, now: u64) -> Vec<Finding> {
     findings.sort_by_key(|finding| (!finding.alert, Reverse(finding.raised_ms)));
     let findings = findings.into_iter().take(shown);
     findings.map(|finding| Finding::of(finding, now)).collect()
@@ -241,7 +241,7 @@ mod tests {
 
     #[test]
     fn an_alert_comes_before_a_newer_notice() {
-        let finding = |number, alert, raised_ms| api::Finding {
+        let finding = |number, alert, raised_ms| v1::Finding {
             number,
             alert,
             raised_ms,

@@ -10,7 +10,7 @@ use axum::{
 };
 use chancery_admin::budget::syntax::{self, Measure};
 use chancery_budget::ALL_CONNECTIONS;
-use chancery_client::api::{self, Role};
+use chancery_client::v1::{self, Role};
 use http::StatusCode;
 use tokio::time::timeout;
 
@@ -107,7 +107,7 @@ pub(super) async fn send(State(context): State<Arc<Context>>, body: Bytes) -> Re
 /// provider.
 async fn prepare_approval(context: &Context, number: u64, fields: &Fields) -> Result<(), Problem> {
     let (call, preview) = context.cluster.held_call(number).await?;
-    let is_open = call.state() == api::HeldCallState::Pending && call.cannot_approve.is_empty();
+    let is_open = call.state() == v1::HeldCallState::Pending && call.cannot_approve.is_empty();
     if let Some(gap) = preview
         .gap()
         .filter(|_| is_open && fields.get("unread").is_empty())

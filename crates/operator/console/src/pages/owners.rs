@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::{extract::State, response::Response};
-use chancery_client::api;
+use chancery_client::v1;
 use http::StatusCode;
 
 use super::{
@@ -27,7 +27,7 @@ struct Owner {
     frame: Frame,
     name: String,
     /// Set if the owner is a tenant.
-    tenant: Option<api::Owner>,
+    tenant: Option<v1::Owner>,
     survey: Arc<Scanned<Survey>>,
     age: Option<String>,
     agents: Table,
@@ -39,8 +39,8 @@ pub(super) async fn all(State(context): State<Arc<Context>>, fields: Fields) -> 
     Tables::one(frame, "", owners.map(|owners| table(&owners, &fields)))
 }
 
-fn table(found: &api::ListOwnersResponse, fields: &Fields) -> Table {
-    let row = |owner: &api::Owner| {
+fn table(found: &v1::ListOwnersResponse, fields: &Fields) -> Table {
+    let row = |owner: &v1::Owner| {
         let state = match owner.suspended {
             true => Cell::badge(Level::Fault, "suspended"),
             false => Cell::badge(Level::Well, "active"),

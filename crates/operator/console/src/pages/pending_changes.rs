@@ -1,7 +1,7 @@
 //! The changes that wait for two-person approval, with the access that each would add.
 
 use askama::{Template, filters::HtmlSafe};
-use chancery_client::api;
+use chancery_client::v1;
 
 use super::{
     changes::{sender, spoken},
@@ -34,7 +34,7 @@ pub(super) struct PendingChange {
 impl HtmlSafe for PendingChange {}
 
 impl PendingChange {
-    pub(super) fn of(pending: &api::PendingCommand, frame: &Frame) -> Self {
+    pub(super) fn of(pending: &v1::PendingCommand, frame: &Frame) -> Self {
         let omitted = (pending.gains_omitted > 0).then(|| {
             let omitted = counted(pending.gains_omitted as usize, "more gain", "more gains");
             format!("The table omits {omitted}. The parameters show the whole change.")
@@ -57,7 +57,7 @@ impl PendingChange {
     }
 }
 
-fn row(gain: &api::Gain) -> Vec<Cell> {
+fn row(gain: &v1::Gain) -> Vec<Cell> {
     let mut who = Cell::object(&gain.subject);
     if gain.agents > 0 {
         who = who.line(counted(gain.agents as usize, "agent", "agents"));
@@ -80,7 +80,7 @@ fn row(gain: &api::Gain) -> Vec<Cell> {
     vec![who, what, sensitive, access]
 }
 
-fn value(gain: &api::Gain) -> String {
+fn value(gain: &v1::Gain) -> String {
     match (&gain.rule, gain.kind.as_str(), gain.value.parse()) {
         (Some(rule), ..) => grant::rule(rule),
         (_, "rate", Ok(0)) => "unlimited".to_owned(),

@@ -6,7 +6,7 @@ use std::{
 };
 
 use axum::{extract::State, response::Response};
-use chancery_client::api::{self, principal::Kind};
+use chancery_client::v1::{self, principal::Kind};
 use futures::future::join_all;
 
 use super::{
@@ -80,7 +80,7 @@ async fn known(context: &Context, frame: &Frame, fields: &Fields, rules: &[Rule]
     let (last_tokens, (suspensions, caveat), scanned) = tokio::join!(
         last_tokens(&context.cluster, rules),
         context.suspensions(frame),
-        context.calls(api::ListCallsRequest::default()),
+        context.calls(v1::ListCallsRequest::default()),
     );
     let (suspended, totals) = (&suspensions.value.by_id, &scanned.value.delegators);
     let ids = (last_tokens.keys().chain(suspended.keys())).chain(totals.keys());
@@ -147,7 +147,7 @@ async fn operators(cluster: &Cluster, frame: &Frame, fields: &Fields) -> Result<
         return Ok(Table::message(why));
     }
     let (principals, cut) = cluster.principals().await?;
-    let row = |principal: &api::Principal| {
+    let row = |principal: &v1::Principal| {
         let Some(Kind::Operator(operator)) = &principal.kind else {
             return None;
         };

@@ -71,7 +71,7 @@ pub(super) async fn show(context: &Context, frame: Frame, id: &str) -> Response 
 }
 
 async fn runs(context: &Context, person: &str) -> Table {
-    let row = |run: chancery_client::api::Instance| {
+    let row = |run: chancery_client::v1::Instance| {
         vec![
             Cell::text(run.number.to_string()),
             Cell::principal(run.agent()),

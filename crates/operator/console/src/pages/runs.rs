@@ -8,7 +8,7 @@ use chancery_admin::{
     local_runs::{self, LocalRun},
     plain::plain,
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::digest::{Digest, cost};
 use http::StatusCode;
 
@@ -55,7 +55,7 @@ impl Context {
 pub(super) async fn show(
     context: &Context,
     mut frame: Frame,
-    spec: &api::AgentSpec,
+    spec: &v1::AgentSpec,
     number: u64,
     story: StoryView,
 ) -> Response {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use axum::{extract::State, response::Response};
 use chancery_admin::audience::AudienceView;
-use chancery_client::api::{self, principal::Kind};
+use chancery_client::v1::{self, principal::Kind};
 
 use super::{
     Context, calls,
@@ -43,7 +43,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     Tables::page(frame, INTRODUCTION, tables)
 }
 
-fn audience_table(audiences: Vec<api::AudienceSettings>) -> Table {
+fn audience_table(audiences: Vec<v1::AudienceSettings>) -> Table {
     let rules = |rules: &[String]| Cell::list(rules.iter().map(|it| Cell::code(it)));
     let row = |view: AudienceView| {
         vec![
@@ -70,10 +70,10 @@ async fn table(context: &Context, frame: &Frame, fields: &Fields) -> Result<Tabl
     }
     let (principals, scanned) = tokio::join!(
         context.cluster.principals(),
-        context.calls(api::ListCallsRequest::default()),
+        context.calls(v1::ListCallsRequest::default()),
     );
     let (principals, cut) = principals?;
-    let row = |principal: &api::Principal| {
+    let row = |principal: &v1::Principal| {
         let Some(Kind::Service(service)) = &principal.kind else {
             return None;
         };

@@ -1,6 +1,6 @@
 //! Spending by day and by model, from the totals that outlive the call log.
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::digest::{cost, dollars};
 
 use super::Context;
@@ -33,7 +33,7 @@ impl Context {
         let date = When::at(now, now).exact;
         let day_of_month = date.get(8..10).and_then(|it| it.parse::<u64>().ok());
         let since = |days: u64| {
-            self.cluster.spending(api::ListSpendingRequest {
+            self.cluster.spending(v1::ListSpendingRequest {
                 since_ms: (now / DAY_S + 1).saturating_sub(days) * DAY_S * 1_000,
                 ..Default::default()
             })
@@ -51,7 +51,7 @@ impl Context {
     ) -> Result<Option<Spending>, Problem> {
         let first_day = (now / DAY_S).saturating_sub(DAYS - 1);
         let by = |keys: &[&str]| {
-            let mut request = api::ListSpendingRequest::default();
+            let mut request = v1::ListSpendingRequest::default();
             (request.agent, request.since_ms) = (id.to_owned(), first_day * DAY_S * 1_000);
             request.group_by = keys.iter().map(|it| (*it).to_owned()).collect();
             self.cluster.spending(request)
@@ -61,11 +61,11 @@ impl Context {
             .total
             .clone()
             .filter(|it| it.calls > 0)
-            .or_else(|| models.delegated.as_ref().map(|_| api::Spending::default()))
+            .or_else(|| models.delegated.as_ref().map(|_| v1::Spending::default()))
         else {
             return Ok(None);
         };
-        let position = |day: &api::Spending| (day.day_ms / 1_000 / DAY_S).saturating_sub(first_day);
+        let position = |day: &v1::Spending| (day.day_ms / 1_000 / DAY_S).saturating_sub(first_day);
         let peak = days
             .groups
             .iter()
@@ -122,11 +122,11 @@ impl Context {
     }
 }
 
-fn amount(group: &api::Spending) -> String {
+fn amount(group: &v1::Spending) -> String {
     cost(group.cost_nanodollars, group.unpriced_calls)
 }
 
-fn row(group: &api::Spending) -> Vec<Cell> {
+fn row(group: &v1::Spending) -> Vec<Cell> {
     let estimated = (group.estimated_calls > 0)
         .then(|| format!("{} estimated", grouped(group.estimated_calls)));
     let partly_priced = group

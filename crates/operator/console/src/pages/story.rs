@@ -3,7 +3,7 @@
 use std::{cmp::Reverse, sync::Arc};
 
 use chancery_admin::connection::Registry;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{
     AUDIENCE_PREFIX,
     digest::{Digest, Effect, Group, Totals, cost},
@@ -62,7 +62,7 @@ impl Context {
     pub(super) async fn story_of(
         &self,
         id: &str,
-        held: &[api::Grant],
+        held: &[v1::Grant],
         fields: &Fields,
         frame: &Frame,
     ) -> StoryView {

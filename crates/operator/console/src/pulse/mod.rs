@@ -9,7 +9,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{Client, Metrics, RetryPolicy, api};
+use chancery_client::{Client, Metrics, RetryPolicy, v1};
 use futures::future::join_all;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -30,7 +30,7 @@ pub(crate) const REACH_S: u64 = 6 * 3_600;
 pub(crate) struct Asked {
     pub(crate) endpoint: String,
     /// The node's status, or `None` if it did not respond.
-    pub(crate) status: Option<api::StatusResponse>,
+    pub(crate) status: Option<v1::StatusResponse>,
 }
 
 /// The mints and refused mints per second at one time, summed over all nodes.
@@ -48,8 +48,8 @@ pub(crate) struct Sample {
 pub(crate) struct Who {
     pub(crate) name: String,
     pub(crate) trust_domain: String,
-    roles: Vec<api::Role>,
-    operator: api::Operator,
+    roles: Vec<v1::Role>,
+    operator: v1::Operator,
 }
 
 /// The results of the latest poll.
@@ -78,7 +78,7 @@ struct Counts {
 }
 
 impl Who {
-    pub(crate) fn is(&self, role: api::Role) -> bool {
+    pub(crate) fn is(&self, role: v1::Role) -> bool {
         self.roles.contains(&role)
     }
 
@@ -93,16 +93,16 @@ impl Who {
     }
 
     /// The owners to whose agents a role is limited. Empty if it applies to all agents.
-    pub(crate) fn team(&self, role: api::Role) -> &[String] {
+    pub(crate) fn team(&self, role: v1::Role) -> &[String] {
         Self::team_of(&self.operator, role)
     }
 
     /// Like [`Self::team`], for any operator.
-    pub(crate) fn team_of(operator: &api::Operator, role: api::Role) -> &[String] {
+    pub(crate) fn team_of(operator: &v1::Operator, role: v1::Role) -> &[String] {
         let limit = operator.role_limits.iter().find(|it| it.role() == role);
         match limit {
             // Teams do not restrict the other roles.
-            _ if !matches!(role, api::Role::Registrar | api::Role::Responder) => &[],
+            _ if !matches!(role, v1::Role::Registrar | v1::Role::Responder) => &[],
             Some(limit) => &limit.owners,
             // An operator who did not sign in has one limit for all roles.
             None if operator.role_limits.is_empty() => &operator.owners,
@@ -111,18 +111,18 @@ impl Who {
     }
 }
 
-pub(crate) const fn role_name(role: api::Role) -> &'static str {
+pub(crate) const fn role_name(role: v1::Role) -> &'static str {
     match role {
-        api::Role::Registrar => "registrar",
-        api::Role::Responder => "responder",
-        api::Role::Keeper => "admin",
-        api::Role::Auditor => "auditor",
-        api::Role::Unspecified => "unknown role",
+        v1::Role::Registrar => "registrar",
+        v1::Role::Responder => "responder",
+        v1::Role::Keeper => "admin",
+        v1::Role::Auditor => "auditor",
+        v1::Role::Unspecified => "unknown role",
     }
 }
 
-impl From<api::WhoAmIResponse> for Who {
-    fn from(who: api::WhoAmIResponse) -> Self {
+impl From<v1::WhoAmIResponse> for Who {
+    fn from(who: v1::WhoAmIResponse) -> Self {
         let name = who.principal.strip_prefix("operator:");
         Self {
             roles: who.roles().collect(),
@@ -199,7 +199,7 @@ impl Pulse {
 }
 
 async fn ask(endpoint: &str, node: &Client) -> (Asked, Option<Counts>) {
-    let status = node.send(api::StatusRequest::default());
+    let status = node.send(v1::StatusRequest::default());
     let (status, metrics) = tokio::join!(status, node.metrics());
     let counts = metrics.ok().map(|text| {
         let metrics = Metrics::parse(&text);

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use chancery_client::api::{self, node::Standing};
+use chancery_client::v1::{self, node::Standing};
 
 use super::Asked;
 use crate::text::{counted, sentence};
@@ -117,8 +117,8 @@ impl Nodes {
 /// The nodes that do not respond, have no read lease, or are unreachable from the leader.
 fn away(
     asked: &[Asked],
-    newest: &api::StatusResponse,
-    answers: &[&api::StatusResponse],
+    newest: &v1::StatusResponse,
+    answers: &[&v1::StatusResponse],
 ) -> BTreeSet<String> {
     let named = |endpoint: &str| {
         let node = newest
@@ -144,7 +144,7 @@ fn away(
         .collect()
 }
 
-fn stands(node: &api::Node) -> bool {
+fn stands(node: &v1::Node) -> bool {
     matches!(node.standing(), Standing::Voter | Standing::Learner)
 }
 
@@ -155,7 +155,7 @@ mod tests {
     /// The status of node `number`, whose leader is `leader`. `unheard_ms` is the time since the
     /// leader heard from node 3.
     fn answer(number: u64, leader: u64, fresh: bool, unheard_ms: u64) -> Asked {
-        let node = |number| api::Node {
+        let node = |number| v1::Node {
             number,
             name: format!("n{number}"),
             api_address: format!("10.0.0.{number}:7411"),
@@ -169,7 +169,7 @@ mod tests {
         };
         Asked {
             endpoint: format!("10.0.0.{number}:7411"),
-            status: Some(api::StatusResponse {
+            status: Some(v1::StatusResponse {
                 node: number,
                 leader,
                 fresh,

@@ -154,7 +154,7 @@ fn schema_mismatch() -> ParquetError {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::api::HistoryEntry;
+    use chancery_client::v1::HistoryEntry;
     use parquet::{
         file::reader::{FileReader as _, SerializedFileReader},
         record::{Field, RowAccessor as _},

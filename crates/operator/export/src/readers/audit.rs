@@ -1,7 +1,7 @@
 //! Reads the audit log.
 
 use chancery_admin::Failure;
-use chancery_client::api;
+use chancery_client::v1;
 use prost::Message;
 
 use super::{Page, exported::Exported};
@@ -40,7 +40,7 @@ impl AuditPosition {
         self.exported.get_or_insert_with(released)
     }
 
-    fn advance(&mut self, mut response: api::ReadAuditLogResponse, asked_ms: u64) -> Page {
+    fn advance(&mut self, mut response: v1::ReadAuditLogResponse, asked_ms: u64) -> Page {
         let mut gaps = Vec::new();
         let expired_ms = asked_ms.saturating_sub(response.retention_ms);
         if (1..expired_ms).contains(&self.read_ms) {
@@ -85,7 +85,7 @@ mod tests {
     fn expiry_and_eviction_each_leave_one_gap() {
         let mut position = AuditPosition::default();
         let mut gaps = |asked_ms, evicted| {
-            let mut response = api::ReadAuditLogResponse::default();
+            let mut response = v1::ReadAuditLogResponse::default();
             (response.retention_ms, response.evicted_before_revision) = (100, evicted);
             position.advance(response, asked_ms).gaps.len()
         };

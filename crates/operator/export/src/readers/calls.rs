@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::Failure;
-use chancery_client::api;
+use chancery_client::v1;
 
 use super::Page;
 use crate::{
@@ -46,7 +46,7 @@ pub(crate) fn read_calls(
     Ok(page)
 }
 
-fn gap_row(gap: api::CallGap) -> Gap {
+fn gap_row(gap: v1::CallGap) -> Gap {
     Gap {
         count: gap.count,
         origin: gap.reporter,

@@ -7,7 +7,7 @@
 //! A *branch* is the part of a log between two restores. Its first entry identifies it. The entry
 //! that records a restore is a branch by itself, because it depends only on the backup.
 
-use chancery_client::api::HistoryEntry;
+use chancery_client::v1::HistoryEntry;
 use prost::Message;
 
 /// The branch of the original cluster, or one whose first entry has expired.
@@ -117,7 +117,7 @@ fn branch_from(first: &HistoryEntry) -> u32 {
 mod tests {
     use std::collections::BTreeSet;
 
-    use chancery_client::api::RequestId;
+    use chancery_client::v1::RequestId;
 
     use super::*;
 

@@ -4,7 +4,7 @@
 //! beginning, and skips the frames up to its position.
 
 use chancery_admin::Failure;
-use chancery_client::api::{self, LogState};
+use chancery_client::v1::{self, LogState};
 use chancery_records::{SegmentStream, Streamed};
 use prost::Message;
 
@@ -53,7 +53,7 @@ pub(crate) struct MintPosition {
 
 #[derive(Default)]
 pub(crate) struct MintReader {
-    listing: api::ListLogSegmentsResponse,
+    listing: v1::ListLogSegmentsResponse,
     listed_ms: u64,
     /// The index in `listing` of the segment that is being read.
     index: usize,
@@ -128,7 +128,7 @@ impl MintReader {
         &mut self,
         source: &Source,
         node: u64,
-        segment: api::LogSegment,
+        segment: v1::LogSegment,
         position: &mut MintPosition,
         page: &mut Page,
     ) -> Result<(), Failure> {
@@ -145,7 +145,7 @@ impl MintReader {
         if let Some(stream) = &mut open.stream
             && open.fetched < segment.bytes
         {
-            let mut request = api::ReadLogSegmentRequest::default();
+            let mut request = v1::ReadLogSegmentRequest::default();
             (request.node, request.holder) = (node, self.listing.holder);
             (request.segment, request.offset) = (Some(segment), open.fetched);
             let chunk = source.chunk(request)?;
@@ -209,7 +209,7 @@ impl MintReader {
 }
 
 impl OpenSegment {
-    fn new(segment: api::LogSegment) -> Result<Self, Failure> {
+    fn new(segment: v1::LogSegment) -> Result<Self, Failure> {
         let stream = SegmentStream::new(segment.number, segment.compressed);
         Ok(Self {
             number: segment.number,

@@ -5,7 +5,7 @@ mod calls;
 mod exported;
 mod mints;
 
-use chancery_client::api;
+use chancery_client::v1;
 
 pub(crate) use self::{
     audit::{AuditPosition, read_audit},
@@ -30,7 +30,7 @@ pub(crate) struct LogId {
 pub(crate) struct Page {
     pub calls: Vec<Call>,
     pub mints: Vec<crate::tables::Mint>,
-    pub audit: Vec<api::HistoryEntry>,
+    pub audit: Vec<v1::HistoryEntry>,
     pub gaps: Vec<Gap>,
     /// Whether more can be read at once.
     pub has_more: bool,

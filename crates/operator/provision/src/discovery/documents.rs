@@ -2,13 +2,13 @@
 
 use std::{cmp::Reverse, net::IpAddr};
 
-use api::issuer::State;
 use chancery_admin::Failure;
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_credential::{Jwks, P256PublicKey, TokenKey};
 use chancery_server::MAX_ES256_KEYS;
 use reqwest::Url;
 use serde_json::json;
+use v1::issuer::State;
 
 /// The documents' paths below the issuer URL. Nodes serve their own documents at these paths too.
 pub const DISCOVERY_PATH: &str = ".well-known/openid-configuration";
@@ -19,8 +19,8 @@ pub const NOT_PUBLIC_REMEDY: &str = "run `chancery discovery publish` for a publ
     and make that address the issuer with `chancery settings set --issuer-url`";
 
 /// The cluster's settings.
-pub async fn settings(client: &Client) -> Result<api::Settings, Failure> {
-    let answer = client.send(api::GetSettingsRequest::default()).await?;
+pub async fn settings(client: &Client) -> Result<v1::Settings, Failure> {
+    let answer = client.send(v1::GetSettingsRequest::default()).await?;
     answer
         .settings
         .ok_or_else(|| Failure::unexpected("settings"))
@@ -31,13 +31,13 @@ pub async fn settings(client: &Client) -> Result<api::Settings, Failure> {
 pub struct Issuer {
     pub url: String,
     /// The signing keys for ES256, including revoked ones.
-    pub keys: Vec<api::Issuer>,
+    pub keys: Vec<v1::Issuer>,
 }
 
 impl Issuer {
     pub async fn read(client: &Client) -> Result<Self, Failure> {
         let url = settings(client).await?.issuer_url;
-        let mut keys = client.send(api::ListKeysRequest::default()).await?.issuers;
+        let mut keys = client.send(v1::ListKeysRequest::default()).await?.issuers;
         keys.retain(|key| !key.p256.is_empty());
         Ok(Self { url, keys })
     }
@@ -62,7 +62,7 @@ impl Issuer {
 
     /// The unrevoked keys for the JWKS, at most `MAX_ES256_KEYS`. Keys that can still sign come
     /// first, and `doctor` reports any that are left out.
-    pub fn published_keys(&self) -> Vec<&api::Issuer> {
+    pub fn published_keys(&self) -> Vec<&v1::Issuer> {
         let mut keys: Vec<_> = self.keys.iter().collect();
         keys.retain(|key| key.state() != State::Revoked);
         keys.sort_by_key(|key| Reverse((key.state() == State::Open, key.lasting, key.number)));
@@ -102,7 +102,7 @@ mod tests {
 
     #[test]
     fn a_jwks_over_the_key_limit_keeps_active_keys_and_omits_revoked_ones() {
-        let key = |number, state: State| api::Issuer {
+        let key = |number, state: State| v1::Issuer {
             number,
             state: state.into(),
             ..api::Issuer::default()

@@ -14,7 +14,7 @@ use chancery_admin::{
     connection::{definition::hosts_of, secret::SecretInput},
     time::{DurationArg, instant},
 };
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{
     account::{Tokens, loopback_port, now_ms},
     provider::Settings,
@@ -61,7 +61,7 @@ impl<'a> SignIn<'a> {
     }
 
     /// Signs in at the endpoints that `spec` pins.
-    async fn sign_in(&self, spec: &api::ConnectionSpec) -> Result<Tokens, Failure> {
+    async fn sign_in(&self, spec: &v1::ConnectionSpec) -> Result<Tokens, Failure> {
         let (secret, notes) = (&self.secret, self.notes);
         let provider = spec
             .provider
@@ -163,7 +163,7 @@ fn without_refresh_token(tokens: &Tokens, name: &str) -> String {
     )
 }
 
-fn summary(spec: &api::ConnectionSpec, provider: &api::Provider) -> String {
+fn summary(spec: &v1::ConnectionSpec, provider: &v1::Provider) -> String {
     let mut lines = vec![format!(
         "gateways will send this account's access token to {}",
         hosts_of(spec).join(", ")

@@ -1,7 +1,7 @@
 //! Lists of OAuth scopes.
 
 use chancery_admin::{Failure, Notes};
-use chancery_client::api;
+use chancery_client::v1;
 use url::Url;
 
 pub(super) const OFFLINE: &str = "offline_access";
@@ -45,10 +45,10 @@ pub(super) fn confine(list: &str, resource: &str, server: &Url) -> Result<String
 
 /// The connection with these scopes besides its own.
 pub fn with_scopes(
-    spec: &api::ConnectionSpec,
+    spec: &v1::ConnectionSpec,
     more: &[String],
     notes: Notes,
-) -> Result<api::ConnectionSpec, Failure> {
+) -> Result<v1::ConnectionSpec, Failure> {
     let mut spec = spec.clone();
     if let Some(provider) = spec.provider.as_mut().filter(|_| !more.is_empty()) {
         let settings = &mut provider.settings;
@@ -60,7 +60,7 @@ pub fn with_scopes(
                  those, name them with --add-scope too",
             );
         }
-        settings.push(api::ProviderSetting {
+        settings.push(v1::ProviderSetting {
             name: "scope".to_owned(),
             value: union(&own, more),
         });

@@ -6,7 +6,7 @@ use chancery_admin::{
     connection::{Registry, accounts},
     write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::{
     MAX_SECRET_BYTES, PublicSealingKey, SealError,
     account::{Binding, Tokens, has_account, is_invalid_grant},
@@ -16,7 +16,7 @@ use chancery_connection::{
 use super::{SignIn, fetcher};
 
 /// Warns if a sign-in would leave another one valid.
-fn warn_of_previous(registry: &Registry, spec: &api::ConnectionSpec, notes: Notes) {
+fn warn_of_previous(registry: &Registry, spec: &v1::ConnectionSpec, notes: Notes) {
     let previous = registry.spec(&spec.name).ok();
     let previous = previous.and_then(|it| Settings::parse(it.provider.as_ref()?).ok());
     // Gateways revoke the tokens of a client that was registered for one sign-in.
@@ -35,10 +35,10 @@ fn warn_of_previous(registry: &Registry, spec: &api::ConnectionSpec, notes: Note
 /// Seals the first generation of a sign-in.
 fn seal(
     registry: &Registry,
-    spec: &api::ConnectionSpec,
+    spec: &v1::ConnectionSpec,
     key: &PublicSealingKey,
     tokens: &Tokens,
-) -> Result<api::SealedSecret, Failure> {
+) -> Result<v1::SealedSecret, Failure> {
     let binding = Binding {
         trust_domain: &registry.trust_domain,
         spec,
@@ -60,9 +60,9 @@ impl Credential for SignIn<'_> {
     async fn seal(
         &mut self,
         change: &Change<'_>,
-        spec: &mut api::ConnectionSpec,
+        spec: &mut v1::ConnectionSpec,
         key: &PublicSealingKey,
-    ) -> Result<api::SealedSecret, Failure> {
+    ) -> Result<v1::SealedSecret, Failure> {
         let registry = &change.registry;
         if registry.spec(&spec.name).is_ok_and(|it| !has_account(it)) {
             return Err(no_account(&spec.name));
@@ -79,7 +79,7 @@ impl Credential for SignIn<'_> {
     }
 
     /// Handles the cluster's answer to a sign-in, unless it may have been stored.
-    async fn after_failure(&self, failure: &Failure, spec: &api::ConnectionSpec) {
+    async fn after_failure(&self, failure: &Failure, spec: &v1::ConnectionSpec) {
         if failure.reason == SECOND_PERSON_NEEDED {
             self.notes
                 .note_always("if this sign-in is declined, revoke it in the provider's settings");
@@ -92,7 +92,7 @@ impl Credential for SignIn<'_> {
 impl SignIn<'_> {
     /// Revokes the tokens of a sign-in that was not stored. Those of the user's own client are left,
     /// because a provider may revoke a grant that another connection shares.
-    async fn discard(&self, spec: &api::ConnectionSpec) {
+    async fn discard(&self, spec: &v1::ConnectionSpec) {
         let revoke = async {
             let tokens = self.tokens.as_ref()?;
             let settings = Settings::parse(spec.provider.as_ref()?).ok()?;

@@ -5,7 +5,7 @@
 use std::path::Path;
 
 use chancery_admin::Failure;
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_files::read_secret;
 use serde::{Deserialize, Serialize};
 
@@ -38,7 +38,7 @@ impl ClientSettings {
     /// provider or client is ignored, so a secret is never sent to another provider.
     pub fn load(
         directory: &Path,
-        place: &api::SignInPlace,
+        place: &v1::SignInPlace,
         port: Option<u16>,
         secret_file: Option<&Path>,
     ) -> Result<Self, Failure> {
@@ -109,7 +109,7 @@ mod tests {
         let profile = tempfile::tempdir().unwrap();
         let file = profile.path().join("secret");
         let load = |issuer: &str, client_id: &str, port, file| {
-            let place = api::SignInPlace {
+            let place = v1::SignInPlace {
                 issuer: issuer.to_owned(),
                 client_id: client_id.to_owned(),
                 ..api::SignInPlace::default()

@@ -17,7 +17,7 @@ use chancery_admin::{
     time::{self, DurationArg, instant},
     write::{CommittedView, WriteRequest},
 };
-use chancery_client::{Client, Identity, api};
+use chancery_client::{Client, Identity, v1};
 use chancery_oauth::providers::RevocationScope;
 use serde::Serialize;
 use serde_json::Value;
@@ -51,7 +51,7 @@ pub struct LoginOptions {
 }
 
 pub enum LoggedIn {
-    Operator(api::Operator),
+    Operator(v1::Operator),
     Person(LogInView),
 }
 
@@ -110,7 +110,7 @@ impl<'a> Attempt<'a> {
 
     async fn provider(
         &self,
-        place: &api::SignInPlace,
+        place: &v1::SignInPlace,
     ) -> Result<(Provider, ClientSettings), Failure> {
         let (options, nonce) = (self.options, self.thumbprint.clone());
         let secret_file = options.client_secret_file.as_deref();
@@ -142,7 +142,7 @@ impl<'a> Attempt<'a> {
     /// login, or `None` for an operator's. Returns the session that it replaces, if any.
     async fn save(
         &self,
-        committed: Option<&api::Committed>,
+        committed: Option<&v1::Committed>,
         settings: &ClientSettings,
         person: Option<&Session>,
     ) -> Result<Option<Session>, Failure> {
@@ -167,11 +167,11 @@ impl<'a> Attempt<'a> {
     }
 
     /// Signs in as an operator.
-    async fn sign_in(&self, place: &api::SignInPlace) -> Result<LoggedIn, Failure> {
+    async fn sign_in(&self, place: &v1::SignInPlace) -> Result<LoggedIn, Failure> {
         let (provider, settings) = self.provider(place).await?;
         let token = self.authenticate(&provider, settings.port).await?.id_token;
         let write = WriteRequest::step("")?;
-        let request = api::SignInRequest {
+        let request = v1::SignInRequest {
             token: token.clone(),
             lasts: self.lasts()?,
             ..Default::default()
@@ -196,8 +196,8 @@ impl<'a> Attempt<'a> {
     async fn register(
         &self,
         session: &mut Session,
-    ) -> Result<(api::Person, Option<api::Committed>, Duration), Failure> {
-        let request = api::LogInRequest {
+    ) -> Result<(v1::Person, Option<v1::Committed>, Duration), Failure> {
+        let request = v1::LogInRequest {
             token: session.id_token.clone(),
             lasts: self.lasts()?,
             ..Default::default()
@@ -215,13 +215,13 @@ impl<'a> Attempt<'a> {
         if tested.is_err() {
             // Sign out to unregister the key. Ignore errors, because the key is discarded in any
             // case.
-            let _ = self.client.send(api::SignOutRequest::default()).await;
+            let _ = self.client.send(v1::SignOutRequest::default()).await;
         }
         Ok((person, logged_in.committed, tested?))
     }
 
     /// Logs in as a person.
-    async fn log_in(&self, place: &api::SignInPlace) -> Result<LoggedIn, Failure> {
+    async fn log_in(&self, place: &v1::SignInPlace) -> Result<LoggedIn, Failure> {
         let (mut provider, mut settings) = self.provider(place).await?;
         if !self.options.no_offline_access {
             provider.request_offline_access();
@@ -304,7 +304,7 @@ pub async fn login(options: &LoginOptions, notes: Notes) -> Result<LoggedIn, Fai
     let attempt = Attempt::begin(options, notes)?;
     let listed = attempt
         .client
-        .send(api::ListSignInsRequest::default())
+        .send(v1::ListSignInsRequest::default())
         .await?;
     let has_people = |name: &String| listed.people.iter().any(|it| it.platform == *name);
     let last = ClientSettings::last_person_at(&attempt.directory)?.filter(has_people);
@@ -330,7 +330,7 @@ pub async fn login(options: &LoginOptions, notes: Notes) -> Result<LoggedIn, Fai
     let place = choose(&listed.places, named.as_deref(), "operators").map_err(hint)?;
     // People have another OAuth client, for which a given secret is not meant.
     let is_same =
-        |it: &&api::SignInPlace| it.issuer == place.issuer && options.client_secret_file.is_none();
+        |it: &&v1::SignInPlace| it.issuer == place.issuer && options.client_secret_file.is_none();
     match (
         attempt.sign_in(place).await,
         listed.people.iter().find(is_same),
@@ -369,10 +369,10 @@ fn no_rule_advice(claims: &Value) -> String {
 
 /// Selects the identity provider to sign in with. `whom` is `operators` or `people`.
 fn choose<'a>(
-    places: &'a [api::SignInPlace],
+    places: &'a [v1::SignInPlace],
     named: Option<&str>,
     whom: &str,
-) -> Result<&'a api::SignInPlace, Failure> {
+) -> Result<&'a v1::SignInPlace, Failure> {
     let names = Vec::from_iter(places.iter().map(|place| place.platform.as_str())).join(", ");
     let next = format!("run `chancery login NAME` with one of these names: {names}");
     let mut meant = places
@@ -435,7 +435,7 @@ pub async fn logout(
     end_session(&directory, notes).await?;
     let client = cluster.client()?;
     let write = WriteRequest::step("")?;
-    let request = api::SignOutRequest::default();
+    let request = v1::SignOutRequest::default();
     let signed_out = write.send(client.send(request)).await;
     match signed_out {
         Ok(signed_out) => {

@@ -11,7 +11,7 @@ use std::{
 };
 
 use chancery_admin::{ClusterAccess, Failure, Kind};
-use chancery_client::{Client, api, reasons};
+use chancery_client::{Client, reasons, v1};
 use chancery_files::read_secret;
 use chancery_oauth::providers::{Provider, RevocationScope};
 use serde::{Deserialize, Serialize};
@@ -318,8 +318,8 @@ pub fn is_person(cluster: &ClusterAccess) -> bool {
 pub(super) async fn present_login(
     client: &Client,
     token: &str,
-) -> Result<Option<api::Person>, Failure> {
-    let request = api::ConfirmPersonRequest {
+) -> Result<Option<v1::Person>, Failure> {
+    let request = v1::ConfirmPersonRequest {
         id_token: token.to_owned(),
         ..Default::default()
     };

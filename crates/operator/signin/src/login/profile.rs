@@ -7,7 +7,7 @@ use chancery_admin::{
     ClusterAccess, Failure, Notes,
     profile::{ROOT_FILE, certificate_beside, read_pin, write_pin},
 };
-use chancery_client::{CLIENT_FILE, ClusterId, ClusterPin, Identity, Profile, api};
+use chancery_client::{CLIENT_FILE, ClusterId, ClusterPin, Identity, Profile, v1};
 use chancery_files::{
     durable::remove_if_present,
     managed::{create_private_directory, replace_private, replace_public, write_new_private},
@@ -69,7 +69,7 @@ impl KeyFiles {
 /// Pins the profile to the cluster that committed the sign-in, and reports if that changes the pin.
 pub fn pin(
     directory: &Path,
-    committed: Option<&api::Committed>,
+    committed: Option<&v1::Committed>,
     notes: Notes,
 ) -> Result<(), Failure> {
     let cluster = committed.and_then(|it| ClusterId::of_consistency_token(&it.consistency_token));

@@ -4,7 +4,7 @@
 use std::{fmt, time::Duration};
 
 use chancery_admin::{Failure, Notes, jwt::decode};
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_oauth::{Grant, Reply, providers};
 use chancery_outbound::fetch::Fetcher;
 use serde_json::{Map, Value, json};
@@ -49,7 +49,7 @@ pub struct SignedIn {
 
 impl Provider {
     pub async fn find(
-        place: &api::SignInPlace,
+        place: &v1::SignInPlace,
         secret: Option<String>,
         more_scopes: &[String],
         nonce: String,
@@ -84,7 +84,7 @@ impl Provider {
     }
 
     fn new(
-        place: &api::SignInPlace,
+        place: &v1::SignInPlace,
         metadata: ServerMetadata,
         secret: Option<String>,
         more_scopes: &[String],
@@ -311,7 +311,7 @@ mod tests {
         for name in ["issuer", "authorization_endpoint", "token_endpoint"] {
             metadata[name] = issuer.into();
         }
-        let place = api::SignInPlace {
+        let place = v1::SignInPlace {
             issuer: issuer.to_owned(),
             ..Default::default()
         };

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use chancery_admin::{Failure, Kind, Notes, time::DurationArg};
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 
 use super::person::{Session, present_login};
 
@@ -20,7 +20,7 @@ const SAME_CLAIMS: &str = "ask the identity provider's administrator to put the 
 pub(super) async fn test(
     session: &mut Session,
     client: &Client,
-    person: &api::Person,
+    person: &v1::Person,
     notes: Notes,
 ) -> Result<Duration, Failure> {
     let untested = |failure: &Failure| {
@@ -83,7 +83,7 @@ pub(super) async fn test(
 ///
 /// This can happen if the renewed token lacks a claim, and so matches a different identity provider
 /// rule. Every run would then use that rule.
-fn compare_rules(first: &api::Person, renewed: &api::Person, notes: Notes) -> Result<(), Failure> {
+fn compare_rules(first: &v1::Person, renewed: &v1::Person, notes: Notes) -> Result<(), Failure> {
     if let Some(lost) = first.agents.iter().find(|it| !renewed.agents.contains(it)) {
         let why = format_args!("it matches another rule, which does not list the agent {lost}");
         return Err(not_accepted(Failure::refused(why)));

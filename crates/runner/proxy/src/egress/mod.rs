@@ -15,7 +15,7 @@ use std::{
     sync::{Arc, OnceLock, Weak},
 };
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{ApiKind, Authority, Refusal};
 use futures::future::{BoxFuture, Shared};
 use http::StatusCode;
@@ -82,7 +82,7 @@ pub(crate) struct Policy {
     unchecked: Mutex<Vec<(HostPattern, Shared<BoxFuture<'static, bool>>)>>,
     nodes: Vec<Authority>,
     /// The agent's grants as of the gate's last check.
-    confirmed: Mutex<Vec<api::Grant>>,
+    confirmed: Mutex<Vec<v1::Grant>>,
     /// The connections that may still be open.
     open: Mutex<Vec<(Authority, Weak<CancellationToken>)>>,
     addresses: Mutex<Addresses>,
@@ -141,7 +141,7 @@ impl Policy {
     }
 
     /// The hosts that the program reaches without a gateway, given these grants.
-    fn direct(&self, grants: &[api::Grant]) -> Vec<HostPattern> {
+    fn direct(&self, grants: &[v1::Grant]) -> Vec<HostPattern> {
         let now = OffsetDateTime::now_utc().unix_timestamp().unsigned_abs();
         let valid = grants
             .iter()
@@ -196,7 +196,7 @@ impl Policy {
                 "an isolated run reaches only host names and IPv4 addresses".to_owned(),
             ));
         };
-        let matching = |grants: &[api::Grant]| {
+        let matching = |grants: &[v1::Grant]| {
             let mut hosts = self.direct(grants);
             hosts.retain(|it| it.matches(target));
             if hosts.is_empty() {

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::Authority;
 use futures::FutureExt;
 use rustls::server::Acceptor;
@@ -59,7 +59,7 @@ impl Network {
     }
 
     /// Applies the result of the check that began at `asked`.
-    pub fn confirm(&self, status: AgentStatus, grants: Vec<api::Grant>, asked: Instant) {
+    pub fn confirm(&self, status: AgentStatus, grants: Vec<v1::Grant>, asked: Instant) {
         *self.policy.confirmed.lock() = grants;
         self.policy.close_disallowed();
         self.policy.gate.update(status, asked);

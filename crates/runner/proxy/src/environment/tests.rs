@@ -1,6 +1,6 @@
 use std::fs;
 
-use chancery_client::api;
+use chancery_client::v1;
 use tempfile::TempDir;
 
 use super::*;
@@ -14,7 +14,7 @@ struct Built(
 );
 
 impl Built {
-    fn new(specs: &[api::ConnectionSpec], inherited: &[(&str, &str)]) -> Self {
+    fn new(specs: &[v1::ConnectionSpec], inherited: &[(&str, &str)]) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let roots = directory.path().join("roots");
         fs::write(&roots, "ROOTS").unwrap();
@@ -37,8 +37,8 @@ impl Built {
     }
 }
 
-fn with_variables(name: &str, keys: &[&str], base_url: &str) -> api::ConnectionSpec {
-    api::ConnectionSpec {
+fn with_variables(name: &str, keys: &[&str], base_url: &str) -> v1::ConnectionSpec {
+    v1::ConnectionSpec {
         key_variables: keys.iter().map(ToString::to_string).collect(),
         placeholder_prefix: "sk-".to_owned(),
         base_url_variable: base_url.to_owned(),
@@ -147,12 +147,12 @@ fn each_bundle_has_its_previous_roots_and_the_ca() {
 
 #[test]
 fn an_aws_connection_replaces_real_credentials_and_keeps_the_region() {
-    let setting = |name: &str, value: &str| api::ProviderSetting {
+    let setting = |name: &str, value: &str| v1::ProviderSetting {
         name: name.to_owned(),
         value: value.to_owned(),
     };
-    let aws = api::ConnectionSpec {
-        provider: Some(api::Provider {
+    let aws = v1::ConnectionSpec {
+        provider: Some(v1::Provider {
             kind: "aws".to_owned(),
             settings: vec![
                 setting("region", "eu-west-1"),

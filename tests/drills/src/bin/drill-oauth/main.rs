@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use chancery_client::{api, v1};
+use chancery_client::v1;
 use chancery_testing::{Process, free_port};
 use chancery_tests::{
     agent::AUDIENCE,
@@ -444,7 +444,7 @@ impl Drill {
         let listed = self
             .cluster
             .operator()
-            .send(api::ListKeysRequest::default())
+            .send(v1::ListKeysRequest::default())
             .await
             .unwrap();
         let shared = listed.issuers.into_iter().filter(|it| it.node == 0);

@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, fs, process::Command, sync::Arc};
 
 use chancery_budget::{Usage, prices::Prices};
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_tests::{cluster::Cluster, gateway::Deployment, interop::tool};
 use serde_json::Value;
 
@@ -51,7 +51,7 @@ async fn import(deployment: &Deployment, provider: &str) -> (Arc<Prices>, Vec<St
                 .to_owned(),
         )
     });
-    let request = api::GetPricesRequest {
+    let request = v1::GetPricesRequest {
         connection: "api".to_owned(),
         ..Default::default()
     };

@@ -1,4 +1,4 @@
-use chancery_client::api;
+use chancery_client::v1;
 use clap::Parser;
 
 use chancery_admin::connection::definition::{credential_of, host_of, hosts_of, settings_of};
@@ -11,14 +11,14 @@ struct Line {
     api: ApiArgs,
 }
 
-fn spec(options: &str) -> Result<api::ConnectionSpec, String> {
+fn spec(options: &str) -> Result<v1::ConnectionSpec, String> {
     let line = Line::try_parse_from(format!("add {options}").split_whitespace());
     let definition = line.map_err(|it| it.to_string())?.api.definition();
     definition.map_err(|it| it.to_text())?.spec("api")
 }
 
 fn upstreams(options: &str) -> Vec<String> {
-    let shown = |it: &api::Upstream| format!("{} {}", host_of(it), credential_of(it));
+    let shown = |it: &v1::Upstream| format!("{} {}", host_of(it), credential_of(it));
     spec(options).unwrap().upstreams.iter().map(shown).collect()
 }
 

@@ -126,7 +126,7 @@ struct World {
     in_transit: VecDeque<Event>,
     /// The highest revision that the simulated node has sent on the current stream.
     sent_up_to: u64,
-    owed: Option<api::Ping>,
+    owed: Option<v1::Ping>,
     follower: Follower,
 }
 
@@ -186,7 +186,7 @@ impl World {
         }
         if self.sent_up_to > 1 {
             let at = self.sent_up_to;
-            self.in_transit.push_back(Event::Delta(api::ViewDelta {
+            self.in_transit.push_back(Event::Delta(v1::ViewDelta {
                 previous: at,
                 revision: at,
                 changes: Vec::new(),

@@ -1,4 +1,4 @@
-use chancery_client::api;
+use chancery_client::v1;
 use http::{HeaderMap, HeaderValue};
 use serde_json::{Value, json};
 
@@ -20,7 +20,7 @@ fn classified(line: &str, body: &[u8], is_complete: bool) -> Classified {
     };
     let mut headers = HeaderMap::new();
     headers.insert("content-type", HeaderValue::from_static("application/json"));
-    let spec = api::ConnectionSpec {
+    let spec = v1::ConnectionSpec {
         error_format: "github".to_owned(),
         ..Default::default()
     };

@@ -9,7 +9,7 @@ mod json;
 #[cfg(test)]
 mod tests;
 
-use chancery_client::{ToolLimit, api};
+use chancery_client::{ToolLimit, v1};
 use chancery_credential::{Alternative, ArgumentValues, ToolCalls, is_provider_operation};
 use serde_json::Value;
 
@@ -188,12 +188,12 @@ pub(super) fn check_hosts(rule: &ToolCalls) -> Result<(), String> {
 /// The narrowest rule that allows a provider operation, such as `tool=provider.mcp(host=a.test)`.
 #[must_use]
 pub fn rule_for(operation: &Operation) -> String {
-    let limit = |(name, value): (&String, &Value)| api::ArgumentLimit {
+    let limit = |(name, value): (&String, &Value)| v1::ArgumentLimit {
         name: name.clone(),
         one_of: vec![Alternative::Literal(value.as_str().unwrap_or_default()).encode()],
         ..api::ArgumentLimit::default()
     };
-    let rule = api::ToolCalls {
+    let rule = v1::ToolCalls {
         tool: operation.name.clone(),
         arguments: operation.arguments.iter().map(limit).collect(),
         ..api::ToolCalls::default()

@@ -12,7 +12,7 @@ use chancery_authority::{
     BudgetLedger, BudgetPeriod, OverdraftClaim, OverdraftState, ReservationRule, SliceReport,
 };
 use chancery_budget::{DOLLAR, Unit};
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{Refusal, Target, operations::Api};
 use chancery_credential::Revision;
 use fastrand::Rng;
@@ -78,8 +78,8 @@ impl World {
 
     async fn lease(
         self: Arc<Self>,
-        request: api::LeaseBudgetsRequest,
-    ) -> Result<api::LeaseBudgetsResponse, String> {
+        request: v1::LeaseBudgetsRequest,
+    ) -> Result<v1::LeaseBudgetsResponse, String> {
         let delay = Duration::from_millis(self.rng.lock().u64(2..40));
         sleep(delay).await;
         let leases = request
@@ -90,18 +90,18 @@ impl World {
         sleep(delay).await;
         match self.rng.lock().u8(..50) {
             0 => Err("the response was lost".to_owned()),
-            _ => Ok(api::LeaseBudgetsResponse { leases }),
+            _ => Ok(v1::LeaseBudgetsResponse { leases }),
         }
     }
 
-    fn apply(&self, report: &api::SliceReport) -> api::SliceLease {
+    fn apply(&self, report: &v1::SliceReport) -> v1::SliceLease {
         let (mut ledger, now_ms) = (self.ledger.lock(), self.began.elapsed().as_millis() as u64);
         let claims = [
             OverdraftClaim::None,
             OverdraftClaim::Wanted,
             OverdraftClaim::InUse,
         ];
-        let api::SliceReport {
+        let v1::SliceReport {
             budget,
             slice,
             sequence,
@@ -133,7 +133,7 @@ impl World {
             OverdraftState::Available,
             OverdraftState::Granted,
         ];
-        api::SliceLease {
+        v1::SliceLease {
             size: lease.size,
             sequence: lease.sequence,
             unleased: lease.unleased,
@@ -166,12 +166,12 @@ impl World {
     }
 }
 
-fn gateway(rule: api::ReservationRule) -> Arc<Budgets> {
+fn gateway(rule: v1::ReservationRule) -> Arc<Budgets> {
     let [input, cached, output] = PRICES.map(|it| it * 1_000_000);
-    let model = api::ModelPrice {
+    let model = v1::ModelPrice {
         name: "large".to_owned(),
         patterns: vec!["large".to_owned()],
-        rates: vec![api::PriceRate {
+        rates: vec![v1::PriceRate {
             input,
             cached,
             output,
@@ -179,13 +179,13 @@ fn gateway(rule: api::ReservationRule) -> Arc<Budgets> {
         }],
         ..Default::default()
     };
-    let key = api::BudgetKey {
+    let key = v1::BudgetKey {
         connection: "api".to_owned(),
-        subject: Some(api::budget_key::Subject::Agent(claims("").sub.to_string())),
+        subject: Some(v1::budget_key::Subject::Agent(claims("").sub.to_string())),
         unit: Unit::Nanodollars.number(),
-        period: api::BudgetPeriod::Day.into(),
+        period: v1::BudgetPeriod::Day.into(),
     };
-    let budget = api::Budget {
+    let budget = v1::Budget {
         key: Some(key),
         limit: LIMIT,
         id: 1,
@@ -193,17 +193,17 @@ fn gateway(rule: api::ReservationRule) -> Arc<Budgets> {
         reservation: Some(rule.into()),
         is_default: None,
     };
-    let configuration = api::WatchConfigurationResponse {
-        registry: Some(api::WatchConnectionsResponse {
+    let configuration = v1::WatchConfigurationResponse {
+        registry: Some(v1::WatchConnectionsResponse {
             budgets: vec![budget],
             ..Default::default()
         }),
-        requirements: vec![api::ConnectionRequirements {
+        requirements: vec![v1::ConnectionRequirements {
             connection: "api".to_owned(),
             is_model_api: true,
             ..Default::default()
         }],
-        prices: vec![api::PriceList {
+        prices: vec![v1::PriceList {
             connection: "api".to_owned(),
             models: vec![model],
             ..Default::default()
@@ -290,7 +290,7 @@ async fn make(call: &Call, gateway: &Budgets, world: &Arc<World>) -> bool {
 }
 
 /// Runs a gateway and its agents, until each has been told that the budget is exhausted.
-async fn serve(world: Arc<World>, rule: api::ReservationRule, seed: u64, agents: u64) {
+async fn serve(world: Arc<World>, rule: v1::ReservationRule, seed: u64, agents: u64) {
     let (gateway, mut tasks, mut leasing) = (gateway(rule), JoinSet::new(), JoinSet::new());
     world.gateways.lock().push(gateway.clone());
     leasing.spawn({
@@ -328,7 +328,7 @@ async fn serve(world: Arc<World>, rule: api::ReservationRule, seed: u64, agents:
     sleep(Duration::from_secs(70)).await;
 }
 
-fn simulate(seed: u64, rule: (ReservationRule, api::ReservationRule), has_crashes: bool) -> Tally {
+fn simulate(seed: u64, rule: (ReservationRule, v1::ReservationRule), has_crashes: bool) -> Tally {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_time()
         .start_paused(true)
@@ -354,9 +354,9 @@ fn simulate(seed: u64, rule: (ReservationRule, api::ReservationRule), has_crashe
     world.tally.lock().clone()
 }
 
-const INCREMENTAL: (ReservationRule, api::ReservationRule) = (
+const INCREMENTAL: (ReservationRule, v1::ReservationRule) = (
     ReservationRule::Incremental,
-    api::ReservationRule::Incremental,
+    v1::ReservationRule::Incremental,
 );
 
 fn percent(part: u64, whole: u64) -> u64 {
@@ -413,7 +413,7 @@ fn the_bill_stays_within_a_budget_that_reserves_the_worst_case() {
     for seed in 0..SEEDS / 2 {
         let tally = simulate(
             seed,
-            (ReservationRule::WorstCase, api::ReservationRule::WorstCase),
+            (ReservationRule::WorstCase, v1::ReservationRule::WorstCase),
             seed % 2 == 1,
         );
         assert!(

@@ -10,7 +10,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use chancery_client::api::{self, HeldCallState};
+use chancery_client::v1::{self, HeldCallState};
 use chancery_connection::{
     ApiKind, Refusal,
     operations::{Effect, Operation, Outline},
@@ -195,11 +195,11 @@ async fn await_approval(
         }
         return Ok(once);
     }
-    Err(held_calls::refusal(&api::HeldCall::default()))
+    Err(held_calls::refusal(&v1::HeldCall::default()))
 }
 
-fn recorded(call: &api::HeldCall) -> Option<api::CallApproval> {
-    (call.number != 0).then(|| api::CallApproval {
+fn recorded(call: &v1::HeldCall) -> Option<v1::CallApproval> {
+    (call.number != 0).then(|| v1::CallApproval {
         number: call.number,
         answered_by: call.answered_by.clone(),
     })
@@ -240,7 +240,7 @@ fn not_approvable(why: impl std::fmt::Display) -> Refusal {
 
 /// A call as it is put to an approver.
 struct Bound {
-    request: api::HoldCallRequest,
+    request: v1::HoldCallRequest,
     /// For a merge: the body that makes the server check the head commit.
     pinned_body: Option<String>,
 }

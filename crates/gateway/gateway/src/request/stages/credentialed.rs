@@ -142,7 +142,7 @@ impl Credential {
 
 #[cfg(test)]
 mod tests {
-    use chancery_client::api::upstream::Credential as Placement;
+    use chancery_client::v1::upstream::Credential as Placement;
     use http::header::AUTHORIZATION;
 
     use super::*;

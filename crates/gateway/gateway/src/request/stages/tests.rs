@@ -9,7 +9,7 @@ use std::{
 use chancery_budget::Usage;
 use chancery_client::{
     ToolLimit,
-    api::{self, BudgetUnit},
+    v1::{self, BudgetUnit},
 };
 use chancery_connection::{Route, operations::Operation, rule_from_message};
 use chancery_credential::{Claims, Restrictions, Revision};
@@ -109,7 +109,7 @@ impl Fixture {
         spec.mcp_path = if api == Mcp { "/responses" } else { "" }.to_owned();
         spec.provider = provider(source);
         spec.upstreams[0].credential =
-            Some(api::upstream::Credential::Header(api::HeaderCredential {
+            Some(v1::upstream::Credential::Header(v1::HeaderCredential {
                 name: "authorization".to_owned(),
                 prefix: "Bearer ".to_owned(),
             }));
@@ -120,12 +120,12 @@ impl Fixture {
             Calls(left) => (Some(BudgetUnit::Calls), left),
             Tokens(left) => (Some(BudgetUnit::Tokens), left),
         };
-        message.budgets.extend(unit.map(|unit| api::Budget {
-            key: Some(api::BudgetKey {
+        message.budgets.extend(unit.map(|unit| v1::Budget {
+            key: Some(v1::BudgetKey {
                 connection: "api".to_owned(),
-                subject: Some(api::budget_key::Subject::Agent(AGENT.to_owned())),
+                subject: Some(v1::budget_key::Subject::Agent(AGENT.to_owned())),
                 unit: unit.into(),
-                period: api::BudgetPeriod::Day.into(),
+                period: v1::BudgetPeriod::Day.into(),
             }),
             limit: PLENTY,
             ..api::Budget::default()
@@ -226,7 +226,7 @@ impl FetchCredential for Fixture {
     }
 }
 
-fn provider(source: Source) -> Option<api::Provider> {
+fn provider(source: Source) -> Option<v1::Provider> {
     let (kind, settings) = match source {
         Stored => return None,
         OAuth => (
@@ -241,11 +241,11 @@ fn provider(source: Source) -> Option<api::Provider> {
             ],
         ),
     };
-    let settings = settings.map(|(name, value)| api::ProviderSetting {
+    let settings = settings.map(|(name, value)| v1::ProviderSetting {
         name: name.to_owned(),
         value: value.to_owned(),
     });
-    Some(api::Provider {
+    Some(v1::Provider {
         kind: kind.to_owned(),
         settings: settings.into(),
     })

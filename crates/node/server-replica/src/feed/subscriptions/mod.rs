@@ -28,7 +28,7 @@ use chancery_consensus::{Consumer, VerifierLevel, Verifiers};
 use chancery_credential::{Lineage, PrincipalName, Revision};
 use chancery_revocation::{BootTime, View};
 use chancery_server_listener::caller::QuotaKey;
-use chancery_wire::{api, peer::RefusedPositions};
+use chancery_wire::{peer::RefusedPositions, v1};
 use gateways::Gateways;
 use parking_lot::Mutex;
 use table::{Entry, VerifierList};
@@ -170,8 +170,8 @@ impl Subscriptions {
     }
 
     /// The revisions at which throttles and connections (with budgets) last changed.
-    pub(crate) fn policy_revisions(&self) -> api::PolicyRevisions {
-        api::PolicyRevisions {
+    pub(crate) fn policy_revisions(&self) -> v1::PolicyRevisions {
+        v1::PolicyRevisions {
             throttles: self.throttles_at.load(Ordering::Acquire),
             connections: self.connections_at.load(Ordering::Acquire),
         }

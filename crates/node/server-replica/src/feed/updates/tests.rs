@@ -6,7 +6,7 @@ use chancery_authority::{Command, Event, Row, State};
 use chancery_consensus::Consumer;
 use chancery_credential::{IssuerNumber, Subject, TokenId};
 use chancery_revocation::{Delta, Snapshot, View};
-use chancery_wire::api;
+use chancery_wire::v1;
 use futures::FutureExt;
 use parking_lot::Mutex;
 
@@ -400,8 +400,8 @@ impl Source for PendingPong<'_> {
     }
 }
 
-fn pong(revision: Revision) -> api::watch_response::Event {
-    api::watch_response::Event::Pong(api::Pong {
+fn pong(revision: Revision) -> v1::watch_response::Event {
+    v1::watch_response::Event::Pong(v1::Pong {
         revision: revision.0,
         ..api::Pong::default()
     })

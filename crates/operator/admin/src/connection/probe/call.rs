@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_client::{Client, Minted, api};
+use chancery_client::{Client, Minted, v1};
 use chancery_connection::{
     ApiKind, CallError, GatewayCaller,
     account::has_account,
@@ -284,15 +284,15 @@ async fn metering(operator: &Client, tokens: &[Minted], model: &str) -> Check {
     Check::new("metering", Verdict::Ok, detail)
 }
 
-async fn recorded_usage(operator: &Client, tokens: &[Minted]) -> Result<api::CallUsage, String> {
+async fn recorded_usage(operator: &Client, tokens: &[Minted]) -> Result<v1::CallUsage, String> {
     let deadline = Instant::now() + RECORD_TIMEOUT;
     while Instant::now() < deadline {
         for token in tokens {
-            let query = api::ListCallsRequest {
+            let query = v1::ListCallsRequest {
                 token_id: token.token_id.clone(),
                 ..api::ListCallsRequest::default()
             };
-            let page = search(operator, query, api::CallFilter::default()).await;
+            let page = search(operator, query, v1::CallFilter::default()).await;
             let mut records = page.map_err(|it| it.to_string())?.records.into_iter();
             if let Some(usage) = records.find_map(|it| it.details?.usage) {
                 return Ok(usage);

@@ -5,7 +5,7 @@ pub mod call;
 pub mod requests;
 pub mod temporary_agent;
 
-use chancery_client::{Client, Minted, api};
+use chancery_client::{Client, Minted, v1};
 use chancery_connection::{CallError, GatewayCaller, audience};
 use futures::future::join_all;
 use serde::Serialize;
@@ -37,7 +37,7 @@ pub async fn test(
     let registry = Registry::read(client, String::new()).await?;
     // An agent is shown only the connections that its grants name.
     if registry.find(name).is_none() {
-        let spec = api::ConnectionSpec {
+        let spec = v1::ConnectionSpec {
             name: name.to_owned(),
             ..api::ConnectionSpec::default()
         };
@@ -83,7 +83,7 @@ async fn tokens_of_grants(client: &Client, name: &str) -> Result<Vec<Minted>, Fa
     let (audience, mut tokens) = (audience(name), Vec::new());
     for grant in who_am_i(client).await?.grants {
         if grant.audience == audience && !grant.tool_calls.is_empty() {
-            let request = api::MintRequest {
+            let request = v1::MintRequest {
                 limited_audience: grant.audience,
                 tool_calls: grant.tool_calls,
                 ..api::MintRequest::default()

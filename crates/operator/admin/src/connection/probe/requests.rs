@@ -1,6 +1,6 @@
 //! The harmless request for each kind of API.
 
-use chancery_client::api;
+use chancery_client::v1;
 use chancery_connection::{ApiKind, PLAIN_HTTP_PREFIX, Target, api_kind, audience};
 use http::{Request, header};
 use serde_json::{Value, json};
@@ -31,7 +31,7 @@ const UNSUITABLE: [&str; 15] = [
 ];
 
 pub struct Probe<'a> {
-    pub spec: &'a api::ConnectionSpec,
+    pub spec: &'a v1::ConnectionSpec,
     pub host: String,
     pub action: Action,
 }
@@ -78,7 +78,7 @@ impl Call {
 
 impl<'a> Probe<'a> {
     pub fn of(
-        spec: &'a api::ConnectionSpec,
+        spec: &'a v1::ConnectionSpec,
         model: Option<&str>,
         path: Option<&str>,
     ) -> Result<Self, Failure> {

@@ -1,6 +1,6 @@
 //! The agent as which `connection test` calls, so that the call is checked and recorded like any other.
 
-use chancery_client::{Client, api};
+use chancery_client::{Client, v1};
 use chancery_connection::account::now_ms;
 
 use crate::{
@@ -45,8 +45,8 @@ impl TemporaryAgent {
         let owner = own_name(client).await?;
         add_owner(&WriteRequest::step(reason)?, client, &owner).await?;
         let write = WriteRequest::step(reason)?;
-        let request = api::RegisterRequest {
-            agent: Some(api::AgentSpec {
+        let request = v1::RegisterRequest {
+            agent: Some(v1::AgentSpec {
                 id: id.clone(),
                 owners: vec![owner],
                 grants: vec![grant.parse::<Grant>().map_err(Failure::usage)?.0],
@@ -64,7 +64,7 @@ impl TemporaryAgent {
     pub async fn remove(self, client: &Client, notes: Notes) {
         let removal = async {
             let write = WriteRequest::step(&self.reason)?;
-            let request = api::RemoveRequest {
+            let request = v1::RemoveRequest {
                 id: self.id.clone(),
                 ..Default::default()
             };
