@@ -6,7 +6,6 @@ use std::{fmt, ops::ControlFlow, time::Duration};
 use chancery_credential::SecretHash;
 use chancery_wire::v1::{self, instance_service_client::InstanceServiceClient};
 use serde::{Deserialize, Serialize};
-use tonic::Code;
 use zeroize::Zeroizing;
 
 use crate::{
@@ -15,7 +14,7 @@ use crate::{
     clock::SystemClock,
     command::meta,
     endpoints::InvalidEndpoint,
-    error::{Error, Refusal},
+    error::Error,
     identity::Identity,
     retry::RetryPolicy,
     version,
@@ -276,6 +275,20 @@ mod tests {
             &self,
             _: Request<v1::BeginRunRequest>,
         ) -> Result<Response<v1::BeginRunResponse>, Status> {
+            Err(Status::unimplemented("not mocked"))
+        }
+
+        async fn confirm_person(
+            &self,
+            _: Request<v1::ConfirmPersonRequest>,
+        ) -> Result<Response<v1::ConfirmPersonResponse>, Status> {
+            Err(Status::unimplemented("not mocked"))
+        }
+
+        async fn expose_key(
+            &self,
+            _: Request<v1::ExposeKeyRequest>,
+        ) -> Result<Response<v1::ExposeKeyResponse>, Status> {
             Err(Status::unimplemented("not mocked"))
         }
 

@@ -6,7 +6,7 @@ use chancery_wire::v1::{
     self, MintRequest, MintStreamResponse, mint_stream_response::Outcome,
     token_service_client::TokenServiceClient,
 };
-use futures::{Stream, StreamExt as _};
+use futures::Stream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming, transport::Channel};

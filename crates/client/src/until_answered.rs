@@ -103,6 +103,7 @@ mod tests {
         Error::Refused(Refusal {
             code,
             reason: reason.to_owned(),
+            cause: String::new(),
             message: String::new(),
             remedy: String::new(),
             retry_after,

@@ -47,7 +47,7 @@ pub fn model_call(agent: &str, token_id: &str) -> v1::DetailedCalls {
             audience: "connection:models".to_owned(),
             token_id: token_id.to_owned(),
             subject: agent.to_owned(),
-            ..api::CallToken::default()
+            ..v1::CallToken::default()
         }),
         calls: vec![v1::DetailedCall {
             time_ms: now_ms(),
@@ -58,9 +58,9 @@ pub fn model_call(agent: &str, token_id: &str) -> v1::DetailedCalls {
                 host: "api.example".to_owned(),
                 path: "/v1/chat/completions".to_owned(),
                 usage: Some(usage),
-                ..api::CallDetails::default()
+                ..v1::CallDetails::default()
             }),
-            ..api::DetailedCall::default()
+            ..v1::DetailedCall::default()
         }],
     }
 }

@@ -118,7 +118,7 @@ fn tool_call(agent: &str, token_id: String, audience: &str) -> v1::DetailedCalls
             audience: audience.to_owned(),
             token_id,
             subject: agent.to_owned(),
-            ..api::CallToken::default()
+            ..v1::CallToken::default()
         }),
         calls: vec![v1::DetailedCall {
             time_ms: now_ms(),
@@ -126,7 +126,7 @@ fn tool_call(agent: &str, token_id: String, audience: &str) -> v1::DetailedCalls
             method: "tools/call".to_owned(),
             tool: "read_ledger".to_owned(),
             outcome: v1::CallOutcome::Accepted.into(),
-            ..api::DetailedCall::default()
+            ..v1::DetailedCall::default()
         }],
     }
 }

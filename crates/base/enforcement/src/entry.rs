@@ -73,7 +73,7 @@ impl<'a> Entry<'a> {
             count: calls.count,
             method: &calls.method,
             tool: &calls.tool,
-            outcome: match calls.outcome().into() {
+            outcome: match calls.outcome() {
                 CallOutcome::Unspecified => CallOutcome::Accepted,
                 outcome => outcome,
             },

@@ -246,7 +246,7 @@ mod tests {
         let entry = |kind: &str, calls_reported| v1::AgentUse {
             kind: kind.to_owned(),
             calls_reported,
-            ..api::AgentUse::default()
+            ..v1::AgentUse::default()
         };
         let shown = json!(AgentView::of(v1::AgentActivity {
             calls: Some(v1::CallActivity::default()),
@@ -256,7 +256,7 @@ mod tests {
                 entry("key", false),
                 entry("reporting", true),
             ],
-            ..api::AgentActivity::default()
+            ..v1::AgentActivity::default()
         }));
         for (_, pointer) in COLUMNS.iter().chain(&CALL_COLUMNS) {
             assert!(shown.pointer(pointer).is_some(), "{pointer}");

@@ -199,7 +199,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         None => "",
     };
     let mut request = v1::PutAudienceRequest {
-        ..api::PutAudienceRequest::default()
+        ..v1::PutAudienceRequest::default()
     };
     let (audience, algorithm) = (args.audience.clone(), algorithm.to_owned());
     let (client, introspection) = (args.cluster.client()?, args.introspection.settings()?);
@@ -236,7 +236,7 @@ async fn put(args: &PutArgs, output: Output) -> Result<(), Failure> {
         request.settings = Some(v1::AudienceSettings {
             audience,
             algorithm,
-            ..api::AudienceSettings::default()
+            ..v1::AudienceSettings::default()
         });
     }
     let put = write.send(client.send(request)).await?;

@@ -69,7 +69,7 @@ async fn look_up(client: &Client, id: &str) -> Result<(), Failure> {
         agent: id.to_owned(),
         request: Some(v1::MintRequest {
             audience: "any".to_owned(),
-            ..api::MintRequest::default()
+            ..v1::MintRequest::default()
         }),
     };
     client.send(request).await.map(drop).or(Err(failure))

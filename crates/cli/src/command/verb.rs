@@ -407,7 +407,7 @@ async fn note_instances(client: &Client, agent: &str, output: Output) {
     let request = v1::ListInstancesRequest {
         agent: agent.to_owned(),
         page_size: 1,
-        ..api::ListInstancesRequest::default()
+        ..v1::ListInstancesRequest::default()
     };
     let listed = client.send(request).await;
     if listed.is_ok_and(|listed| !listed.instances.is_empty()) {

@@ -98,6 +98,7 @@ impl MockTokens {
         Ok(MintStreamResponse {
             sequence: sequence + u64::from(audience == SWAP),
             outcome: Some(outcome),
+            ..MintStreamResponse::default()
         })
     }
 }

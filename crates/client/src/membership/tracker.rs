@@ -24,7 +24,6 @@ use crate::{
     call::jitter,
     clock::SystemClock,
     endpoints::{Endpoints, Node},
-    error::reason_of,
 };
 
 const POLL_INTERVAL: Duration = Duration::from_secs(10);

@@ -202,6 +202,7 @@ mod tests {
         Refusal {
             code: tonic::Code::PermissionDenied,
             reason: "AGENT_SUSPENDED".to_owned(),
+            cause: String::new(),
             message: "suspended".to_owned(),
             remedy: "wait".to_owned(),
             retry_after: None,

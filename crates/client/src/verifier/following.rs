@@ -269,7 +269,7 @@ async fn stream(
             is_goodbye = ping.revision == GOODBYE;
             let request = v1::WatchRequest {
                 ping: Some(ping),
-                ..api::WatchRequest::default()
+                ..v1::WatchRequest::default()
             };
             if sender.try_send(request).is_err() {
                 return "a ping could not be sent to the node".to_owned();

@@ -120,7 +120,7 @@ fn check_classification(input: &[u8]) -> Option<()> {
             kind: format.to_owned(),
             settings: Vec::new(),
         }),
-        ..api::ConnectionSpec::default()
+        ..v1::ConnectionSpec::default()
     };
     let (api, upstream) = (Api::of(&spec, "").unwrap(), "api.test".parse().unwrap());
     let http = HttpCall {

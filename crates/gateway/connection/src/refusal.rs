@@ -203,7 +203,7 @@ mod tests {
             let response = refusal.response(Some(&v1::ConnectionSpec {
                 error_format: format.to_owned(),
                 mcp_path: mcp_path.to_owned(),
-                ..api::ConnectionSpec::default()
+                ..v1::ConnectionSpec::default()
             }));
             let body: Value = serde_json::from_slice(response.body()).unwrap();
             assert_eq!(body.pointer(pointer).unwrap(), "Chancery: no \"grant\"");

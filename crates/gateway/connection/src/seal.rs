@@ -201,7 +201,7 @@ mod tests {
                 port: 443,
                 credential: Some(v1::upstream::Credential::BasicUser(String::new())),
             }],
-            ..api::ConnectionSpec::default()
+            ..v1::ConnectionSpec::default()
         }
     }
 

@@ -259,7 +259,7 @@ fn one_of(name: &str, value: Alternative<'_>) -> v1::ArgumentLimit {
     v1::ArgumentLimit {
         name: name.to_owned(),
         one_of: vec![value.encode()],
-        ..api::ArgumentLimit::default()
+        ..v1::ArgumentLimit::default()
     }
 }
 
@@ -269,7 +269,7 @@ fn text(tool: &str, arguments: Vec<v1::ArgumentLimit>) -> String {
         ToolLimit(v1::ToolCalls {
             tool: tool.to_owned(),
             arguments,
-            ..api::ToolCalls::default()
+            ..v1::ToolCalls::default()
         })
     )
 }

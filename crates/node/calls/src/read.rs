@@ -221,7 +221,7 @@ impl Reader<'_> {
                 cause: format!(
                     "a part of node {node}'s call log was deleted or damaged before it was read"
                 ),
-                ..api::CallGap::default()
+                ..v1::CallGap::default()
             });
         }
     }

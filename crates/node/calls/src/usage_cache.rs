@@ -127,13 +127,13 @@ mod tests {
     fn entry(has_usage: bool) -> Bytes {
         let details = v1::CallDetails {
             usage: has_usage.then(v1::CallUsage::default),
-            ..api::CallDetails::default()
+            ..v1::CallDetails::default()
         };
         let entry = v1::DetailedCalls {
             token: None,
             calls: vec![v1::DetailedCall {
                 details: Some(details),
-                ..api::DetailedCall::default()
+                ..v1::DetailedCall::default()
             }],
         };
         entry.encode_to_vec().into()

@@ -248,7 +248,7 @@ mod corpus {
                 scopes: vec!["ledger:*".to_owned(), "health".to_owned()],
                 max_ttl_seconds: 60,
                 bearer: true,
-                ..api::Grant::default()
+                ..v1::Grant::default()
             }],
             grant_sets: vec!["readers".to_owned()],
             limits: Some(v1::Limits {
@@ -258,7 +258,7 @@ mod corpus {
             }),
             expires_at: 2_000_000_000,
             description: "Pays bills".to_owned(),
-            ..api::AgentSpec::default()
+            ..v1::AgentSpec::default()
         }
     }
 
@@ -311,7 +311,7 @@ mod corpus {
                 seconds: 5,
                 nanos: 1,
             }),
-            ..api::CommandMeta::default()
+            ..v1::CommandMeta::default()
         };
         message("command_meta", "ok-whole", meta.encode_to_vec());
         let backwards = v1::CommandMeta {
@@ -324,7 +324,7 @@ mod corpus {
         message("command_meta", "bad-wait", backwards.encode_to_vec());
         let operator = v1::Operator {
             roles: vec![v1::Role::Keeper.into(), v1::Role::Auditor.into()],
-            ..api::Operator::default()
+            ..v1::Operator::default()
         };
         message("roles", "ok-two", operator.encode_to_vec());
         keep("spki", "ok-p256", &spki());

@@ -92,7 +92,7 @@ mod tests {
         v1::Owner {
             name: (*name).to_owned(),
             suspended: true,
-            ..api::Owner::default()
+            ..v1::Owner::default()
         }
     }
 

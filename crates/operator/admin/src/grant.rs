@@ -40,7 +40,7 @@ impl FromStr for Grant {
         let mut grant = v1::Grant {
             audience,
             tool_calls,
-            ..api::Grant::default()
+            ..v1::Grant::default()
         };
         let mut is_approval_required = false;
         for word in words {
@@ -183,7 +183,7 @@ fn without_conditions(grant: &v1::Grant) -> v1::Grant {
         scopes: grant.scopes.clone(),
         max_ttl_seconds: grant.max_ttl_seconds,
         bearer: grant.bearer,
-        ..api::Grant::default()
+        ..v1::Grant::default()
     }
 }
 

@@ -188,19 +188,19 @@ mod tests {
                     .into_iter()
                     .collect(),
                 people: Some(v1::People::default()),
-                ..api::PlatformRule::default()
+                ..v1::PlatformRule::default()
             }
         };
         let platform = Some(v1::Platform {
             rules: rules.iter().map(rule).collect(),
-            ..api::Platform::default()
+            ..v1::Platform::default()
         });
         v1::ListPlatformsResponse {
             platforms: vec![v1::PlatformStatus {
                 platform,
-                ..api::PlatformStatus::default()
+                ..v1::PlatformStatus::default()
             }],
-            ..api::ListPlatformsResponse::default()
+            ..v1::ListPlatformsResponse::default()
         }
     }
 

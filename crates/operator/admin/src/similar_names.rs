@@ -33,7 +33,7 @@ pub async fn look_up(client: &Client, subject: &Subject) -> Result<Unregistered,
         Subject::Owner(name) => {
             let request = v1::ListOwnersRequest {
                 page_size: PAGE,
-                ..api::ListOwnersRequest::default()
+                ..v1::ListOwnersRequest::default()
             };
             pages::for_each(client, request, |owner| names.push(owner.name)).await?;
             name
@@ -41,7 +41,7 @@ pub async fn look_up(client: &Client, subject: &Subject) -> Result<Unregistered,
         Subject::GrantSet(name) => {
             let request = v1::ListGrantSetsRequest {
                 page_size: PAGE,
-                ..api::ListGrantSetsRequest::default()
+                ..v1::ListGrantSetsRequest::default()
             };
             pages::for_each(client, request, |set| names.push(set.name)).await?;
             name
@@ -97,7 +97,7 @@ async fn similar_agents(client: &Client, id: &str) -> Result<Vec<String>, Failur
         let spelling = format!("{prefix}{spelling}");
         let request = v1::GetRequest {
             id: spelling.clone(),
-            ..api::GetRequest::default()
+            ..v1::GetRequest::default()
         };
         match client.send(request).await {
             Ok(_) => found.push(spelling.clone()),
@@ -107,7 +107,7 @@ async fn similar_agents(client: &Client, id: &str) -> Result<Vec<String>, Failur
         let request = v1::ListRequest {
             page_size: 100,
             page_token: spelling,
-            ..api::ListRequest::default()
+            ..v1::ListRequest::default()
         };
         let page = client.send(request).await?;
         let ids = page.agents.into_iter().filter_map(|agent| agent.spec);

@@ -457,9 +457,9 @@ mod tests {
                 state: v1::EnforcementState::Committed.into(),
                 waiting_for: vec![3],
                 at_most: Duration::from_millis(1_250).try_into().ok(),
-                ..api::Enforcement::default()
+                ..v1::Enforcement::default()
             }),
-            ..api::Committed::default()
+            ..v1::Committed::default()
         };
         let write = WriteRequest::new("", None, WAITS).unwrap();
         let view = write.committed(Some(committed)).await.unwrap();
@@ -487,9 +487,9 @@ mod tests {
                 enforcement: Some(v1::Enforcement {
                     state: v1::EnforcementState::Enforced.into(),
                     may_have_gateways,
-                    ..api::Enforcement::default()
+                    ..v1::Enforcement::default()
                 }),
-                ..api::Committed::default()
+                ..v1::Committed::default()
             };
             assert_eq!(write.gateway_wait(&committed).is_over(), !may_have_gateways);
         }

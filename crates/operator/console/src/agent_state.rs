@@ -86,10 +86,10 @@ mod tests {
             spec: Some(v1::AgentSpec {
                 id: "a".to_owned(),
                 expires_at,
-                ..api::AgentSpec::default()
+                ..v1::AgentSpec::default()
             }),
             suspensions: suspension.into_iter().collect(),
-            ..api::Agent::default()
+            ..v1::Agent::default()
         };
         let badges = badges(&agent, findings, NOW).into_iter();
         badges.map(|badge| badge.1).collect::<Vec<_>>().join(", ")
@@ -100,7 +100,7 @@ mod tests {
         let throttle = |agent: &str, until: u64| v1::Finding {
             agent: agent.to_owned(),
             slowed_until_ms: Some(until * 1_000),
-            ..api::Finding::default()
+            ..v1::Finding::default()
         };
         let irrelevant = [throttle("b", NOW + 9), throttle("a", NOW)];
         assert_eq!(state(None, 0, &irrelevant), "active");

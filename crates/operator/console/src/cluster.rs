@@ -44,7 +44,7 @@ impl Cluster {
     pub(crate) async fn findings(&self, closed: bool) -> Result<Vec<v1::Finding>, Problem> {
         let request = v1::ListFindingsRequest {
             closed,
-            ..api::ListFindingsRequest::default()
+            ..v1::ListFindingsRequest::default()
         };
         Ok(self.reads.send(request).await?.findings)
     }
@@ -60,7 +60,7 @@ impl Cluster {
     pub(crate) async fn activity_of(&self, agent: &str) -> Result<v1::AgentActivity, Problem> {
         let request = v1::ListActivityRequest {
             agent: agent.to_owned(),
-            ..api::ListActivityRequest::default()
+            ..v1::ListActivityRequest::default()
         };
         let found = self.activity(request).await?.agents.into_iter().next();
         found.ok_or_else(|| Problem {
@@ -79,7 +79,7 @@ impl Cluster {
     pub(crate) async fn agent(&self, id: &str) -> Result<v1::Agent, Problem> {
         let request = v1::GetRequest {
             id: id.to_owned(),
-            ..api::GetRequest::default()
+            ..v1::GetRequest::default()
         };
         let found = self.reads.send(request).await?;
         Ok(found.agent.unwrap_or_default())
@@ -89,7 +89,7 @@ impl Cluster {
         let request = v1::ListInstancesRequest {
             person: Some(person.to_owned()),
             page_size: 256,
-            ..api::ListInstancesRequest::default()
+            ..v1::ListInstancesRequest::default()
         };
         Ok(self.reads.send(request).await?.instances)
     }
@@ -109,7 +109,7 @@ impl Cluster {
             } else {
                 String::new()
             },
-            ..api::ListInstancesRequest::default()
+            ..v1::ListInstancesRequest::default()
         };
         let mut listed = self.reads.send(request).await?;
         listed
@@ -122,7 +122,7 @@ impl Cluster {
         let request = v1::ListOwnersRequest {
             page_size: PAGE_SIZE,
             page_token: after.to_owned(),
-            ..api::ListOwnersRequest::default()
+            ..v1::ListOwnersRequest::default()
         };
         Ok(self.reads.send(request).await?)
     }
@@ -214,7 +214,7 @@ impl Cluster {
     pub(crate) async fn grant_set(&self, name: &str) -> Result<v1::GrantSet, Problem> {
         let request = v1::GetGrantSetRequest {
             name: name.to_owned(),
-            ..api::GetGrantSetRequest::default()
+            ..v1::GetGrantSetRequest::default()
         };
         let found = self.reads.send(request).await?;
         Ok(found.grant_set.unwrap_or_default())
@@ -248,7 +248,7 @@ impl Cluster {
     pub(crate) async fn principals(&self) -> Result<(Vec<v1::Principal>, Option<String>), Problem> {
         let mut request = v1::ListPrincipalsRequest {
             page_size: PAGE_SIZE,
-            ..api::ListPrincipalsRequest::default()
+            ..v1::ListPrincipalsRequest::default()
         };
         let mut principals = Vec::new();
         while principals.len() < MAX_PRINCIPALS {

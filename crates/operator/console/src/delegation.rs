@@ -98,7 +98,7 @@ mod tests {
             kind: "delegator".to_owned(),
             name: (*name).to_owned(),
             minted: 3,
-            ..api::AgentUse::default()
+            ..v1::AgentUse::default()
         };
         names.iter().map(used).collect()
     }

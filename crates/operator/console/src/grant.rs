@@ -46,7 +46,7 @@ fn parse_stored(text: &str) -> Option<v1::Grant> {
     let mut grant = v1::Grant {
         audience: word(audience)?,
         scopes: (scopes.filter(|it| !it.is_empty()).map(word)).collect::<Option<_>>()?,
-        ..api::Grant::default()
+        ..v1::Grant::default()
     };
     for part in parts {
         match (split(part, '=').as_slice(), grant.tool_calls.last_mut()) {
@@ -65,7 +65,7 @@ fn parse_stored(text: &str) -> Option<v1::Grant> {
             (["location", location], Some(rule)) => rule.locations.push(word(location)?),
             (["tool", tool], _) => grant.tool_calls.push(v1::ToolCalls {
                 tool: word(tool)?,
-                ..api::ToolCalls::default()
+                ..v1::ToolCalls::default()
             }),
             _ => return None,
         }
@@ -77,7 +77,7 @@ fn parse_stored(text: &str) -> Option<v1::Grant> {
 fn limit(name: &str, values: &str) -> Option<v1::ArgumentLimit> {
     let mut limit = v1::ArgumentLimit {
         name: word(name.strip_suffix('?').unwrap_or(name))?,
-        ..api::ArgumentLimit::default()
+        ..v1::ArgumentLimit::default()
     };
     if let Some(range) = values.strip_prefix("Between(") {
         let (minimum, maximum) = range.strip_suffix(')')?.split_once(", ")?;

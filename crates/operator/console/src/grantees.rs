@@ -30,7 +30,7 @@ pub(crate) async fn scan(
     let (mut grantees, mut sets) = (Grantees::new(), BTreeMap::new());
     let mut request = v1::ListRequest {
         page_size: PAGE_SIZE,
-        ..api::ListRequest::default()
+        ..v1::ListRequest::default()
     };
     loop {
         let page = cluster.agents(request.clone()).await?;
@@ -81,7 +81,7 @@ mod tests {
         let grant = |audience: &str, rules| v1::Grant {
             limited_audience: audience.to_owned(),
             tool_calls: vec![v1::ToolCalls::default(); rules],
-            ..api::Grant::default()
+            ..v1::Grant::default()
         };
         let shared = [grant("connection:api", 1), grant("https://a.example", 1)];
         let sets = BTreeMap::from([("shared".to_owned(), connections(&shared))]);
@@ -91,7 +91,7 @@ mod tests {
                 id: number.to_string(),
                 grants: vec![grant("connection:api", 2), grant("connection:other", 0)],
                 grant_sets: vec!["shared".to_owned()],
-                ..api::AgentSpec::default()
+                ..v1::AgentSpec::default()
             };
             add(&mut grantees, &agent, &sets);
         }

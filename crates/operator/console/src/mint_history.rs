@@ -29,7 +29,7 @@ pub(crate) async fn scan(cluster: Cluster) -> Result<Vec<Sample>, Problem> {
     let mut request = v1::ListHistoryRequest {
         command: "NOTE_RECORDS".to_owned(),
         page_size: 500,
-        ..api::ListHistoryRequest::default()
+        ..v1::ListHistoryRequest::default()
     };
     let mut lengths: Vec<Length> = Vec::new();
     for _ in 0..MAX_PAGES {

@@ -104,7 +104,7 @@ async fn entries(
     let mut request = v1::ListHistoryRequest {
         command: command.to_owned(),
         page_size: 1_000,
-        ..api::ListHistoryRequest::default()
+        ..v1::ListHistoryRequest::default()
     };
     let mut entries = Vec::new();
     for _ in 0..MAX_PAGES {
@@ -138,7 +138,7 @@ mod tests {
             command: command.to_owned(),
             about: vec![format!("agent:{id}")],
             done,
-            ..api::HistoryEntry::default()
+            ..v1::HistoryEntry::default()
         };
         let entries = [
             (3, "SUSPEND", "again", true),

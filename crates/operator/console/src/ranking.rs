@@ -82,7 +82,7 @@ pub(crate) async fn scan(
                 owner: query.owner.clone(),
                 page_size: PAGE_SIZE,
                 page_token,
-                ..api::ListRequest::default()
+                ..v1::ListRequest::default()
             };
             let (page, now) = (cluster.agents(request).await?, text::now());
             for agent in &page.agents {
@@ -95,7 +95,7 @@ pub(crate) async fn scan(
                 owner: query.owner.clone(),
                 page_size: PAGE_SIZE,
                 page_token,
-                ..api::ListActivityRequest::default()
+                ..v1::ListActivityRequest::default()
             };
             let page = cluster.activity(request).await?;
             for agent in page.agents {

@@ -47,7 +47,7 @@ pub(crate) async fn agents(
                 // needs.
                 page_size: if text.is_empty() { left as u32 } else { CALL },
                 page_token: found.next,
-                ..api::ListActivityRequest::default()
+                ..v1::ListActivityRequest::default()
             })
             .await?;
         found.next = page.next_page_token;

@@ -53,7 +53,7 @@ pub(crate) async fn scan(
             owner: owner.clone(),
             page_size: CALL,
             page_token: after.clone(),
-            ..api::ListRequest::default()
+            ..v1::ListRequest::default()
         };
         let page = cluster.agents(request).await?;
         let idle = idle(&cluster, &owner, after, &page.next_page_token).await?;
@@ -98,7 +98,7 @@ async fn idle(
         unused_for: Duration::from_secs(DAY_S).try_into().ok(),
         page_size: CALL,
         page_token: after,
-        ..api::ListActivityRequest::default()
+        ..v1::ListActivityRequest::default()
     };
     loop {
         let page = cluster.activity(request.clone()).await?;
@@ -174,10 +174,10 @@ mod tests {
         let agent = |suspended, expires_at| v1::Agent {
             spec: Some(v1::AgentSpec {
                 expires_at,
-                ..api::AgentSpec::default()
+                ..v1::AgentSpec::default()
             }),
             suspended,
-            ..api::Agent::default()
+            ..v1::Agent::default()
         };
         let why = |agent: &v1::Agent, is_found, last: Option<Option<u64>>| {
             let needs = needs(agent, is_found, last.as_ref(), now);

@@ -121,7 +121,7 @@ mod tests {
             lasting,
             state: state.into(),
             p256_key_id: number.to_string(),
-            ..api::Issuer::default()
+            ..v1::Issuer::default()
         };
         let issuer = Issuer {
             url: "https://id.example".to_owned(),

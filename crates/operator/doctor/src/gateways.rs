@@ -163,7 +163,7 @@ mod tests {
                 ciphertext: Vec::new(),
             }),
             changed_revision: 7,
-            ..api::Connection::default()
+            ..v1::Connection::default()
         };
         let registry = Registry {
             connections: vec![connection; connections],

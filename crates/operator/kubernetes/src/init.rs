@@ -368,7 +368,7 @@ async fn register(
         name: name.to_owned(),
         roles: roles.iter().map(|role| (*role).into()).collect(),
         public_keys: vec![identity.public_key().to_vec()],
-        ..api::AddOperatorRequest::default()
+        ..v1::AddOperatorRequest::default()
     };
     match write.send(client.send(request)).await {
         Err(failure) if failure.reason != "OPERATOR_EXISTS" => Err(failure),

@@ -148,7 +148,7 @@ async fn is_new(client: &Client, node: &v1::Node, as_of: &str) -> Result<bool, F
     let mut request = v1::ListHistoryRequest {
         min_revision: as_of.to_owned(),
         about: format!("node:{}", node.name),
-        ..api::ListHistoryRequest::default()
+        ..v1::ListHistoryRequest::default()
     };
     loop {
         let page = client.send(request.clone()).await?;

@@ -127,10 +127,10 @@ impl LoadSetup {
             grants: vec![v1::Grant {
                 audience: AUDIENCE.to_owned(),
                 scopes: vec![SCOPE.to_owned()],
-                ..api::Grant::default()
+                ..v1::Grant::default()
             }],
             expires_at: self.ends_at,
-            ..api::AgentSpec::default()
+            ..v1::AgentSpec::default()
         }
     }
 }

@@ -228,7 +228,7 @@ async fn operator_operation(
             token: agent.client.mint(setup.long_lived_request()).await?.token,
             audience: load_setup::audience(),
             certificate_sha256: agent.certificate.as_bytes().to_vec(),
-            ..api::VerifyRequest::default()
+            ..v1::VerifyRequest::default()
         }),
         Workload::Mint | Workload::MintShared | Workload::CheckNew | Workload::Nothing => {
             Operation::Nothing

@@ -72,6 +72,6 @@ pub(crate) async fn echo(echoes: &Echoes, batch: &[v1::Credential]) -> Result<u6
 fn request(batch: &[v1::Credential]) -> v1::CheckStreamRequest {
     v1::CheckStreamRequest {
         credentials: batch.to_vec(),
-        ..api::CheckStreamRequest::default()
+        ..v1::CheckStreamRequest::default()
     }
 }

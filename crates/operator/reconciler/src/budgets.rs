@@ -142,7 +142,7 @@ pub fn insert(desired: &DesiredState, found: &[v1::Budget], planned: &mut Vec<Pl
     for (subject, list) in lists(desired) {
         listed.insert(subject_of(&v1::BudgetKey {
             subject: Some(subject.clone()),
-            ..api::BudgetKey::default()
+            ..v1::BudgetKey::default()
         }));
         for budget in list {
             let key = budget.measure.key(subject.clone(), &budget.connection);

@@ -57,7 +57,7 @@ pub async fn replay(
                     principal,
                     audience,
                     since_ms,
-                    ..api::ListCallsRequest::default()
+                    ..v1::ListCallsRequest::default()
                 },
             )
             .await?;

@@ -371,7 +371,7 @@ fn service_change(
     let set = |words: &[String]| words.iter().cloned().collect::<BTreeSet<_>>();
     let mut request = v1::UpdateServiceRequest {
         name: name.to_owned(),
-        ..api::UpdateServiceRequest::default()
+        ..v1::UpdateServiceRequest::default()
     };
     let (audiences, mut differences) = (
         &known.audiences,
@@ -414,7 +414,7 @@ fn compared<T: ?Sized>(
 fn sorted(grants: &[v1::Grant]) -> Vec<v1::Grant> {
     let spec = v1::AgentSpec {
         grants: grants.to_vec(),
-        ..api::AgentSpec::default()
+        ..v1::AgentSpec::default()
     };
     normalized(spec).grants
 }

@@ -54,7 +54,7 @@ impl Registered {
             let request = v1::ListRequest {
                 owner: owner.clone(),
                 page_size: PAGE,
-                ..api::ListRequest::default()
+                ..v1::ListRequest::default()
             };
             pages::for_each(client, request, |agent| {
                 found.add(agent);

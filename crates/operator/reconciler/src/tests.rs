@@ -43,9 +43,9 @@ fn agent(id: &str, owners: &[&str]) -> v1::Agent {
         spec: Some(v1::AgentSpec {
             id: id.to_owned(),
             owners: owners.iter().map(|&owner| owner.to_owned()).collect(),
-            ..api::AgentSpec::default()
+            ..v1::AgentSpec::default()
         }),
-        ..api::Agent::default()
+        ..v1::Agent::default()
     }
 }
 
@@ -170,7 +170,7 @@ fn budgets_tighten_before_agent_changes_and_are_removed_only_for_listed_subjects
         v1::Budget {
             key: Some(measure.parse::<Measure>().unwrap().key(owner, "ai")),
             limit: 1_000,
-            ..api::Budget::default()
+            ..v1::Budget::default()
         }
     };
     let found = [

@@ -153,7 +153,7 @@ fn identity(mut grant: v1::Grant, durations: Durations) -> Vec<v1::Grant> {
     }
     let spec = v1::AgentSpec {
         grants: vec![grant],
-        ..api::AgentSpec::default()
+        ..v1::AgentSpec::default()
     };
     normalized(spec).grants
 }
@@ -235,7 +235,7 @@ async fn once_registered(
         let request = v1::ListHistoryRequest {
             command: command.to_owned(),
             page_size: 1_000,
-            ..api::ListHistoryRequest::default()
+            ..v1::ListHistoryRequest::default()
         };
         let read = pages::for_each(client, request, |entry| {
             let ids = entry
@@ -252,7 +252,7 @@ async fn once_registered(
     }
     let creation = v1::ListHistoryRequest {
         actor: "birth".to_owned(),
-        ..api::ListHistoryRequest::default()
+        ..v1::ListHistoryRequest::default()
     };
     let is_complete = !pages::all(client, creation).await?.is_empty();
     Ok((registered, is_complete))

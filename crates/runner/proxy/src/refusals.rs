@@ -458,7 +458,7 @@ mod tests {
         ] {
             let spec = v1::ConnectionSpec {
                 error_format: format.to_owned(),
-                ..api::ConnectionSpec::default()
+                ..v1::ConnectionSpec::default()
             };
             let refusal = Refusal {
                 retry_after: Some(Duration::from_secs(60)),
@@ -488,7 +488,7 @@ mod tests {
     async fn only_gemini_cli_gets_a_cut_stream_as_an_error_in_the_body() {
         let spec = v1::ConnectionSpec {
             error_format: "gemini".to_owned(),
-            ..api::ConnectionSpec::default()
+            ..v1::ConnectionSpec::default()
         };
         for (client, content_type, is_in_band) in [
             (ClientKind::GeminiCli, "text/event-stream", true),

@@ -59,7 +59,7 @@ pub(crate) fn spec(name: &str, host: &str) -> v1::ConnectionSpec {
             port: 443,
             credential: Some(v1::upstream::Credential::BasicUser(String::new())),
         }],
-        ..api::ConnectionSpec::default()
+        ..v1::ConnectionSpec::default()
     }
 }
 
@@ -69,12 +69,12 @@ pub(crate) fn listed(
 ) -> v1::ListConnectionsResponse {
     let connection = |spec: &v1::ConnectionSpec| v1::Connection {
         spec: Some(spec.clone()),
-        ..api::Connection::default()
+        ..v1::Connection::default()
     };
     v1::ListConnectionsResponse {
         connections: specs.iter().map(connection).collect(),
         gateways: gateways.to_vec(),
-        ..api::ListConnectionsResponse::default()
+        ..v1::ListConnectionsResponse::default()
     }
 }
 
@@ -83,12 +83,12 @@ pub(crate) fn who(grants: &[(&str, &str)]) -> v1::WhoAmIResponse {
     let grant = |(connection, rule): &(&str, &str)| v1::Grant {
         audience: audience(connection),
         tool_calls: vec![rule.parse::<ToolLimit>().unwrap().0],
-        ..api::Grant::default()
+        ..v1::Grant::default()
     };
     v1::WhoAmIResponse {
         principal: "agent:spiffe://td/a".to_owned(),
         grants: grants.iter().map(grant).collect(),
-        ..api::WhoAmIResponse::default()
+        ..v1::WhoAmIResponse::default()
     }
 }
 

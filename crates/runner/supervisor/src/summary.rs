@@ -132,7 +132,7 @@ impl Summary {
             principal: self.agent.clone(),
             since_ms: self.since_ms,
             page_size: 2_000,
-            ..api::ListCallsRequest::default()
+            ..v1::ListCallsRequest::default()
         };
         let is_own = |it: &v1::CallToken| {
             it.instance == instance && it.audience.starts_with(AUDIENCE_PREFIX)
@@ -282,16 +282,16 @@ mod tests {
         v1::DetailedRecord {
             token: Some(v1::CallToken {
                 audience: "connection:api".to_owned(),
-                ..api::CallToken::default()
+                ..v1::CallToken::default()
             }),
             calls: Some(v1::CallCount {
                 count: 1,
                 outcome: outcome.into(),
                 reason: reason.to_owned(),
-                ..api::CallCount::default()
+                ..v1::CallCount::default()
             }),
             details: Some(details),
-            ..api::DetailedRecord::default()
+            ..v1::DetailedRecord::default()
         }
     }
 

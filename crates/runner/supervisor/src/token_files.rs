@@ -244,7 +244,7 @@ mod tests {
                 audience: audience.to_owned(),
                 scopes: vec!["read".to_owned(); scopes],
                 tool_calls: vec![v1::ToolCalls::default(); rules],
-                ..api::Grant::default()
+                ..v1::Grant::default()
             };
             assert_eq!(
                 is_for_connection(&grant, &registered),
@@ -259,7 +259,7 @@ mod tests {
         let grant = |audience: &str, scope: &str| v1::Grant {
             audience: audience.to_owned(),
             scopes: vec![scope.to_owned()],
-            ..api::Grant::default()
+            ..v1::Grant::default()
         };
         assert!(is_exact(&grant("mail", "send")));
         assert!(!is_exact(&grant("https://x/*", "send")) && !is_exact(&grant("mail", "send:*")));

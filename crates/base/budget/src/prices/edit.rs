@@ -5,7 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use chancery_wire::v1::{ModelPrice, PriceItem, PriceList, PriceRate};
+use chancery_wire::v1::{ModelPrice, PriceItem, PriceRate};
 
 use super::{ITEMS, Prices, Rate, item_scale, rate::parent, rate_of};
 

@@ -119,7 +119,7 @@ impl CanArgs {
         let mut expanded = v1::Grant {
             audience: audience.clone(),
             tool_calls: wanted.tool_calls,
-            ..api::Grant::default()
+            ..v1::Grant::default()
         };
         Catalog::of(&registry).expand(&mut expanded)?;
         wanted.tool_calls = expanded.tool_calls;
@@ -189,7 +189,7 @@ impl CanArgs {
         refusal.remedy = remedy;
         Ok(v1::CanResponse {
             refusal: Some(refusal),
-            ..api::CanResponse::default()
+            ..v1::CanResponse::default()
         })
     }
 }

@@ -318,7 +318,7 @@ mod tests {
         let spec = v1::AgentSpec {
             id: format!("spiffe://a.example/{line}"),
             description: "d".repeat(description),
-            ..api::AgentSpec::default()
+            ..v1::AgentSpec::default()
         };
         ListedAgent { line, spec }
     }
@@ -358,7 +358,7 @@ mod tests {
             owners: vec!["b".to_owned(), "a".to_owned()],
             public_keys: vec![b"key".to_vec()],
             expires_at: 100_000,
-            ..api::AgentSpec::default()
+            ..v1::AgentSpec::default()
         };
         let known = v1::AgentSpec {
             owners: vec!["a".to_owned(), "b".to_owned()],
@@ -366,7 +366,7 @@ mod tests {
             key_thumbprints: vec![KeyThumbprint::of_spki(b"key").to_string()],
             limits: Some(v1::Limits::default()),
             expires_at: 99_000,
-            ..api::AgentSpec::default()
+            ..v1::AgentSpec::default()
         };
         assert!(is_same_registration(&known, &listed));
         for other in [

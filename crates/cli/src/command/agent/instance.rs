@@ -218,7 +218,7 @@ pub async fn list(args: &InstancesArgs, output: Output) -> Result<(), Failure> {
         agent: agent.clone(),
         person,
         page_size: 1000,
-        ..api::ListInstancesRequest::default()
+        ..v1::ListInstancesRequest::default()
     };
     for instance in pages::all(&client, request).await? {
         views.push(InstanceView {
@@ -263,7 +263,7 @@ async fn is_registered(client: &Client, agent: &str) -> bool {
     let answer = client
         .send(v1::GetRequest {
             id: agent.to_owned(),
-            ..api::GetRequest::default()
+            ..v1::GetRequest::default()
         })
         .await;
     !matches!(answer, Err(Error::Refused(refusal)) if refusal.code == Code::NotFound)

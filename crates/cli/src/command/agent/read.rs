@@ -91,7 +91,7 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
         grant_set: args.grant_set.clone(),
         min_revision: args.read.min_revision(),
         page_size: u32::try_from(args.limit.min(1000)).unwrap_or(1000),
-        ..api::ListRequest::default()
+        ..v1::ListRequest::default()
     };
     let more = loop {
         let page = client.send(request.clone()).await?;

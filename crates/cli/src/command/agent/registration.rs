@@ -121,7 +121,7 @@ impl RegistrationArgs {
         let mut spec = v1::AgentSpec {
             id: id.to_owned(),
             public_keys,
-            ..api::AgentSpec::default()
+            ..v1::AgentSpec::default()
         };
         self.apply(&mut spec, now);
         Ok(spec)
@@ -319,7 +319,7 @@ mod tests {
             let suspension = subject.map(|it| v1::Subject { subject: Some(it) });
             let view = AgentView::from(v1::Agent {
                 suspensions: suspension.into_iter().collect(),
-                ..api::Agent::default()
+                ..v1::Agent::default()
             });
             assert!(!view.suspended);
             let (_, pointer) = LIST_COLUMNS.iter().find(|it| it.0 == "suspended").unwrap();

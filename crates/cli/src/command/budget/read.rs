@@ -144,7 +144,7 @@ pub async fn list(args: &ListArgs, output: Output) -> Result<(), Failure> {
         owner: args.owner.clone().unwrap_or_default(),
         connection: args.connection.clone().unwrap_or_default(),
         min_revision: args.read.min_revision(),
-        ..api::ListBudgetsRequest::default()
+        ..v1::ListBudgetsRequest::default()
     };
     let mut budgets = list_budgets(&client, request).await?;
     let left = |status: &v1::BudgetStatus| {
@@ -193,11 +193,11 @@ pub async fn of_agent(
     let agents = [&spec.id].into_iter().chain(&agent.templates);
     let agents = agents.map(|id| v1::ListBudgetsRequest {
         agent: id.clone(),
-        ..api::ListBudgetsRequest::default()
+        ..v1::ListBudgetsRequest::default()
     });
     let owners = spec.owners.iter().map(|name| v1::ListBudgetsRequest {
         owner: name.clone(),
-        ..api::ListBudgetsRequest::default()
+        ..v1::ListBudgetsRequest::default()
     });
     let mut budgets = Vec::new();
     for request in agents.chain(owners) {

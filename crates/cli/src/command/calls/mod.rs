@@ -217,7 +217,7 @@ async fn connect(
 async fn is_unknown(client: &Client, id: &str) -> bool {
     let request = v1::GetRequest {
         id: id.to_owned(),
-        ..api::GetRequest::default()
+        ..v1::GetRequest::default()
     };
     let answer = client.send(request).await;
     answer.is_err_and(|error| error.reason() == Some(chancery_client::reasons::AGENT_UNKNOWN))
@@ -381,7 +381,7 @@ impl CallsArgs {
             outcomes: outcomes.map(i32::from).collect(),
             since_ms,
             until_ms,
-            ..api::ListCallsRequest::default()
+            ..v1::ListCallsRequest::default()
         })
     }
 }

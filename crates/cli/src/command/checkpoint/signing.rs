@@ -50,7 +50,7 @@ pub async fn signed_by_all(
                 extends: wanted.extends,
                 head: wanted.head,
                 min_revision: wanted.since.clone(),
-                ..api::GetCheckpointRequest::default()
+                ..v1::GetCheckpointRequest::default()
             },
         };
         let answer = ask(client, &request).await;
@@ -68,7 +68,7 @@ pub async fn signed_by_all(
                 let request = v1::GetCheckpointRequest {
                     min_revision: answer.consistency_token,
                     size: own.tree.size,
-                    ..api::GetCheckpointRequest::default()
+                    ..v1::GetCheckpointRequest::default()
                 };
                 signed = Some((own, request));
             }

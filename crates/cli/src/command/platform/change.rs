@@ -112,11 +112,11 @@ mod tests {
         let rule = |(agent, sub): &(&str, &str)| v1::PlatformRule {
             agent: (*agent).to_owned(),
             claims: [("sub".to_owned(), (*sub).to_owned())].into(),
-            ..api::PlatformRule::default()
+            ..v1::PlatformRule::default()
         };
         v1::Platform {
             rules: rules.iter().map(rule).collect(),
-            ..api::Platform::default()
+            ..v1::Platform::default()
         }
     }
 

@@ -30,7 +30,7 @@ async fn heads_of(
         via: node,
         until_ms: until_ms.unwrap_or(0),
         page_size: PAGE,
-        ..api::ListHistoryRequest::default()
+        ..v1::ListHistoryRequest::default()
     };
     let mut heads = Vec::new();
     pages::for_each(&client, request, |entry| {

@@ -199,7 +199,7 @@ async fn failed_calls(
         principal: run.agent.clone(),
         since_ms: run.started_ms,
         page_size: 2_000,
-        ..api::ListCallsRequest::default()
+        ..v1::ListCallsRequest::default()
     };
     let mut found = Vec::new();
     for _ in 0..MAX_PAGES {

@@ -214,7 +214,7 @@ pub async fn of_owner(client: &Client, owner: &str) -> Result<Vec<v1::Agent>, Fa
     let request = v1::ListRequest {
         owner: owner.to_owned(),
         page_size: PAGE,
-        ..api::ListRequest::default()
+        ..v1::ListRequest::default()
     };
     Ok(pages::all(client, request).await?)
 }
@@ -229,7 +229,7 @@ async fn review(
 ) -> Result<(Option<ReviewView>, u64), Failure> {
     let request = v1::ListActivityRequest {
         agent: (agent.spec.as_ref()).map_or_else(String::new, |spec| spec.id.clone()),
-        ..api::ListActivityRequest::default()
+        ..v1::ListActivityRequest::default()
     };
     let answer = client.send(request).await?;
     let known_since = answer.known_since;
@@ -314,34 +314,34 @@ mod tests {
     fn the_review_shows_whether_each_verdict_is_based_on_calls_or_mints() {
         let grant = |audience: &str| v1::Grant {
             audience: audience.to_owned(),
-            ..api::Grant::default()
+            ..v1::Grant::default()
         };
         let agent = v1::Agent {
             spec: Some(v1::AgentSpec {
                 grants: vec![grant("ledger"), grant("mail")],
-                ..api::AgentSpec::default()
+                ..v1::AgentSpec::default()
             }),
-            ..api::Agent::default()
+            ..v1::Agent::default()
         };
         let entry = |kind: &str, name: &str| v1::AgentUse {
             kind: kind.to_owned(),
             name: name.to_owned(),
             first_at: Some(1),
             last_at: Some(90),
-            ..api::AgentUse::default()
+            ..v1::AgentUse::default()
         };
         let activity = v1::AgentActivity {
             agent: "billing".to_owned(),
             calls: Some(v1::CallActivity {
                 last_at: 60,
-                ..api::CallActivity::default()
+                ..v1::CallActivity::default()
             }),
             uses: vec![
                 entry("grant", "ledger"),
                 entry("grant", "mail"),
                 entry("reporting", "ledger"),
             ],
-            ..api::AgentActivity::default()
+            ..v1::AgentActivity::default()
         };
         let view = ReviewView::of(agent, &activity, 50, 100);
         assert!(!view.is_idle, "it made a call");

@@ -74,14 +74,14 @@ async fn review(
             v1::ListCallsRequest {
                 principal: spec.id.clone(),
                 since_ms,
-                ..api::ListCallsRequest::default()
+                ..v1::ListCallsRequest::default()
             },
         )
         .await?;
     let activity = client
         .send(v1::ListActivityRequest {
             agent: spec.id.clone(),
-            ..api::ListActivityRequest::default()
+            ..v1::ListActivityRequest::default()
         })
         .await?;
     let mut uses = Vec::from_iter(activity.agents.into_iter().flat_map(|it| it.uses));
@@ -253,7 +253,7 @@ mod tests {
                     any_tenant: Some(true),
                 }),
                 expires_at: 86_400,
-                ..api::AgentSpec::default()
+                ..v1::AgentSpec::default()
             },
         };
         let expected = json!({ "owners": [], "rate": 5, "people-only": true, "any-tenant": true, "expires": "1970-01-02T00:00:00Z", "grants": ["connection:a tool=b tool=c(d=e) "] });

@@ -72,7 +72,7 @@ mod tests {
             first_at: Some(first),
             last_at: Some(last),
             last_call_at: called,
-            ..api::AgentUse::default()
+            ..v1::AgentUse::default()
         };
         let uses = [entry("grant", minted), entry("reporting", reported)];
         let verdict = Verdict::of("a", &uses, SINCE, NOW);

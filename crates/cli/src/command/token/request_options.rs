@@ -155,7 +155,7 @@ impl TokenRequestArgs {
                 single_use: self.once,
                 ..transaction
             }),
-            ..api::MintRequest::default()
+            ..v1::MintRequest::default()
         })
     }
 }

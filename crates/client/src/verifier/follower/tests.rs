@@ -66,7 +66,7 @@ fn change(number: u64) -> v1::ViewChange {
 fn part(changes: impl IntoIterator<Item = u64>) -> Event {
     Event::Snapshot(v1::ViewSnapshot {
         changes: changes.into_iter().map(change).collect(),
-        ..api::ViewSnapshot::default()
+        ..v1::ViewSnapshot::default()
     })
 }
 
@@ -189,7 +189,7 @@ fn a_cluster_clock_correction_resets_the_view_without_a_protocol_error() {
     let apart = Event::Delta(v1::ViewDelta {
         previous: 120,
         revision: 120,
-        ..api::ViewDelta::default()
+        ..v1::ViewDelta::default()
     });
     let broken = follower.receive(apart).unwrap_err();
     assert!(matches!(broken, FeedError::StartAgain), "{broken}");

@@ -11,7 +11,7 @@ use super::{
 fn refusal(format: &str, routes: &str) -> String {
     let spec = v1::ConnectionSpec {
         error_format: format.to_owned(),
-        ..api::ConnectionSpec::default()
+        ..v1::ConnectionSpec::default()
     };
     Api::of(&spec, routes).unwrap_err().to_string()
 }

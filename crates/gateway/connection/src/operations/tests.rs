@@ -38,7 +38,7 @@ pub(super) fn api(format: &str, routes: &str) -> Arc<Api> {
             kind: "aws".to_owned(),
             settings: Vec::new(),
         }),
-        ..api::ConnectionSpec::default()
+        ..v1::ConnectionSpec::default()
     };
     Api::of(&spec, routes).unwrap()
 }

@@ -271,7 +271,7 @@ impl Budgets {
                 sequence,
                 left,
                 resets_in: std::time::Duration::from_secs(3_600).try_into().ok(),
-                ..api::SliceLease::default()
+                ..v1::SliceLease::default()
             });
         }
     }

@@ -39,7 +39,7 @@ pub(crate) fn message(
             port: 443,
             credential: Some(v1::upstream::Credential::QueryParameter("key".to_owned())),
         }],
-        ..api::ConnectionSpec::default()
+        ..v1::ConnectionSpec::default()
     };
     let state = ConsistencyToken {
         lineage: Lineage::default(),
@@ -52,9 +52,9 @@ pub(crate) fn message(
             secret: Some(key.public().seal("test", &spec, secret.as_bytes()).unwrap()),
             spec: Some(spec),
             changed_revision: revision,
-            ..api::Connection::default()
+            ..v1::Connection::default()
         }],
-        ..api::WatchConnectionsResponse::default()
+        ..v1::WatchConnectionsResponse::default()
     }
 }
 

@@ -118,7 +118,7 @@ impl HeldCalls {
         refusal(&found.filter(is_final).unwrap_or_else(|| v1::HeldCall {
             number,
             state: v1::HeldCallState::Claimed.into(),
-            ..api::HeldCall::default()
+            ..v1::HeldCall::default()
         }))
     }
 }

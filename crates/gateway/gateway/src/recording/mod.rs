@@ -106,7 +106,7 @@ impl OpenRecord {
                 tool,
                 outcome: CallOutcome::Refused.into(),
                 reason: INCOMPLETE.as_str().to_owned(),
-                ..api::DetailedCall::default()
+                ..v1::DetailedCall::default()
             },
             details,
             started: Instant::now(),

@@ -10,7 +10,7 @@ use crate::access::gains::{Effect, Gain, Grantee};
 use crate::access::role::Roles;
 use crate::budget::{BudgetKey, BudgetSubject};
 use crate::command::Command;
-use crate::command::rejection::{Reason, Rejection};
+use crate::command::rejection::Rejection;
 use crate::command::stamped::{Meta, Stamp, Stamped};
 use crate::state::State;
 use crate::state::key_holders::Holder;

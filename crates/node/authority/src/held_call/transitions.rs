@@ -64,7 +64,7 @@ impl State {
         let kept = self
             .held_calls_of(&subject)
             .filter(|it| !it.spec.actors.is_empty());
-        let kept = kept.count() * usize::from(is_personal && !spec.actors.is_empty());
+        let kept = kept.count() * usize::from(!spec.actors.is_empty());
         let of_subject = open(&subject).filter(|it| !it.spec.actors.is_empty());
         let of_subject = of_subject.count() * usize::from(!spec.actors.is_empty());
         let limits = [

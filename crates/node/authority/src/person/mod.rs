@@ -299,6 +299,14 @@ impl State {
         }
     }
 
+    /// The account that the logins and runs under this name belong to; `None` if there are none.
+    /// They all belong to the same account.
+    fn account_in_rows(&self, name: &SpiffeId) -> Option<SecretHash> {
+        let actor = Actor::Person(name.clone());
+        let mut rows = self.tables.rows_of(&actor);
+        rows.find_map(|row| Some(self.person_in_row(row)?.account))
+    }
+
     /// Checks that the person has logged in within the last `person_login_s` seconds, unless that
     /// setting is 0. A recent ID token is not enough, because a provider may renew ID tokens
     /// without checking the account.

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 
 use chancery_credential::{
-    GrantSetName, IssuerNumber, KeyThumbprint, NodeNumber, Revision, Subject,
+    GrantSetName, IssuerNumber, KeyThumbprint, NodeNumber, Revision,
 };
 
 use crate::bounds::{
@@ -168,7 +168,7 @@ impl State {
             "the current epoch began at a revision that has not been applied yet",
         )?;
         ensure(
-            epoch.opened_at_ms <= clock.log_time_ms,
+            epoch.opened_at_ms <= self.log_time_ms(),
             "the current epoch began later than the time in the Raft log",
         )
     }

@@ -46,7 +46,7 @@ fn report(rng: &mut Rng, sequence: u64, tokens: usize) -> v1::ReportCallsRequest
         count: rng.u32(1..),
         tool: format!("tool-{}", rng.u8(..4)),
         outcome: rng.i32(1..=3),
-        ..api::CallCount::default()
+        ..v1::CallCount::default()
     };
     let entry = |rng: &mut Rng| v1::TokenCalls {
         token: Some(v1::CallToken {
@@ -105,7 +105,7 @@ fn list(logs: &[&CallLog], mut request: v1::ListCallsRequest) -> v1::ListCallsRe
 fn count(log: &CallLog) -> usize {
     let request = v1::ListCallsRequest {
         page_size: 2_000,
-        ..api::ListCallsRequest::default()
+        ..v1::ListCallsRequest::default()
     };
     list(&[log], request).records.len()
 }

@@ -43,7 +43,7 @@ async fn store(log: &CallLog, sequence: u64, is_open: bool, calls: Vec<v1::Detai
     let token = Some(v1::CallToken {
         audience: "connection:api".to_owned(),
         subject: "spiffe://test.example/a".to_owned(),
-        ..api::CallToken::default()
+        ..v1::CallToken::default()
     });
     let mut report = v1::RecordCallsRequest::default();
     (report.sequence, report.time_ms, report.is_open) = (sequence, NOW_MS, is_open);
@@ -62,7 +62,7 @@ fn call(outcome: CallOutcome, fill: impl FnOnce(&mut v1::CallDetails)) -> v1::De
         count: 1,
         outcome: outcome.into(),
         details: Some(details),
-        ..api::DetailedCall::default()
+        ..v1::DetailedCall::default()
     }
 }
 
@@ -158,7 +158,7 @@ async fn a_result_replaces_its_pending_record_in_either_order() {
         let search = |outcome: CallOutcome| {
             let request = v1::ListCallsRequest {
                 outcomes: vec![outcome.into()],
-                ..api::ListCallsRequest::default()
+                ..v1::ListCallsRequest::default()
             };
             let query = Query::new(request, NOW_MS).unwrap();
             let mut records = log.find(&query).unwrap().page.records;
@@ -322,7 +322,7 @@ fn a_second_loss_of_a_node_number_is_another_gap() {
         response.gaps.push(v1::CallGap {
             id: "removed-102".to_owned(),
             time_ms: lost_ms,
-            ..api::CallGap::default()
+            ..v1::CallGap::default()
         });
         tail.advance(response, MINUTE).gaps.len()
     };

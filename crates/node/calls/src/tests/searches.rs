@@ -17,7 +17,7 @@ fn random_request(rng: &mut Rng) -> v1::ListCallsRequest {
         token_id: sometimes("token-2".to_owned()),
         audience: sometimes("https://service-1.example".to_owned()),
         tool: sometimes("tool-3".to_owned()),
-        ..api::ListCallsRequest::default()
+        ..v1::ListCallsRequest::default()
     };
     let mut time = |range| {
         if rng.bool() {
@@ -129,7 +129,7 @@ async fn the_index_spares_reading_and_a_long_search_ends_its_page_early() {
         let request = v1::ListCallsRequest {
             token_id: token_id.to_owned(),
             tool: tool.to_owned(),
-            ..api::ListCallsRequest::default()
+            ..v1::ListCallsRequest::default()
         };
         let page = log
             .find(&Query::new(request, NOW_MS).unwrap())
@@ -145,7 +145,7 @@ async fn the_index_spares_reading_and_a_long_search_ends_its_page_early() {
 fn the_default_period_is_fixed_by_the_first_page() {
     let request = |page_token: &str| v1::ListCallsRequest {
         page_token: page_token.to_owned(),
-        ..api::ListCallsRequest::default()
+        ..v1::ListCallsRequest::default()
     };
     let since = |token| Query::new(request(token), NOW_MS).map(|query| query.request().since_ms);
     assert_eq!(since(""), Ok(NOW_MS - 3_600_000));
@@ -161,9 +161,9 @@ fn a_gap_that_nodes_noticed_at_different_times_is_listed_once() {
     let page = |ids: [&str; 2]| v1::SearchCallsResponse {
         gaps: Vec::from(ids.map(|id| v1::CallGap {
             id: id.to_owned(),
-            ..api::CallGap::default()
+            ..v1::CallGap::default()
         })),
-        ..api::SearchCallsResponse::default()
+        ..v1::SearchCallsResponse::default()
     };
     let query = Query::new(v1::ListCallsRequest::default(), NOW_MS).unwrap();
     let pages = vec![

@@ -2,7 +2,7 @@
 
 use std::{collections::VecDeque, io};
 
-use chancery_authority::{Actor, Answer, Command, Event, Stamped, State};
+use chancery_authority::{Actor, Answer, Class, Command, Event, Stamped, State};
 use chancery_credential::{NodeNumber, Revision};
 use chancery_storage::ReadOnlyStores;
 use openraft::{EntryPayload, entry::RaftEntry as _};
@@ -81,7 +81,7 @@ impl Replay {
 }
 
 fn removes_access(command: &Command) -> bool {
-    command.is_stop()
+    matches!(command.properties().class, Class::Stop | Class::Removal)
 }
 
 /// An operator's other commands count too, because an update can narrow a grant or drop a key.

@@ -19,20 +19,20 @@ fn batch(chain: &[&str], calls: &[(v1::CallOutcome, &str, u32)]) -> v1::ReportCa
         audience: LEDGER.to_owned(),
         subject: chain.next().unwrap_or_default(),
         actors: chain.collect(),
-        ..api::CallToken::default()
+        ..v1::CallToken::default()
     };
     let calls = calls.iter().map(|(outcome, reason, count)| v1::CallCount {
         count: *count,
         outcome: (*outcome).into(),
         reason: (*reason).to_owned(),
-        ..api::CallCount::default()
+        ..v1::CallCount::default()
     });
     v1::ReportCallsRequest {
         tokens: vec![v1::TokenCalls {
             token: Some(token),
             calls: calls.collect(),
         }],
-        ..api::ReportCallsRequest::default()
+        ..v1::ReportCallsRequest::default()
     }
 }
 

@@ -242,7 +242,7 @@ fn uses(
         kind: thing.kind.as_str().to_owned(),
         name: thing.name.to_string(),
         held: held.contains(thing),
-        ..api::AgentUse::default()
+        ..v1::AgentUse::default()
     };
     for thing in held {
         uses.insert(thing, entry(thing));
@@ -289,7 +289,7 @@ fn uses(
                 first_at: Some(since),
                 last_at: Some(until),
                 calls_reported: true,
-                ..api::AgentUse::default()
+                ..v1::AgentUse::default()
             });
         }
     }

@@ -184,7 +184,7 @@ pub(crate) fn entry(entry: &HistoryEntry) -> v1::HistoryEntry {
                 segment: head.segment,
                 length: head.length,
                 hash: head.hash.to_vec(),
-                ..api::RecordsHead::default()
+                ..v1::RecordsHead::default()
             }),
             Command::NoteRecords(head) => Some(v1::RecordsHead {
                 node: head.node.0,

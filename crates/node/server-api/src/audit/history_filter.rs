@@ -154,7 +154,7 @@ mod tests {
             check(&v1::ListHistoryRequest {
                 since_ms,
                 until_ms,
-                ..api::ListHistoryRequest::default()
+                ..v1::ListHistoryRequest::default()
             })
         };
         assert!(between(2, 0).is_ok() && between(2, 2).is_ok());

@@ -65,7 +65,7 @@ impl Attempts {
                         audience,
                         subject: agent.clone(),
                         instance: kind.instance,
-                        ..api::CallToken::default()
+                        ..v1::CallToken::default()
                     }),
                     calls: vec![v1::DetailedCall {
                         time_ms,
@@ -74,7 +74,7 @@ impl Attempts {
                         tool,
                         outcome: v1::CallOutcome::Refused.into(),
                         reason: kind.reason.to_owned(),
-                        ..api::DetailedCall::default()
+                        ..v1::DetailedCall::default()
                     }],
                 });
             }

@@ -137,7 +137,7 @@ fn registered(state: &State) -> BTreeMap<Audience, v1::AudienceCoverage> {
     let verifier = |principal, settings| v1::VerifierUse {
         principal,
         introspection: introspection_messages::message(settings),
-        ..api::VerifierUse::default()
+        ..v1::VerifierUse::default()
     };
     for service in state.services() {
         for audience in &service.audiences {

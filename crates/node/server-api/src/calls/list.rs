@@ -73,7 +73,7 @@ impl Calls {
         };
         page.unwrap_or_else(|| v1::SearchCallsResponse {
             unanswered_nodes: vec![member.name],
-            ..api::SearchCallsResponse::default()
+            ..v1::SearchCallsResponse::default()
         })
     }
 }

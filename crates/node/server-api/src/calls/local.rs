@@ -213,7 +213,7 @@ impl Opened {
                     id: format!("deleted-{}", writer.0),
                     time_ms,
                     cause: format!("node {} has deleted its older calls", self.name),
-                    ..api::CallGap::default()
+                    ..v1::CallGap::default()
                 });
             }
             (page.unanswered_nodes).extend(found.is_damaged.then(|| self.name.clone()));
@@ -241,7 +241,7 @@ impl Opened {
             id: format!("removed-{}", node.0),
             time_ms: receipt.time_ms,
             cause: format!("node {node} was removed without handing over all of its logs"),
-            ..api::CallGap::default()
+            ..v1::CallGap::default()
         })
         .collect()
     }

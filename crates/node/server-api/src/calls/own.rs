@@ -59,7 +59,7 @@ impl Calls {
             since_ms: query.since_ms,
             page_token: query.page_token,
             page_size: 2_000,
-            ..api::ListCallsRequest::default()
+            ..v1::ListCallsRequest::default()
         };
         let _turn = self.agents_search.lock().await;
         let mut page = self.list(caller, query, v1::CallFilter::default()).await?;

@@ -173,7 +173,7 @@ impl Calls {
                 .into_iter()
                 .map(chancery_calls::countable)
                 .collect(),
-            ..api::ReportCallsRequest::default()
+            ..v1::ReportCallsRequest::default()
         };
         let calls: u64 = counted
             .tokens

@@ -88,7 +88,7 @@ impl Uses {
         };
         v1::AudienceCoverage {
             verifiers: self.0.lock().iter().map(listed).collect(),
-            ..api::AudienceCoverage::default()
+            ..v1::AudienceCoverage::default()
         }
     }
 }

@@ -142,13 +142,13 @@ mod tests {
     fn checked(change: Change) -> Result<(), Status> {
         let mut token = v1::CallToken {
             audience: "https://ledger.example".to_owned(),
-            ..api::CallToken::default()
+            ..v1::CallToken::default()
         };
         let mut call = v1::CallCount {
             time_ms: NOW_MS + LEEWAY_MS,
             count: 1,
             outcome: v1::CallOutcome::Refused.into(),
-            ..api::CallCount::default()
+            ..v1::CallCount::default()
         };
         change(&mut token, &mut call);
         let report = v1::ReportCallsRequest {
@@ -158,7 +158,7 @@ mod tests {
                 token: Some(token),
                 calls: vec![call],
             }],
-            ..api::ReportCallsRequest::default()
+            ..v1::ReportCallsRequest::default()
         };
         check(&crate::calls::report::widen(report), NOW_MS)
     }

@@ -47,7 +47,7 @@ impl MembershipService for Members {
             consistency_token: node.replica.token_for(revision),
             serving: health.serving(),
             ready: health.ready(),
-            ..api::ListMembersResponse::default()
+            ..v1::ListMembersResponse::default()
         };
         let connection = request.extensions().get::<Connection>();
         if connection.is_some_and(|it| node.callers.store_report(it, report(it))) {

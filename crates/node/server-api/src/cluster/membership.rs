@@ -174,7 +174,7 @@ impl Membership {
             Some(v1::CommandMeta {
                 wait: wait.into(),
                 reason: reason.clone().unwrap_or_default(),
-                ..api::CommandMeta::default()
+                ..v1::CommandMeta::default()
             })
         };
         if !begun {

@@ -127,7 +127,7 @@ impl PoolService for Pools {
         });
         let committed = v1::Committed {
             consistency_token: self.replica.token_for(revision),
-            ..api::Committed::default()
+            ..v1::Committed::default()
         };
         Ok(Response::new(v1::JoinPoolResponse {
             admitted: Some(admitted(&self.replica, number, committed)),

@@ -25,7 +25,7 @@ impl Gateways {
             self.decide(stream)
                 .unwrap_or_else(|why| v1::StreamAuthorization {
                     refusal: why.to_string(),
-                    ..api::StreamAuthorization::default()
+                    ..v1::StreamAuthorization::default()
                 })
         };
         // As in a mint, the revision is read first, so a concurrent revocation is newer than it.

@@ -159,7 +159,7 @@ impl HeldCallService for HeldCalls {
                 Some(call) => status_message(call),
                 None => v1::HeldCall {
                     number,
-                    ..api::HeldCall::default()
+                    ..v1::HeldCall::default()
                 },
             };
             message.numbers.iter().map(of).collect()
@@ -343,7 +343,7 @@ fn status_message(call: &HeldCallRecord) -> v1::HeldCall {
             .unwrap_or_default(),
         reason: call.reason.clone(),
         api_status: (call.status != 0).then_some(call.status.into()),
-        ..api::HeldCall::default()
+        ..v1::HeldCall::default()
     }
 }
 

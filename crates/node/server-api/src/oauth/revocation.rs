@@ -27,7 +27,7 @@ async fn revoke(context: Arc<OauthContext>, request: &mut OauthRequest) -> Resul
     let token = request.form.required("token")?;
     let mut message = Request::new(v1::RevokeRequest {
         credential: Some(v1::revoke_request::Credential::Token(token_in(&token))),
-        ..api::RevokeRequest::default()
+        ..v1::RevokeRequest::default()
     });
     message.extensions_mut().insert(caller);
     match context.revocations.revoke(message).await {
@@ -75,11 +75,11 @@ mod tests {
             committed: Some(v1::Committed {
                 enforcement: Some(v1::Enforcement {
                     state: state.into(),
-                    ..api::Enforcement::default()
+                    ..v1::Enforcement::default()
                 }),
-                ..api::Committed::default()
+                ..v1::Committed::default()
             }),
-            ..api::RevokeResponse::default()
+            ..v1::RevokeResponse::default()
         };
         assert!(enforced(&answer(v1::EnforcementState::Enforced)).is_ok());
         let early = enforced(&answer(v1::EnforcementState::Committed)).unwrap_err();

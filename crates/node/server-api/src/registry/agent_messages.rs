@@ -227,7 +227,7 @@ mod tests {
         v1::AgentSpec {
             id: "spiffe://example.org/agent".into(),
             owners: vec!["team".into()],
-            ..api::AgentSpec::default()
+            ..v1::AgentSpec::default()
         }
     }
 
@@ -240,7 +240,7 @@ mod tests {
             |it| {
                 it.grants.push(v1::Grant {
                     audience: "*".into(),
-                    ..api::Grant::default()
+                    ..v1::Grant::default()
                 });
             },
         ];

@@ -132,7 +132,7 @@ impl AgentService for Agents {
         let (entry, revision) = self.replica.find_in_state(entry).await?;
         let mut answer = v1::CanResponse {
             consistency_token: self.replica.token_for(revision),
-            ..api::CanResponse::default()
+            ..v1::CanResponse::default()
         };
         let Some(entry) = entry else {
             if !(self.replica.consensus).read_state(|state| state.has_recently_expired(&id)) {

@@ -294,17 +294,17 @@ fn weaker(one: Option<Standing>, other: Standing) -> Standing {
 fn result(judged: Judged<'_>) -> v1::Checked {
     let refused = |status: &Status| v1::Checked {
         refusal: Some(refusal(status)),
-        ..api::Checked::default()
+        ..v1::Checked::default()
     };
     match judged {
         Ok(Verdict::Valid((), _)) => v1::Checked {
             in_force: true,
-            ..api::Checked::default()
+            ..v1::Checked::default()
         },
         Ok(Verdict::Refused(reason)) => v1::Checked {
             reason: reason.code().to_owned(),
             message: reason.to_string(),
-            ..api::Checked::default()
+            ..v1::Checked::default()
         },
         Err(status) => refused(status),
         // `Behind` was replaced before, and no other verdict means that the credential is valid.

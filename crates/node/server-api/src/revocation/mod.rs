@@ -293,7 +293,7 @@ impl Revocations {
                 in_force: true,
                 consistency_token: self.replica.token_for(standing.revision),
                 age_ms: u64::try_from(standing.age.as_millis()).unwrap_or(u64::MAX),
-                ..api::CheckResponse::default()
+                ..v1::CheckResponse::default()
             },
             CheckOutcome::Refused(reason, message) => v1::CheckResponse {
                 in_force: false,

@@ -277,7 +277,7 @@ impl Tokens {
                 claims: Some(checker::claims(token.claims(), token.key_id().to_string())),
                 consistency_token: self.0.replica.token_for(standing.revision),
                 age_ms: u64::try_from(standing.age.as_millis()).unwrap_or(u64::MAX),
-                ..api::VerifyResponse::default()
+                ..v1::VerifyResponse::default()
             },
             checker::CheckOutcome::Refused(reason, message) => v1::VerifyResponse {
                 verdict: v1::verify_response::Verdict::Refused.into(),
@@ -285,7 +285,7 @@ impl Tokens {
                 message,
                 consistency_token: self.0.replica.token_for(current),
                 age_ms: self.0.replica.age_ms().unwrap_or(u64::MAX),
-                ..api::VerifyResponse::default()
+                ..v1::VerifyResponse::default()
             },
         }
     }

@@ -88,7 +88,7 @@ impl VerifierSession {
         let terms = terms(&context, requested_ms, watcher.is_gateway)?;
         let response = v1::WatchResponse {
             event: Some(Event::Terms(terms.clone())),
-            ..api::WatchResponse::default()
+            ..v1::WatchResponse::default()
         };
         let verifier_session = Self {
             context,
@@ -370,7 +370,7 @@ mod tests {
         };
         let request = v1::WatchRequest {
             ping: Some(sent),
-            ..api::WatchRequest::default()
+            ..v1::WatchRequest::default()
         };
         assert_eq!(ping(request.clone()).expect("a ping"), sent);
         let begins_again = v1::WatchRequest {

@@ -199,7 +199,7 @@ fn response(context: &RevocationFeed, update: Update) -> v1::WatchResponse {
     let event = match update {
         Update::SnapshotPart(changes) => Event::Snapshot(v1::ViewSnapshot {
             changes: changes.iter().map(change).collect(),
-            ..api::ViewSnapshot::default()
+            ..v1::ViewSnapshot::default()
         }),
         Update::SnapshotEnd(revision) => Event::Snapshot(v1::ViewSnapshot {
             changes: Vec::new(),

@@ -106,7 +106,7 @@ pub async fn register(
             id: id.to_owned(),
             owners: vec![name],
             grants,
-            ..api::AgentSpec::default()
+            ..v1::AgentSpec::default()
         }),
         ..Default::default()
     };

@@ -78,7 +78,7 @@ fn selector(text: &str) -> Result<v1::Grant, Failure> {
     match text.split_ascii_whitespace().count() {
         1 => Ok(v1::Grant {
             audience: text.trim().to_owned(),
-            ..api::Grant::default()
+            ..v1::Grant::default()
         }),
         _ => text.parse::<Grant>().map(|it| it.0).map_err(Failure::usage),
     }

@@ -217,11 +217,11 @@ pub fn example(spec: &v1::ConnectionSpec) -> String {
 pub async fn holders(client: &Client, wanted: &str) -> Vec<String> {
     let agents = client.send(v1::ListRequest {
         page_size: SEARCHED,
-        ..api::ListRequest::default()
+        ..v1::ListRequest::default()
     });
     let sets = client.send(v1::ListGrantSetsRequest {
         page_size: SEARCHED,
-        ..api::ListGrantSetsRequest::default()
+        ..v1::ListGrantSetsRequest::default()
     });
     let agents = agents.await.unwrap_or_default().agents.into_iter();
     let agents = agents.filter_map(|it| it.spec);

@@ -6,7 +6,7 @@ use crate::grant::{Grant, GrantView};
 fn api(format: &str) -> Enforcer {
     let spec = v1::ConnectionSpec {
         error_format: format.to_owned(),
-        ..api::ConnectionSpec::default()
+        ..v1::ConnectionSpec::default()
     };
     Enforcer::Http(Api::of(&spec, "").unwrap())
 }

@@ -9,7 +9,7 @@ use crate::Notes;
 pub async fn warn_of_gap(client: &Client, node: u64, notes: Notes) {
     let request = v1::ListCallsRequest {
         page_size: 1,
-        ..api::ListCallsRequest::default()
+        ..v1::ListCallsRequest::default()
     };
     let id = format!("removed-{node}");
     let what = match client.send(request).await {

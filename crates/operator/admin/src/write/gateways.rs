@@ -169,7 +169,7 @@ pub async fn present_state(client: &Client) -> Result<v1::Committed, Failure> {
         enforcement: Some(v1::Enforcement {
             state: v1::EnforcementState::Committed.into(),
             may_have_gateways: true,
-            ..api::Enforcement::default()
+            ..v1::Enforcement::default()
         }),
         reason_cut: false,
     })

@@ -195,13 +195,13 @@ mod tests {
                 time_ms: (NOW - ago) * 1_000,
                 count: *count,
                 outcome: (*outcome).into(),
-                ..api::CallCount::default()
+                ..v1::CallCount::default()
             }),
-            ..api::DetailedRecord::default()
+            ..v1::DetailedRecord::default()
         };
         v1::SearchCallsResponse {
             records: entries.iter().map(record).collect(),
-            ..api::SearchCallsResponse::default()
+            ..v1::SearchCallsResponse::default()
         }
     }
 
@@ -215,7 +215,7 @@ mod tests {
                 count: 1_200,
                 reporter: "service:ledger".to_owned(),
                 cause: "dropped".to_owned(),
-                ..api::CallGap::default()
+                ..v1::CallGap::default()
             }],
             ..page(&[(90, v1::CallOutcome::Accepted, 1)])
         });

@@ -47,7 +47,7 @@ pub(crate) async fn scan(
             since_ms,
             outcomes,
             page_size: PAGE_SIZE,
-            ..api::ListCallsRequest::default()
+            ..v1::ListCallsRequest::default()
         };
         let limit = seen.len() + MAX_ENTRIES;
         for _ in 0..MAX_PAGES {

@@ -102,7 +102,7 @@ fn request(frame: &Frame, fields: &Fields) -> Result<v1::ListHistoryRequest, Pro
         },
         page_size: SHOWN as u32,
         page_token: fields.get("after").to_owned(),
-        ..api::ListHistoryRequest::default()
+        ..v1::ListHistoryRequest::default()
     })
 }
 

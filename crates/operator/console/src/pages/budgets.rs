@@ -52,7 +52,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         agent: frame.spiffe_id(fields.get("agent")),
         owner: fields.get("owner").to_owned(),
         with_defaults: Some(true),
-        ..api::ListBudgetsRequest::default()
+        ..v1::ListBudgetsRequest::default()
     };
     let budgets = match context.cluster.budgets(request).await {
         Ok(listed) => {
@@ -77,13 +77,13 @@ impl Context {
     pub(super) async fn budgets_of(&self, id: &str, owners: &[String], frame: &Frame) -> Table {
         let own = v1::ListBudgetsRequest {
             agent: id.to_owned(),
-            ..api::ListBudgetsRequest::default()
+            ..v1::ListBudgetsRequest::default()
         };
         let mut filters = vec![(own, href("/budgets", "agent", id))];
         for owner in owners {
             let shared = v1::ListBudgetsRequest {
                 owner: owner.clone(),
-                ..api::ListBudgetsRequest::default()
+                ..v1::ListBudgetsRequest::default()
             };
             filters.push((shared, href("/budgets", "owner", owner)));
         }
@@ -94,7 +94,7 @@ impl Context {
     pub(super) async fn budgets_at(&self, connection: &str, frame: &Frame) -> Table {
         let filter = v1::ListBudgetsRequest {
             connection: connection.to_owned(),
-            ..api::ListBudgetsRequest::default()
+            ..v1::ListBudgetsRequest::default()
         };
         let filters = vec![(filter, href("/budgets", "connection", connection))];
         let table = self.budget_summary(filters, frame).await;
@@ -249,7 +249,7 @@ mod tests {
                 key: Some(v1::BudgetKey {
                     connection: ALL_CONNECTIONS.to_owned(),
                     unit: Unit::Nanodollars.number(),
-                    ..api::BudgetKey::default()
+                    ..v1::BudgetKey::default()
                 }),
                 limit: 1_500 * DOLLAR,
                 id: 1,
@@ -257,7 +257,7 @@ mod tests {
                 usage: Some(v1::BudgetUsage {
                     spent: 4_200,
                     left: 1_500 * DOLLAR - 4_200,
-                    ..api::BudgetUsage::default()
+                    ..v1::BudgetUsage::default()
                 }),
                 is_default: None,
             }),

@@ -59,7 +59,7 @@ impl Context {
     pub(super) async fn calls_of(&self, id: &str, now: u64) -> RecentCalls {
         let filter = v1::ListCallsRequest {
             principal: id.to_owned(),
-            ..api::ListCallsRequest::default()
+            ..v1::ListCallsRequest::default()
         };
         let scanned = self.calls(filter).await;
         let more = (scanned.value.entries() > 0).then(|| href("/calls", "principal", id));
@@ -116,7 +116,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
         tool: fields.get("tool").to_owned(),
         token_id: fields.get("token").to_owned(),
         outcomes: outcome.map(|known| known.0.into()).into_iter().collect(),
-        ..api::ListCallsRequest::default()
+        ..v1::ListCallsRequest::default()
     };
     let scanned = context.calls(filter).await;
     let entries = scanned.value.entries();

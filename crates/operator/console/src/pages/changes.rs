@@ -76,7 +76,7 @@ impl Context {
         let request = v1::ListHistoryRequest {
             about,
             page_size: RECENT,
-            ..api::ListHistoryRequest::default()
+            ..v1::ListHistoryRequest::default()
         };
         match self.cluster.history(request).await {
             Ok(page) if page.next_page_token.is_empty() => table(&page.entries, frame.now),

@@ -125,7 +125,7 @@ async fn changes(context: &Context, frame: &Frame) -> BTreeMap<u64, v1::HistoryE
     let request = v1::ListHistoryRequest {
         command: "PUT_CONNECTION".to_owned(),
         page_size: 1_000,
-        ..api::ListHistoryRequest::default()
+        ..v1::ListHistoryRequest::default()
     };
     let page = context.cluster.history(request).await.unwrap_or_default();
     let entries = page.entries.into_iter();

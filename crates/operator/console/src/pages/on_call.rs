@@ -96,7 +96,7 @@ pub(super) async fn show(State(context): State<Arc<Context>>, fields: Fields) ->
     let history = v1::ListHistoryRequest {
         since_ms: now.saturating_sub(REACH_S) * 1_000,
         page_size: READ,
-        ..api::ListHistoryRequest::default()
+        ..v1::ListHistoryRequest::default()
     };
     let history = async {
         match frame.may_audit() {
@@ -245,7 +245,7 @@ mod tests {
             number,
             alert,
             raised_ms,
-            ..api::Finding::default()
+            ..v1::Finding::default()
         };
         let findings = vec![
             finding(1, false, 9_000),

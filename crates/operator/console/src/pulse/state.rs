@@ -165,7 +165,7 @@ mod tests {
                 3 => unheard_ms,
                 _ => 10,
             }),
-            ..api::Node::default()
+            ..v1::Node::default()
         };
         Asked {
             endpoint: format!("10.0.0.{number}:7411"),
@@ -174,7 +174,7 @@ mod tests {
                 leader,
                 fresh,
                 nodes: (1..=3).map(node).collect(),
-                ..api::StatusResponse::default()
+                ..v1::StatusResponse::default()
             }),
         }
     }

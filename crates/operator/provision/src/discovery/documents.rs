@@ -105,7 +105,7 @@ mod tests {
         let key = |number, state: State| v1::Issuer {
             number,
             state: state.into(),
-            ..api::Issuer::default()
+            ..v1::Issuer::default()
         };
         let mut keys = vec![key(1, State::Open), key(200, State::Revoked)];
         keys.extend((2..150).map(|number| key(number, State::Retired)));

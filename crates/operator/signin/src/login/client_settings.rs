@@ -112,7 +112,7 @@ mod tests {
             let place = v1::SignInPlace {
                 issuer: issuer.to_owned(),
                 client_id: client_id.to_owned(),
-                ..api::SignInPlace::default()
+                ..v1::SignInPlace::default()
             };
             ClientSettings::load(profile.path(), &place, port, file)
         };

@@ -191,12 +191,12 @@ pub fn rule_for(operation: &Operation) -> String {
     let limit = |(name, value): (&String, &Value)| v1::ArgumentLimit {
         name: name.clone(),
         one_of: vec![Alternative::Literal(value.as_str().unwrap_or_default()).encode()],
-        ..api::ArgumentLimit::default()
+        ..v1::ArgumentLimit::default()
     };
     let rule = v1::ToolCalls {
         tool: operation.name.clone(),
         arguments: operation.arguments.iter().map(limit).collect(),
-        ..api::ToolCalls::default()
+        ..v1::ToolCalls::default()
     };
     format!("tool={}", ToolLimit(rule))
 }

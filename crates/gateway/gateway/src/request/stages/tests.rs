@@ -128,7 +128,7 @@ impl Fixture {
                 period: v1::BudgetPeriod::Day.into(),
             }),
             limit: PLENTY,
-            ..api::Budget::default()
+            ..v1::Budget::default()
         }));
         connections.update(message).await;
         connections.budgets.lease_all(left);

@@ -403,7 +403,7 @@ impl Source for PendingPong<'_> {
 fn pong(revision: Revision) -> v1::watch_response::Event {
     v1::watch_response::Event::Pong(v1::Pong {
         revision: revision.0,
-        ..api::Pong::default()
+        ..v1::Pong::default()
     })
 }
 

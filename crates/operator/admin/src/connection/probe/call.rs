@@ -290,7 +290,7 @@ async fn recorded_usage(operator: &Client, tokens: &[Minted]) -> Result<v1::Call
         for token in tokens {
             let query = v1::ListCallsRequest {
                 token_id: token.token_id.clone(),
-                ..api::ListCallsRequest::default()
+                ..v1::ListCallsRequest::default()
             };
             let page = search(operator, query, v1::CallFilter::default()).await;
             let mut records = page.map_err(|it| it.to_string())?.records.into_iter();

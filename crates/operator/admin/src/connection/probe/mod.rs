@@ -39,7 +39,7 @@ pub async fn test(
     if registry.find(name).is_none() {
         let spec = v1::ConnectionSpec {
             name: name.to_owned(),
-            ..api::ConnectionSpec::default()
+            ..v1::ConnectionSpec::default()
         };
         return Err(Failure::refused(format_args!(
             "there is no connection `{name}` for which `{agent}` has a grant"
@@ -86,7 +86,7 @@ async fn tokens_of_grants(client: &Client, name: &str) -> Result<Vec<Minted>, Fa
             let request = v1::MintRequest {
                 limited_audience: grant.audience,
                 tool_calls: grant.tool_calls,
-                ..api::MintRequest::default()
+                ..v1::MintRequest::default()
             };
             // A grant may not be valid at present.
             tokens.extend(client.mint(request).await);

@@ -52,7 +52,7 @@ impl TemporaryAgent {
                 grants: vec![grant.parse::<Grant>().map_err(Failure::usage)?.0],
                 expires_at: now_ms() / 1_000 + LIFETIME_SECONDS,
                 description: "temporary agent of `chancery connection test`".to_owned(),
-                ..api::AgentSpec::default()
+                ..v1::AgentSpec::default()
             }),
             ..Default::default()
         };
