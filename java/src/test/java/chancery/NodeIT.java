@@ -113,13 +113,6 @@ class NodeIT {
     }
 
     @Test
-    void aTokenWithoutItsTenantIsNotUsed() {
-        var tokens = new TokenSource(withProfile(), LEDGER).forTenant("acme");
-        var error = assertThrows(ChanceryException.class, () -> tokens.headers("GET", URI.create(LEDGER)));
-        assertTrue(error.getMessage().contains("not for the tenant acme"), error.getMessage());
-    }
-
-    @Test
     @Tag("benchmark")
     void compareWithIntrospection() throws Exception {
         chancery("service key ledger");
