@@ -101,12 +101,8 @@ mod tests {
 
     fn refused(code: Code, reason: &str, retry_after: Option<Duration>) -> Error {
         Error::Refused(Refusal {
-            code,
-            reason: reason.to_owned(),
-            cause: String::new(),
-            message: String::new(),
-            remedy: String::new(),
             retry_after,
+            ..Refusal::new(code, reason, "")
         })
     }
 

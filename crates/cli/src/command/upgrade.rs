@@ -2,9 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_admin::{
-    Failure, membership::is_member, people, time::DurationArg, write::CommittedView,
-};
+use chancery_admin::{Failure, membership::is_member, time::DurationArg, write::CommittedView};
 use chancery_client::{Client, v1};
 use clap::{Args, Subcommand};
 use futures::future::join_all;

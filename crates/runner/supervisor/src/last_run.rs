@@ -9,10 +9,7 @@ use chancery_credential::SecretHash;
 use chancery_files::managed::replace_public;
 use serde::{Deserialize, Serialize};
 
-use crate::{
-    identity::EnrolmentOptions,
-    instance_dir::{Instance, lock_enrolment},
-};
+use crate::instance_dir::{Instance, lock_enrolment};
 
 /// The file in the instance's directory that stores the last run's number.
 pub(crate) const FILE: &str = "last-run.json";

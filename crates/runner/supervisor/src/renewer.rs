@@ -124,7 +124,7 @@ impl CredentialRenewer {
         async move {
             let (first, latest) = (first?, agent.borrow().clone());
             let client = &latest.as_ref().unwrap_or(&first).client;
-            suspension_since(client, &first.who.clone().into()).await
+            suspension_since(client, &first.who).await
         }
     }
 

@@ -3,9 +3,7 @@
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use chancery_check_api::Problem;
-use chancery_client::{
-    BootTime, Clock, Error, Minted, SystemClock, TokenPolicy, TokenSource, reasons, v1,
-};
+use chancery_client::{BootTime, Clock, Error, Minted, SystemClock, TokenPolicy, TokenSource, v1};
 use chancery_credential::{Audience, Scopes};
 use parking_lot::Mutex;
 use prost::Message as _;

@@ -10,7 +10,7 @@ use axum::{
 };
 use chancery_client::{
     Accepted, Client, Hold, Protect, TokenPolicy, TokenSource, ToolCall, Verifier, VerifierConfig,
-    reasons, v1,
+    v1,
 };
 use serde::Deserialize;
 use serde_json::{Map, Value, json};

@@ -4,7 +4,7 @@ mod change;
 
 use std::time::Duration;
 
-use chancery_admin::{Failure, membership::status, time::DurationArg, write::CommittedView};
+use chancery_admin::{Failure, time::DurationArg, write::CommittedView};
 use chancery_admission::required_names;
 use chancery_client::{Client, reasons, v1};
 use clap::{Args, Subcommand};

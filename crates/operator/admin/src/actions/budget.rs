@@ -9,7 +9,7 @@ use chancery_connection::api_kind;
 
 use crate::{
     Failure, Reporter, Warning, agent,
-    budget::{find, require_rules, send_budget, syntax::subject_of},
+    budget::{find, send_budget, syntax::subject_of},
     connection::{
         Registry,
         delivery::{self, Delivery},

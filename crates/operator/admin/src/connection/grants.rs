@@ -3,14 +3,14 @@
 use std::collections::BTreeSet;
 
 use chancery_client::{Client, v1};
-use chancery_connection::{AUDIENCE_PREFIX, ApiKind, Authority, api_kind, rule_from_message};
-use chancery_credential::{Alternatives, ToolCalls};
+use chancery_connection::{AUDIENCE_PREFIX, ApiKind, Authority, api_kind};
+use chancery_credential::Alternatives;
 
 use super::{Registry, bypassed_approvals, definition::hosts_of, operations::Catalog};
 use crate::{
     Failure, Reporter, Warning,
     actions::allow::warn_of_mistakes,
-    grant::{audience, is_like_limit, needs_approval, sort_arguments},
+    grant::{audience, is_like_limit, sort_arguments},
     http_rule::{is_methods, is_path},
 };
 

@@ -3,10 +3,10 @@
 use chancery_admin::{
     Failure, Kind, Notes,
     actions::connection::{Change, Credential},
-    connection::{Registry, accounts},
+    connection::Registry,
     write::SECOND_PERSON_NEEDED,
 };
-use chancery_client::{Client, v1};
+use chancery_client::v1;
 use chancery_connection::{
     MAX_SECRET_BYTES, PublicSealingKey, SealError,
     account::{Binding, Tokens, has_account, is_invalid_grant},
