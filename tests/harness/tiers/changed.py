@@ -25,9 +25,9 @@ from rust import PROCESS_CRATES
 # Every step that can be selected, cheapest first.
 ORDER = (
     "check-format check-links check-simulator-patch check-workflows check-scripts check-protos "
-    "check-dependencies test-harness check-packages check-suites check-clippy test-unit test-docs "
-    "check-simulator test-crate suite-go suite-typescript suite-java suite-python handbook test-e2e test "
-    "test-load test-extended"
+    "check-dependencies test-harness check-packages check-suites check-clippy check-sdk-samples "
+    "test-unit test-docs check-simulator test-crate suite-go suite-typescript suite-java suite-python "
+    "handbook test-e2e test test-load test-extended"
 )
 IN_MAKE_TEST = (
     "test-harness test-unit test-docs test-crate suite-go suite-typescript suite-java suite-python handbook "
