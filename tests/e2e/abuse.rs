@@ -81,6 +81,7 @@ async fn service(cluster: &Cluster) -> Client {
         name: "shop".to_owned(),
         audiences: vec![AUDIENCE.to_owned()],
         public_keys: vec![shop.identity().public_key().to_vec()],
+        ..Default::default()
     };
     cluster.operator().add_service(request).await.unwrap();
     shop.at(cluster, &[0])

@@ -8,7 +8,7 @@ use chancery_client::{Identity, v1};
 use chancery_tests::{
     agent::{AUDIENCE, Agent, OWNER, add_owner, mint_request, register},
     calls,
-    chancery::{self, Build},
+    chancery::{self},
     cluster::Cluster,
     https,
     oauth::{TOKEN_FORM, ask, body, token},

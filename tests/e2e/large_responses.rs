@@ -51,6 +51,7 @@ async fn add_large_service(client: &Client, number: usize) {
         name: format!("service-{number:03}"),
         audiences: (0..60).map(audience).collect(),
         public_keys: vec![Identity::generate().unwrap().public_key().to_vec()],
+        ..Default::default()
     };
     let added = client.add_service(request).await;
     added.unwrap();

@@ -31,7 +31,10 @@ async fn limited(cluster: &Cluster, rate: u32) -> Agent {
     add_owner(&cluster.operator(), OWNER).await;
     let agent = Agent::unregistered("eager", OWNER);
     let spec = v1::AgentSpec {
-        limits: Some(v1::Limits { rate }),
+        limits: Some(v1::Limits {
+            rate,
+            ..Default::default()
+        }),
         ..agent.spec()
     };
     register(&cluster.operator(), spec).await.unwrap();
@@ -44,7 +47,10 @@ async fn set_rate(cluster: &Cluster, agent: &Agent, rate: u32) -> String {
         changed_at: 0,
         meta: meta("a test").unwrap(),
         agent: Some(v1::AgentSpec {
-            limits: Some(v1::Limits { rate }),
+            limits: Some(v1::Limits {
+                rate,
+                ..Default::default()
+            }),
             ..agent.spec()
         }),
         keep_held: true,

@@ -87,6 +87,7 @@ impl Service {
             name: "ledger".to_owned(),
             audiences: vec![AUDIENCE.to_owned()],
             public_keys: vec![identity.public_key().to_vec()],
+            ..Default::default()
         };
         let added = cluster.operator().add_service(request).await;
         let seen = added.unwrap().committed.unwrap().consistency_token;

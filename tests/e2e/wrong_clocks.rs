@@ -178,13 +178,12 @@ async fn revoke(operator: &Client, token: String) -> Result<v1::RevokeResponse, 
 async fn run_all_steps() {
     let seconds = std::env::var("CHANCERY_CLOCK_SECONDS").map_or(0, |text| text.parse().unwrap());
     if seconds == 0 {
-        let mut scenario = begin().await;
+        let mut scenario = Scenario::begin().await;
         for step in &STEPS {
             scenario.run_step(step, 0).await;
         }
         return;
     }
-    // Created one after another, because emulated nodes start slowly.
     let mut stories = Vec::new();
     let selected = std::env::var("CHANCERY_CLOCK_STEPS").unwrap_or_default();
     for step in STEPS.iter().filter(|step| step.name.contains(&selected)) {

@@ -107,6 +107,7 @@ impl TokenService for Tokens {
         let answer = move |message: v1::MintStreamRequest| v1::MintStreamResponse {
             sequence: message.sequence,
             outcome: Some(Outcome::Response(signer.mint())),
+            ..Default::default()
         };
         Ok(Response::new(Box::pin(request.into_inner().map_ok(answer))))
     }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use chancery_wire::{MIN_CLUSTER_VERSION, reasons, v1};
+use chancery_wire::{cluster_version::MIN as MIN_CLUSTER_VERSION, reasons, v1};
 use tonic::{Code, Status};
 
 use crate::{

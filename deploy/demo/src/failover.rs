@@ -77,6 +77,7 @@ async fn write(operator: &Client) -> Outcome<()> {
         meta: meta("the first write after the kill")?,
         name: "after-the-kill".to_owned(),
         description: String::new(),
+        ..Default::default()
     };
     operator.add_owner(request).await?;
     Ok(())

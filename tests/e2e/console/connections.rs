@@ -28,6 +28,7 @@ async fn put_monthly_budget(cluster: &Cluster, connection: &str, subject: Subjec
             period: v1::BudgetPeriod::Month.into(),
         }),
         limit: calls,
+        ..Default::default()
     };
     cluster.operator().put_budget(request).await.unwrap();
 }

@@ -8,7 +8,6 @@ use chancery_tests::{
     browser::{Browser, ENTER},
     cluster::Cluster,
     delegation::{exchange, signed_in, trust_people},
-    network::Network,
     platform::IdentityProvider,
     until::until,
 };
@@ -91,9 +90,10 @@ async fn populated() -> Cluster {
     .await;
     // A proof makes the node record its issuance log's length now, instead of within a minute.
     let token_id = mint(&client).await.unwrap().token_id;
-    let proof = cluster
-        .operator()
-        .prove_mint(v1::ProveMintRequest { token_id });
+    let proof = cluster.operator().prove_mint(v1::ProveMintRequest {
+        token_id,
+        ..Default::default()
+    });
     proof.await.unwrap();
     report_an_hour(&cluster, 12).await;
     cluster

@@ -165,6 +165,7 @@ async fn start_with(
         secret: Some(binding.seal(&key, tokens.unwrap()).unwrap()),
         spec: notes.spec.clone(),
         replaces_revision: notes.changed_revision,
+        ..Default::default()
     };
     operator.put_connection(request).await.unwrap();
     deployment.connections_delivered().await;

@@ -64,6 +64,7 @@ async fn only_a_client_that_knows_the_kind_can_remove_it() {
         spec: llm.spec,
         secret: None,
         replaces_revision: llm.changed_revision,
+        ..Default::default()
     });
     assert_refused(written_back.await, "CONNECTION_INVALID");
 

@@ -41,6 +41,7 @@ async fn put(client: &Client, subject: &Subject, limit: u64) -> Result<Consisten
         meta: None,
         key: key(subject.clone()),
         limit,
+        ..Default::default()
     };
     let committed = client.put_budget(request).await?.committed.unwrap();
     Ok(committed.consistency_token.parse().unwrap())
@@ -129,6 +130,7 @@ async fn a_gateway_leases_budget_slices_and_raising_a_sensitive_budget_needs_app
         wanted: 10,
         needed: 1,
         is_new: true,
+        ..Default::default()
     };
     let lease = async |client: &Client, reports: Vec<v1::SliceReport>| {
         let request = v1::LeaseBudgetsRequest {

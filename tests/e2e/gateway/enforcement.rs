@@ -51,6 +51,7 @@ async fn enforce_budget(deployment: &Deployment, node: usize, agent: &Agent, lim
         meta: None,
         key,
         limit,
+        ..Default::default()
     });
     let request = v1::AwaitGatewaysRequest {
         consistency_token: put.await.unwrap().committed.unwrap().consistency_token,

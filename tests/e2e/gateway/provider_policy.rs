@@ -2,10 +2,7 @@
 //! forms of requests.
 
 use chancery_connection::SECOND_TOKEN_HEADER;
-use chancery_tests::{
-    cluster::Cluster,
-    gateway::{Caller, Deployment, text_body},
-};
+use chancery_tests::gateway::{Caller, Deployment, text_body};
 
 const PRESET: [&str; 2] = ["--preset=openai-compatible", "--host=api.test"];
 const MCP: &str = r#"{"model":"m","tools":[{"type":"mcp","server_url":"https://a.test/mcp"}]}"#;

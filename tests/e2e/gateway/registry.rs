@@ -41,6 +41,7 @@ pub(super) fn spec(name: &str) -> v1::ConnectionSpec {
         base_url_variable: "API_URL".to_owned(),
         base_url_path: "/v1".to_owned(),
         provider: None,
+        ..Default::default()
     }
 }
 
@@ -282,7 +283,7 @@ async fn only_admins_edit_connections_only_gateways_get_secrets_and_only_exact_g
     // The stream ends when its key is replaced.
     admin.put_gateway(gateway(&next)).await.unwrap();
     assert_eq!(
-        watch.message().await.unwrap_err().code(),
+        watch.0.message().await.unwrap_err().code(),
         tonic::Code::Unauthenticated
     );
 

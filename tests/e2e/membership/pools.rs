@@ -1,18 +1,12 @@
 //! Pool replicas join with a secret file, and leave or are removed without an operator.
 
-use std::{
-    fs,
-    net::Ipv4Addr,
-    path::PathBuf,
-    process::{Command, Stdio},
-};
+use std::fs;
 
-use chancery_client::{Client, Config, v1};
-use chancery_testing::Process;
+use chancery_client::v1;
 use chancery_tests::{
     agent::{Agent, mint},
-    chancery::{binary, json, run, succeed},
-    cluster::{Cluster, long_retries},
+    chancery::{json, run, succeed},
+    cluster::Cluster,
     exporter::files,
     pool::{Replica, address},
     until::until,

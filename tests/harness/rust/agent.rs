@@ -100,6 +100,7 @@ pub async fn add_owner(operator: &Client, name: &str) {
             meta: meta("a test").unwrap(),
             name: name.to_owned(),
             description: String::new(),
+            ..Default::default()
         })
         .await;
     match added {

@@ -28,6 +28,7 @@ impl Service {
             name: name.to_owned(),
             audiences,
             public_keys: vec![identity.public_key().to_vec()],
+            ..Default::default()
         };
         let operator = cluster.operator();
         operator.add_service(request).await.unwrap();

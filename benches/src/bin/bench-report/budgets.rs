@@ -158,6 +158,7 @@ async fn put_budgets(deployment: &Deployment, agents: &[Agent]) {
                 period: v1::BudgetPeriod::Month.into(),
             }),
             limit: LIMIT,
+            ..Default::default()
         };
         let committed = operator.put_budget(request).await.unwrap().committed;
         revision(&committed.unwrap().consistency_token).unwrap()

@@ -3,6 +3,8 @@
 
 /// The newest cluster version that this build knows.
 pub const KNOWN: u32 = 27;
+/// The oldest cluster version that this build works with.
+pub const MIN: u32 = 26;
 /// The product in `user-agent` that is followed by the newest cluster version that the caller knows.
 pub const PRODUCT: &str = "chancery-cluster/";
 /// The version that a gateway knows if it declares none: that of release 0.12.0.

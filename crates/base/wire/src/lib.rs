@@ -45,9 +45,6 @@ pub use check_stream::EncodedCheckStreamRequest;
 
 include!(concat!(env!("OUT_DIR"), "/rpcs.rs"));
 
-/// The lowest cluster version that this release works with.
-pub const MIN_CLUSTER_VERSION: u32 = 26;
-
 /// The name of a probable operation of which only a resource is known.
 #[doc(hidden)]
 pub const UNKNOWN_OPERATION: &str = "unknown";

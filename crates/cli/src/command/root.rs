@@ -116,7 +116,7 @@ async fn switch(args: &StepArgs, output: Output) -> Result<(), Failure> {
     if !root.has_previous() {
         return Err(not_replaced(args));
     }
-    let members = members::ask_all(&args.cluster, output.notes()).await?;
+    let members = members::ask_all(&args.cluster).await?;
     advance(&root, members, ChainStage::CrossSigned, output).await?;
     output.note(&format!(
         "\nThe nodes have certificates from the new root CA. Clients that trust only the previous \
@@ -130,7 +130,7 @@ async fn switch(args: &StepArgs, output: Output) -> Result<(), Failure> {
 async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     let trusted = args.cluster.root_file()?;
     let root = load_root(&args.ca)?;
-    let members = members::ask_all(&args.cluster, output.notes()).await?;
+    let members = members::ask_all(&args.cluster).await?;
     // Fail if no root replacement is in progress. Check the nodes' certificates as well as the CA
     // directory, because that directory can lack the previous root while nodes still have
     // certificates from it.
@@ -148,7 +148,7 @@ async fn retire(args: &StepArgs, output: Output) -> Result<(), Failure> {
     }
     // Trust only the new root, so that connecting succeeds only once a node serves its new certificate.
     let cluster = args.cluster.trusting(args.ca.join(ROOT_CERTIFICATE_FILE));
-    let members = members::ask_all(&cluster, output.notes()).await?;
+    let members = members::ask_all(&cluster).await?;
     advance(&root, members, ChainStage::Current, output).await?;
     replace_public(&trusted, root.certificate_pem().as_bytes())?;
     Root::retire_previous(&args.ca)?;

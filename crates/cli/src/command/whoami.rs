@@ -1,7 +1,7 @@
 //! `chancery whoami`: shows the caller's identity, roles and grants.
 
 use chancery_admin::{Failure, caller::who_am_i, grant::GrantView, time::instant};
-use chancery_client::{OTHER_CLUSTER, v1};
+use chancery_client::OTHER_CLUSTER;
 use serde::Serialize;
 
 use super::operator::{api_role_name, role_name};

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt::Write as _, time::Duration};
 
 use chancery_activity::{AgentActivity, AgentAnomaly, Kind, Level, Signal};
 use chancery_authority::{
-    Command, FindingRecord, FindingSpec, IDLE, MAX_FINDING_BYTES, MAX_FINDINGS, Slowing, State,
+    Command, FindingRecord, FindingSpec, IDLE, MAX_FINDING_BYTES, MAX_FINDINGS, Slowing,
 };
 use chancery_consensus::{Consensus, HistoryQuery};
 use chancery_credential::{Revision, SpiffeId};

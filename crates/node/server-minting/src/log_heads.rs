@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use chancery_authority::{Command, RecordsHead, State};
+use chancery_authority::{Command, RecordsHead};
 use chancery_consensus::Consensus;
 use chancery_records::{HeadPosition, Recorder, next_head};
 use tokio::{

@@ -8,7 +8,6 @@ use std::{
 use chancery_admin::{Failure, last_error, membership::is_member};
 use chancery_client::{Client, Error, Metrics, v1};
 use chancery_credential::ConsistencyToken;
-use v1::node::Standing;
 
 use crate::{finding::Finding, providers, quorum::Cluster};
 

@@ -96,7 +96,7 @@ fn each_node_problem_yields_one_finding_with_a_severity_and_a_remedy() {
     assert!(gone.what.contains("connection refused"));
 
     type Change = fn(&mut NodeReport, &mut Node);
-    let cases: [(Change, Severity, &str); 17] = [
+    let cases: [(Change, Severity, &str); 16] = [
         (|_, known| known.barred = true, Fault, "revoked"),
         (
             |node, _| node.metrics = with("chancery_call_log_writable 0"),

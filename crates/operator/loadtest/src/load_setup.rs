@@ -151,7 +151,7 @@ pub(crate) fn audience() -> String {
 
 pub(crate) async fn register(operator: &Client, agent: v1::AgentSpec) -> Result<(), Error> {
     let request = v1::RegisterRequest {
-        meta: meta("chancery bench")?.map(Into::into),
+        meta: meta("chancery bench")?,
         agent: Some(agent),
         ..Default::default()
     };
@@ -165,7 +165,7 @@ pub(crate) async fn register_all(
     agents: Vec<v1::AgentSpec>,
 ) -> Result<(), Error> {
     let request = v1::BatchRegisterRequest {
-        meta: meta("chancery bench")?.map(Into::into),
+        meta: meta("chancery bench")?,
         agents,
         ..Default::default()
     };
@@ -176,7 +176,7 @@ pub(crate) async fn register_all(
 /// Registers the owner, unless an earlier run did. Owners cannot be removed.
 async fn add_owner(operator: &Client) -> Result<(), Failure> {
     let request = v1::AddOwnerRequest {
-        meta: meta("chancery bench")?.map(Into::into),
+        meta: meta("chancery bench")?,
         name: OWNER.to_owned(),
         description: "agents of `chancery bench`".to_owned(),
         ..Default::default()

@@ -88,7 +88,7 @@ impl Member {
 
 /// Reads the certificate of every member. The nodes that the profile lists are asked directly, and
 /// the others through a node that answered.
-pub async fn ask_all(cluster: &ClusterAccess, notes: Notes) -> Result<Members, Failure> {
+pub async fn ask_all(cluster: &ClusterAccess) -> Result<Members, Failure> {
     let clients = cluster.refreshed().await?.client_per_node(TIMEOUT)?;
     let ask = |(endpoint, client)| async { (endpoint, Member::ask(client, None).await) };
     let mut members: Members = join_all(clients.into_iter().map(ask)).await;

@@ -7,7 +7,7 @@ use chancery_admin::{
     Failure, Notes,
     actions::budget::coverage_warning,
     budget::{
-        list_budgets, require_rules,
+        list_budgets,
         syntax::{Measure, RULES, describe, rule_of, subject_of},
     },
     connection::{Registry, delivery},
@@ -100,12 +100,6 @@ pub async fn extend(
         if budget.connection != ALL_CONNECTIONS && !added.contains(&budget.connection) {
             registry.get(&budget.connection)?;
         }
-    }
-    if lists(desired)
-        .flat_map(|(_, list)| list)
-        .any(|it| it.rule.is_some())
-    {
-        require_rules(client).await?;
     }
     let found = list_budgets(client, v1::ListBudgetsRequest::default()).await?;
     let found: Vec<_> = found.into_iter().filter_map(|it| it.budget).collect();

@@ -13,11 +13,7 @@ use std::{
     time::{Duration, SystemTime},
 };
 
-use chancery_admin::{
-    Failure, Kind, Notes,
-    caller::who_am_i,
-    time::{self, DurationArg},
-};
+use chancery_admin::{Failure, Kind, Notes, caller::who_am_i, time::DurationArg};
 use chancery_client::{Client, reasons, v1};
 use chancery_signin::login::person::{IdToken, Login, login_required};
 use tokio::{

@@ -89,7 +89,7 @@ pub async fn run(args: &RenewArgs, output: Output) -> Result<(), Failure> {
 }
 
 async fn all(args: &RenewArgs, root: &Root, output: Output) -> Result<(), Failure> {
-    let members = members::ask_all(&args.cluster, output.notes()).await?;
+    let members = members::ask_all(&args.cluster).await?;
     let required = members::agreed_names(&members).await.unwrap_or_default();
     let required = names::complete(root, &[], &required, output.notes());
     let stages = members::answered(&members).filter_map(|it| root.stage_of(&it.chain).ok());

@@ -76,5 +76,5 @@ pub async fn run(args: &RedeemArgs, output: Output) -> Result<(), Failure> {
         }
         _ => "",
     };
-    show(answer.into(), next, output)
+    show(answer, next, output)
 }

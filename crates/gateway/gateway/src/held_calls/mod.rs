@@ -22,7 +22,6 @@ use tokio::{
     sync::{Notify, Semaphore, watch},
     time::{Instant, sleep, timeout_at},
 };
-use tonic::Code;
 
 use self::twins::Twins;
 pub(crate) use self::{

@@ -171,7 +171,7 @@ impl State {
                 description: _,
             } => match actor {
                 Actor::Agent(id) => self.new_holder(id, Gain::Key(*key)),
-                _ => None,
+                Actor::Operator(_) | Actor::Service(_) | Actor::Node(_) | Actor::Bootstrap | Actor::Platform(_) | Actor::Person(_) => None,
             },
             Command::EnrolByPlatform(enrolment) => self.of_enrolment(actor, enrolment),
             Command::PutGrantSet {

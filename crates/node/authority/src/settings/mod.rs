@@ -195,11 +195,6 @@ macro_rules! define {
                 made
             }
 
-            /// Whether the change affects two-person approval.
-            pub(crate) const fn is_about_approval(&self) -> bool {
-                self.second_person.is_some() || self.sensitive.is_some()
-            }
-
             /// The numbers to change, by their names.
             pub(crate) fn numbers(&self) -> impl Iterator<Item = (&'static str, u64)> {
                 let all = [$((stringify!($name), self.$name),)+];

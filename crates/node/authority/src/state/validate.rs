@@ -5,9 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::sync::Arc;
 
-use chancery_credential::{
-    GrantSetName, IssuerNumber, KeyThumbprint, NodeNumber, Revision,
-};
+use chancery_credential::{GrantSetName, IssuerNumber, KeyThumbprint, NodeNumber, Revision};
 
 use crate::bounds::{
     MAX_DESCRIPTION_BYTES, MAX_GRANTS, MAX_NODE_ISSUERS, MAX_NODES, MAX_OPERATORS, MAX_REQUESTS,

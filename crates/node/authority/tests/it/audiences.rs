@@ -2,7 +2,7 @@
 
 use crate::support::{LINEAGE, World, peer_key, signing_key};
 use chancery_authority::{Command, ProvedP256Key, Reason, TokenForm, open_issuer_message};
-use chancery_credential::{Algorithm, Audience, EpochNumber, P256SigningKey, PeerSigningKey};
+use chancery_credential::{Algorithm, Audience, P256SigningKey, PeerSigningKey};
 
 fn audience() -> Audience {
     "https://spring.example".parse().unwrap()

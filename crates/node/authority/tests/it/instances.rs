@@ -2,12 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use crate::support::{
-    World, agent, agent_id, agent_spec, key,
-    world::{INSTANCE_LASTS_MS, SECRET_LASTS_MS},
-};
-use chancery_authority::{Actor, Answer, Command, EnrolmentSpec, Event, Reason, Rejection, Table};
-use chancery_credential::{InstanceNumber, IssuerNumber, KeyThumbprint, SecretHash, Subject};
+use crate::support::{World, agent, agent_id, agent_spec, key, world::SECRET_LASTS_MS};
+use chancery_authority::{Actor, Answer, Command, Event, Reason, Rejection, Table};
+use chancery_credential::{InstanceNumber, IssuerNumber, KeyThumbprint, Subject};
 
 const MINUTE_MS: u64 = 60_000;
 

@@ -1,6 +1,6 @@
 //! Connections whose credentials come from a provider.
 
-use chancery_authority::{Command, Connection, Provider, ProviderSetting, Reason};
+use chancery_authority::{Connection, Provider, ProviderSetting, Reason};
 
 use crate::support::{
     World,

@@ -2,7 +2,7 @@
 //! stays allowed.
 
 use chancery_authority::{
-    Actor, AgentSpec, Command, KeyChange, OperatorChange, People, Reason, Role, SettingsChange,
+    AgentSpec, Command, KeyChange, OperatorChange, People, Reason, Role, SettingsChange,
 };
 use chancery_credential::{Lineage, NodeNumber, Revision, Subject};
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use chancery_authority::{Answer, Command};
+use chancery_authority::Answer;
 use futures::future::join_all;
 
 use super::{

@@ -41,6 +41,7 @@ fn question(from: u64) -> pb::ProveFreshRequest {
         report: Some(report()),
         disk_full: false,
         knows_version: 0,
+        outdated_gateways: Vec::new(),
         heartbeat_wait_ms: 0,
         refused: None,
     }

@@ -2,7 +2,6 @@
 
 use std::{io, path::Path, sync::Arc, time::Duration};
 
-use chancery_authority::State;
 use chancery_credential::{NodeNumber, TokenId};
 use chancery_records::{InheritedLog, Recorder};
 use chancery_server_listener::caller::{Refusal, refuse};

@@ -21,11 +21,11 @@ use std::{pin::Pin, sync::Arc, time::Duration};
 
 use chancery_authority::State;
 use chancery_credential::NodeNumber;
-use chancery_server_listener::{caller::refuse, scheduler::FairScheduler};
+use chancery_server_listener::scheduler::FairScheduler;
 use chancery_server_replica::{Replica, parse};
 use chancery_wire::v1::{self, call_service_server::CallService};
 use futures::{Stream, StreamExt as _};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 pub use self::local::LocalCalls;
 pub(crate) use self::uses::Uses;

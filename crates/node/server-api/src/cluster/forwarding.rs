@@ -13,7 +13,7 @@ use chancery_server_listener::caller::refuse;
 use chancery_server_replica::Replica;
 use chancery_wire::{
     peer::{ForwardRequest, ForwardResponse, forward_request::Call},
-    reasons, v1,
+    v1,
 };
 use prost::Message;
 use tokio::runtime::Handle;

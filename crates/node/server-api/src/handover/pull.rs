@@ -7,14 +7,13 @@ use std::{
 };
 
 use chancery_authority::{NodeRecord, State};
-use chancery_consensus::{PeerMessage, SendError};
+use chancery_consensus::PeerMessage;
 use chancery_credential::NodeNumber;
 use chancery_machine::Disk;
 use chancery_records::Receipt;
 use chancery_wire::peer::{self, LogFile, log_file::Kind};
 use futures::future::join_all;
 use tokio::time::{Instant, sleep};
-use tonic::Code;
 use tracing::{debug, info, warn};
 
 use super::{Handover, POLL, key_of};

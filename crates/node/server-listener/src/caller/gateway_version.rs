@@ -8,6 +8,7 @@ use tonic::Code;
 use super::Refusal;
 
 const _: () = assert!(cluster_version::KNOWN == CLUSTER_VERSION);
+const _: () = assert!(cluster_version::MIN == chancery_authority::MIN_CLUSTER_VERSION);
 
 /// Checks that a gateway that has declared this version knows the cluster's version, `needed`.
 pub(super) fn check(declared: Option<u32>, needed: u32) -> Result<(), Refusal> {

@@ -304,7 +304,7 @@ pub(crate) fn draw_p256(
 
 /// Allocates a locked memory page for one key. If a protection cannot be applied, it logs a warning
 /// and still returns the page.
-fn key_page() -> io::Result<LockedPage> {
+pub(crate) fn key_page() -> io::Result<LockedPage> {
     let (page, exposed) = LockedPage::new()?;
     for exposed in &exposed {
         warn!(error = %exposed.source, "a signing key's memory is not protected: {}", exposed.how);

@@ -22,7 +22,7 @@ mod signer;
 
 pub use commands::IssuerCommands;
 pub(crate) use commands::PROPOSAL_WAIT;
-pub(crate) use manager::draw_p256;
 pub use manager::{IssuerManager, SeedSource};
+pub(crate) use manager::{draw_p256, key_page};
 pub use sealed::Sealing;
 pub use signer::{ActiveIssuer, PersistentIssuer, Signer};

@@ -4,13 +4,11 @@
 use std::{future::Future, path::PathBuf, sync::Arc, time::Duration};
 
 use chancery_admission::{AdmissionError, InstalledNode};
-use chancery_authority::{State, WhenBehind};
+use chancery_authority::WhenBehind;
 use chancery_calls::CALLS_DIRECTORY;
 use chancery_consensus::Consensus;
 use chancery_machine::SystemClock;
-use chancery_records::{
-    BootId, RECORDS_DIRECTORY, Recorder, Records, RecordsError, WriterIdentity,
-};
+use chancery_records::{BootId, RECORDS_DIRECTORY, Records, RecordsError, WriterIdentity};
 use chancery_server_activity::AgentsActivity;
 use chancery_server_api::{
     Calls, Components, Handover, LogStore, bundle_routes,

@@ -245,7 +245,7 @@ impl OperatorAction {
                 ..RetryPolicy::default()
             })
         };
-        let meta = meta(reason)?.map(Into::into);
+        let meta = meta(reason)?;
         let done: Result<String, Problem> = match self {
             Self::Slow { agent, seconds } => {
                 let request = v1::SlowAgentRequest {
@@ -388,7 +388,7 @@ async fn is_enforced(client: &Client, committed: &v1::Committed) -> bool {
     }
     let (token, nodes) = (&committed.consistency_token, v1::Wait::Nodes);
     let enforced = client.await_enforced(token, nodes, ENFORCED_WITHIN).await;
-    enforced.is_ok_and(|enforcement| is_enforced(&enforcement.into()))
+    enforced.is_ok_and(|enforcement| is_enforced(&enforcement))
 }
 
 /// Whether the gateways enforce a change.

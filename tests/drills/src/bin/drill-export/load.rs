@@ -59,8 +59,10 @@ impl Load {
             ),
         };
         let kind = self.calls % 100;
-        let mut details = v1::CallDetails::default();
-        details.owners = vec![format!("team-{}", agent % 100)];
+        let mut details = v1::CallDetails {
+            owners: vec![format!("team-{}", agent % 100)],
+            ..Default::default()
+        };
         (details.status, details.duration_ms) = (200, self.rng.u32(20..5_000));
         self.duration_ms += u64::from(details.duration_ms);
         let (connection, method, operation) = match kind {
@@ -116,8 +118,10 @@ impl Load {
     }
 
     fn usage(&mut self) -> v1::CallUsage {
-        let mut usage = v1::CallUsage::default();
-        usage.model = "gpt-5-mini".to_owned();
+        let mut usage = v1::CallUsage {
+            model: "gpt-5-mini".to_owned(),
+            ..Default::default()
+        };
         usage.input_tokens = self.rng.u64(10..5_000);
         usage.cached_tokens = 128 * self.rng.u64(..400);
         usage.output_tokens = self.rng.u64(1..2_000);

@@ -150,6 +150,7 @@ async fn enrol(operator: &Client, shop: &Agent, auditor: &Agent) {
         name: "shop".to_owned(),
         audiences: vec![AUDIENCE.to_owned()],
         public_keys: vec![shop.identity().public_key().to_vec()],
+        ..Default::default()
     };
     operator.add_service(service).await.unwrap();
     let auditor = v1::AddOperatorRequest {

@@ -201,6 +201,7 @@ fn mint_request(may_act: &str) -> v1::MintRequest {
         transaction: None,
         limited_audience: String::new(),
         svid: false,
+        ..Default::default()
     }
 }
 
