@@ -155,7 +155,7 @@ async fn a_gateway_leases_budget_slices_and_raising_a_sensitive_budget_needs_app
         spent: 4,
         ..report(id)
     };
-    lease(&edge, vec![spent]).await.unwrap();
+    lease(&edge, vec![spent.clone()]).await.unwrap();
     let usage = list(&admin, Default::default()).await[0].usage.unwrap();
     assert_eq!((usage.spent, usage.leased, usage.left), (4, 6, 96));
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use chancery_admin::{
-    ClusterAccess, Failure, Notes, last_error,
+    ClusterAccess, Failure, last_error,
     membership::{forwarder, is_member, pools, status},
     time::DurationArg,
     write::WriteRequest,
