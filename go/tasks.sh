@@ -8,7 +8,7 @@ suite-go() {
 
 ## Compare the Go and Rust verifiers on 100,000 generated cases, and run the Go examples against the last release
 suite-go-extended() {
-    need binary released-latest
+    need binary released
     build_optimized --example verdicts
     CHANCERY_VERDICTS=$OPTIMIZED/examples/verdicts with_binary go/check.sh "$TARGET/clients/go" --differential
     with_binary go/check.sh "$TARGET/clients/go" --grpcurl

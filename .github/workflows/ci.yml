@@ -39,17 +39,17 @@ jobs:
     steps:
       - uses: actions/checkout@v5
         with:
-          # Released binaries are built from the history.
+          # The released binary is built from the history.
           fetch-depth: 0
           persist-credentials: false
       - uses: ./.github/actions/prepare
         with:
           namespaces: "true"
           cargo-cache: gate
-          releases: latest
+          released: "true"
       - run: make ci
 
-  # Builds what the jobs of the full tier share: the tested binary, and the caches of RocksDB and the releases.
+  # Builds what the jobs of the full tier share: the tested binary, and the caches of RocksDB and the latest release.
   build:
     name: Build
     if: github.event_name != 'pull_request'
@@ -65,7 +65,7 @@ jobs:
       - uses: ./.github/actions/prepare
         with:
           cargo-cache: build
-          releases: all
+          released: "true"
       - run: make binary released
       # An artifact does not keep the permissions of its files.
       - run: tar -cf binary.tar target/optimized/debug/chancery
@@ -85,8 +85,8 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { name: Slow Rust tests, targets: full-rust, cargo-cache: full-rust, releases: all }
-          - { name: Simulation and other suites, targets: full-rest, cargo-cache: full-rest, releases: all }
+          - { name: Slow Rust tests, targets: full-rust, cargo-cache: full-rust, released: "true" }
+          - { name: Simulation and other suites, targets: full-rest, cargo-cache: full-rest, released: "true" }
           - { name: Client suites, targets: full-clients, binary: true }
           - { name: Packages, targets: package-quick suite-deploy-files, binary: true }
     container:
@@ -104,7 +104,7 @@ jobs:
         with:
           namespaces: "true"
           cargo-cache: ${{ matrix.cargo-cache }}
-          releases: ${{ matrix.releases }}
+          released: ${{ matrix.released }}
       - if: matrix.binary
         uses: actions/download-artifact@v5
         with:

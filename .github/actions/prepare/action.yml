@@ -8,8 +8,8 @@ inputs:
   cargo-cache:
     description: The name of the job's cache of Cargo output. Without one, nothing is cached.
     default: ""
-  releases:
-    description: The released binaries that the job builds, `latest` or `all`. They are cached.
+  released:
+    description: Set if the job builds the binary of the latest release, which is then cached.
     default: ""
 
 runs:
@@ -66,14 +66,12 @@ runs:
         path: target-rocksdb
         key: rocksdb-${{ hashFiles('Cargo.lock', 'deploy/rocksdb.sh') }}
         restore-keys: rocksdb-
-    # A cache never changes, so the latest release alone needs a key of its own.
-    - name: Cache the released binaries
-      if: inputs.releases != ''
+    - name: Cache the released binary
+      if: inputs.released != ''
       uses: actions/cache@v4
       with:
         path: target-released
-        key: released-${{ inputs.releases }}-${{ hashFiles('tests/harness/rust/released.rs') }}
-        restore-keys: released-${{ inputs.releases }}-
+        key: released-${{ hashFiles('tests/harness/rust/released.rs') }}
     - name: Cache the third-party crates
       if: inputs.cargo-cache != ''
       uses: Swatinem/rust-cache@v2

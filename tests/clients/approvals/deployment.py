@@ -40,17 +40,16 @@ def await_ready(name: str, port: int) -> None:
     until(f"{name} was ready", lambda: run(probe, check=False) == "200")
 
 
-def add_gateway(binary: str, api_ports: list[int]) -> None:
-    endpoints = " ".join(f"--endpoint 127.0.0.1:{port}" for port in api_ports)
-    run(f"{binary} gateway init gateway --root cluster/profile/root.pem {endpoints}")
-    run(f"{binary} gateway add gateway --public-key gateway/identity.pub --address 127.0.0.1:7500")
+def add_gateway() -> None:
+    run("chancery gateway init gateway --root cluster/profile/root.pem --endpoint 127.0.0.1:7411")
+    run("chancery gateway add gateway --public-key gateway/identity.pub --address 127.0.0.1:7500")
     Path("cluster/profile/sealing-key.pub").write_text(Path("gateway/sealing-key.pub").read_text())
 
 
-def start_gateway(binary: str, api: Api, hosts: list[str]) -> None:
+def start_gateway(api: Api, hosts: list[str]) -> None:
     routes = " ".join(f"--connect-to {host}:443=127.0.0.1:{api.server_port}" for host in hosts)
     options = f"--listen 127.0.0.1:7500 --health-listen 127.0.0.1:7600 {LOCAL_UPSTREAMS} {routes}"
-    serve("gateway", f"{binary} gateway run gateway --approval-wait 1s {options}", 7500)
+    serve("gateway", f"chancery gateway run gateway --approval-wait 1s {options}", 7500)
     await_ready("the gateway", 7600)
 
 

@@ -33,8 +33,8 @@ def setUpModule() -> None:
     collector = f"127.0.0.1:{Server(Collector, has_tls=False).server_port}"
     os.environ.update(DD_TRACE_AGENT_URL=f"http://{collector}", SENTRY_DSN=f"http://madeup@{collector}/1")
     start_cluster("--no-gateway")
-    add_gateway("chancery", [7411])
-    start_gateway("chancery", api, HOSTS)
+    add_gateway()
+    start_gateway(api, HOSTS)
     chancery("operator key anna")
     chancery("operator add anna --role responder --public-key anna/identity.pub")
 

@@ -16,7 +16,7 @@ esac
 '' | *test_toolchains* | *test_packages*) "$skip" 'isolation: the version and package managers are not installed' ;;
 esac
 [ -x "${RELEASED_BIN:-}" ] || case $* in
-'' | *test_upgrade*) "$skip" 'isolation: RELEASED_BIN does not name the binary of release 0.11.0' ;;
+'' | *test_upgrade*) "$skip" 'isolation: RELEASED_BIN does not name the binary of the latest release' ;;
 esac
 
 work=$(mktemp -d)

@@ -8,7 +8,7 @@ setup-isolation() {
 ## Try each way out of `agent run --isolate`, and check that ordinary work succeeds inside
 suite-isolation() {
     need binary released setup-isolation
-    RELEASED_BIN=$CHANCERY_RELEASED/5d12a0da/chancery with_binary tests/clients/isolation/run.sh
+    RELEASED_BIN=$CHANCERY_RELEASED/$LATEST_RELEASE/chancery with_binary tests/clients/isolation/run.sh
 }
 
 ## Kill isolated runs at random moments, and check that the next start cleans up: KILLS=100 SEED=1

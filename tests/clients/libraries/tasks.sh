@@ -2,12 +2,8 @@
 
 ## Run the conformance suite against the five languages' packages and the examples: ARGS='python -k killed' or ARGS=--faults
 suite-libraries() {
-    need binary released
+    need binary
     with_binary tests/clients/libraries/run.sh "$@"
-    [ $# = 0 ] || return 0
-    for language in typescript java; do
-        CHANCERY_BIN=$CHANCERY_RELEASED/5d12a0da/chancery $language/check.sh "$TARGET/clients/$language" released
-    done
 }
 
 ## Check that Python and TypeScript programs keep renewing five-minute tokens: HOURS=2

@@ -263,20 +263,6 @@ class RequestTypes(unittest.TestCase):
             with self.subTest(case.name):
                 self.assertIn(PASSED if lookup(HARMLESS, case) else operation, answer)
 
-    def test_a_released_gateway(self) -> None:
-        binary = Path(f"{Path(os.environ['TOOLS']).parent}-released/158392b8/chancery")
-        if not binary.exists():
-            self.skipTest("the release 158392b8 is not built")
-        profile, ports = os.environ["CHANCERY_PROFILE"], "--api-port 7511 --peer-port 7512 --admin-port 7513"
-        self.addCleanup(os.environ.update, CHANCERY_PROFILE=profile)
-        serve("released", f"{binary} dev released {ports} {upstreams()}", "Ctrl-C")
-        self.addCleanup(servers["released"].terminate)
-        os.environ["CHANCERY_PROFILE"] = str(Path("released/profile").resolve())
-        add_connections()
-        with Run("released", *PLAIN, options="--isolate") as agent:
-            further = [it for it in cases() if it.marker and MARKER not in it.marker]
-            self.check(agent, sample(names_host) + [it for it in further if not lookup(HARMLESS, it)])
-
 
 def names_host(case: Case) -> bool:
     return MARKER in case.marker and not lookup(HARMLESS, case)

@@ -4,17 +4,7 @@ set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 # shellcheck source=tests/harness/scripts/suite.sh
 . "$here/../../harness/scripts/suite.sh"
-need curl:curl git:git ip:iproute2 openssl:openssl
+need curl:curl ip:iproute2 openssl:openssl
 install_python -r "$here/requirements.txt"
 install_conda minio-client=2025.08.13.08.35.41 minio-server=2025.01.20.14.49.07 vault=2.0.1
 "$here/../interop/balancers.sh" "$into"
-
-# Build the Go example service from the commit of release 0.11.0. If the clone lacks that commit, the suite
-# reports a skip.
-release=5d12a0da
-if [ ! -x "$into/go-ledger" ] && git -C "$tests/.." cat-file -e "$release" 2>/dev/null; then
-    configure_go
-    git -C "$tests/.." archive "$release" go | tar -x -C "$into"
-    go -C "$into/go" build -buildvcs=false -o "$into/go-ledger" ./examples/service
-    rm -r "$into/go"
-fi

@@ -63,12 +63,6 @@ agents)
     ;;
 approvals)
     programs "$tools/conda/bin" node
-    case ${1-} in
-    test_upgrade*)
-        [ -x "${RELEASED_BIN:?RELEASED_BIN must name the binary of release 0.10.1}" ] || skip "$RELEASED_BIN is not built"
-        ln -s "$(realpath "$RELEASED_BIN")" "$work/bin/chancery-released"
-        ;;
-    esac
     set -- NODE_PATH="$tools/js/node_modules" "$python" -W ignore::ResourceWarning -m unittest -v "$@"
     ;;
 daily)
@@ -128,8 +122,6 @@ surroundings)
     ;;
 tenants)
     programs "$tools/conda/bin" mc minio vault
-    [ -x "${RELEASED_BIN:?RELEASED_BIN must name the binary of release 0.11.0}" ] || skip "$RELEASED_BIN is not built"
-    ln -s "$(realpath "$RELEASED_BIN")" "$work/bin/chancery-released"
     set -- PYTHONPATH="$tests/harness/python:$here:$tests/../python/src" "$python" -W ignore -m unittest -v "$@"
     ;;
 *) echo "namespace.sh: no such suite: $suite" >&2 && exit 2 ;;

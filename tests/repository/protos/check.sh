@@ -1,5 +1,5 @@
 #!/bin/sh
-# check.sh DIR: lints the protos, compares them with each released API, and checks that the committed stubs
+# check.sh DIR: lints the protos, compares them with the latest release's API, and checks that the committed stubs
 # are current. The tools are installed into DIR. accepted-breaks.txt has the messages of `buf breaking` for the
 # deliberate breaks since the last release.
 set -eu
