@@ -271,8 +271,8 @@ func (x *KeepPublicKeyResponse) GetCommitted() *Committed {
 
 // Defines which tokens an agent may mint: an audience, scopes and a maximum lifetime.
 //
-// `from`, `until`, `depth` and `tool_calls` need cluster version 5. A grant that sets any of them
-// must put its audience in `limited_audience` instead of `audience`.
+// A grant that sets `from`, `until`, `depth` or `tool_calls` must put its audience in
+// `limited_audience` instead of `audience`.
 type Grant struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// An exact audience, a prefix that ends in `/*` or `:*`, or `*` for any audience.
@@ -294,8 +294,8 @@ type Grant struct {
 	Depth *uint32 `protobuf:"varint,7,opt,name=depth,proto3,oneof" json:"depth,omitempty"`
 	// Restricts the grant's tokens to these tool calls. If empty, only the scopes apply.
 	ToolCalls []*ToolCalls `protobuf:"bytes,8,rep,name=tool_calls,json=toolCalls,proto3" json:"tool_calls,omitempty"`
-	// Replaces `audience` if `from`, `until`, `depth` or `tool_calls` is set. Older software that
-	// ignores those fields then sees a grant that allows nothing, instead of an unrestricted grant.
+	// Replaces `audience` if `from`, `until`, `depth` or `tool_calls` is set. Software that ignores those
+	// fields then sees a grant that allows nothing, instead of an unrestricted grant.
 	LimitedAudience string `protobuf:"bytes,9,opt,name=limited_audience,json=limitedAudience,proto3" json:"limited_audience,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -399,11 +399,11 @@ type Limits struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The maximum number of mints per second at each node. 0 means unlimited.
 	Rate uint32 `protobuf:"varint,1,opt,name=rate,proto3" json:"rate,omitempty"`
-	// Whether the agent gets only tokens whose subject is a person. In an update, unset keeps the
-	// current value. Needs cluster version 20.
+	// Whether the agent gets only tokens whose subject is a person. In an update, unset keeps the current
+	// value.
 	PeopleOnly *bool `protobuf:"varint,2,opt,name=people_only,json=peopleOnly,proto3,oneof" json:"people_only,omitempty"`
 	// Whether the agent may act for every tenant. None of its owners may then be a tenant. In an update,
-	// unset keeps the current value. Needs cluster version 25.
+	// unset keeps the current value.
 	AnyTenant     *bool `protobuf:"varint,3,opt,name=any_tenant,json=anyTenant,proto3,oneof" json:"any_tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -467,9 +467,9 @@ type AgentSpec struct {
 	Id string `protobuf:"bytes,1,opt,name=id,proto3" json:"id,omitempty"`
 	// The names of the 1 to 8 owners that are accountable for the agent.
 	Owners []string `protobuf:"bytes,2,rep,name=owners,proto3" json:"owners,omitempty"`
-	// The agent's public keys, each a DER-encoded SubjectPublicKeyInfo. Together with
-	// `key_thumbprints`, an agent has 1 to 8 keys. From cluster version 3 on, an agent whose
-	// processes enrol as instances (`InstanceService`) may have no key.
+	// The agent's public keys, each a DER-encoded SubjectPublicKeyInfo. Together with `key_thumbprints`,
+	// an agent has 1 to 8 keys. An agent whose processes enrol as instances (`InstanceService`) may have
+	// no key.
 	PublicKeys [][]byte `protobuf:"bytes,3,rep,name=public_keys,json=publicKeys,proto3" json:"public_keys,omitempty"`
 	// The agent's own grants.
 	Grants []*Grant `protobuf:"bytes,4,rep,name=grants,proto3" json:"grants,omitempty"`
@@ -1663,7 +1663,7 @@ type ResumeResponse struct {
 	// Whether the subject can mint again immediately. False if another suspension still covers the
 	// subject.
 	MayMintAnew bool `protobuf:"varint,2,opt,name=may_mint_anew,json=mayMintAnew,proto3" json:"may_mint_anew,omitempty"`
-	// Who had suspended the subject, earliest first. Empty before cluster version 12.
+	// Who had suspended the subject, earliest first.
 	Lifted []*SuspendedBy `protobuf:"bytes,3,rep,name=lifted,proto3" json:"lifted,omitempty"`
 	// True if the subject itself was not suspended.
 	WasNotSuspended bool `protobuf:"varint,4,opt,name=was_not_suspended,json=wasNotSuspended,proto3" json:"was_not_suspended,omitempty"`
@@ -1844,12 +1844,10 @@ type RemoveResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The consistency token of the change, and how far it is enforced.
 	Committed *Committed `protobuf:"bytes,1,opt,name=committed,proto3" json:"committed,omitempty"`
-	// The suspensions that affected the agent. From cluster version 12 on, they continue to cover the
-	// agent's id and keys until they are lifted. In earlier versions, only a suspension of the agent
-	// itself continues.
+	// The suspensions that affected the agent. They continue to cover the agent's id and keys until they
+	// are lifted.
 	Suspensions []*Subject `protobuf:"bytes,2,rep,name=suspensions,proto3" json:"suspensions,omitempty"`
-	// Whether an identity provider's rule will register the agent again from its template. This can
-	// happen only before cluster version 12.
+	// Always false.
 	MayReturn     bool `protobuf:"varint,3,opt,name=may_return,json=mayReturn,proto3" json:"may_return,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -51,9 +51,8 @@ type AgentServiceClient interface {
 	// Checks whether an agent could mint a given token now. Returns the grant that allows the mint,
 	// or the reason for refusing it. Any operator may call it.
 	Can(ctx context.Context, in *CanRequest, opts ...grpc.CallOption) (*CanResponse, error)
-	// Finds which of the given keys an operator removed from an agent during a suspension, and that
-	// no agent has been given since. Such a key may be stolen. Removed keys are remembered from
-	// cluster version 12 on. Any operator may call it.
+	// Finds which of the given keys an operator removed from an agent during a suspension, and that no
+	// agent has been given since. Such a key may be stolen. Any operator may call it.
 	FindRemovedKeys(ctx context.Context, in *FindRemovedKeysRequest, opts ...grpc.CallOption) (*FindRemovedKeysResponse, error)
 	// Replaces an agent's registration. If the update removes any access, the agent's tokens are
 	// revoked unless `keep_held` is set. Of two concurrent updates, the later one wins unless
@@ -72,9 +71,9 @@ type AgentServiceClient interface {
 	Resume(ctx context.Context, in *ResumeRequest, opts ...grpc.CallOption) (*ResumeResponse, error)
 	// Permanently removes an agent's registration and revokes its tokens. Needs the registrar role.
 	Remove(ctx context.Context, in *RemoveRequest, opts ...grpc.CallOption) (*RemoveResponse, error)
-	// Stores the full public key for a registered key. Otherwise the cluster stores only the
-	// thumbprint. An agent or service needs this to authenticate with a signed JWT
-	// (`private_key_jwt`, RFC 7523). Needs the registrar role and cluster version 6.
+	// Stores the full public key for a registered key. Otherwise the cluster stores only the thumbprint.
+	// An agent or service needs this to authenticate with a signed JWT (`private_key_jwt`, RFC 7523).
+	// Needs the registrar role.
 	KeepPublicKey(ctx context.Context, in *KeepPublicKeyRequest, opts ...grpc.CallOption) (*KeepPublicKeyResponse, error)
 }
 
@@ -215,9 +214,8 @@ type AgentServiceServer interface {
 	// Checks whether an agent could mint a given token now. Returns the grant that allows the mint,
 	// or the reason for refusing it. Any operator may call it.
 	Can(context.Context, *CanRequest) (*CanResponse, error)
-	// Finds which of the given keys an operator removed from an agent during a suspension, and that
-	// no agent has been given since. Such a key may be stolen. Removed keys are remembered from
-	// cluster version 12 on. Any operator may call it.
+	// Finds which of the given keys an operator removed from an agent during a suspension, and that no
+	// agent has been given since. Such a key may be stolen. Any operator may call it.
 	FindRemovedKeys(context.Context, *FindRemovedKeysRequest) (*FindRemovedKeysResponse, error)
 	// Replaces an agent's registration. If the update removes any access, the agent's tokens are
 	// revoked unless `keep_held` is set. Of two concurrent updates, the later one wins unless
@@ -236,9 +234,9 @@ type AgentServiceServer interface {
 	Resume(context.Context, *ResumeRequest) (*ResumeResponse, error)
 	// Permanently removes an agent's registration and revokes its tokens. Needs the registrar role.
 	Remove(context.Context, *RemoveRequest) (*RemoveResponse, error)
-	// Stores the full public key for a registered key. Otherwise the cluster stores only the
-	// thumbprint. An agent or service needs this to authenticate with a signed JWT
-	// (`private_key_jwt`, RFC 7523). Needs the registrar role and cluster version 6.
+	// Stores the full public key for a registered key. Otherwise the cluster stores only the thumbprint.
+	// An agent or service needs this to authenticate with a signed JWT (`private_key_jwt`, RFC 7523).
+	// Needs the registrar role.
 	KeepPublicKey(context.Context, *KeepPublicKeyRequest) (*KeepPublicKeyResponse, error)
 	mustEmbedUnimplementedAgentServiceServer()
 }

@@ -250,9 +250,9 @@ type Gain struct {
 	// `connection:<name>`, `node:<name or number>` or `cluster`.
 	Subject string `protobuf:"bytes,1,opt,name=subject,proto3" json:"subject,omitempty"`
 	// The kind of gain: `registration`, `grant`, `grant-set`, `rate`, `expiry`, `key`,
-	// `enrolment-secret`, `owner`, `leaves-owner`, `leaves-grant-set`, `role`, `all-owners`,
-	// `audience`, `rule`, `budget`, `price`, `setting`, `without-person` or `without-approval`, whose
-	// `grants` may no longer need approval. Later releases may add kinds.
+	// `enrolment-secret`, `owner`, `leaves-owner`, `leaves-grant-set`, `role`, `all-owners`, `audience`,
+	// `rule`, `budget`, `price`, `setting`, `without-person` or `without-approval`, whose `grants` may no
+	// longer need approval. Expect further kinds.
 	Kind string `protobuf:"bytes,2,opt,name=kind,proto3" json:"kind,omitempty"`
 	// A name, thumbprint or number, depending on `kind`. A setting is given as `name=value`. A rate
 	// is in mints per second, and an expiry is in seconds since the Unix epoch; for both, 0 means no

@@ -30,7 +30,7 @@ const (
 //
 // Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
 // until a second operator approves them. The sender of such a command gets the reason code
-// `SECOND_PERSON_NEEDED`. Needs cluster version 10.
+// `SECOND_PERSON_NEEDED`.
 type ApprovalServiceClient interface {
 	// Lists all pending commands, oldest first. A pending command expires after a week. The queue
 	// holds 64 commands, plus up to 8 operator removals per admin. Any operator may call it.
@@ -87,7 +87,7 @@ func (c *approvalServiceClient) Decline(ctx context.Context, in *DeclineRequest,
 //
 // Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
 // until a second operator approves them. The sender of such a command gets the reason code
-// `SECOND_PERSON_NEEDED`. Needs cluster version 10.
+// `SECOND_PERSON_NEEDED`.
 type ApprovalServiceServer interface {
 	// Lists all pending commands, oldest first. A pending command expires after a week. The queue
 	// holds 64 commands, plus up to 8 operator removals per admin. Any operator may call it.

@@ -27,8 +27,8 @@ type AudienceSettings struct {
 	// The tokens' `aud` claim, matched byte for byte.
 	Audience string `protobuf:"bytes,1,opt,name=audience,proto3" json:"audience,omitempty"`
 	// The signature algorithm (`alg`): `EdDSA` (the default), or `ES256` for verifiers that do not
-	// support EdDSA. SDKs that predate cluster version 4 reject ES256 tokens. In a response, it is
-	// empty if the audience has only an agent or introspection settings.
+	// support EdDSA. In a response, it is empty if the audience has only an agent or introspection
+	// settings.
 	Algorithm string `protobuf:"bytes,2,opt,name=algorithm,proto3" json:"algorithm,omitempty"`
 	// Whether the tokens refer to a status list. To change this, send an `AudienceChange`.
 	StatusList bool `protobuf:"varint,3,opt,name=status_list,json=statusList,proto3" json:"status_list,omitempty"`
@@ -180,7 +180,7 @@ func (x *AudienceRules) GetRules() []string {
 	return nil
 }
 
-// A partial update of an audience's settings. Needs cluster version 8.
+// A partial update of an audience's settings.
 type AudienceChange struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The tokens' `aud` claim, matched byte for byte.
@@ -191,16 +191,15 @@ type AudienceChange struct {
 	// Whether tokens refer to a status list (draft-ietf-oauth-status-list). A status list lets
 	// verifiers that only use the JWKS detect revocations. If unset, this is unchanged.
 	StatusList *bool `protobuf:"varint,3,opt,name=status_list,json=statusList,proto3,oneof" json:"status_list,omitempty"`
-	// The SPIFFE ID of a registered agent that may introspect the audience's tokens, until that agent
-	// is removed. The agent authenticates with a token for `urn:chancery:checks`, which it can mint
-	// without a grant. An empty string means no agent. If unset, this is unchanged. Needs cluster
-	// version 24.
+	// The SPIFFE ID of a registered agent that may introspect the audience's tokens, until that agent is
+	// removed. The agent authenticates with a token for `urn:chancery:checks`, which it can mint without
+	// a grant. An empty string means no agent. If unset, this is unchanged.
 	Agent *string `protobuf:"bytes,4,opt,name=agent,proto3,oneof" json:"agent,omitempty"`
 	// What nodes enforce when the audience's `agent` introspects a token.
 	Introspection *IntrospectionSettings `protobuf:"bytes,5,opt,name=introspection,proto3,oneof" json:"introspection,omitempty"`
 	// Replaces the custom claims: at most 32 rules of the form `NAME=VALUE [scope=SCOPE]`. `NAME[]=VALUE`
 	// adds a value to a list, and `{tenant}` in a value stands for the token's tenant. If unset, this is
-	// unchanged. This field and the next two need cluster version 25.
+	// unchanged.
 	Claims *AudienceRules `protobuf:"bytes,6,opt,name=claims,proto3,oneof" json:"claims,omitempty"`
 	// Replaces the onward rules: at most 16 of the form `SCOPE AUDIENCE SCOPE...`. If a caller's token
 	// has the first scope, the audience's agent may exchange it for a token with the other audience and

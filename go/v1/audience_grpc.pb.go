@@ -29,7 +29,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
-// status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
+// status lists. Also names the agent that may introspect an audience's tokens.
 type AudienceServiceClient interface {
 	// Changes an audience's settings. Existing tokens are not affected. Refused with `ASKED_BEFORE`
 	// if a request that was sent later has already changed the same audience. Needs the registrar
@@ -84,7 +84,7 @@ func (c *audienceServiceClient) Remove(ctx context.Context, in *RemoveAudienceRe
 // for forward compatibility.
 //
 // Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
-// status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
+// status lists. Also names the agent that may introspect an audience's tokens.
 type AudienceServiceServer interface {
 	// Changes an audience's settings. Existing tokens are not affected. Refused with `ASKED_BEFORE`
 	// if a request that was sent later has already changed the same audience. Needs the registrar

@@ -76,7 +76,7 @@ func (BudgetUnit) EnumDescriptor() ([]byte, []int) {
 }
 
 // Further numbers for `BudgetKey.unit`. They are not in `BudgetUnit`, so that programs which match
-// that enum exhaustively still compile. `ListBudgets` and `WatchConnections` never return them.
+// that enum exhaustively still compile. `ListBudgets` never returns them.
 type ExtendedBudgetUnit int32
 
 const (
@@ -186,10 +186,10 @@ func (BudgetPeriod) EnumDescriptor() ([]byte, []int) {
 type ReservationRule int32
 
 const (
-	// In a request: an existing budget keeps its rule, and a new one is incremental from cluster version
-	// 19 on. In a response: a budget of calls, or an older node.
+	// In a request: an existing budget keeps its rule, and a new one is incremental. In a response: a
+	// budget of calls.
 	ReservationRule_RESERVATION_RULE_UNSPECIFIED ReservationRule = 0
-	// The request's maximum output, or else 4,096 tokens. Older gateways use this rule for every budget.
+	// The request's maximum output, or else 4,096 tokens.
 	ReservationRule_RESERVATION_RULE_REQUESTED ReservationRule = 1
 	// A stream reserves ahead of its output. Any other call reserves its maximum, and one call at a time
 	// may overdraw the budget.
@@ -470,7 +470,7 @@ type BudgetKey_Owner struct {
 
 type BudgetKey_EachPerson struct {
 	// Each person has this budget separately, unless they have one of their own (`agent`) with the same
-	// connection, unit and period. Must be true. Needs cluster version 20.
+	// connection, unit and period. Must be true.
 	EachPerson bool `protobuf:"varint,6,opt,name=each_person,json=eachPerson,proto3,oneof"`
 }
 
@@ -655,8 +655,7 @@ type PutBudgetRequest struct {
 	Key *BudgetKey `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	// How much may be spent in one period: 0 to 10^15, or to 10^18 nanodollars.
 	Limit uint64 `protobuf:"varint,3,opt,name=limit,proto3" json:"limit,omitempty"`
-	// What model calls reserve. Needs cluster version 19. Any change other than to the worst case may
-	// need approval.
+	// What model calls reserve. Any change other than to the worst case may need approval.
 	Reservation   *ReservationRule `protobuf:"varint,4,opt,name=reservation,proto3,enum=chancery.v1.ReservationRule,oneof" json:"reservation,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -31,7 +31,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
-// Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
+// Gateways enforce it.
 type BudgetServiceClient interface {
 	// Creates a budget, or changes its limit. What has been spent in the current period stays spent.
 	PutBudget(ctx context.Context, in *PutBudgetRequest, opts ...grpc.CallOption) (*PutBudgetResponse, error)
@@ -110,7 +110,7 @@ func (c *budgetServiceClient) LeaseBudgets(ctx context.Context, in *LeaseBudgets
 // for forward compatibility.
 //
 // Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
-// Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
+// Gateways enforce it.
 type BudgetServiceServer interface {
 	// Creates a budget, or changes its limit. What has been spent in the current period stays spent.
 	PutBudget(context.Context, *PutBudgetRequest) (*PutBudgetResponse, error)

@@ -1026,7 +1026,7 @@ type CallDetails struct {
 	// Whether the call was sent without the connection's credential.
 	IsAnonymous bool `protobuf:"varint,13,opt,name=is_anonymous,json=isAnonymous,proto3" json:"is_anonymous,omitempty"`
 	// Whether the connection has operations, and those of this permitted call could not be determined.
-	// Older gateways leave it unset.
+	// Some stored records leave it unset.
 	Unclassified *bool `protobuf:"varint,14,opt,name=unclassified,proto3,oneof" json:"unclassified,omitempty"`
 	// What is known about an unclassified call. The name is `unknown` if only a resource is known.
 	ProbableOperations []*CallOperation `protobuf:"bytes,15,rep,name=probable_operations,json=probableOperations,proto3" json:"probable_operations,omitempty"`
@@ -1638,7 +1638,7 @@ type DetailedRecord struct {
 	Calls *CallCount `protobuf:"bytes,3,opt,name=calls,proto3" json:"calls,omitempty"`
 	// The principal that reported the calls.
 	Reporter string `protobuf:"bytes,4,opt,name=reporter,proto3" json:"reporter,omitempty"`
-	// Unset for services, for older gateways, and if the token was refused.
+	// Unset for services, in records that were stored without details, and if the token was refused.
 	Details       *CallDetails `protobuf:"bytes,5,opt,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -36,7 +36,7 @@ const (
 // Records the calls that agents make to services, and tells services which agents to throttle. An
 // enforcement point is the process that verifies a call's token.
 type CallServiceClient interface {
-	// **Prefer `RecordCalls`.** Does the same without details, at any cluster version.
+	// **Prefer `RecordCalls`.** Does the same without details.
 	ReportCalls(ctx context.Context, in *ReportCallsRequest, opts ...grpc.CallOption) (*ReportCallsResponse, error)
 	// **Prefer `SearchCalls`.** Does the same for operators, without details and with fewer filters.
 	ListCalls(ctx context.Context, in *ListCallsRequest, opts ...grpc.CallOption) (*ListCallsResponse, error)
@@ -44,18 +44,18 @@ type CallServiceClient interface {
 	// operators may call it.
 	WatchCallPolicy(ctx context.Context, in *WatchCallPolicyRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchCallPolicyResponse], error)
 	// Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-	// idempotent, at any node. A service may report calls to its own audiences, and an admin may
-	// report any call. Needs cluster version 16.
+	// idempotent, at any node. A service may report calls to its own audiences, and an admin may report
+	// any call.
 	RecordCalls(ctx context.Context, in *RecordCallsRequest, opts ...grpc.CallOption) (*RecordCallsResponse, error)
 	// Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
 	// calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
 	// A person gets the calls that were made for them.
 	SearchCalls(ctx context.Context, in *SearchCallsRequest, opts ...grpc.CallOption) (*SearchCallsResponse, error)
 	// Reads all nodes' call logs in the order in which they were written, from saved positions. Any
-	// operator may call it. Needs cluster version 16.
+	// operator may call it.
 	ReadCallLogs(ctx context.Context, in *ReadCallLogsRequest, opts ...grpc.CallOption) (*ReadCallLogsResponse, error)
 	// Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
-	// operator may call it. Needs cluster version 16.
+	// operator may call it.
 	ListSpending(ctx context.Context, in *ListSpendingRequest, opts ...grpc.CallOption) (*ListSpendingResponse, error)
 	// Lists the audiences that a subject has grants for, and how each audience's tokens are verified.
 	// This shows which services do not record or throttle calls, and which notice a suspension late.
@@ -168,7 +168,7 @@ func (c *callServiceClient) ListCoverage(ctx context.Context, in *ListCoverageRe
 // Records the calls that agents make to services, and tells services which agents to throttle. An
 // enforcement point is the process that verifies a call's token.
 type CallServiceServer interface {
-	// **Prefer `RecordCalls`.** Does the same without details, at any cluster version.
+	// **Prefer `RecordCalls`.** Does the same without details.
 	ReportCalls(context.Context, *ReportCallsRequest) (*ReportCallsResponse, error)
 	// **Prefer `SearchCalls`.** Does the same for operators, without details and with fewer filters.
 	ListCalls(context.Context, *ListCallsRequest) (*ListCallsResponse, error)
@@ -176,18 +176,18 @@ type CallServiceServer interface {
 	// operators may call it.
 	WatchCallPolicy(*WatchCallPolicyRequest, grpc.ServerStreamingServer[WatchCallPolicyResponse]) error
 	// Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-	// idempotent, at any node. A service may report calls to its own audiences, and an admin may
-	// report any call. Needs cluster version 16.
+	// idempotent, at any node. A service may report calls to its own audiences, and an admin may report
+	// any call.
 	RecordCalls(context.Context, *RecordCallsRequest) (*RecordCallsResponse, error)
 	// Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
 	// calls to connections: `principal` must be its agent, and only `since_ms` and `page_token` apply.
 	// A person gets the calls that were made for them.
 	SearchCalls(context.Context, *SearchCallsRequest) (*SearchCallsResponse, error)
 	// Reads all nodes' call logs in the order in which they were written, from saved positions. Any
-	// operator may call it. Needs cluster version 16.
+	// operator may call it.
 	ReadCallLogs(context.Context, *ReadCallLogsRequest) (*ReadCallLogsResponse, error)
 	// Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
-	// operator may call it. Needs cluster version 16.
+	// operator may call it.
 	ListSpending(context.Context, *ListSpendingRequest) (*ListSpendingResponse, error)
 	// Lists the audiences that a subject has grants for, and how each audience's tokens are verified.
 	// This shows which services do not record or throttle calls, and which notice a suspension late.

@@ -30,8 +30,7 @@ const (
 //
 // Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
 // certificate. A certificate is valid for as long as a token may be, and anything that revokes the
-// agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root
-// (`chancery workload-root renew`).
+// agent's tokens also revokes its certificates. Needs a workload root (`chancery workload-root renew`).
 type CertificateServiceClient interface {
 	// Issues a certificate to the calling agent, which must authenticate with a registered key. An
 	// issued certificate is not accepted as authentication here, so it cannot be used to renew
@@ -89,8 +88,7 @@ func (c *certificateServiceClient) Certify(ctx context.Context, in *CertifyReque
 //
 // Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
 // certificate. A certificate is valid for as long as a token may be, and anything that revokes the
-// agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root
-// (`chancery workload-root renew`).
+// agent's tokens also revokes its certificates. Needs a workload root (`chancery workload-root renew`).
 type CertificateServiceServer interface {
 	// Issues a certificate to the calling agent, which must authenticate with a registered key. An
 	// issued certificate is not accepted as authentication here, so it cannot be used to renew

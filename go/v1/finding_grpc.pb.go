@@ -29,7 +29,7 @@ const (
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
 // Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
-// behaves differently than it did before. Needs cluster version 9.
+// behaves differently than it did before.
 type FindingServiceClient interface {
 	// Lists the stored findings, newest first. The cluster stores at most 1,024. Any operator may
 	// call it.
@@ -85,7 +85,7 @@ func (c *findingServiceClient) Slow(ctx context.Context, in *SlowAgentRequest, o
 // for forward compatibility.
 //
 // Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
-// behaves differently than it did before. Needs cluster version 9.
+// behaves differently than it did before.
 type FindingServiceServer interface {
 	// Lists the stored findings, newest first. The cluster stores at most 1,024. Any operator may
 	// call it.

@@ -231,15 +231,14 @@ type ConnectionSpec struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The connection's name: 1 to 48 lower-case letters, digits and hyphens, beginning with a letter.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The 1 to 16 servers that receive the secret. From cluster version 15, a server that takes several
-	// secret headers has an entry for each, and its nth entry gets the nth line of the secret.
+	// The 1 to 16 servers that receive the secret. A server that takes several secret headers has an
+	// entry for each, and its nth entry gets the nth line of the secret.
 	Upstreams []*Upstream `protobuf:"bytes,2,rep,name=upstreams,proto3" json:"upstreams,omitempty"`
 	// The path of the MCP endpoint, if the upstream is an MCP server. Grants then name tools, and no
-	// other path is forwarded. If empty, grants name HTTP methods and paths. From cluster version 15,
-	// it may have a query.
+	// other path is forwarded. If empty, grants name HTTP methods and paths. It may have a query.
 	McpPath string `protobuf:"bytes,3,opt,name=mcp_path,json=mcpPath,proto3" json:"mcp_path,omitempty"`
-	// The format of refusals: `openai`, `anthropic`, `github`, `slack` or `aws`. Empty for plain JSON.
-	// From cluster version 15, also `gemini`.
+	// The format of refusals: `openai`, `anthropic`, `gemini`, `github`, `slack` or `aws`. Empty for
+	// plain JSON.
 	ErrorFormat string `protobuf:"bytes,4,opt,name=error_format,json=errorFormat,proto3" json:"error_format,omitempty"`
 	// The environment variables that `agent run` sets to a placeholder key, at most 8. Each name
 	// ends in `_KEY`, `_TOKEN`, `_SECRET` or `_PASSWORD`, or is `AWS_BEARER_TOKEN_BEDROCK`.
@@ -255,9 +254,8 @@ type ConnectionSpec struct {
 	// Where gateways get short-lived credentials. If unset, they attach the sealed secret itself.
 	Provider *Provider `protobuf:"bytes,9,opt,name=provider,proto3" json:"provider,omitempty"`
 	// The kind of API, which decides its built-in operations and whether budgets treat it as a model
-	// API: `openai`, `anthropic`, `gemini`, `bedrock`, `model`, `aws`, `github`, `slack` or `http`. If
-	// unset, the other fields imply it. Set it only if they imply another kind, because it needs cluster
-	// version 17 and gateways of 0.4.0 or later.
+	// API: `openai`, `anthropic`, `gemini`, `bedrock`, `model`, `aws`, `github`, `slack` or `http`.
+	// If unset, the other fields imply it. Set it only if they imply another kind.
 	ApiKind       *string `protobuf:"bytes,10,opt,name=api_kind,json=apiKind,proto3,oneof" json:"api_kind,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -366,8 +364,7 @@ func (x *ConnectionSpec) GetApiKind() string {
 // A source of short-lived credentials.
 type Provider struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// `aws`, `github-app`, `oauth`, `openai` or `anthropic`. From cluster version 16, also
-	// `oauth-account`.
+	// `aws`, `github-app`, `oauth`, `oauth-account`, `openai` or `anthropic`.
 	Kind string `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"`
 	// At most 16 settings, in order of their names. None of them is secret.
 	Settings      []*ProviderSetting `protobuf:"bytes,2,rep,name=settings,proto3" json:"settings,omitempty"`
@@ -477,13 +474,13 @@ func (x *ProviderSetting) GetValue() string {
 // A server of a connection.
 type Upstream struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// A DNS name in lower case without a trailing dot, or an IPv4 address. No wildcards. From cluster
-	// version 15, the prefix `http://` selects plain HTTP instead of TLS.
+	// A DNS name in lower case without a trailing dot, or an IPv4 address. No wildcards. The prefix
+	// `http://` selects plain HTTP instead of TLS.
 	Host string `protobuf:"bytes,1,opt,name=host,proto3" json:"host,omitempty"`
 	// The TCP port.
 	Port uint32 `protobuf:"varint,2,opt,name=port,proto3" json:"port,omitempty"`
-	// Where the secret goes in a request. Unset if the connection has neither a secret nor a provider,
-	// which needs cluster version 15.
+	// Where the secret goes in a request. Unset if the connection has neither a secret nor a
+	// provider.
 	//
 	// Types that are valid to be assigned to Credential:
 	//
@@ -1027,8 +1024,8 @@ type PutConnectionRequest struct {
 	// The `changed_revision` of the connection to replace, or 0 to create one. Refused with
 	// `CONNECTION_CHANGED` if it does not match.
 	ReplacesRevision uint64 `protobuf:"varint,4,opt,name=replaces_revision,json=replacesRevision,proto3" json:"replaces_revision,omitempty"`
-	// Allows a `spec` without `api_kind` to replace one that has it. Otherwise that is refused, because
-	// an older client drops the field without knowing.
+	// Allows a `spec` without `api_kind` to replace one that has it. Otherwise that is refused, so
+	// that a client that does not know the field cannot drop it.
 	MayUnsetApiKind *bool `protobuf:"varint,5,opt,name=may_unset_api_kind,json=mayUnsetApiKind,proto3,oneof" json:"may_unset_api_kind,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1303,7 +1300,7 @@ type ListConnectionsResponse struct {
 	Gateways []*Gateway `protobuf:"bytes,3,rep,name=gateways,proto3" json:"gateways,omitempty"`
 	// The cluster's trust domain, for which secrets are sealed.
 	TrustDomain string `protobuf:"bytes,4,opt,name=trust_domain,json=trustDomain,proto3" json:"trust_domain,omitempty"`
-	// Whether a connection may have an `api_kind`. An older node would ignore that field.
+	// Whether a connection may have an `api_kind`. Always true.
 	SupportsApiKind *bool `protobuf:"varint,5,opt,name=supports_api_kind,json=supportsApiKind,proto3,oneof" json:"supports_api_kind,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -1374,43 +1371,6 @@ func (x *ListConnectionsResponse) GetSupportsApiKind() bool {
 	return false
 }
 
-// The request of `GatewayService.WatchConnections`.
-type WatchConnectionsRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *WatchConnectionsRequest) Reset() {
-	*x = WatchConnectionsRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[18]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *WatchConnectionsRequest) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*WatchConnectionsRequest) ProtoMessage() {}
-
-func (x *WatchConnectionsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[18]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use WatchConnectionsRequest.ProtoReflect.Descriptor instead.
-func (*WatchConnectionsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{18}
-}
-
 // All connections and budgets. Each message replaces the previous one.
 type WatchConnectionsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -1428,7 +1388,7 @@ type WatchConnectionsResponse struct {
 
 func (x *WatchConnectionsResponse) Reset() {
 	*x = WatchConnectionsResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[19]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1440,7 +1400,7 @@ func (x *WatchConnectionsResponse) String() string {
 func (*WatchConnectionsResponse) ProtoMessage() {}
 
 func (x *WatchConnectionsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[19]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1453,7 +1413,7 @@ func (x *WatchConnectionsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchConnectionsResponse.ProtoReflect.Descriptor instead.
 func (*WatchConnectionsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{19}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *WatchConnectionsResponse) GetConsistencyToken() string {
@@ -1496,7 +1456,7 @@ type MintAssertionRequest struct {
 
 func (x *MintAssertionRequest) Reset() {
 	*x = MintAssertionRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[20]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1508,7 +1468,7 @@ func (x *MintAssertionRequest) String() string {
 func (*MintAssertionRequest) ProtoMessage() {}
 
 func (x *MintAssertionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[20]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1521,7 +1481,7 @@ func (x *MintAssertionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MintAssertionRequest.ProtoReflect.Descriptor instead.
 func (*MintAssertionRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{20}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *MintAssertionRequest) GetToken() string {
@@ -1543,7 +1503,7 @@ type MintAssertionResponse struct {
 
 func (x *MintAssertionResponse) Reset() {
 	*x = MintAssertionResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[21]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1555,7 +1515,7 @@ func (x *MintAssertionResponse) String() string {
 func (*MintAssertionResponse) ProtoMessage() {}
 
 func (x *MintAssertionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[21]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1568,7 +1528,7 @@ func (x *MintAssertionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MintAssertionResponse.ProtoReflect.Descriptor instead.
 func (*MintAssertionResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{21}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *MintAssertionResponse) GetAssertion() string {
@@ -1592,7 +1552,7 @@ type AwaitGatewaysRequest struct {
 
 func (x *AwaitGatewaysRequest) Reset() {
 	*x = AwaitGatewaysRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[22]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1604,7 +1564,7 @@ func (x *AwaitGatewaysRequest) String() string {
 func (*AwaitGatewaysRequest) ProtoMessage() {}
 
 func (x *AwaitGatewaysRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[22]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1617,7 +1577,7 @@ func (x *AwaitGatewaysRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitGatewaysRequest.ProtoReflect.Descriptor instead.
 func (*AwaitGatewaysRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{22}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *AwaitGatewaysRequest) GetConsistencyToken() string {
@@ -1651,7 +1611,7 @@ type AwaitGatewaysResponse struct {
 
 func (x *AwaitGatewaysResponse) Reset() {
 	*x = AwaitGatewaysResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[23]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1663,7 +1623,7 @@ func (x *AwaitGatewaysResponse) String() string {
 func (*AwaitGatewaysResponse) ProtoMessage() {}
 
 func (x *AwaitGatewaysResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[23]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1676,7 +1636,7 @@ func (x *AwaitGatewaysResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AwaitGatewaysResponse.ProtoReflect.Descriptor instead.
 func (*AwaitGatewaysResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{23}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *AwaitGatewaysResponse) GetEnforced() bool {
@@ -1713,7 +1673,7 @@ type AuthorizeStreamsRequest struct {
 
 func (x *AuthorizeStreamsRequest) Reset() {
 	*x = AuthorizeStreamsRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[24]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1725,7 +1685,7 @@ func (x *AuthorizeStreamsRequest) String() string {
 func (*AuthorizeStreamsRequest) ProtoMessage() {}
 
 func (x *AuthorizeStreamsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[24]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1738,7 +1698,7 @@ func (x *AuthorizeStreamsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthorizeStreamsRequest.ProtoReflect.Descriptor instead.
 func (*AuthorizeStreamsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{24}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{23}
 }
 
 func (x *AuthorizeStreamsRequest) GetMinRevision() string {
@@ -1773,7 +1733,7 @@ type OpenStream struct {
 
 func (x *OpenStream) Reset() {
 	*x = OpenStream{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[25]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1785,7 +1745,7 @@ func (x *OpenStream) String() string {
 func (*OpenStream) ProtoMessage() {}
 
 func (x *OpenStream) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[25]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1798,7 +1758,7 @@ func (x *OpenStream) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OpenStream.ProtoReflect.Descriptor instead.
 func (*OpenStream) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{25}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{24}
 }
 
 func (x *OpenStream) GetToken() string {
@@ -1843,7 +1803,7 @@ type AuthorizeStreamsResponse struct {
 
 func (x *AuthorizeStreamsResponse) Reset() {
 	*x = AuthorizeStreamsResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[26]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1855,7 +1815,7 @@ func (x *AuthorizeStreamsResponse) String() string {
 func (*AuthorizeStreamsResponse) ProtoMessage() {}
 
 func (x *AuthorizeStreamsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[26]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1868,7 +1828,7 @@ func (x *AuthorizeStreamsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuthorizeStreamsResponse.ProtoReflect.Descriptor instead.
 func (*AuthorizeStreamsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{26}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *AuthorizeStreamsResponse) GetConsistencyToken() string {
@@ -1902,7 +1862,7 @@ type StreamAuthorization struct {
 
 func (x *StreamAuthorization) Reset() {
 	*x = StreamAuthorization{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[27]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1914,7 +1874,7 @@ func (x *StreamAuthorization) String() string {
 func (*StreamAuthorization) ProtoMessage() {}
 
 func (x *StreamAuthorization) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[27]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1927,7 +1887,7 @@ func (x *StreamAuthorization) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamAuthorization.ProtoReflect.Descriptor instead.
 func (*StreamAuthorization) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{27}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StreamAuthorization) GetValidForMs() uint64 {
@@ -1958,20 +1918,18 @@ func (x *StreamAuthorization) GetGrantSets() []string {
 	return nil
 }
 
-// What a connection demands of gateways, given its description and its budgets.
+// What gateways apply to a connection, besides its description and its budgets.
 type ConnectionRequirements struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The connection's name.
 	Connection string `protobuf:"bytes,1,opt,name=connection,proto3" json:"connection,omitempty"`
-	// Nodes withhold the connection from a gateway that lacks one of these, such as `money-budgets`.
-	Capabilities []string `protobuf:"bytes,2,rep,name=capabilities,proto3" json:"capabilities,omitempty"`
 	// Whether budgets across all connections cover it: it is a known model API, or has prices.
 	IsModelApi bool `protobuf:"varint,3,opt,name=is_model_api,json=isModelApi,proto3" json:"is_model_api,omitempty"`
 	// The route file that gateways apply, or empty.
 	Routes string `protobuf:"bytes,4,opt,name=routes,proto3" json:"routes,omitempty"`
-	// What gateways record. Older nodes leave it unset.
+	// What gateways record.
 	Recording *RecordingSettings `protobuf:"bytes,5,opt,name=recording,proto3" json:"recording,omitempty"`
-	// Whether gateways refuse a `provider.*` operation that no grant allows. Older nodes leave it unset.
+	// Whether gateways refuse a `provider.*` operation that no grant allows.
 	RequiresProviderGrants *bool `protobuf:"varint,6,opt,name=requires_provider_grants,json=requiresProviderGrants,proto3,oneof" json:"requires_provider_grants,omitempty"`
 	unknownFields          protoimpl.UnknownFields
 	sizeCache              protoimpl.SizeCache
@@ -1979,7 +1937,7 @@ type ConnectionRequirements struct {
 
 func (x *ConnectionRequirements) Reset() {
 	*x = ConnectionRequirements{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[28]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1991,7 +1949,7 @@ func (x *ConnectionRequirements) String() string {
 func (*ConnectionRequirements) ProtoMessage() {}
 
 func (x *ConnectionRequirements) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[28]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2004,7 +1962,7 @@ func (x *ConnectionRequirements) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConnectionRequirements.ProtoReflect.Descriptor instead.
 func (*ConnectionRequirements) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{28}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *ConnectionRequirements) GetConnection() string {
@@ -2012,13 +1970,6 @@ func (x *ConnectionRequirements) GetConnection() string {
 		return x.Connection
 	}
 	return ""
-}
-
-func (x *ConnectionRequirements) GetCapabilities() []string {
-	if x != nil {
-		return x.Capabilities
-	}
-	return nil
 }
 
 func (x *ConnectionRequirements) GetIsModelApi() bool {
@@ -2060,7 +2011,7 @@ type ListRequirementsRequest struct {
 
 func (x *ListRequirementsRequest) Reset() {
 	*x = ListRequirementsRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[29]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2072,7 +2023,7 @@ func (x *ListRequirementsRequest) String() string {
 func (*ListRequirementsRequest) ProtoMessage() {}
 
 func (x *ListRequirementsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[29]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2085,7 +2036,7 @@ func (x *ListRequirementsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequirementsRequest.ProtoReflect.Descriptor instead.
 func (*ListRequirementsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{29}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *ListRequirementsRequest) GetMinRevision() string {
@@ -2108,7 +2059,7 @@ type ListRequirementsResponse struct {
 
 func (x *ListRequirementsResponse) Reset() {
 	*x = ListRequirementsResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[30]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2120,7 +2071,7 @@ func (x *ListRequirementsResponse) String() string {
 func (*ListRequirementsResponse) ProtoMessage() {}
 
 func (x *ListRequirementsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[30]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2133,7 +2084,7 @@ func (x *ListRequirementsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListRequirementsResponse.ProtoReflect.Descriptor instead.
 func (*ListRequirementsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{30}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *ListRequirementsResponse) GetConsistencyToken() string {
@@ -2153,7 +2104,8 @@ func (x *ListRequirementsResponse) GetRequirements() []*ConnectionRequirements {
 // The request of `GatewayService.WatchConfiguration`.
 type WatchConfigurationRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// What the gateway can do. Nodes ignore names that they do not know.
+	// Read only if the gateway declares no cluster version. It is then served at cluster version 26
+	// if it lists all capabilities of release 0.12.0.
 	Capabilities  []string `protobuf:"bytes,1,rep,name=capabilities,proto3" json:"capabilities,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2161,7 +2113,7 @@ type WatchConfigurationRequest struct {
 
 func (x *WatchConfigurationRequest) Reset() {
 	*x = WatchConfigurationRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[31]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2173,7 +2125,7 @@ func (x *WatchConfigurationRequest) String() string {
 func (*WatchConfigurationRequest) ProtoMessage() {}
 
 func (x *WatchConfigurationRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[31]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2186,7 +2138,7 @@ func (x *WatchConfigurationRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchConfigurationRequest.ProtoReflect.Descriptor instead.
 func (*WatchConfigurationRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{31}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *WatchConfigurationRequest) GetCapabilities() []string {
@@ -2199,11 +2151,11 @@ func (x *WatchConfigurationRequest) GetCapabilities() []string {
 // Everything that a gateway enforces. Each message replaces the previous one.
 type WatchConfigurationResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The connections and budgets for which the gateway has the capabilities.
+	// The connections and budgets.
 	Registry *WatchConnectionsResponse `protobuf:"bytes,1,opt,name=registry,proto3" json:"registry,omitempty"`
 	// The prices of each connection that has any.
 	Prices []*PriceList `protobuf:"bytes,2,rep,name=prices,proto3" json:"prices,omitempty"`
-	// The requirements of all connections, including the withheld ones.
+	// The requirements of all connections.
 	Requirements []*ConnectionRequirements `protobuf:"bytes,3,rep,name=requirements,proto3" json:"requirements,omitempty"`
 	// The OAuth accounts with their sealed tokens, including those that await revocation.
 	Accounts []*Account `protobuf:"bytes,4,rep,name=accounts,proto3" json:"accounts,omitempty"`
@@ -2215,7 +2167,7 @@ type WatchConfigurationResponse struct {
 
 func (x *WatchConfigurationResponse) Reset() {
 	*x = WatchConfigurationResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[32]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2227,7 +2179,7 @@ func (x *WatchConfigurationResponse) String() string {
 func (*WatchConfigurationResponse) ProtoMessage() {}
 
 func (x *WatchConfigurationResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[32]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2240,7 +2192,7 @@ func (x *WatchConfigurationResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchConfigurationResponse.ProtoReflect.Descriptor instead.
 func (*WatchConfigurationResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{32}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *WatchConfigurationResponse) GetRegistry() *WatchConnectionsResponse {
@@ -2294,7 +2246,7 @@ type PutRoutesRequest struct {
 
 func (x *PutRoutesRequest) Reset() {
 	*x = PutRoutesRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[33]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2306,7 +2258,7 @@ func (x *PutRoutesRequest) String() string {
 func (*PutRoutesRequest) ProtoMessage() {}
 
 func (x *PutRoutesRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[33]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2319,7 +2271,7 @@ func (x *PutRoutesRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRoutesRequest.ProtoReflect.Descriptor instead.
 func (*PutRoutesRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{33}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *PutRoutesRequest) GetMeta() *CommandMeta {
@@ -2354,7 +2306,7 @@ type PutRoutesResponse struct {
 
 func (x *PutRoutesResponse) Reset() {
 	*x = PutRoutesResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[34]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[33]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2366,7 +2318,7 @@ func (x *PutRoutesResponse) String() string {
 func (*PutRoutesResponse) ProtoMessage() {}
 
 func (x *PutRoutesResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[34]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[33]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2379,7 +2331,7 @@ func (x *PutRoutesResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRoutesResponse.ProtoReflect.Descriptor instead.
 func (*PutRoutesResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{34}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{33}
 }
 
 func (x *PutRoutesResponse) GetCommitted() *Committed {
@@ -2418,7 +2370,7 @@ type Account struct {
 
 func (x *Account) Reset() {
 	*x = Account{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[35]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[34]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2430,7 +2382,7 @@ func (x *Account) String() string {
 func (*Account) ProtoMessage() {}
 
 func (x *Account) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[35]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[34]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2443,7 +2395,7 @@ func (x *Account) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Account.ProtoReflect.Descriptor instead.
 func (*Account) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{35}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{34}
 }
 
 func (x *Account) GetConnection() string {
@@ -2529,7 +2481,7 @@ type ListAccountsRequest struct {
 
 func (x *ListAccountsRequest) Reset() {
 	*x = ListAccountsRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[36]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[35]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2541,7 +2493,7 @@ func (x *ListAccountsRequest) String() string {
 func (*ListAccountsRequest) ProtoMessage() {}
 
 func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[36]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[35]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2554,7 +2506,7 @@ func (x *ListAccountsRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountsRequest.ProtoReflect.Descriptor instead.
 func (*ListAccountsRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{36}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{35}
 }
 
 func (x *ListAccountsRequest) GetMinRevision() string {
@@ -2578,7 +2530,7 @@ type ListAccountsResponse struct {
 	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
 	// The accounts, in order of their connections' names.
 	Accounts []*Account `protobuf:"bytes,2,rep,name=accounts,proto3" json:"accounts,omitempty"`
-	// Whether the cluster version allows accounts.
+	// Whether the cluster supports accounts. Always true.
 	IsSupported   bool `protobuf:"varint,3,opt,name=is_supported,json=isSupported,proto3" json:"is_supported,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2586,7 +2538,7 @@ type ListAccountsResponse struct {
 
 func (x *ListAccountsResponse) Reset() {
 	*x = ListAccountsResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[37]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[36]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2598,7 +2550,7 @@ func (x *ListAccountsResponse) String() string {
 func (*ListAccountsResponse) ProtoMessage() {}
 
 func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[37]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[36]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2611,7 +2563,7 @@ func (x *ListAccountsResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListAccountsResponse.ProtoReflect.Descriptor instead.
 func (*ListAccountsResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{37}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{36}
 }
 
 func (x *ListAccountsResponse) GetConsistencyToken() string {
@@ -2662,7 +2614,7 @@ type UpdateAccountRequest struct {
 
 func (x *UpdateAccountRequest) Reset() {
 	*x = UpdateAccountRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[38]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[37]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2674,7 +2626,7 @@ func (x *UpdateAccountRequest) String() string {
 func (*UpdateAccountRequest) ProtoMessage() {}
 
 func (x *UpdateAccountRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[38]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[37]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2687,7 +2639,7 @@ func (x *UpdateAccountRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccountRequest.ProtoReflect.Descriptor instead.
 func (*UpdateAccountRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{38}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{37}
 }
 
 func (x *UpdateAccountRequest) GetConnection() string {
@@ -2764,7 +2716,7 @@ type UpdateAccountResponse struct {
 
 func (x *UpdateAccountResponse) Reset() {
 	*x = UpdateAccountResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[39]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[38]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2776,7 +2728,7 @@ func (x *UpdateAccountResponse) String() string {
 func (*UpdateAccountResponse) ProtoMessage() {}
 
 func (x *UpdateAccountResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[39]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[38]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2789,7 +2741,7 @@ func (x *UpdateAccountResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use UpdateAccountResponse.ProtoReflect.Descriptor instead.
 func (*UpdateAccountResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{39}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{38}
 }
 
 func (x *UpdateAccountResponse) GetConsistencyToken() string {
@@ -2802,8 +2754,7 @@ func (x *UpdateAccountResponse) GetConsistencyToken() string {
 // What gateways record about a connection's calls, besides operations, results and usage.
 type RecordingSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// Records the arguments that are declared as resources. Set for connections that are created from
-	// cluster version 16 on.
+	// Records the arguments that are declared as resources. Set for new connections.
 	Resources bool `protobuf:"varint,1,opt,name=resources,proto3" json:"resources,omitempty"`
 	// Records paths, which can contain secrets.
 	Paths bool `protobuf:"varint,2,opt,name=paths,proto3" json:"paths,omitempty"`
@@ -2815,7 +2766,7 @@ type RecordingSettings struct {
 
 func (x *RecordingSettings) Reset() {
 	*x = RecordingSettings{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[40]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[39]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2827,7 +2778,7 @@ func (x *RecordingSettings) String() string {
 func (*RecordingSettings) ProtoMessage() {}
 
 func (x *RecordingSettings) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[40]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[39]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2840,7 +2791,7 @@ func (x *RecordingSettings) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RecordingSettings.ProtoReflect.Descriptor instead.
 func (*RecordingSettings) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{40}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{39}
 }
 
 func (x *RecordingSettings) GetResources() bool {
@@ -2879,7 +2830,7 @@ type PutRecordingRequest struct {
 
 func (x *PutRecordingRequest) Reset() {
 	*x = PutRecordingRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[41]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[40]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2891,7 +2842,7 @@ func (x *PutRecordingRequest) String() string {
 func (*PutRecordingRequest) ProtoMessage() {}
 
 func (x *PutRecordingRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[41]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[40]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2904,7 +2855,7 @@ func (x *PutRecordingRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRecordingRequest.ProtoReflect.Descriptor instead.
 func (*PutRecordingRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{41}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{40}
 }
 
 func (x *PutRecordingRequest) GetMeta() *CommandMeta {
@@ -2939,7 +2890,7 @@ type PutRecordingResponse struct {
 
 func (x *PutRecordingResponse) Reset() {
 	*x = PutRecordingResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[42]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2951,7 +2902,7 @@ func (x *PutRecordingResponse) String() string {
 func (*PutRecordingResponse) ProtoMessage() {}
 
 func (x *PutRecordingResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[42]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2964,7 +2915,7 @@ func (x *PutRecordingResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutRecordingResponse.ProtoReflect.Descriptor instead.
 func (*PutRecordingResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{42}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *PutRecordingResponse) GetCommitted() *Committed {
@@ -2990,7 +2941,7 @@ type PutProviderPolicyRequest struct {
 
 func (x *PutProviderPolicyRequest) Reset() {
 	*x = PutProviderPolicyRequest{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[43]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3002,7 +2953,7 @@ func (x *PutProviderPolicyRequest) String() string {
 func (*PutProviderPolicyRequest) ProtoMessage() {}
 
 func (x *PutProviderPolicyRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[43]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3015,7 +2966,7 @@ func (x *PutProviderPolicyRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutProviderPolicyRequest.ProtoReflect.Descriptor instead.
 func (*PutProviderPolicyRequest) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{43}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *PutProviderPolicyRequest) GetMeta() *CommandMeta {
@@ -3050,7 +3001,7 @@ type PutProviderPolicyResponse struct {
 
 func (x *PutProviderPolicyResponse) Reset() {
 	*x = PutProviderPolicyResponse{}
-	mi := &file_chancery_v1_gateway_proto_msgTypes[44]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3062,7 +3013,7 @@ func (x *PutProviderPolicyResponse) String() string {
 func (*PutProviderPolicyResponse) ProtoMessage() {}
 
 func (x *PutProviderPolicyResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_chancery_v1_gateway_proto_msgTypes[44]
+	mi := &file_chancery_v1_gateway_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3075,7 +3026,7 @@ func (x *PutProviderPolicyResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PutProviderPolicyResponse.ProtoReflect.Descriptor instead.
 func (*PutProviderPolicyResponse) Descriptor() ([]byte, []int) {
-	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{44}
+	return file_chancery_v1_gateway_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *PutProviderPolicyResponse) GetCommitted() *Committed {
@@ -3172,8 +3123,7 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\bgateways\x18\x03 \x03(\v2\x14.chancery.v1.GatewayR\bgateways\x12!\n" +
 	"\ftrust_domain\x18\x04 \x01(\tR\vtrustDomain\x12/\n" +
 	"\x11supports_api_kind\x18\x05 \x01(\bH\x00R\x0fsupportsApiKind\x88\x01\x01B\x14\n" +
-	"\x12_supports_api_kind\"\x19\n" +
-	"\x17WatchConnectionsRequest\"\xd4\x01\n" +
+	"\x12_supports_api_kind\"\xd4\x01\n" +
 	"\x18WatchConnectionsResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x129\n" +
 	"\vconnections\x18\x02 \x03(\v2\x17.chancery.v1.ConnectionR\vconnections\x12!\n" +
@@ -3210,18 +3160,17 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\arefusal\x18\x02 \x01(\tR\arefusal\x12\x16\n" +
 	"\x06owners\x18\x03 \x03(\tR\x06owners\x12\x1d\n" +
 	"\n" +
-	"grant_sets\x18\x04 \x03(\tR\tgrantSets\"\xb0\x02\n" +
+	"grant_sets\x18\x04 \x03(\tR\tgrantSets\"\xa0\x02\n" +
 	"\x16ConnectionRequirements\x12\x1e\n" +
 	"\n" +
 	"connection\x18\x01 \x01(\tR\n" +
-	"connection\x12\"\n" +
-	"\fcapabilities\x18\x02 \x03(\tR\fcapabilities\x12 \n" +
+	"connection\x12 \n" +
 	"\fis_model_api\x18\x03 \x01(\bR\n" +
 	"isModelApi\x12\x16\n" +
 	"\x06routes\x18\x04 \x01(\tR\x06routes\x12<\n" +
 	"\trecording\x18\x05 \x01(\v2\x1e.chancery.v1.RecordingSettingsR\trecording\x12=\n" +
 	"\x18requires_provider_grants\x18\x06 \x01(\bH\x00R\x16requiresProviderGrants\x88\x01\x01B\x1b\n" +
-	"\x19_requires_provider_grants\"<\n" +
+	"\x19_requires_provider_grantsJ\x04\b\x02\x10\x03R\fcapabilities\"<\n" +
 	"\x17ListRequirementsRequest\x12!\n" +
 	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\x90\x01\n" +
 	"\x18ListRequirementsResponse\x12+\n" +
@@ -3321,7 +3270,8 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\x15ACCOUNT_STEP_SIGN_OUT\x10\x04\x12\x17\n" +
 	"\x13ACCOUNT_STEP_RESEAL\x10\x05\x12\x18\n" +
 	"\x14ACCOUNT_STEP_REVOKED\x10\x06\x12\x1c\n" +
-	"\x18ACCOUNT_STEP_NOT_REVOKED\x10\a2\xbe\v\n" +
+	"\x18ACCOUNT_STEP_NOT_REVOKED\x10\a2\xdb\n" +
+	"\n" +
 	"\x0eGatewayService\x12M\n" +
 	"\n" +
 	"PutGateway\x12\x1e.chancery.v1.PutGatewayRequest\x1a\x1f.chancery.v1.PutGatewayResponse\x12V\n" +
@@ -3331,8 +3281,7 @@ const file_chancery_v1_gateway_proto_rawDesc = "" +
 	"\tPutRoutes\x12\x1d.chancery.v1.PutRoutesRequest\x1a\x1e.chancery.v1.PutRoutesResponse\x12S\n" +
 	"\fPutRecording\x12 .chancery.v1.PutRecordingRequest\x1a!.chancery.v1.PutRecordingResponse\x12b\n" +
 	"\x11PutProviderPolicy\x12%.chancery.v1.PutProviderPolicyRequest\x1a&.chancery.v1.PutProviderPolicyResponse\x12\\\n" +
-	"\x0fListConnections\x12#.chancery.v1.ListConnectionsRequest\x1a$.chancery.v1.ListConnectionsResponse\x12a\n" +
-	"\x10WatchConnections\x12$.chancery.v1.WatchConnectionsRequest\x1a%.chancery.v1.WatchConnectionsResponse0\x01\x12g\n" +
+	"\x0fListConnections\x12#.chancery.v1.ListConnectionsRequest\x1a$.chancery.v1.ListConnectionsResponse\x12g\n" +
 	"\x12WatchConfiguration\x12&.chancery.v1.WatchConfigurationRequest\x1a'.chancery.v1.WatchConfigurationResponse0\x01\x12_\n" +
 	"\x10ListRequirements\x12$.chancery.v1.ListRequirementsRequest\x1a%.chancery.v1.ListRequirementsResponse\x12V\n" +
 	"\rAwaitGateways\x12!.chancery.v1.AwaitGatewaysRequest\x1a\".chancery.v1.AwaitGatewaysResponse\x12V\n" +
@@ -3355,7 +3304,7 @@ func file_chancery_v1_gateway_proto_rawDescGZIP() []byte {
 }
 
 var file_chancery_v1_gateway_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
-var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 45)
+var file_chancery_v1_gateway_proto_msgTypes = make([]protoimpl.MessageInfo, 44)
 var file_chancery_v1_gateway_proto_goTypes = []any{
 	(AccountState)(0),                  // 0: chancery.v1.AccountState
 	(AccountStep)(0),                   // 1: chancery.v1.AccountStep
@@ -3377,38 +3326,37 @@ var file_chancery_v1_gateway_proto_goTypes = []any{
 	(*RemoveConnectionResponse)(nil),   // 17: chancery.v1.RemoveConnectionResponse
 	(*ListConnectionsRequest)(nil),     // 18: chancery.v1.ListConnectionsRequest
 	(*ListConnectionsResponse)(nil),    // 19: chancery.v1.ListConnectionsResponse
-	(*WatchConnectionsRequest)(nil),    // 20: chancery.v1.WatchConnectionsRequest
-	(*WatchConnectionsResponse)(nil),   // 21: chancery.v1.WatchConnectionsResponse
-	(*MintAssertionRequest)(nil),       // 22: chancery.v1.MintAssertionRequest
-	(*MintAssertionResponse)(nil),      // 23: chancery.v1.MintAssertionResponse
-	(*AwaitGatewaysRequest)(nil),       // 24: chancery.v1.AwaitGatewaysRequest
-	(*AwaitGatewaysResponse)(nil),      // 25: chancery.v1.AwaitGatewaysResponse
-	(*AuthorizeStreamsRequest)(nil),    // 26: chancery.v1.AuthorizeStreamsRequest
-	(*OpenStream)(nil),                 // 27: chancery.v1.OpenStream
-	(*AuthorizeStreamsResponse)(nil),   // 28: chancery.v1.AuthorizeStreamsResponse
-	(*StreamAuthorization)(nil),        // 29: chancery.v1.StreamAuthorization
-	(*ConnectionRequirements)(nil),     // 30: chancery.v1.ConnectionRequirements
-	(*ListRequirementsRequest)(nil),    // 31: chancery.v1.ListRequirementsRequest
-	(*ListRequirementsResponse)(nil),   // 32: chancery.v1.ListRequirementsResponse
-	(*WatchConfigurationRequest)(nil),  // 33: chancery.v1.WatchConfigurationRequest
-	(*WatchConfigurationResponse)(nil), // 34: chancery.v1.WatchConfigurationResponse
-	(*PutRoutesRequest)(nil),           // 35: chancery.v1.PutRoutesRequest
-	(*PutRoutesResponse)(nil),          // 36: chancery.v1.PutRoutesResponse
-	(*Account)(nil),                    // 37: chancery.v1.Account
-	(*ListAccountsRequest)(nil),        // 38: chancery.v1.ListAccountsRequest
-	(*ListAccountsResponse)(nil),       // 39: chancery.v1.ListAccountsResponse
-	(*UpdateAccountRequest)(nil),       // 40: chancery.v1.UpdateAccountRequest
-	(*UpdateAccountResponse)(nil),      // 41: chancery.v1.UpdateAccountResponse
-	(*RecordingSettings)(nil),          // 42: chancery.v1.RecordingSettings
-	(*PutRecordingRequest)(nil),        // 43: chancery.v1.PutRecordingRequest
-	(*PutRecordingResponse)(nil),       // 44: chancery.v1.PutRecordingResponse
-	(*PutProviderPolicyRequest)(nil),   // 45: chancery.v1.PutProviderPolicyRequest
-	(*PutProviderPolicyResponse)(nil),  // 46: chancery.v1.PutProviderPolicyResponse
-	(*CommandMeta)(nil),                // 47: chancery.v1.CommandMeta
-	(*Committed)(nil),                  // 48: chancery.v1.Committed
-	(*Budget)(nil),                     // 49: chancery.v1.Budget
-	(*durationpb.Duration)(nil),        // 50: google.protobuf.Duration
-	(*PriceList)(nil),                  // 51: chancery.v1.PriceList
+	(*WatchConnectionsResponse)(nil),   // 20: chancery.v1.WatchConnectionsResponse
+	(*MintAssertionRequest)(nil),       // 21: chancery.v1.MintAssertionRequest
+	(*MintAssertionResponse)(nil),      // 22: chancery.v1.MintAssertionResponse
+	(*AwaitGatewaysRequest)(nil),       // 23: chancery.v1.AwaitGatewaysRequest
+	(*AwaitGatewaysResponse)(nil),      // 24: chancery.v1.AwaitGatewaysResponse
+	(*AuthorizeStreamsRequest)(nil),    // 25: chancery.v1.AuthorizeStreamsRequest
+	(*OpenStream)(nil),                 // 26: chancery.v1.OpenStream
+	(*AuthorizeStreamsResponse)(nil),   // 27: chancery.v1.AuthorizeStreamsResponse
+	(*StreamAuthorization)(nil),        // 28: chancery.v1.StreamAuthorization
+	(*ConnectionRequirements)(nil),     // 29: chancery.v1.ConnectionRequirements
+	(*ListRequirementsRequest)(nil),    // 30: chancery.v1.ListRequirementsRequest
+	(*ListRequirementsResponse)(nil),   // 31: chancery.v1.ListRequirementsResponse
+	(*WatchConfigurationRequest)(nil),  // 32: chancery.v1.WatchConfigurationRequest
+	(*WatchConfigurationResponse)(nil), // 33: chancery.v1.WatchConfigurationResponse
+	(*PutRoutesRequest)(nil),           // 34: chancery.v1.PutRoutesRequest
+	(*PutRoutesResponse)(nil),          // 35: chancery.v1.PutRoutesResponse
+	(*Account)(nil),                    // 36: chancery.v1.Account
+	(*ListAccountsRequest)(nil),        // 37: chancery.v1.ListAccountsRequest
+	(*ListAccountsResponse)(nil),       // 38: chancery.v1.ListAccountsResponse
+	(*UpdateAccountRequest)(nil),       // 39: chancery.v1.UpdateAccountRequest
+	(*UpdateAccountResponse)(nil),      // 40: chancery.v1.UpdateAccountResponse
+	(*RecordingSettings)(nil),          // 41: chancery.v1.RecordingSettings
+	(*PutRecordingRequest)(nil),        // 42: chancery.v1.PutRecordingRequest
+	(*PutRecordingResponse)(nil),       // 43: chancery.v1.PutRecordingResponse
+	(*PutProviderPolicyRequest)(nil),   // 44: chancery.v1.PutProviderPolicyRequest
+	(*PutProviderPolicyResponse)(nil),  // 45: chancery.v1.PutProviderPolicyResponse
+	(*CommandMeta)(nil),                // 46: chancery.v1.CommandMeta
+	(*Committed)(nil),                  // 47: chancery.v1.Committed
+	(*Budget)(nil),                     // 48: chancery.v1.Budget
+	(*durationpb.Duration)(nil),        // 49: google.protobuf.Duration
+	(*PriceList)(nil),                  // 50: chancery.v1.PriceList
 }
 var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	6,  // 0: chancery.v1.ConnectionSpec.upstreams:type_name -> chancery.v1.Upstream
@@ -3417,77 +3365,75 @@ var file_chancery_v1_gateway_proto_depIdxs = []int32{
 	7,  // 3: chancery.v1.Upstream.header:type_name -> chancery.v1.HeaderCredential
 	3,  // 4: chancery.v1.Connection.spec:type_name -> chancery.v1.ConnectionSpec
 	8,  // 5: chancery.v1.Connection.secret:type_name -> chancery.v1.SealedSecret
-	47, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	48, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
-	47, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
-	48, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
-	47, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	46, // 6: chancery.v1.PutGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	47, // 7: chancery.v1.PutGatewayResponse.committed:type_name -> chancery.v1.Committed
+	46, // 8: chancery.v1.RemoveGatewayRequest.meta:type_name -> chancery.v1.CommandMeta
+	47, // 9: chancery.v1.RemoveGatewayResponse.committed:type_name -> chancery.v1.Committed
+	46, // 10: chancery.v1.PutConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
 	3,  // 11: chancery.v1.PutConnectionRequest.spec:type_name -> chancery.v1.ConnectionSpec
 	8,  // 12: chancery.v1.PutConnectionRequest.secret:type_name -> chancery.v1.SealedSecret
-	48, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
-	47, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
-	48, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
+	47, // 13: chancery.v1.PutConnectionResponse.committed:type_name -> chancery.v1.Committed
+	46, // 14: chancery.v1.RemoveConnectionRequest.meta:type_name -> chancery.v1.CommandMeta
+	47, // 15: chancery.v1.RemoveConnectionResponse.committed:type_name -> chancery.v1.Committed
 	9,  // 16: chancery.v1.ListConnectionsResponse.connections:type_name -> chancery.v1.Connection
 	2,  // 17: chancery.v1.ListConnectionsResponse.gateways:type_name -> chancery.v1.Gateway
 	9,  // 18: chancery.v1.WatchConnectionsResponse.connections:type_name -> chancery.v1.Connection
-	49, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
-	50, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
-	50, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
-	27, // 22: chancery.v1.AuthorizeStreamsRequest.streams:type_name -> chancery.v1.OpenStream
-	29, // 23: chancery.v1.AuthorizeStreamsResponse.authorizations:type_name -> chancery.v1.StreamAuthorization
-	42, // 24: chancery.v1.ConnectionRequirements.recording:type_name -> chancery.v1.RecordingSettings
-	30, // 25: chancery.v1.ListRequirementsResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
-	21, // 26: chancery.v1.WatchConfigurationResponse.registry:type_name -> chancery.v1.WatchConnectionsResponse
-	51, // 27: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
-	30, // 28: chancery.v1.WatchConfigurationResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
-	37, // 29: chancery.v1.WatchConfigurationResponse.accounts:type_name -> chancery.v1.Account
-	47, // 30: chancery.v1.PutRoutesRequest.meta:type_name -> chancery.v1.CommandMeta
-	48, // 31: chancery.v1.PutRoutesResponse.committed:type_name -> chancery.v1.Committed
+	48, // 19: chancery.v1.WatchConnectionsResponse.budgets:type_name -> chancery.v1.Budget
+	49, // 20: chancery.v1.AwaitGatewaysRequest.wait_at_most:type_name -> google.protobuf.Duration
+	49, // 21: chancery.v1.AwaitGatewaysResponse.at_most:type_name -> google.protobuf.Duration
+	26, // 22: chancery.v1.AuthorizeStreamsRequest.streams:type_name -> chancery.v1.OpenStream
+	28, // 23: chancery.v1.AuthorizeStreamsResponse.authorizations:type_name -> chancery.v1.StreamAuthorization
+	41, // 24: chancery.v1.ConnectionRequirements.recording:type_name -> chancery.v1.RecordingSettings
+	29, // 25: chancery.v1.ListRequirementsResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
+	20, // 26: chancery.v1.WatchConfigurationResponse.registry:type_name -> chancery.v1.WatchConnectionsResponse
+	50, // 27: chancery.v1.WatchConfigurationResponse.prices:type_name -> chancery.v1.PriceList
+	29, // 28: chancery.v1.WatchConfigurationResponse.requirements:type_name -> chancery.v1.ConnectionRequirements
+	36, // 29: chancery.v1.WatchConfigurationResponse.accounts:type_name -> chancery.v1.Account
+	46, // 30: chancery.v1.PutRoutesRequest.meta:type_name -> chancery.v1.CommandMeta
+	47, // 31: chancery.v1.PutRoutesResponse.committed:type_name -> chancery.v1.Committed
 	0,  // 32: chancery.v1.Account.state:type_name -> chancery.v1.AccountState
 	8,  // 33: chancery.v1.Account.tokens:type_name -> chancery.v1.SealedSecret
 	3,  // 34: chancery.v1.Account.removed:type_name -> chancery.v1.ConnectionSpec
-	37, // 35: chancery.v1.ListAccountsResponse.accounts:type_name -> chancery.v1.Account
+	36, // 35: chancery.v1.ListAccountsResponse.accounts:type_name -> chancery.v1.Account
 	1,  // 36: chancery.v1.UpdateAccountRequest.step:type_name -> chancery.v1.AccountStep
 	8,  // 37: chancery.v1.UpdateAccountRequest.tokens:type_name -> chancery.v1.SealedSecret
-	47, // 38: chancery.v1.PutRecordingRequest.meta:type_name -> chancery.v1.CommandMeta
-	42, // 39: chancery.v1.PutRecordingRequest.recording:type_name -> chancery.v1.RecordingSettings
-	48, // 40: chancery.v1.PutRecordingResponse.committed:type_name -> chancery.v1.Committed
-	47, // 41: chancery.v1.PutProviderPolicyRequest.meta:type_name -> chancery.v1.CommandMeta
-	48, // 42: chancery.v1.PutProviderPolicyResponse.committed:type_name -> chancery.v1.Committed
+	46, // 38: chancery.v1.PutRecordingRequest.meta:type_name -> chancery.v1.CommandMeta
+	41, // 39: chancery.v1.PutRecordingRequest.recording:type_name -> chancery.v1.RecordingSettings
+	47, // 40: chancery.v1.PutRecordingResponse.committed:type_name -> chancery.v1.Committed
+	46, // 41: chancery.v1.PutProviderPolicyRequest.meta:type_name -> chancery.v1.CommandMeta
+	47, // 42: chancery.v1.PutProviderPolicyResponse.committed:type_name -> chancery.v1.Committed
 	10, // 43: chancery.v1.GatewayService.PutGateway:input_type -> chancery.v1.PutGatewayRequest
 	12, // 44: chancery.v1.GatewayService.RemoveGateway:input_type -> chancery.v1.RemoveGatewayRequest
 	14, // 45: chancery.v1.GatewayService.PutConnection:input_type -> chancery.v1.PutConnectionRequest
 	16, // 46: chancery.v1.GatewayService.RemoveConnection:input_type -> chancery.v1.RemoveConnectionRequest
-	35, // 47: chancery.v1.GatewayService.PutRoutes:input_type -> chancery.v1.PutRoutesRequest
-	43, // 48: chancery.v1.GatewayService.PutRecording:input_type -> chancery.v1.PutRecordingRequest
-	45, // 49: chancery.v1.GatewayService.PutProviderPolicy:input_type -> chancery.v1.PutProviderPolicyRequest
+	34, // 47: chancery.v1.GatewayService.PutRoutes:input_type -> chancery.v1.PutRoutesRequest
+	42, // 48: chancery.v1.GatewayService.PutRecording:input_type -> chancery.v1.PutRecordingRequest
+	44, // 49: chancery.v1.GatewayService.PutProviderPolicy:input_type -> chancery.v1.PutProviderPolicyRequest
 	18, // 50: chancery.v1.GatewayService.ListConnections:input_type -> chancery.v1.ListConnectionsRequest
-	20, // 51: chancery.v1.GatewayService.WatchConnections:input_type -> chancery.v1.WatchConnectionsRequest
-	33, // 52: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
-	31, // 53: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
-	24, // 54: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
-	22, // 55: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
-	26, // 56: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
-	38, // 57: chancery.v1.GatewayService.ListAccounts:input_type -> chancery.v1.ListAccountsRequest
-	40, // 58: chancery.v1.GatewayService.UpdateAccount:input_type -> chancery.v1.UpdateAccountRequest
-	11, // 59: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
-	13, // 60: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
-	15, // 61: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
-	17, // 62: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
-	36, // 63: chancery.v1.GatewayService.PutRoutes:output_type -> chancery.v1.PutRoutesResponse
-	44, // 64: chancery.v1.GatewayService.PutRecording:output_type -> chancery.v1.PutRecordingResponse
-	46, // 65: chancery.v1.GatewayService.PutProviderPolicy:output_type -> chancery.v1.PutProviderPolicyResponse
-	19, // 66: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
-	21, // 67: chancery.v1.GatewayService.WatchConnections:output_type -> chancery.v1.WatchConnectionsResponse
-	34, // 68: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
-	32, // 69: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
-	25, // 70: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
-	23, // 71: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
-	28, // 72: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
-	39, // 73: chancery.v1.GatewayService.ListAccounts:output_type -> chancery.v1.ListAccountsResponse
-	41, // 74: chancery.v1.GatewayService.UpdateAccount:output_type -> chancery.v1.UpdateAccountResponse
-	59, // [59:75] is the sub-list for method output_type
-	43, // [43:59] is the sub-list for method input_type
+	32, // 51: chancery.v1.GatewayService.WatchConfiguration:input_type -> chancery.v1.WatchConfigurationRequest
+	30, // 52: chancery.v1.GatewayService.ListRequirements:input_type -> chancery.v1.ListRequirementsRequest
+	23, // 53: chancery.v1.GatewayService.AwaitGateways:input_type -> chancery.v1.AwaitGatewaysRequest
+	21, // 54: chancery.v1.GatewayService.MintAssertion:input_type -> chancery.v1.MintAssertionRequest
+	25, // 55: chancery.v1.GatewayService.AuthorizeStreams:input_type -> chancery.v1.AuthorizeStreamsRequest
+	37, // 56: chancery.v1.GatewayService.ListAccounts:input_type -> chancery.v1.ListAccountsRequest
+	39, // 57: chancery.v1.GatewayService.UpdateAccount:input_type -> chancery.v1.UpdateAccountRequest
+	11, // 58: chancery.v1.GatewayService.PutGateway:output_type -> chancery.v1.PutGatewayResponse
+	13, // 59: chancery.v1.GatewayService.RemoveGateway:output_type -> chancery.v1.RemoveGatewayResponse
+	15, // 60: chancery.v1.GatewayService.PutConnection:output_type -> chancery.v1.PutConnectionResponse
+	17, // 61: chancery.v1.GatewayService.RemoveConnection:output_type -> chancery.v1.RemoveConnectionResponse
+	35, // 62: chancery.v1.GatewayService.PutRoutes:output_type -> chancery.v1.PutRoutesResponse
+	43, // 63: chancery.v1.GatewayService.PutRecording:output_type -> chancery.v1.PutRecordingResponse
+	45, // 64: chancery.v1.GatewayService.PutProviderPolicy:output_type -> chancery.v1.PutProviderPolicyResponse
+	19, // 65: chancery.v1.GatewayService.ListConnections:output_type -> chancery.v1.ListConnectionsResponse
+	33, // 66: chancery.v1.GatewayService.WatchConfiguration:output_type -> chancery.v1.WatchConfigurationResponse
+	31, // 67: chancery.v1.GatewayService.ListRequirements:output_type -> chancery.v1.ListRequirementsResponse
+	24, // 68: chancery.v1.GatewayService.AwaitGateways:output_type -> chancery.v1.AwaitGatewaysResponse
+	22, // 69: chancery.v1.GatewayService.MintAssertion:output_type -> chancery.v1.MintAssertionResponse
+	27, // 70: chancery.v1.GatewayService.AuthorizeStreams:output_type -> chancery.v1.AuthorizeStreamsResponse
+	38, // 71: chancery.v1.GatewayService.ListAccounts:output_type -> chancery.v1.ListAccountsResponse
+	40, // 72: chancery.v1.GatewayService.UpdateAccount:output_type -> chancery.v1.UpdateAccountResponse
+	58, // [58:73] is the sub-list for method output_type
+	43, // [43:58] is the sub-list for method input_type
 	43, // [43:43] is the sub-list for extension type_name
 	43, // [43:43] is the sub-list for extension extendee
 	0,  // [0:43] is the sub-list for field type_name
@@ -3509,15 +3455,15 @@ func file_chancery_v1_gateway_proto_init() {
 	}
 	file_chancery_v1_gateway_proto_msgTypes[12].OneofWrappers = []any{}
 	file_chancery_v1_gateway_proto_msgTypes[17].OneofWrappers = []any{}
-	file_chancery_v1_gateway_proto_msgTypes[28].OneofWrappers = []any{}
-	file_chancery_v1_gateway_proto_msgTypes[43].OneofWrappers = []any{}
+	file_chancery_v1_gateway_proto_msgTypes[27].OneofWrappers = []any{}
+	file_chancery_v1_gateway_proto_msgTypes[42].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_chancery_v1_gateway_proto_rawDesc), len(file_chancery_v1_gateway_proto_rawDesc)),
 			NumEnums:      2,
-			NumMessages:   45,
+			NumMessages:   44,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -27,7 +27,6 @@ const (
 	GatewayService_PutRecording_FullMethodName       = "/chancery.v1.GatewayService/PutRecording"
 	GatewayService_PutProviderPolicy_FullMethodName  = "/chancery.v1.GatewayService/PutProviderPolicy"
 	GatewayService_ListConnections_FullMethodName    = "/chancery.v1.GatewayService/ListConnections"
-	GatewayService_WatchConnections_FullMethodName   = "/chancery.v1.GatewayService/WatchConnections"
 	GatewayService_WatchConfiguration_FullMethodName = "/chancery.v1.GatewayService/WatchConfiguration"
 	GatewayService_ListRequirements_FullMethodName   = "/chancery.v1.GatewayService/ListRequirements"
 	GatewayService_AwaitGateways_FullMethodName      = "/chancery.v1.GatewayService/AwaitGateways"
@@ -43,7 +42,9 @@ const (
 //
 // Manages gateways and connections. A connection describes an outside API and holds its secret,
 // sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
-// that have a grant for the audience `connection:NAME`. Changes need cluster version 13.
+// that have a grant for the audience `connection:NAME`. A gateway says which cluster version it
+// knows with the product `chancery-cluster/VERSION` in its `user-agent` header. If that is below
+// the cluster version, every call is refused with `GATEWAY_TOO_OLD`.
 type GatewayServiceClient interface {
 	// Registers a gateway, or replaces its keys and addresses. Needs the admin role.
 	PutGateway(ctx context.Context, in *PutGatewayRequest, opts ...grpc.CallOption) (*PutGatewayResponse, error)
@@ -55,24 +56,20 @@ type GatewayServiceClient interface {
 	// role.
 	RemoveConnection(ctx context.Context, in *RemoveConnectionRequest, opts ...grpc.CallOption) (*RemoveConnectionResponse, error)
 	// Replaces a connection's route file, and revokes the connection's tokens if the file differs.
-	// Needs the admin role and cluster version 15.
+	// Needs the admin role.
 	PutRoutes(ctx context.Context, in *PutRoutesRequest, opts ...grpc.CallOption) (*PutRoutesResponse, error)
-	// Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16.
+	// Sets what gateways record about a connection's calls. Needs the admin role.
 	PutRecording(ctx context.Context, in *PutRecordingRequest, opts ...grpc.CallOption) (*PutRecordingResponse, error)
-	// Sets whether gateways require grants for what a model provider does for an agent, such as calling
-	// an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
-	// version 18.
+	// Sets whether gateways require grants for what a model provider does for an agent, such as
+	// calling an MCP server. Requiring them revokes the connection's tokens. Needs the admin role.
 	PutProviderPolicy(ctx context.Context, in *PutProviderPolicyRequest, opts ...grpc.CallOption) (*PutProviderPolicyResponse, error)
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(ctx context.Context, in *ListConnectionsRequest, opts ...grpc.CallOption) (*ListConnectionsResponse, error)
-	// **Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
-	// that need a capability.
-	WatchConnections(ctx context.Context, in *WatchConnectionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchConnectionsResponse], error)
-	// Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
-	// and again whenever one changes. Only gateways may call it, and they declare their capabilities.
+	// Streams all connections with their sealed secrets, budgets, prices and accounts: once at the
+	// start, and again whenever one changes. Only gateways may call it.
 	WatchConfiguration(ctx context.Context, in *WatchConfigurationRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchConfigurationResponse], error)
-	// Lists the capabilities that gateways need for each connection.
+	// Lists each connection's route file, recording settings and provider policy.
 	ListRequirements(ctx context.Context, in *ListRequirementsRequest, opts ...grpc.CallOption) (*ListRequirementsResponse, error)
 	// Waits until a change is enforced on every node and at every gateway. Any principal may call it.
 	AwaitGateways(ctx context.Context, in *AwaitGatewaysRequest, opts ...grpc.CallOption) (*AwaitGatewaysResponse, error)
@@ -177,28 +174,9 @@ func (c *gatewayServiceClient) ListConnections(ctx context.Context, in *ListConn
 	return out, nil
 }
 
-func (c *gatewayServiceClient) WatchConnections(ctx context.Context, in *WatchConnectionsRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchConnectionsResponse], error) {
-	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &GatewayService_ServiceDesc.Streams[0], GatewayService_WatchConnections_FullMethodName, cOpts...)
-	if err != nil {
-		return nil, err
-	}
-	x := &grpc.GenericClientStream[WatchConnectionsRequest, WatchConnectionsResponse]{ClientStream: stream}
-	if err := x.ClientStream.SendMsg(in); err != nil {
-		return nil, err
-	}
-	if err := x.ClientStream.CloseSend(); err != nil {
-		return nil, err
-	}
-	return x, nil
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type GatewayService_WatchConnectionsClient = grpc.ServerStreamingClient[WatchConnectionsResponse]
-
 func (c *gatewayServiceClient) WatchConfiguration(ctx context.Context, in *WatchConfigurationRequest, opts ...grpc.CallOption) (grpc.ServerStreamingClient[WatchConfigurationResponse], error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
-	stream, err := c.cc.NewStream(ctx, &GatewayService_ServiceDesc.Streams[1], GatewayService_WatchConfiguration_FullMethodName, cOpts...)
+	stream, err := c.cc.NewStream(ctx, &GatewayService_ServiceDesc.Streams[0], GatewayService_WatchConfiguration_FullMethodName, cOpts...)
 	if err != nil {
 		return nil, err
 	}
@@ -281,7 +259,9 @@ func (c *gatewayServiceClient) UpdateAccount(ctx context.Context, in *UpdateAcco
 //
 // Manages gateways and connections. A connection describes an outside API and holds its secret,
 // sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
-// that have a grant for the audience `connection:NAME`. Changes need cluster version 13.
+// that have a grant for the audience `connection:NAME`. A gateway says which cluster version it
+// knows with the product `chancery-cluster/VERSION` in its `user-agent` header. If that is below
+// the cluster version, every call is refused with `GATEWAY_TOO_OLD`.
 type GatewayServiceServer interface {
 	// Registers a gateway, or replaces its keys and addresses. Needs the admin role.
 	PutGateway(context.Context, *PutGatewayRequest) (*PutGatewayResponse, error)
@@ -293,24 +273,20 @@ type GatewayServiceServer interface {
 	// role.
 	RemoveConnection(context.Context, *RemoveConnectionRequest) (*RemoveConnectionResponse, error)
 	// Replaces a connection's route file, and revokes the connection's tokens if the file differs.
-	// Needs the admin role and cluster version 15.
+	// Needs the admin role.
 	PutRoutes(context.Context, *PutRoutesRequest) (*PutRoutesResponse, error)
-	// Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16.
+	// Sets what gateways record about a connection's calls. Needs the admin role.
 	PutRecording(context.Context, *PutRecordingRequest) (*PutRecordingResponse, error)
-	// Sets whether gateways require grants for what a model provider does for an agent, such as calling
-	// an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
-	// version 18.
+	// Sets whether gateways require grants for what a model provider does for an agent, such as
+	// calling an MCP server. Requiring them revokes the connection's tokens. Needs the admin role.
 	PutProviderPolicy(context.Context, *PutProviderPolicyRequest) (*PutProviderPolicyResponse, error)
 	// Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
 	// agent those that its grants name.
 	ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error)
-	// **Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
-	// that need a capability.
-	WatchConnections(*WatchConnectionsRequest, grpc.ServerStreamingServer[WatchConnectionsResponse]) error
-	// Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
-	// and again whenever one changes. Only gateways may call it, and they declare their capabilities.
+	// Streams all connections with their sealed secrets, budgets, prices and accounts: once at the
+	// start, and again whenever one changes. Only gateways may call it.
 	WatchConfiguration(*WatchConfigurationRequest, grpc.ServerStreamingServer[WatchConfigurationResponse]) error
-	// Lists the capabilities that gateways need for each connection.
+	// Lists each connection's route file, recording settings and provider policy.
 	ListRequirements(context.Context, *ListRequirementsRequest) (*ListRequirementsResponse, error)
 	// Waits until a change is enforced on every node and at every gateway. Any principal may call it.
 	AwaitGateways(context.Context, *AwaitGatewaysRequest) (*AwaitGatewaysResponse, error)
@@ -358,9 +334,6 @@ func (UnimplementedGatewayServiceServer) PutProviderPolicy(context.Context, *Put
 }
 func (UnimplementedGatewayServiceServer) ListConnections(context.Context, *ListConnectionsRequest) (*ListConnectionsResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ListConnections not implemented")
-}
-func (UnimplementedGatewayServiceServer) WatchConnections(*WatchConnectionsRequest, grpc.ServerStreamingServer[WatchConnectionsResponse]) error {
-	return status.Error(codes.Unimplemented, "method WatchConnections not implemented")
 }
 func (UnimplementedGatewayServiceServer) WatchConfiguration(*WatchConfigurationRequest, grpc.ServerStreamingServer[WatchConfigurationResponse]) error {
 	return status.Error(codes.Unimplemented, "method WatchConfiguration not implemented")
@@ -548,17 +521,6 @@ func _GatewayService_ListConnections_Handler(srv interface{}, ctx context.Contex
 	return interceptor(ctx, in, info, handler)
 }
 
-func _GatewayService_WatchConnections_Handler(srv interface{}, stream grpc.ServerStream) error {
-	m := new(WatchConnectionsRequest)
-	if err := stream.RecvMsg(m); err != nil {
-		return err
-	}
-	return srv.(GatewayServiceServer).WatchConnections(m, &grpc.GenericServerStream[WatchConnectionsRequest, WatchConnectionsResponse]{ServerStream: stream})
-}
-
-// This type alias is provided for backwards compatibility with existing code that references the prior non-generic stream type by name.
-type GatewayService_WatchConnectionsServer = grpc.ServerStreamingServer[WatchConnectionsResponse]
-
 func _GatewayService_WatchConfiguration_Handler(srv interface{}, stream grpc.ServerStream) error {
 	m := new(WatchConfigurationRequest)
 	if err := stream.RecvMsg(m); err != nil {
@@ -743,11 +705,6 @@ var GatewayService_ServiceDesc = grpc.ServiceDesc{
 		},
 	},
 	Streams: []grpc.StreamDesc{
-		{
-			StreamName:    "WatchConnections",
-			Handler:       _GatewayService_WatchConnections_Handler,
-			ServerStreams: true,
-		},
 		{
 			StreamName:    "WatchConfiguration",
 			Handler:       _GatewayService_WatchConfiguration_Handler,

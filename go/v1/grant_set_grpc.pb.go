@@ -48,8 +48,8 @@ type GrantSetServiceClient interface {
 	// suspended, a later set with the same name is suspended too, but inherits nothing else. Needs
 	// the registrar role.
 	Remove(ctx context.Context, in *RemoveGrantSetRequest, opts ...grpc.CallOption) (*RemoveGrantSetResponse, error)
-	// Shares a grant set with teams. Operators who are limited to one of the listed owners may then
-	// give the set to that owner's agents. Needs the registrar role and cluster version 10.
+	// Shares a grant set with teams. Operators who are limited to one of the listed owners may then give
+	// the set to that owner's agents. Needs the registrar role.
 	Share(ctx context.Context, in *ShareGrantSetRequest, opts ...grpc.CallOption) (*ShareGrantSetResponse, error)
 }
 
@@ -133,8 +133,8 @@ type GrantSetServiceServer interface {
 	// suspended, a later set with the same name is suspended too, but inherits nothing else. Needs
 	// the registrar role.
 	Remove(context.Context, *RemoveGrantSetRequest) (*RemoveGrantSetResponse, error)
-	// Shares a grant set with teams. Operators who are limited to one of the listed owners may then
-	// give the set to that owner's agents. Needs the registrar role and cluster version 10.
+	// Shares a grant set with teams. Operators who are limited to one of the listed owners may then give
+	// the set to that owner's agents. Needs the registrar role.
 	Share(context.Context, *ShareGrantSetRequest) (*ShareGrantSetResponse, error)
 	mustEmbedUnimplementedGrantSetServiceServer()
 }

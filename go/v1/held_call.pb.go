@@ -258,8 +258,7 @@ type HeldCall struct {
 	StartedBy string `protobuf:"bytes,15,opt,name=started_by,json=startedBy,proto3" json:"started_by,omitempty"`
 	// The HTTP status with which the API answered a claimed call, if its gateway has reported one.
 	ApiStatus *uint32 `protobuf:"varint,16,opt,name=api_status,json=apiStatus,proto3,oneof" json:"api_status,omitempty"`
-	// An earlier attempt at the same call. Set only when a single pending call is read, not in lists,
-	// and only from cluster version 22 on.
+	// An earlier attempt at the same call. Set only when a single pending call is read, not in lists.
 	Earlier *EarlierAttempt `protobuf:"bytes,17,opt,name=earlier,proto3,oneof" json:"earlier,omitempty"`
 	// The tenant that the call is for, if any.
 	Tenant        *string `protobuf:"bytes,18,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
@@ -721,9 +720,8 @@ type HoldCallRequest struct {
 	Summary string `protobuf:"bytes,4,opt,name=summary,proto3" json:"summary,omitempty"`
 	// As in `HeldCall`: at most 1,024 bytes without control characters. It is stored in the audit log.
 	Effect string `protobuf:"bytes,5,opt,name=effect,proto3" json:"effect,omitempty"`
-	// The text of the request, for an approver to read. It has at most 960 KiB, and no control
-	// characters except line feeds. It is never stored on disk. Nodes before 0.11.0 accept only 16
-	// KiB.
+	// The text of the request, for an approver to read. It has at most 960 KiB, and no control characters
+	// except line feeds. It is never stored on disk.
 	Preview string `protobuf:"bytes,6,opt,name=preview,proto3" json:"preview,omitempty"`
 	// Whether a new request supersedes the run's unclaimed ones with the same `scope`.
 	Supersedes bool `protobuf:"varint,7,opt,name=supersedes,proto3" json:"supersedes,omitempty"`
@@ -1019,8 +1017,8 @@ type ClaimHeldCallRequest struct {
 	Holder uint64 `protobuf:"fixed64,2,opt,name=holder,proto3" json:"holder,omitempty"`
 	// Returns the claim instead. Only a holder that has sent nothing, and never will, may do so.
 	Release bool `protobuf:"varint,3,opt,name=release,proto3" json:"release,omitempty"`
-	// If set, reports the HTTP status of the API's response instead of claiming the call. Report a
-	// 4xx status only if the response was complete. Ignored before cluster version 22.
+	// If set, reports the HTTP status of the API's response instead of claiming the call. Report a 4xx
+	// status only if the response was complete.
 	ApiStatus     *uint32 `protobuf:"varint,4,opt,name=api_status,json=apiStatus,proto3,oneof" json:"api_status,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -32,7 +32,7 @@ const (
 //
 // Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
 // of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
-// restore. Needs cluster version 20.
+// restore.
 type HeldCallServiceClient interface {
 	// Lists held calls, oldest first. An operator gets all, and a person those that are made for them.
 	ListHeldCalls(ctx context.Context, in *ListHeldCallsRequest, opts ...grpc.CallOption) (*ListHeldCallsResponse, error)
@@ -114,7 +114,7 @@ func (c *heldCallServiceClient) ClaimHeldCall(ctx context.Context, in *ClaimHeld
 //
 // Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
 // of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
-// restore. Needs cluster version 20.
+// restore.
 type HeldCallServiceServer interface {
 	// Lists held calls, oldest first. An operator gets all, and a person those that are made for them.
 	ListHeldCalls(context.Context, *ListHeldCallsRequest) (*ListHeldCallsResponse, error)

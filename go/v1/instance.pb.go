@@ -39,7 +39,7 @@ type AddEnrolmentRequest struct {
 	// counts as a call, and the default is a week.
 	InstanceLasts *durationpb.Duration `protobuf:"bytes,5,opt,name=instance_lasts,json=instanceLasts,proto3" json:"instance_lasts,omitempty"`
 	// Set if the caller runs the instance interactively. The instance then records the caller, and
-	// removing that operator removes it. Ignored before cluster version 20.
+	// removing that operator removes it.
 	Run *InteractiveRun `protobuf:"bytes,6,opt,name=run,proto3,oneof" json:"run,omitempty"`
 	// Required from a person, and refused from an operator: a recent ID token of that person. Every token
 	// of the instance then names the person as its subject.
@@ -696,10 +696,10 @@ type BeginRunRequest struct {
 	// id next to the key. Retry with the same values until you get a response, so that a lost or late
 	// request is not mistaken for a second run.
 	Number uint64 `protobuf:"fixed64,3,opt,name=number,proto3" json:"number,omitempty"`
-	// Reserves the key for this run. The value is the SHA-256 of a secret that the program keeps only
-	// in memory. The program must then send `chancery-run/SECRET` in the `user-agent` header of every
-	// call. A call that uses the key without the secret shows that the key was copied, and suspends
-	// the instance. If unset, other programs may also use the key. Needs cluster version 5.
+	// Reserves the key for this run. The value is the SHA-256 of a secret that the program keeps only in
+	// memory. The program must then send `chancery-run/SECRET` in the `user-agent` header of every call.
+	// A call that uses the key without the secret shows that the key was copied, and suspends the
+	// instance. If unset, other programs may also use the key.
 	ExclusiveSha256 []byte `protobuf:"bytes,4,opt,name=exclusive_sha256,json=exclusiveSha256,proto3" json:"exclusive_sha256,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

@@ -33,9 +33,9 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
-// that agent. A suspension or revocation of the agent applies to all of its instances, including
-// those that enrol later. Needs cluster version 3.
+// Manages instances. An instance is one process of an agent, with its own key, and mints tokens as that
+// agent. A suspension or revocation of the agent applies to all of its instances, including those that
+// enrol later.
 type InstanceServiceClient interface {
 	// Registers a single-use secret with which one process can enrol. Needs the registrar role, or
 	// a person's login key with `id_token`.
@@ -45,30 +45,28 @@ type InstanceServiceClient interface {
 	// key returns the same instance.
 	Enrol(ctx context.Context, in *EnrolRequest, opts ...grpc.CallOption) (*EnrolResponse, error)
 	// Enrols the caller as an instance, using a token from a trusted identity provider
-	// (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another
-	// key with the same token replaces the first instance. Needs cluster version 4.
+	// (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another key
+	// with the same token replaces the first instance.
 	EnrolByPlatform(ctx context.Context, in *EnrolByPlatformRequest, opts ...grpc.CallOption) (*EnrolResponse, error)
 	// Lists an agent's or a person's instances. Any operator may call it. A person gets their own.
 	List(ctx context.Context, in *ListInstancesRequest, opts ...grpc.CallOption) (*ListInstancesResponse, error)
 	// Removes an instance and revokes its tokens. Registrars and responders may call it. An
 	// instance may remove itself, and a person their own.
 	End(ctx context.Context, in *EndInstanceRequest, opts ...grpc.CallOption) (*EndInstanceResponse, error)
-	// Announces that a restarted program continues as the calling instance, with the key that an
-	// earlier run stored. This detects copied keys. If `former` is not the number of the instance's
-	// last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
-	// version 4.
+	// Announces that a restarted program continues as the calling instance, with the key that an earlier
+	// run stored. This detects copied keys. If `former` is not the number of the instance's last run, the
+	// instance is suspended and the call fails with `KEY_COPIED`.
 	BeginRun(ctx context.Context, in *BeginRunRequest, opts ...grpc.CallOption) (*BeginRunResponse, error)
-	// Extends a run's access by presenting a new ID token for the person that the calling instance
-	// acts for. The instance stops minting once its latest ID token is older than the setting
-	// `person_grace_s`. Needs cluster version 20.
+	// Extends a run's access by presenting a new ID token for the person that the calling instance acts
+	// for. The instance stops minting once its latest ID token is older than the setting
+	// `person_grace_s`.
 	//
-	// From version 22, a person may also call this method with the key of their login. That key can
-	// approve held calls only while the person's latest ID token is no older than `person_grace_s`.
+	// A person may also call this method with the key of their login. That key can approve held calls
+	// only while the person's latest ID token is no older than `person_grace_s`.
 	ConfirmPerson(ctx context.Context, in *ConfirmPersonRequest, opts ...grpc.CallOption) (*ConfirmPersonResponse, error)
-	// Reports that an instance's program can read the caller's private key, and so could approve its
-	// own held calls. If the caller is an operator, they can no longer approve that instance's calls.
-	// If the caller is a person, they can no longer approve any call, whichever login they use. Needs
-	// cluster version 22.
+	// Reports that an instance's program can read the caller's private key, and so could approve its own
+	// held calls. If the caller is an operator, they can no longer approve that instance's calls. If the
+	// caller is a person, they can no longer approve any call, whichever login they use.
 	ExposeKey(ctx context.Context, in *ExposeKeyRequest, opts ...grpc.CallOption) (*ExposeKeyResponse, error)
 }
 
@@ -164,9 +162,9 @@ func (c *instanceServiceClient) ExposeKey(ctx context.Context, in *ExposeKeyRequ
 // All implementations must embed UnimplementedInstanceServiceServer
 // for forward compatibility.
 //
-// Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
-// that agent. A suspension or revocation of the agent applies to all of its instances, including
-// those that enrol later. Needs cluster version 3.
+// Manages instances. An instance is one process of an agent, with its own key, and mints tokens as that
+// agent. A suspension or revocation of the agent applies to all of its instances, including those that
+// enrol later.
 type InstanceServiceServer interface {
 	// Registers a single-use secret with which one process can enrol. Needs the registrar role, or
 	// a person's login key with `id_token`.
@@ -176,30 +174,28 @@ type InstanceServiceServer interface {
 	// key returns the same instance.
 	Enrol(context.Context, *EnrolRequest) (*EnrolResponse, error)
 	// Enrols the caller as an instance, using a token from a trusted identity provider
-	// (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another
-	// key with the same token replaces the first instance. Needs cluster version 4.
+	// (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another key
+	// with the same token replaces the first instance.
 	EnrolByPlatform(context.Context, *EnrolByPlatformRequest) (*EnrolResponse, error)
 	// Lists an agent's or a person's instances. Any operator may call it. A person gets their own.
 	List(context.Context, *ListInstancesRequest) (*ListInstancesResponse, error)
 	// Removes an instance and revokes its tokens. Registrars and responders may call it. An
 	// instance may remove itself, and a person their own.
 	End(context.Context, *EndInstanceRequest) (*EndInstanceResponse, error)
-	// Announces that a restarted program continues as the calling instance, with the key that an
-	// earlier run stored. This detects copied keys. If `former` is not the number of the instance's
-	// last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
-	// version 4.
+	// Announces that a restarted program continues as the calling instance, with the key that an earlier
+	// run stored. This detects copied keys. If `former` is not the number of the instance's last run, the
+	// instance is suspended and the call fails with `KEY_COPIED`.
 	BeginRun(context.Context, *BeginRunRequest) (*BeginRunResponse, error)
-	// Extends a run's access by presenting a new ID token for the person that the calling instance
-	// acts for. The instance stops minting once its latest ID token is older than the setting
-	// `person_grace_s`. Needs cluster version 20.
+	// Extends a run's access by presenting a new ID token for the person that the calling instance acts
+	// for. The instance stops minting once its latest ID token is older than the setting
+	// `person_grace_s`.
 	//
-	// From version 22, a person may also call this method with the key of their login. That key can
-	// approve held calls only while the person's latest ID token is no older than `person_grace_s`.
+	// A person may also call this method with the key of their login. That key can approve held calls
+	// only while the person's latest ID token is no older than `person_grace_s`.
 	ConfirmPerson(context.Context, *ConfirmPersonRequest) (*ConfirmPersonResponse, error)
-	// Reports that an instance's program can read the caller's private key, and so could approve its
-	// own held calls. If the caller is an operator, they can no longer approve that instance's calls.
-	// If the caller is a person, they can no longer approve any call, whichever login they use. Needs
-	// cluster version 22.
+	// Reports that an instance's program can read the caller's private key, and so could approve its own
+	// held calls. If the caller is an operator, they can no longer approve that instance's calls. If the
+	// caller is a person, they can no longer approve any call, whichever login they use.
 	ExposeKey(context.Context, *ExposeKeyRequest) (*ExposeKeyResponse, error)
 	mustEmbedUnimplementedInstanceServiceServer()
 }

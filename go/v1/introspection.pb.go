@@ -79,8 +79,8 @@ func (IntrospectedCalls) EnumDescriptor() ([]byte, []int) {
 	return file_chancery_v1_introspection_proto_rawDescGZIP(), []int{0}
 }
 
-// What nodes enforce when a service introspects a token (RFC 7662). In a request, a field that is
-// unset keeps its value. Needs cluster version 24.
+// What nodes enforce when a service introspects a token (RFC 7662). In a request, a field that is unset
+// keeps its value.
 type IntrospectionSettings struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The token restrictions that the service enforces itself. If unset, the result for a bound or

@@ -50,12 +50,12 @@ type Platform struct {
 	ReviewUrl string `protobuf:"bytes,7,opt,name=review_url,json=reviewUrl,proto3" json:"review_url,omitempty"`
 	// 1 to 64 rules. The first rule that a token matches applies.
 	Rules []*PlatformRule `protobuf:"bytes,8,rep,name=rules,proto3" json:"rules,omitempty"`
-	// The name of the tenant that this provider's people belong to. It may contain placeholders:
-	// `{org}` is replaced by the value of the claim `org`. Empty means no tenant. In a `Put`, unset
-	// keeps the current value. Needs cluster version 25.
+	// The name of the tenant that this provider's people belong to. It may contain placeholders: `{org}`
+	// is replaced by the value of the claim `org`. Empty means no tenant. In a `Put`, unset keeps the
+	// current value.
 	Tenant *string `protobuf:"bytes,9,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
 	// The claim that identifies a person's account permanently. Empty means `sub`, or `uid` in Okta's
-	// access tokens. In a `Put`, unset keeps the current value. Needs cluster version 25.
+	// access tokens. In a `Put`, unset keeps the current value.
 	AccountClaim  *string `protobuf:"bytes,10,opt,name=account_claim,json=accountClaim,proto3,oneof" json:"account_claim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -206,14 +206,13 @@ type PlatformRule struct {
 	// The idle timeout: an instance expires this long after it last called a node. The range is 5
 	// minutes to 90 days, and the default is 45 minutes.
 	InstanceLasts *durationpb.Duration `protobuf:"bytes,4,opt,name=instance_lasts,json=instanceLasts,proto3" json:"instance_lasts,omitempty"`
-	// Set if the tokens identify people on whose behalf agents act. `agent` is then the pattern for
-	// the people's names. Agents can exchange these tokens (`TokenService.Exchange`). From cluster
-	// version 20, the people can also log in and run the listed agents. In a name, a character that is
-	// not allowed in a SPIFFE ID is escaped as `_` and two digits. Needs cluster version 5.
+	// Set if the tokens identify people on whose behalf agents act. `agent` is then the pattern for the
+	// people's names. Agents can exchange these tokens (`TokenService.Exchange`). The people can also log
+	// in and run the listed agents. In a name, a character that is not allowed in a SPIFFE ID is escaped
+	// as `_` and two digits.
 	People *People `protobuf:"bytes,5,opt,name=people,proto3" json:"people,omitempty"`
-	// Set if the tokens identify people who sign in as operators through SSO
-	// (`PrincipalService.SignIn`). It must then be set in all of the provider's rules. Needs cluster
-	// version 10.
+	// Set if the tokens identify people who sign in as operators through SSO (`PrincipalService.SignIn`).
+	// It must then be set in all of the provider's rules.
 	//
 	// `agent` is then the operator's name, such as `{email}`. `instance_lasts` is the session length:
 	// 10 hours by default, and at most 12. All rules that a token matches are combined. A claim with

@@ -29,9 +29,9 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
-// or any other OIDC issuer. A process presents a provider's token to
-// `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.
+// Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions or
+// any other OIDC issuer. A process presents a provider's token to `InstanceService.EnrolByPlatform` to
+// enrol as an instance of an agent.
 type PlatformServiceClient interface {
 	// Adds an identity provider, or replaces its whole configuration. Instances that have already
 	// enrolled remain. Refused with `ASKED_BEFORE` if a request that was sent later has already
@@ -40,15 +40,14 @@ type PlatformServiceClient interface {
 	Put(ctx context.Context, in *PutPlatformRequest, opts ...grpc.CallOption) (*PutPlatformResponse, error)
 	// Lists the identity providers. Any operator may call it.
 	List(ctx context.Context, in *ListPlatformsRequest, opts ...grpc.CallOption) (*ListPlatformsResponse, error)
-	// Removes an identity provider, so that its tokens can no longer enrol instances. Instances that
-	// have already enrolled remain. From cluster version 12 on, tokens minted under the grant sets in
-	// its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
-	// rules set `operators`.
+	// Removes an identity provider, so that its tokens can no longer enrol instances. Instances that have
+	// already enrolled remain. Tokens minted under the grant sets in its `People` rules are revoked.
+	// Needs the registrar role, or the admin role if the provider's rules set `operators`.
 	Remove(ctx context.Context, in *RemovePlatformRequest, opts ...grpc.CallOption) (*RemovePlatformResponse, error)
 	// Frees people's names, so that other accounts can get them. An account at the identity provider
-	// keeps the first Chancery name that a rule gave it, and that name is reserved until it is
-	// released. The next account to get the name inherits its budgets and records. A suspended
-	// person's name is not released. Needs the admin role and cluster version 22.
+	// keeps the first Chancery name that a rule gave it, and that name is reserved until it is released.
+	// The next account to get the name inherits its budgets and records. A suspended person's name is not
+	// released. Needs the admin role.
 	ReleaseNames(ctx context.Context, in *ReleaseNamesRequest, opts ...grpc.CallOption) (*ReleaseNamesResponse, error)
 }
 
@@ -104,9 +103,9 @@ func (c *platformServiceClient) ReleaseNames(ctx context.Context, in *ReleaseNam
 // All implementations must embed UnimplementedPlatformServiceServer
 // for forward compatibility.
 //
-// Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
-// or any other OIDC issuer. A process presents a provider's token to
-// `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.
+// Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions or
+// any other OIDC issuer. A process presents a provider's token to `InstanceService.EnrolByPlatform` to
+// enrol as an instance of an agent.
 type PlatformServiceServer interface {
 	// Adds an identity provider, or replaces its whole configuration. Instances that have already
 	// enrolled remain. Refused with `ASKED_BEFORE` if a request that was sent later has already
@@ -115,15 +114,14 @@ type PlatformServiceServer interface {
 	Put(context.Context, *PutPlatformRequest) (*PutPlatformResponse, error)
 	// Lists the identity providers. Any operator may call it.
 	List(context.Context, *ListPlatformsRequest) (*ListPlatformsResponse, error)
-	// Removes an identity provider, so that its tokens can no longer enrol instances. Instances that
-	// have already enrolled remain. From cluster version 12 on, tokens minted under the grant sets in
-	// its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
-	// rules set `operators`.
+	// Removes an identity provider, so that its tokens can no longer enrol instances. Instances that have
+	// already enrolled remain. Tokens minted under the grant sets in its `People` rules are revoked.
+	// Needs the registrar role, or the admin role if the provider's rules set `operators`.
 	Remove(context.Context, *RemovePlatformRequest) (*RemovePlatformResponse, error)
 	// Frees people's names, so that other accounts can get them. An account at the identity provider
-	// keeps the first Chancery name that a rule gave it, and that name is reserved until it is
-	// released. The next account to get the name inherits its budgets and records. A suspended
-	// person's name is not released. Needs the admin role and cluster version 22.
+	// keeps the first Chancery name that a rule gave it, and that name is reserved until it is released.
+	// The next account to get the name inherits its budgets and records. A suspended person's name is not
+	// released. Needs the admin role.
 	ReleaseNames(context.Context, *ReleaseNamesRequest) (*ReleaseNamesResponse, error)
 	mustEmbedUnimplementedPlatformServiceServer()
 }

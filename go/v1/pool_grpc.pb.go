@@ -30,8 +30,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Manages replica pools: read replicas that join with a shared secret, and leave without an
-// operator. Needs cluster version 26.
+// Manages replica pools: read replicas that join with a shared secret, and leave without an operator.
 type PoolServiceClient interface {
 	// Creates or changes a pool. Replicas whose address or secret is no longer valid must leave.
 	// Needs the admin role.
@@ -109,8 +108,7 @@ func (c *poolServiceClient) GetReplica(ctx context.Context, in *GetReplicaReques
 // All implementations must embed UnimplementedPoolServiceServer
 // for forward compatibility.
 //
-// Manages replica pools: read replicas that join with a shared secret, and leave without an
-// operator. Needs cluster version 26.
+// Manages replica pools: read replicas that join with a shared secret, and leave without an operator.
 type PoolServiceServer interface {
 	// Creates or changes a pool. Replicas whose address or secret is no longer valid must leave.
 	// Needs the admin role.

@@ -143,7 +143,7 @@ type PriceList struct {
 	Models []*ModelPrice `protobuf:"bytes,2,rep,name=models,proto3" json:"models,omitempty"`
 	// The revision of the last change, or 0 if the connection has no prices.
 	Revision uint64 `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
-	// When the imported prices were current, in seconds since the Unix epoch. Needs cluster version 19.
+	// When the imported prices were current, in seconds since the Unix epoch.
 	AsOf          *uint64 `protobuf:"varint,4,opt,name=as_of,json=asOf,proto3,oneof" json:"as_of,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -221,10 +221,9 @@ type ModelPrice struct {
 	// Whether an operator set any of it by hand. An import keeps the `manual` items of its rates, or the
 	// whole entry if they have no details.
 	IsManual bool `protobuf:"varint,4,opt,name=is_manual,json=isManual,proto3" json:"is_manual,omitempty"`
-	// The most output tokens of one response. The default is 128,000. Needs cluster version 19.
+	// The most output tokens of one response. The default is 128,000.
 	MaxOutput *uint64 `protobuf:"varint,5,opt,name=max_output,json=maxOutput,proto3,oneof" json:"max_output,omitempty"`
 	// The most tokens that the model generates in a second while it sends none. The default is 200.
-	// Needs cluster version 19.
 	TokensPerSecond *uint64 `protobuf:"varint,6,opt,name=tokens_per_second,json=tokensPerSecond,proto3,oneof" json:"tokens_per_second,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
@@ -333,7 +332,7 @@ type PriceRate struct {
 	WebSearch uint64 `protobuf:"varint,13,opt,name=web_search,json=webSearch,proto3" json:"web_search,omitempty"`
 	// Requests.
 	Request uint64 `protobuf:"varint,14,opt,name=request,proto3" json:"request,omitempty"`
-	// Further prices, and where each price comes from. Needs cluster version 19.
+	// Further prices, and where each price comes from.
 	Details       *PriceDetails `protobuf:"bytes,15,opt,name=details,proto3" json:"details,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -758,7 +757,7 @@ type GetPricesResponse struct {
 	ConsistencyToken string `protobuf:"bytes,1,opt,name=consistency_token,json=consistencyToken,proto3" json:"consistency_token,omitempty"`
 	// The prices. The list has no models if none are set.
 	Prices *PriceList `protobuf:"bytes,2,opt,name=prices,proto3" json:"prices,omitempty"`
-	// Whether the cluster stores the fields that need cluster version 19.
+	// Always true.
 	SupportsDetails *bool `protobuf:"varint,3,opt,name=supports_details,json=supportsDetails,proto3,oneof" json:"supports_details,omitempty"`
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache

@@ -27,7 +27,7 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Manages the prices by which gateways charge money budgets. Changes need cluster version 15.
+// Manages the prices by which gateways charge money budgets.
 type PriceServiceClient interface {
 	// Replaces the prices of a connection. Lowering, adding or removing a price may need approval.
 	PutPrices(ctx context.Context, in *PutPricesRequest, opts ...grpc.CallOption) (*PutPricesResponse, error)
@@ -67,7 +67,7 @@ func (c *priceServiceClient) GetPrices(ctx context.Context, in *GetPricesRequest
 // All implementations must embed UnimplementedPriceServiceServer
 // for forward compatibility.
 //
-// Manages the prices by which gateways charge money budgets. Changes need cluster version 15.
+// Manages the prices by which gateways charge money budgets.
 type PriceServiceServer interface {
 	// Replaces the prices of a connection. Lowering, adding or removing a price may need approval.
 	PutPrices(context.Context, *PutPricesRequest) (*PutPricesResponse, error)

@@ -475,8 +475,8 @@ type AddOperatorRequest struct {
 	PublicKeys [][]byte `protobuf:"bytes,4,rep,name=public_keys,json=publicKeys,proto3" json:"public_keys,omitempty"`
 	// When the registration expires, in seconds since the Unix epoch. 0 means never.
 	ExpiresAt uint64 `protobuf:"varint,5,opt,name=expires_at,json=expiresAt,proto3" json:"expires_at,omitempty"`
-	// Limits the operator to the agents of these owners, at most 64. If empty, the operator manages
-	// all agents. Needs cluster version 10.
+	// Limits the operator to the agents of these owners, at most 64. If empty, the operator manages all
+	// agents.
 	Owners        []string `protobuf:"bytes,6,rep,name=owners,proto3" json:"owners,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -748,8 +748,7 @@ type UpdateOperatorRequest struct {
 	// Allows the change even if it leaves no responder, or only responders with an expiry date. Only
 	// responders can suspend agents.
 	LeaveNoResponder bool `protobuf:"varint,7,opt,name=leave_no_responder,json=leaveNoResponder,proto3" json:"leave_no_responder,omitempty"`
-	// The new owners that the operator is limited to. If unset, the limit is unchanged. Needs cluster
-	// version 10.
+	// The new owners that the operator is limited to. If unset, the limit is unchanged.
 	Owners        *OwnerLimit `protobuf:"bytes,8,opt,name=owners,proto3" json:"owners,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1359,7 +1358,6 @@ type AddOwnerRequest struct {
 	// Free text for operators, at most 256 bytes.
 	Description string `protobuf:"bytes,3,opt,name=description,proto3" json:"description,omitempty"`
 	// Makes the owner a tenant, which tokens name in the claim `tenant`. This cannot be changed later.
-	// Needs cluster version 25.
 	Tenant        *bool `protobuf:"varint,4,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1810,7 +1808,7 @@ type ListSignInsResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The identity providers at which operators can sign in.
 	Places []*SignInPlace `protobuf:"bytes,1,rep,name=places,proto3" json:"places,omitempty"`
-	// The identity providers at which people can log in (`LogIn`). Empty before cluster version 20.
+	// The identity providers at which people can log in (`LogIn`).
 	People        []*SignInPlace `protobuf:"bytes,2,rep,name=people,proto3" json:"people,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

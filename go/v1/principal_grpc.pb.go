@@ -70,15 +70,15 @@ type PrincipalServiceClient interface {
 	WhoAmI(ctx context.Context, in *WhoAmIRequest, opts ...grpc.CallOption) (*WhoAmIResponse, error)
 	// Lists the identity providers at which operators can sign in. Needs no authentication.
 	ListSignIns(ctx context.Context, in *ListSignInsRequest, opts ...grpc.CallOption) (*ListSignInsResponse, error)
-	// Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from
-	// an identity provider whose rules set `operators`, and presents a new key in the TLS handshake.
-	// Signing in again replaces the key of the previous session. Needs cluster version 10.
+	// Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from an
+	// identity provider whose rules set `operators`, and presents a new key in the TLS handshake. Signing
+	// in again replaces the key of the previous session.
 	SignIn(ctx context.Context, in *SignInRequest, opts ...grpc.CallOption) (*SignInResponse, error)
 	// Ends the calling operator's SSO session.
 	SignOut(ctx context.Context, in *SignOutRequest, opts ...grpc.CallOption) (*SignOutResponse, error)
 	// Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
-	// list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
-	// up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+	// list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has up
+	// to 8 keys, and a further one replaces the oldest.
 	LogIn(ctx context.Context, in *LogInRequest, opts ...grpc.CallOption) (*LogInResponse, error)
 }
 
@@ -256,15 +256,15 @@ type PrincipalServiceServer interface {
 	WhoAmI(context.Context, *WhoAmIRequest) (*WhoAmIResponse, error)
 	// Lists the identity providers at which operators can sign in. Needs no authentication.
 	ListSignIns(context.Context, *ListSignInsRequest) (*ListSignInsResponse, error)
-	// Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from
-	// an identity provider whose rules set `operators`, and presents a new key in the TLS handshake.
-	// Signing in again replaces the key of the previous session. Needs cluster version 10.
+	// Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from an
+	// identity provider whose rules set `operators`, and presents a new key in the TLS handshake. Signing
+	// in again replaces the key of the previous session.
 	SignIn(context.Context, *SignInRequest) (*SignInResponse, error)
 	// Ends the calling operator's SSO session.
 	SignOut(context.Context, *SignOutRequest) (*SignOutResponse, error)
 	// Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
-	// list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
-	// up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+	// list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has up
+	// to 8 keys, and a further one replaces the oldest.
 	LogIn(context.Context, *LogInRequest) (*LogInResponse, error)
 	mustEmbedUnimplementedPrincipalServiceServer()
 }

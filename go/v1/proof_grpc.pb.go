@@ -27,9 +27,9 @@ const (
 //
 // For semantics around ctx use and closing/ending streaming RPCs, please refer to https://pkg.go.dev/google.golang.org/grpc/?tab=doc#ClientConn.NewStream.
 //
-// Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
-// node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
-// transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.
+// Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each node
+// publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
+// transparency log is a Merkle tree over the heads of all nodes.
 type ProofServiceClient interface {
 	// Returns a checkpoint of the transparency log, signed by the responding node. A node signs only
 	// its own copy of the log, so call each node to collect their signatures. Needs the auditor role.
@@ -71,9 +71,9 @@ func (c *proofServiceClient) ProveMint(ctx context.Context, in *ProveMintRequest
 // All implementations must embed UnimplementedProofServiceServer
 // for forward compatibility.
 //
-// Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
-// node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
-// transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.
+// Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each node
+// publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
+// transparency log is a Merkle tree over the heads of all nodes.
 type ProofServiceServer interface {
 	// Returns a checkpoint of the transparency log, signed by the responding node. A node signs only
 	// its own copy of the log, so call each node to collect their signatures. Needs the auditor role.

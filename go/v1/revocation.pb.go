@@ -1454,7 +1454,7 @@ type PolicyRevisions struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The throttles of `CallService.WatchCallPolicy`.
 	Throttles uint64 `protobuf:"varint,1,opt,name=throttles,proto3" json:"throttles,omitempty"`
-	// The connections and budgets of `GatewayService.WatchConnections`.
+	// The connections and budgets of `GatewayService.WatchConfiguration`.
 	Connections   uint64 `protobuf:"varint,2,opt,name=connections,proto3" json:"connections,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -2184,8 +2184,8 @@ type IssuerOpened struct {
 	OpenedAt uint64 `protobuf:"varint,4,opt,name=opened_at,json=openedAt,proto3" json:"opened_at,omitempty"`
 	// The public key for EdDSA, 32 bytes (RFC 8032).
 	Ed25519 []byte `protobuf:"bytes,5,opt,name=ed25519,proto3" json:"ed25519,omitempty"`
-	// The public key for ES256, as an uncompressed point of 65 bytes (SEC 1 §2.3.3). Empty for
-	// signing keys that were created before cluster version 4.
+	// The public key for ES256, as an uncompressed point of 65 bytes (SEC 1 §2.3.3). Empty if the signing
+	// key has none.
 	P256          []byte `protobuf:"bytes,6,opt,name=p256,proto3" json:"p256,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

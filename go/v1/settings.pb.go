@@ -424,27 +424,22 @@ type SettingsChange struct {
 	// How a node handles a mint that it cannot write to its issuance log.
 	RecordsWhenBehind *RecordsWhenBehind `protobuf:"varint,16,opt,name=records_when_behind,json=recordsWhenBehind,proto3,enum=chancery.v1.RecordsWhenBehind,oneof" json:"records_when_behind,omitempty"`
 	// Whether nodes automatically throttle an agent to its usual rate when its rate raises an alert.
-	// Needs cluster version 9.
 	SlowOnAlert *bool `protobuf:"varint,17,opt,name=slow_on_alert,json=slowOnAlert,proto3,oneof" json:"slow_on_alert,omitempty"`
-	// Turns two-person approval on or off. Enabling it needs cluster version 10 and three admins with
-	// no expiry date.
+	// Turns two-person approval on or off. Enabling it needs three admins with no expiry date.
 	SecondPerson *bool `protobuf:"varint,18,opt,name=second_person,json=secondPerson,proto3,oneof" json:"second_person,omitempty"`
-	// The complete new list of sensitive audience patterns, at most 64. Needs cluster version 10.
+	// The complete new list of sensitive audience patterns, at most 64.
 	Sensitive *AudiencePatterns `protobuf:"bytes,19,opt,name=sensitive,proto3" json:"sensitive,omitempty"`
-	// Nodes suspend an agent that has minted no token for this many days. 0 disables this. Needs
-	// cluster version 10.
+	// Nodes suspend an agent that has minted no token for this many days. 0 disables this.
 	HoldIdleDays *uint64 `protobuf:"varint,20,opt,name=hold_idle_days,json=holdIdleDays,proto3,oneof" json:"hold_idle_days,omitempty"`
-	// How long after a person's last ID token was issued their runs stop: 10 to 86,400 seconds. Needs
-	// cluster version 20.
+	// How long after a person's last ID token was issued their runs stop: 10 to 86,400 seconds.
 	PersonGraceS *uint64 `protobuf:"varint,21,opt,name=person_grace_s,json=personGraceS,proto3,oneof" json:"person_grace_s,omitempty"`
-	// Whether people and operators may approve the calls of their own runs that are not isolated. Needs
-	// cluster version 20.
+	// Whether people and operators may approve the calls of their own runs that are not isolated.
 	UnisolatedSelfApproval *bool `protobuf:"varint,22,opt,name=unisolated_self_approval,json=unisolatedSelfApproval,proto3,oneof" json:"unisolated_self_approval,omitempty"`
-	// The maximum age of a person's last login, in seconds. After that, their ID tokens are refused
-	// until they log in again. At least 10, or 0 to disable the limit. Needs cluster version 22.
+	// The maximum age of a person's last login, in seconds. After that, their ID tokens are refused until
+	// they log in again. At least 10, or 0 to disable the limit.
 	PersonLoginS *uint64 `protobuf:"varint,23,opt,name=person_login_s,json=personLoginS,proto3,oneof" json:"person_login_s,omitempty"`
-	// Replaces the list of DNS names and IP addresses that every node's server certificate needs. It
-	// has at most 32 entries. Needs cluster version 23.
+	// Replaces the list of DNS names and IP addresses that every node's server certificate needs. It has
+	// at most 32 entries.
 	ServerNames   *ServerNames `protobuf:"bytes,24,opt,name=server_names,json=serverNames,proto3" json:"server_names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -153,13 +153,13 @@ func (x *ToolCalls) GetArguments() []*ArgumentLimit {
 // The allowed values of one argument of a tool call.
 type ArgumentLimit struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
-	// The argument's name. From cluster version 20, the name U+001D followed by `approval`, with
-	// `minimum` 1 and `maximum` 0, means that a person must approve each call. Every rule of the grant
-	// must then have it, and the audience must be a connection.
+	// The argument's name. The name U+001D followed by `approval`, with `minimum` 1 and `maximum` 0,
+	// means that a person must approve each call. Every rule of the grant must then have it, and the
+	// audience must be a connection.
 	Name string `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// The allowed values. A number or boolean is compared by its JSON representation.
-	// From cluster version 15, an entry that begins with U+001F is a pattern such as `agent/*`, and the
-	// entry U+001E allows a call to omit the argument. Other control characters are refused.
+	// The allowed values. A number or boolean is compared by its JSON representation. An entry that
+	// begins with U+001F is a pattern such as `agent/*`, and the entry U+001E allows a call to omit the
+	// argument. Other control characters are refused.
 	OneOf []string `protobuf:"bytes,2,rep,name=one_of,json=oneOf,proto3" json:"one_of,omitempty"`
 	// The lowest allowed number. Applies only if `one_of` is empty.
 	Minimum uint64 `protobuf:"varint,3,opt,name=minimum,proto3" json:"minimum,omitempty"`
@@ -328,18 +328,15 @@ type MintRequest struct {
 	DpopProof string `protobuf:"bytes,9,opt,name=dpop_proof,json=dpopProof,proto3" json:"dpop_proof,omitempty"`
 	// Requests a transaction token, which is valid only for this request and for at most a minute.
 	Transaction *Transaction `protobuf:"bytes,10,opt,name=transaction,proto3" json:"transaction,omitempty"`
-	// Use this instead of `audience` if `may_act`, `tool_calls`, `dpop_proof`, `transaction` or
-	// `svid` is set. An older node that ignores those fields then refuses the request, instead of
-	// minting a less restricted token.
+	// Use this instead of `audience` if `may_act`, `tool_calls`, `dpop_proof`, `transaction` or `svid` is
+	// set.
 	LimitedAudience string `protobuf:"bytes,11,opt,name=limited_audience,json=limitedAudience,proto3" json:"limited_audience,omitempty"`
 	// Requests a JWT-SVID, with which the agent authenticates to SPIFFE-aware services. A JWT-SVID is
 	// signed with ES256, has no scopes and is not an access token. Put its audience in
 	// `limited_audience`.
 	Svid bool `protobuf:"varint,12,opt,name=svid,proto3" json:"svid,omitempty"`
 	// The tenant that the token is for. Only an agent with `Limits.any_tenant` can choose it. Other
-	// agents' tokens get the agent's own tenant, and an exchanged token gets the subject token's
-	// tenant. Nodes of release 0.11.0 or earlier ignore this field, so check the returned token's
-	// `tenant` claim.
+	// agents' tokens get the agent's own tenant, and an exchanged token gets the subject token's tenant.
 	Tenant        *string `protobuf:"bytes,13,opt,name=tenant,proto3,oneof" json:"tenant,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -741,7 +738,10 @@ type Refusal struct {
 	Remedy string `protobuf:"bytes,4,opt,name=remedy,proto3" json:"remedy,omitempty"`
 	// How long to wait before retrying. Set only if a retry can help. A unary call returns it in
 	// `google.rpc.RetryInfo`.
-	RetryAfter    *durationpb.Duration `protobuf:"bytes,5,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	RetryAfter *durationpb.Duration `protobuf:"bytes,5,opt,name=retry_after,json=retryAfter,proto3" json:"retry_after,omitempty"`
+	// A second reason code, such as `TOKEN_REVOKED`, if `reason` has several possible causes. A unary
+	// call returns it in `google.rpc.ErrorInfo.metadata`, with the key `cause`.
+	Cause         string `protobuf:"bytes,6,opt,name=cause,proto3" json:"cause,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -809,6 +809,13 @@ func (x *Refusal) GetRetryAfter() *durationpb.Duration {
 		return x.RetryAfter
 	}
 	return nil
+}
+
+func (x *Refusal) GetCause() string {
+	if x != nil {
+		return x.Cause
+	}
+	return ""
 }
 
 // The request of `TokenService.Exchange`.
@@ -1609,14 +1616,15 @@ const file_chancery_v1_token_proto_rawDesc = "" +
 	"\arefusal\x18\x03 \x01(\v2\x14.chancery.v1.RefusalH\x00R\arefusal\x12,\n" +
 	"\x0fmembers_version\x18\x04 \x01(\x06H\x01R\x0emembersVersion\x88\x01\x01B\t\n" +
 	"\aoutcomeB\x12\n" +
-	"\x10_members_version\"\xa3\x01\n" +
+	"\x10_members_version\"\xb9\x01\n" +
 	"\aRefusal\x12\x12\n" +
 	"\x04code\x18\x01 \x01(\x05R\x04code\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x18\n" +
 	"\amessage\x18\x03 \x01(\tR\amessage\x12\x16\n" +
 	"\x06remedy\x18\x04 \x01(\tR\x06remedy\x12:\n" +
 	"\vretry_after\x18\x05 \x01(\v2\x19.google.protobuf.DurationR\n" +
-	"retryAfter\"\x8f\x01\n" +
+	"retryAfter\x12\x14\n" +
+	"\x05cause\x18\x06 \x01(\tR\x05cause\"\x8f\x01\n" +
 	"\x0fExchangeRequest\x12#\n" +
 	"\rsubject_token\x18\x01 \x01(\tR\fsubjectToken\x122\n" +
 	"\arequest\x18\x02 \x01(\v2\x18.chancery.v1.MintRequestR\arequest\x12#\n" +

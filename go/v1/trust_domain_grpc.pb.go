@@ -31,7 +31,6 @@ const (
 //
 // Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
 // workloads from those domains. Federation does not make those workloads agents of this cluster.
-// Needs cluster version 8.
 type TrustDomainServiceClient interface {
 	// Adds a federated trust domain, or replaces its configuration. Its last trust bundle remains in
 	// use until a new one is available. Refused with `ASKED_BEFORE` if a request that was sent later
@@ -101,7 +100,6 @@ func (c *trustDomainServiceClient) Bundles(ctx context.Context, in *BundlesReque
 //
 // Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
 // workloads from those domains. Federation does not make those workloads agents of this cluster.
-// Needs cluster version 8.
 type TrustDomainServiceServer interface {
 	// Adds a federated trust domain, or replaces its configuration. Its last trust bundle remains in
 	// use until a new one is available. Refused with `ASKED_BEFORE` if a request that was sent later

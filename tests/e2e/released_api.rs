@@ -77,6 +77,24 @@ impl Api {
     }
 }
 
+/// The beginnings of the names that this release deletes on purpose. The changelog has the upgrade steps.
+const DELETED: [&str; 10] = [
+    "chancery.peer.v1.ExchangeSealingKeys",
+    "chancery.peer.v1.PeerService/ExchangeSealingKeys",
+    "chancery.peer.v1.SealingKey",
+    "chancery.v1.ConnectionRequirements#2",
+    "chancery.v1.GatewayService/WatchConnections",
+    "chancery.v1.WatchConnectionsRequest",
+    "FORWARDING_UNSUPPORTED",
+    "JUST_STARTED",
+    "NO_KEY_FOR_ALGORITHM",
+    "chancery_sealing_key_keepers",
+];
+
+fn is_deleted(name: &str) -> bool {
+    DELETED.iter().any(|deleted| name.starts_with(deleted))
+}
+
 #[test]
 fn every_released_protobuf_field_and_method_still_exists() {
     let now = Api::default()
@@ -85,9 +103,12 @@ fn every_released_protobuf_field_and_method_still_exists() {
     let released =
         Api::default().read(&fs::read(released::file(released::LATEST, "api.binpb")).unwrap());
     assert!(released.0.len() > 400, "{}", released.0.len());
-    for (name, shape) in &released.0 {
-        assert_eq!(now.0.get(name), Some(shape), "{name}");
-    }
+    let changed = released
+        .0
+        .iter()
+        .filter(|(name, shape)| now.0.get(*name) != Some(shape));
+    let changed = Vec::from_iter(changed.filter(|(name, _)| !is_deleted(name)));
+    assert!(changed.is_empty(), "{changed:#?}");
 }
 
 /// `cli.txt` has a line for each command, like `node add: --admission --ca <ARGUMENT>`.
@@ -135,6 +156,6 @@ fn every_reason_metric_and_path_still_exists() {
         .unwrap()
         .lines()
     {
-        assert!(quoted.contains(word), "{word}");
+        assert!(quoted.contains(word) || is_deleted(word), "{word}");
     }
 }

@@ -77,8 +77,6 @@ pub const CHECK_ONLY: &str = "CHECK_ONLY";
 pub const EVERYTHING_SUSPENDED: &str = "EVERYTHING_SUSPENDED";
 /// An expiry lies in the past.
 pub const EXPIRY_PAST: &str = "EXPIRY_PAST";
-/// The request cannot be forwarded to a member that runs an older release.
-pub const FORWARDING_UNSUPPORTED: &str = "FORWARDING_UNSUPPORTED";
 /// A grant set of the agent is suspended.
 pub const GRANT_SET_SUSPENDED: &str = "GRANT_SET_SUSPENDED";
 /// No grant set has this name.

@@ -150,8 +150,8 @@ Global___KeepPublicKeyResponse: _TypeAlias = KeepPublicKeyResponse  # noqa: Y015
 class Grant(_message.Message):
     """Defines which tokens an agent may mint: an audience, scopes and a maximum lifetime.
 
-    `from`, `until`, `depth` and `tool_calls` need cluster version 5. A grant that sets any of them
-    must put its audience in `limited_audience` instead of `audience`.
+    A grant that sets `from`, `until`, `depth` or `tool_calls` must put its audience in
+    `limited_audience` instead of `audience`.
     """
 
     DESCRIPTOR: _descriptor.Descriptor
@@ -180,8 +180,8 @@ class Grant(_message.Message):
     forbids token exchange. If unset, the maximum of 8 applies.
     """
     limited_audience: _builtins.str
-    """Replaces `audience` if `from`, `until`, `depth` or `tool_calls` is set. Older software that
-    ignores those fields then sees a grant that allows nothing, instead of an unrestricted grant.
+    """Replaces `audience` if `from`, `until`, `depth` or `tool_calls` is set. Software that ignores those
+    fields then sees a grant that allows nothing, instead of an unrestricted grant.
     """
     @_builtins.property
     def scopes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -227,12 +227,12 @@ class Limits(_message.Message):
     rate: _builtins.int
     """The maximum number of mints per second at each node. 0 means unlimited."""
     people_only: _builtins.bool
-    """Whether the agent gets only tokens whose subject is a person. In an update, unset keeps the
-    current value. Needs cluster version 20.
+    """Whether the agent gets only tokens whose subject is a person. In an update, unset keeps the current
+    value.
     """
     any_tenant: _builtins.bool
     """Whether the agent may act for every tenant. None of its owners may then be a tenant. In an update,
-    unset keeps the current value. Needs cluster version 25.
+    unset keeps the current value.
     """
     def __init__(
         self,
@@ -283,9 +283,9 @@ class AgentSpec(_message.Message):
 
     @_builtins.property
     def public_keys(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
-        """The agent's public keys, each a DER-encoded SubjectPublicKeyInfo. Together with
-        `key_thumbprints`, an agent has 1 to 8 keys. From cluster version 3 on, an agent whose
-        processes enrol as instances (`InstanceService`) may have no key.
+        """The agent's public keys, each a DER-encoded SubjectPublicKeyInfo. Together with `key_thumbprints`,
+        an agent has 1 to 8 keys. An agent whose processes enrol as instances (`InstanceService`) may have
+        no key.
         """
 
     @_builtins.property
@@ -923,7 +923,7 @@ class ResumeResponse(_message.Message):
 
     @_builtins.property
     def lifted(self) -> _containers.RepeatedCompositeFieldContainer[Global___SuspendedBy]:
-        """Who had suspended the subject, earliest first. Empty before cluster version 12."""
+        """Who had suspended the subject, earliest first."""
 
     def __init__(
         self,
@@ -1005,18 +1005,15 @@ class RemoveResponse(_message.Message):
     SUSPENSIONS_FIELD_NUMBER: _builtins.int
     MAY_RETURN_FIELD_NUMBER: _builtins.int
     may_return: _builtins.bool
-    """Whether an identity provider's rule will register the agent again from its template. This can
-    happen only before cluster version 12.
-    """
+    """Always false."""
     @_builtins.property
     def committed(self) -> _consistency_pb2.Committed:
         """The consistency token of the change, and how far it is enforced."""
 
     @_builtins.property
     def suspensions(self) -> _containers.RepeatedCompositeFieldContainer[_consistency_pb2.Subject]:
-        """The suspensions that affected the agent. From cluster version 12 on, they continue to cover the
-        agent's id and keys until they are lifted. In earlier versions, only a suspension of the agent
-        itself continues.
+        """The suspensions that affected the agent. They continue to cover the agent's id and keys until they
+        are lifted.
         """
 
     def __init__(

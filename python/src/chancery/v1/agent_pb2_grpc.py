@@ -136,9 +136,8 @@ class AgentServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def FindRemovedKeys(self, request, context):
-        """Finds which of the given keys an operator removed from an agent during a suspension, and that
-        no agent has been given since. Such a key may be stolen. Removed keys are remembered from
-        cluster version 12 on. Any operator may call it.
+        """Finds which of the given keys an operator removed from an agent during a suspension, and that no
+        agent has been given since. Such a key may be stolen. Any operator may call it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -182,9 +181,9 @@ class AgentServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def KeepPublicKey(self, request, context):
-        """Stores the full public key for a registered key. Otherwise the cluster stores only the
-        thumbprint. An agent or service needs this to authenticate with a signed JWT
-        (`private_key_jwt`, RFC 7523). Needs the registrar role and cluster version 6.
+        """Stores the full public key for a registered key. Otherwise the cluster stores only the thumbprint.
+        An agent or service needs this to authenticate with a signed JWT (`private_key_jwt`, RFC 7523).
+        Needs the registrar role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -50,9 +50,8 @@ class AgentServiceStub:
     or the reason for refusing it. Any operator may call it.
     """
     FindRemovedKeys: _grpc.UnaryUnaryMultiCallable[_agent_pb2.FindRemovedKeysRequest, _agent_pb2.FindRemovedKeysResponse]
-    """Finds which of the given keys an operator removed from an agent during a suspension, and that
-    no agent has been given since. Such a key may be stolen. Removed keys are remembered from
-    cluster version 12 on. Any operator may call it.
+    """Finds which of the given keys an operator removed from an agent during a suspension, and that no
+    agent has been given since. Such a key may be stolen. Any operator may call it.
     """
     Update: _grpc.UnaryUnaryMultiCallable[_agent_pb2.UpdateRequest, _agent_pb2.UpdateResponse]
     """Replaces an agent's registration. If the update removes any access, the agent's tokens are
@@ -75,9 +74,9 @@ class AgentServiceStub:
     Remove: _grpc.UnaryUnaryMultiCallable[_agent_pb2.RemoveRequest, _agent_pb2.RemoveResponse]
     """Permanently removes an agent's registration and revokes its tokens. Needs the registrar role."""
     KeepPublicKey: _grpc.UnaryUnaryMultiCallable[_agent_pb2.KeepPublicKeyRequest, _agent_pb2.KeepPublicKeyResponse]
-    """Stores the full public key for a registered key. Otherwise the cluster stores only the
-    thumbprint. An agent or service needs this to authenticate with a signed JWT
-    (`private_key_jwt`, RFC 7523). Needs the registrar role and cluster version 6.
+    """Stores the full public key for a registered key. Otherwise the cluster stores only the thumbprint.
+    An agent or service needs this to authenticate with a signed JWT (`private_key_jwt`, RFC 7523).
+    Needs the registrar role.
     """
 
 @_typing.type_check_only
@@ -102,9 +101,8 @@ class AgentServiceAsyncStub(AgentServiceStub):
     or the reason for refusing it. Any operator may call it.
     """
     FindRemovedKeys: _aio.UnaryUnaryMultiCallable[_agent_pb2.FindRemovedKeysRequest, _agent_pb2.FindRemovedKeysResponse]  # type: ignore[assignment]
-    """Finds which of the given keys an operator removed from an agent during a suspension, and that
-    no agent has been given since. Such a key may be stolen. Removed keys are remembered from
-    cluster version 12 on. Any operator may call it.
+    """Finds which of the given keys an operator removed from an agent during a suspension, and that no
+    agent has been given since. Such a key may be stolen. Any operator may call it.
     """
     Update: _aio.UnaryUnaryMultiCallable[_agent_pb2.UpdateRequest, _agent_pb2.UpdateResponse]  # type: ignore[assignment]
     """Replaces an agent's registration. If the update removes any access, the agent's tokens are
@@ -127,9 +125,9 @@ class AgentServiceAsyncStub(AgentServiceStub):
     Remove: _aio.UnaryUnaryMultiCallable[_agent_pb2.RemoveRequest, _agent_pb2.RemoveResponse]  # type: ignore[assignment]
     """Permanently removes an agent's registration and revokes its tokens. Needs the registrar role."""
     KeepPublicKey: _aio.UnaryUnaryMultiCallable[_agent_pb2.KeepPublicKeyRequest, _agent_pb2.KeepPublicKeyResponse]  # type: ignore[assignment]
-    """Stores the full public key for a registered key. Otherwise the cluster stores only the
-    thumbprint. An agent or service needs this to authenticate with a signed JWT
-    (`private_key_jwt`, RFC 7523). Needs the registrar role and cluster version 6.
+    """Stores the full public key for a registered key. Otherwise the cluster stores only the thumbprint.
+    An agent or service needs this to authenticate with a signed JWT (`private_key_jwt`, RFC 7523).
+    Needs the registrar role.
     """
 
 class AgentServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -187,9 +185,8 @@ class AgentServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _agent_pb2.FindRemovedKeysRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_agent_pb2.FindRemovedKeysResponse, _abc.Awaitable[_agent_pb2.FindRemovedKeysResponse]]:
-        """Finds which of the given keys an operator removed from an agent during a suspension, and that
-        no agent has been given since. Such a key may be stolen. Removed keys are remembered from
-        cluster version 12 on. Any operator may call it.
+        """Finds which of the given keys an operator removed from an agent during a suspension, and that no
+        agent has been given since. Such a key may be stolen. Any operator may call it.
         """
 
     @_abc_1.abstractmethod
@@ -242,9 +239,9 @@ class AgentServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _agent_pb2.KeepPublicKeyRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_agent_pb2.KeepPublicKeyResponse, _abc.Awaitable[_agent_pb2.KeepPublicKeyResponse]]:
-        """Stores the full public key for a registered key. Otherwise the cluster stores only the
-        thumbprint. An agent or service needs this to authenticate with a signed JWT
-        (`private_key_jwt`, RFC 7523). Needs the registrar role and cluster version 6.
+        """Stores the full public key for a registered key. Otherwise the cluster stores only the thumbprint.
+        An agent or service needs this to authenticate with a signed JWT (`private_key_jwt`, RFC 7523).
+        Needs the registrar role.
         """
 
 def add_AgentServiceServicer_to_server(servicer: AgentServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

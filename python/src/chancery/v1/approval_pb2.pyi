@@ -154,9 +154,9 @@ class Gain(_message.Message):
     """
     kind: _builtins.str
     """The kind of gain: `registration`, `grant`, `grant-set`, `rate`, `expiry`, `key`,
-    `enrolment-secret`, `owner`, `leaves-owner`, `leaves-grant-set`, `role`, `all-owners`,
-    `audience`, `rule`, `budget`, `price`, `setting`, `without-person` or `without-approval`, whose
-    `grants` may no longer need approval. Later releases may add kinds.
+    `enrolment-secret`, `owner`, `leaves-owner`, `leaves-grant-set`, `role`, `all-owners`, `audience`,
+    `rule`, `budget`, `price`, `setting`, `without-person` or `without-approval`, whose `grants` may no
+    longer need approval. Expect further kinds.
     """
     value: _builtins.str
     """A name, thumbprint or number, depending on `kind`. A setting is given as `name=value`. A rate

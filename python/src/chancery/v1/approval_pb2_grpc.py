@@ -28,7 +28,7 @@ if _version_not_supported:
 class ApprovalServiceStub:
     """Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
     until a second operator approves them. The sender of such a command gets the reason code
-    `SECOND_PERSON_NEEDED`. Needs cluster version 10.
+    `SECOND_PERSON_NEEDED`.
     """
 
     def __init__(self, channel):
@@ -57,7 +57,7 @@ class ApprovalServiceStub:
 class ApprovalServiceServicer:
     """Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
     until a second operator approves them. The sender of such a command gets the reason code
-    `SECOND_PERSON_NEEDED`. Needs cluster version 10.
+    `SECOND_PERSON_NEEDED`.
     """
 
     def List(self, request, context):
@@ -113,7 +113,7 @@ def add_ApprovalServiceServicer_to_server(servicer, server):
 class ApprovalService:
     """Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
     until a second operator approves them. The sender of such a command gets the reason code
-    `SECOND_PERSON_NEEDED`. Needs cluster version 10.
+    `SECOND_PERSON_NEEDED`.
     """
 
     @staticmethod

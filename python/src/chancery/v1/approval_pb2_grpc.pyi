@@ -29,7 +29,7 @@ GRPC_VERSION: str
 class ApprovalServiceStub:
     """Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
     until a second operator approves them. The sender of such a command gets the reason code
-    `SECOND_PERSON_NEEDED`. Needs cluster version 10.
+    `SECOND_PERSON_NEEDED`.
     """
 
     @_typing.overload
@@ -53,7 +53,7 @@ class ApprovalServiceStub:
 class ApprovalServiceAsyncStub(ApprovalServiceStub):
     """Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
     until a second operator approves them. The sender of such a command gets the reason code
-    `SECOND_PERSON_NEEDED`. Needs cluster version 10.
+    `SECOND_PERSON_NEEDED`.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -73,7 +73,7 @@ class ApprovalServiceAsyncStub(ApprovalServiceStub):
 class ApprovalServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages two-person approval. If the setting `second_person` is on, certain commands stay pending
     until a second operator approves them. The sender of such a command gets the reason code
-    `SECOND_PERSON_NEEDED`. Needs cluster version 10.
+    `SECOND_PERSON_NEEDED`.
     """
 
     @_abc_1.abstractmethod

@@ -38,8 +38,8 @@ class AudienceSettings(_message.Message):
     """The tokens' `aud` claim, matched byte for byte."""
     algorithm: _builtins.str
     """The signature algorithm (`alg`): `EdDSA` (the default), or `ES256` for verifiers that do not
-    support EdDSA. SDKs that predate cluster version 4 reject ES256 tokens. In a response, it is
-    empty if the audience has only an agent or introspection settings.
+    support EdDSA. In a response, it is empty if the audience has only an agent or introspection
+    settings.
     """
     status_list: _builtins.bool
     """Whether the tokens refer to a status list. To change this, send an `AudienceChange`."""
@@ -128,7 +128,7 @@ Global___AudienceRules: _TypeAlias = AudienceRules  # noqa: Y015
 
 @_typing.final
 class AudienceChange(_message.Message):
-    """A partial update of an audience's settings. Needs cluster version 8."""
+    """A partial update of an audience's settings."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -151,10 +151,9 @@ class AudienceChange(_message.Message):
     verifiers that only use the JWKS detect revocations. If unset, this is unchanged.
     """
     agent: _builtins.str
-    """The SPIFFE ID of a registered agent that may introspect the audience's tokens, until that agent
-    is removed. The agent authenticates with a token for `urn:chancery:checks`, which it can mint
-    without a grant. An empty string means no agent. If unset, this is unchanged. Needs cluster
-    version 24.
+    """The SPIFFE ID of a registered agent that may introspect the audience's tokens, until that agent is
+    removed. The agent authenticates with a token for `urn:chancery:checks`, which it can mint without
+    a grant. An empty string means no agent. If unset, this is unchanged.
     """
     ttl_seconds: _builtins.int
     """The lifetime of a token whose request does not specify one, in seconds. Grants and the
@@ -168,7 +167,7 @@ class AudienceChange(_message.Message):
     def claims(self) -> Global___AudienceRules:
         """Replaces the custom claims: at most 32 rules of the form `NAME=VALUE [scope=SCOPE]`. `NAME[]=VALUE`
         adds a value to a list, and `{tenant}` in a value stands for the token's tenant. If unset, this is
-        unchanged. This field and the next two need cluster version 25.
+        unchanged.
         """
 
     @_builtins.property

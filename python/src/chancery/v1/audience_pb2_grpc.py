@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class AudienceServiceStub:
     """Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
-    status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
+    status lists. Also names the agent that may introspect an audience's tokens.
     """
 
     def __init__(self, channel):
@@ -55,7 +55,7 @@ class AudienceServiceStub:
 
 class AudienceServiceServicer:
     """Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
-    status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
+    status lists. Also names the agent that may introspect an audience's tokens.
     """
 
     def Put(self, request, context):
@@ -109,7 +109,7 @@ def add_AudienceServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class AudienceService:
     """Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
-    status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
+    status lists. Also names the agent that may introspect an audience's tokens.
     """
 
     @staticmethod

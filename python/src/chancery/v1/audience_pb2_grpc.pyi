@@ -28,7 +28,7 @@ GRPC_VERSION: str
 
 class AudienceServiceStub:
     """Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
-    status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
+    status lists. Also names the agent that may introspect an audience's tokens.
     """
 
     @_typing.overload
@@ -48,7 +48,7 @@ class AudienceServiceStub:
 @_typing.type_check_only
 class AudienceServiceAsyncStub(AudienceServiceStub):
     """Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
-    status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
+    status lists. Also names the agent that may introspect an audience's tokens.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -64,7 +64,7 @@ class AudienceServiceAsyncStub(AudienceServiceStub):
 
 class AudienceServiceServicer(metaclass=_abc_1.ABCMeta):
     """Overrides how tokens are minted for particular audiences: the signature algorithm and the use of
-    status lists. Also names the agent that may introspect an audience's tokens. Needs cluster version 4.
+    status lists. Also names the agent that may introspect an audience's tokens.
     """
 
     @_abc_1.abstractmethod

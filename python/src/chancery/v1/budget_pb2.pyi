@@ -58,7 +58,7 @@ class _ExtendedBudgetUnitEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_Ex
 
 class ExtendedBudgetUnit(_ExtendedBudgetUnit, metaclass=_ExtendedBudgetUnitEnumTypeWrapper):
     """Further numbers for `BudgetKey.unit`. They are not in `BudgetUnit`, so that programs which match
-    that enum exhaustively still compile. `ListBudgets` and `WatchConnections` never return them.
+    that enum exhaustively still compile. `ListBudgets` never returns them.
     """
 
 EXTENDED_BUDGET_UNIT_UNSPECIFIED: ExtendedBudgetUnit.ValueType  # 0
@@ -102,11 +102,11 @@ class _ReservationRule:
 class _ReservationRuleEnumTypeWrapper(_enum_type_wrapper._EnumTypeWrapper[_ReservationRule.ValueType], _builtins.type):
     DESCRIPTOR: _descriptor.EnumDescriptor
     RESERVATION_RULE_UNSPECIFIED: _ReservationRule.ValueType  # 0
-    """In a request: an existing budget keeps its rule, and a new one is incremental from cluster version
-    19 on. In a response: a budget of calls, or an older node.
+    """In a request: an existing budget keeps its rule, and a new one is incremental. In a response: a
+    budget of calls.
     """
     RESERVATION_RULE_REQUESTED: _ReservationRule.ValueType  # 1
-    """The request's maximum output, or else 4,096 tokens. Older gateways use this rule for every budget."""
+    """The request's maximum output, or else 4,096 tokens."""
     RESERVATION_RULE_INCREMENTAL: _ReservationRule.ValueType  # 2
     """A stream reserves ahead of its output. Any other call reserves its maximum, and one call at a time
     may overdraw the budget.
@@ -118,11 +118,11 @@ class ReservationRule(_ReservationRule, metaclass=_ReservationRuleEnumTypeWrappe
     """What a model call reserves in a budget of tokens or money."""
 
 RESERVATION_RULE_UNSPECIFIED: ReservationRule.ValueType  # 0
-"""In a request: an existing budget keeps its rule, and a new one is incremental from cluster version
-19 on. In a response: a budget of calls, or an older node.
+"""In a request: an existing budget keeps its rule, and a new one is incremental. In a response: a
+budget of calls.
 """
 RESERVATION_RULE_REQUESTED: ReservationRule.ValueType  # 1
-"""The request's maximum output, or else 4,096 tokens. Older gateways use this rule for every budget."""
+"""The request's maximum output, or else 4,096 tokens."""
 RESERVATION_RULE_INCREMENTAL: ReservationRule.ValueType  # 2
 """A stream reserves ahead of its output. Any other call reserves its maximum, and one call at a time
 may overdraw the budget.
@@ -201,7 +201,7 @@ class BudgetKey(_message.Message):
     """An owner's name. The budget covers every token that names the owner."""
     each_person: _builtins.bool
     """Each person has this budget separately, unless they have one of their own (`agent`) with the same
-    connection, unit and period. Must be true. Needs cluster version 20.
+    connection, unit and period. Must be true.
     """
     unit: Global___BudgetUnit.ValueType
     """What is counted: a `BudgetUnit`, or the number of an `ExtendedBudgetUnit`."""
@@ -331,9 +331,7 @@ class PutBudgetRequest(_message.Message):
     limit: _builtins.int
     """How much may be spent in one period: 0 to 10^15, or to 10^18 nanodollars."""
     reservation: Global___ReservationRule.ValueType
-    """What model calls reserve. Needs cluster version 19. Any change other than to the worst case may
-    need approval.
-    """
+    """What model calls reserve. Any change other than to the worst case may need approval."""
     @_builtins.property
     def meta(self) -> _consistency_pb2.CommandMeta:
         """The request id, the reason and how long to wait."""

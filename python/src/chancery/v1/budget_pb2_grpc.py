@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class BudgetServiceStub:
     """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
-    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
+    Gateways enforce it.
     """
 
     def __init__(self, channel):
@@ -65,7 +65,7 @@ class BudgetServiceStub:
 
 class BudgetServiceServicer:
     """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
-    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
+    Gateways enforce it.
     """
 
     def PutBudget(self, request, context):
@@ -143,7 +143,7 @@ def add_BudgetServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class BudgetService:
     """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
-    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
+    Gateways enforce it.
     """
 
     @staticmethod

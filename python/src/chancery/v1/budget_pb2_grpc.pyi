@@ -28,7 +28,7 @@ GRPC_VERSION: str
 
 class BudgetServiceStub:
     """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
-    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
+    Gateways enforce it.
     """
 
     @_typing.overload
@@ -53,7 +53,7 @@ class BudgetServiceStub:
 @_typing.type_check_only
 class BudgetServiceAsyncStub(BudgetServiceStub):
     """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
-    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
+    Gateways enforce it.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -74,7 +74,7 @@ class BudgetServiceAsyncStub(BudgetServiceStub):
 
 class BudgetServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages budgets. A budget limits the calls, model tokens or spending of an agent or an owner.
-    Gateways enforce it. Changes need cluster version 13, and money budgets version 15.
+    Gateways enforce it.
     """
 
     @_abc_1.abstractmethod

@@ -564,7 +564,7 @@ class CallDetails(_message.Message):
     """Whether the call was sent without the connection's credential."""
     unclassified: _builtins.bool
     """Whether the connection has operations, and those of this permitted call could not be determined.
-    Older gateways leave it unset.
+    Some stored records leave it unset.
     """
     @_builtins.property
     def operations(self) -> _containers.RepeatedCompositeFieldContainer[Global___CallOperation]:
@@ -877,7 +877,7 @@ class DetailedRecord(_message.Message):
 
     @_builtins.property
     def details(self) -> Global___CallDetails:
-        """Unset for services, for older gateways, and if the token was refused."""
+        """Unset for services, in records that were stored without details, and if the token was refused."""
 
     def __init__(
         self,

@@ -84,7 +84,7 @@ class CallServiceServicer:
     """
 
     def ReportCalls(self, request, context):
-        """**Prefer `RecordCalls`.** Does the same without details, at any cluster version.
+        """**Prefer `RecordCalls`.** Does the same without details.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -107,8 +107,8 @@ class CallServiceServicer:
 
     def RecordCalls(self, request, context):
         """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-        idempotent, at any node. A service may report calls to its own audiences, and an admin may
-        report any call. Needs cluster version 16.
+        idempotent, at any node. A service may report calls to its own audiences, and an admin may report
+        any call.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -125,7 +125,7 @@ class CallServiceServicer:
 
     def ReadCallLogs(self, request, context):
         """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
-        operator may call it. Needs cluster version 16.
+        operator may call it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -133,7 +133,7 @@ class CallServiceServicer:
 
     def ListSpending(self, request, context):
         """Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
-        operator may call it. Needs cluster version 16.
+        operator may call it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

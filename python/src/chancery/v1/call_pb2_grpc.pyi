@@ -36,7 +36,7 @@ class CallServiceStub:
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> CallServiceAsyncStub: ...
     ReportCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.ReportCallsRequest, _call_pb2.ReportCallsResponse]
-    """**Prefer `RecordCalls`.** Does the same without details, at any cluster version."""
+    """**Prefer `RecordCalls`.** Does the same without details."""
     ListCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.ListCallsRequest, _call_pb2.ListCallsResponse]
     """**Prefer `SearchCalls`.** Does the same for operators, without details and with fewer filters."""
     WatchCallPolicy: _grpc.UnaryStreamMultiCallable[_call_pb2.WatchCallPolicyRequest, _call_pb2.WatchCallPolicyResponse]
@@ -45,8 +45,8 @@ class CallServiceStub:
     """
     RecordCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.RecordCallsRequest, _call_pb2.RecordCallsResponse]
     """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-    idempotent, at any node. A service may report calls to its own audiences, and an admin may
-    report any call. Needs cluster version 16.
+    idempotent, at any node. A service may report calls to its own audiences, and an admin may report
+    any call.
     """
     SearchCalls: _grpc.UnaryUnaryMultiCallable[_call_pb2.SearchCallsRequest, _call_pb2.SearchCallsResponse]
     """Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
@@ -55,11 +55,11 @@ class CallServiceStub:
     """
     ReadCallLogs: _grpc.UnaryUnaryMultiCallable[_call_pb2.ReadCallLogsRequest, _call_pb2.ReadCallLogsResponse]
     """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
-    operator may call it. Needs cluster version 16.
+    operator may call it.
     """
     ListSpending: _grpc.UnaryUnaryMultiCallable[_call_pb2.ListSpendingRequest, _call_pb2.ListSpendingResponse]
     """Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
-    operator may call it. Needs cluster version 16.
+    operator may call it.
     """
     ListCoverage: _grpc.UnaryUnaryMultiCallable[_call_pb2.ListCoverageRequest, _call_pb2.ListCoverageResponse]
     """Lists the audiences that a subject has grants for, and how each audience's tokens are verified.
@@ -76,7 +76,7 @@ class CallServiceAsyncStub(CallServiceStub):
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     ReportCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.ReportCallsRequest, _call_pb2.ReportCallsResponse]  # type: ignore[assignment]
-    """**Prefer `RecordCalls`.** Does the same without details, at any cluster version."""
+    """**Prefer `RecordCalls`.** Does the same without details."""
     ListCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.ListCallsRequest, _call_pb2.ListCallsResponse]  # type: ignore[assignment]
     """**Prefer `SearchCalls`.** Does the same for operators, without details and with fewer filters."""
     WatchCallPolicy: _aio.UnaryStreamMultiCallable[_call_pb2.WatchCallPolicyRequest, _call_pb2.WatchCallPolicyResponse]  # type: ignore[assignment]
@@ -85,8 +85,8 @@ class CallServiceAsyncStub(CallServiceStub):
     """
     RecordCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.RecordCallsRequest, _call_pb2.RecordCallsResponse]  # type: ignore[assignment]
     """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-    idempotent, at any node. A service may report calls to its own audiences, and an admin may
-    report any call. Needs cluster version 16.
+    idempotent, at any node. A service may report calls to its own audiences, and an admin may report
+    any call.
     """
     SearchCalls: _aio.UnaryUnaryMultiCallable[_call_pb2.SearchCallsRequest, _call_pb2.SearchCallsResponse]  # type: ignore[assignment]
     """Lists calls from the call logs of all nodes. Any operator may call it. An instance may list its own
@@ -95,11 +95,11 @@ class CallServiceAsyncStub(CallServiceStub):
     """
     ReadCallLogs: _aio.UnaryUnaryMultiCallable[_call_pb2.ReadCallLogsRequest, _call_pb2.ReadCallLogsResponse]  # type: ignore[assignment]
     """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
-    operator may call it. Needs cluster version 16.
+    operator may call it.
     """
     ListSpending: _aio.UnaryUnaryMultiCallable[_call_pb2.ListSpendingRequest, _call_pb2.ListSpendingResponse]  # type: ignore[assignment]
     """Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
-    operator may call it. Needs cluster version 16.
+    operator may call it.
     """
     ListCoverage: _aio.UnaryUnaryMultiCallable[_call_pb2.ListCoverageRequest, _call_pb2.ListCoverageResponse]  # type: ignore[assignment]
     """Lists the audiences that a subject has grants for, and how each audience's tokens are verified.
@@ -119,7 +119,7 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _call_pb2.ReportCallsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_call_pb2.ReportCallsResponse, _abc.Awaitable[_call_pb2.ReportCallsResponse]]:
-        """**Prefer `RecordCalls`.** Does the same without details, at any cluster version."""
+        """**Prefer `RecordCalls`.** Does the same without details."""
 
     @_abc_1.abstractmethod
     def ListCalls(
@@ -146,8 +146,8 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_call_pb2.RecordCallsResponse, _abc.Awaitable[_call_pb2.RecordCallsResponse]]:
         """Adds a batch of calls to the call log. A retry with the same `process` and `sequence` is
-        idempotent, at any node. A service may report calls to its own audiences, and an admin may
-        report any call. Needs cluster version 16.
+        idempotent, at any node. A service may report calls to its own audiences, and an admin may report
+        any call.
         """
 
     @_abc_1.abstractmethod
@@ -168,7 +168,7 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_call_pb2.ReadCallLogsResponse, _abc.Awaitable[_call_pb2.ReadCallLogsResponse]]:
         """Reads all nodes' call logs in the order in which they were written, from saved positions. Any
-        operator may call it. Needs cluster version 16.
+        operator may call it.
         """
 
     @_abc_1.abstractmethod
@@ -178,7 +178,7 @@ class CallServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_call_pb2.ListSpendingResponse, _abc.Awaitable[_call_pb2.ListSpendingResponse]]:
         """Adds up the usage and cost of model calls, from daily totals that are kept for 400 days. Any
-        operator may call it. Needs cluster version 16.
+        operator may call it.
         """
 
     @_abc_1.abstractmethod

@@ -28,8 +28,7 @@ if _version_not_supported:
 class CertificateServiceStub:
     """Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
     certificate. A certificate is valid for as long as a token may be, and anything that revokes the
-    agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root
-    (`chancery workload-root renew`).
+    agent's tokens also revokes its certificates. Needs a workload root (`chancery workload-root renew`).
     """
 
     def __init__(self, channel):
@@ -58,8 +57,7 @@ class CertificateServiceStub:
 class CertificateServiceServicer:
     """Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
     certificate. A certificate is valid for as long as a token may be, and anything that revokes the
-    agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root
-    (`chancery workload-root renew`).
+    agent's tokens also revokes its certificates. Needs a workload root (`chancery workload-root renew`).
     """
 
     def Issue(self, request, context):
@@ -116,8 +114,7 @@ def add_CertificateServiceServicer_to_server(servicer, server):
 class CertificateService:
     """Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
     certificate. A certificate is valid for as long as a token may be, and anything that revokes the
-    agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root
-    (`chancery workload-root renew`).
+    agent's tokens also revokes its certificates. Needs a workload root (`chancery workload-root renew`).
     """
 
     @staticmethod

@@ -29,8 +29,7 @@ GRPC_VERSION: str
 class CertificateServiceStub:
     """Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
     certificate. A certificate is valid for as long as a token may be, and anything that revokes the
-    agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root
-    (`chancery workload-root renew`).
+    agent's tokens also revokes its certificates. Needs a workload root (`chancery workload-root renew`).
     """
 
     @_typing.overload
@@ -55,8 +54,7 @@ class CertificateServiceStub:
 class CertificateServiceAsyncStub(CertificateServiceStub):
     """Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
     certificate. A certificate is valid for as long as a token may be, and anything that revokes the
-    agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root
-    (`chancery workload-root renew`).
+    agent's tokens also revokes its certificates. Needs a workload root (`chancery workload-root renew`).
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -77,8 +75,7 @@ class CertificateServiceAsyncStub(CertificateServiceStub):
 class CertificateServiceServicer(metaclass=_abc_1.ABCMeta):
     """Issues certificates (X.509-SVIDs) to agents. To verify one, a peer needs only the workload root
     certificate. A certificate is valid for as long as a token may be, and anything that revokes the
-    agent's tokens also revokes its certificates. Needs cluster version 4 and a workload root
-    (`chancery workload-root renew`).
+    agent's tokens also revokes its certificates. Needs a workload root (`chancery workload-root renew`).
     """
 
     @_abc_1.abstractmethod

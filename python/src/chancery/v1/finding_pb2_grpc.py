@@ -27,7 +27,7 @@ if _version_not_supported:
 
 class FindingServiceStub:
     """Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
-    behaves differently than it did before. Needs cluster version 9.
+    behaves differently than it did before.
     """
 
     def __init__(self, channel):
@@ -55,7 +55,7 @@ class FindingServiceStub:
 
 class FindingServiceServicer:
     """Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
-    behaves differently than it did before. Needs cluster version 9.
+    behaves differently than it did before.
     """
 
     def List(self, request, context):
@@ -110,7 +110,7 @@ def add_FindingServiceServicer_to_server(servicer, server):
  # This class is part of an EXPERIMENTAL API.
 class FindingService:
     """Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
-    behaves differently than it did before. Needs cluster version 9.
+    behaves differently than it did before.
     """
 
     @staticmethod

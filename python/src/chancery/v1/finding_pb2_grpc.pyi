@@ -28,7 +28,7 @@ GRPC_VERSION: str
 
 class FindingServiceStub:
     """Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
-    behaves differently than it did before. Needs cluster version 9.
+    behaves differently than it did before.
     """
 
     @_typing.overload
@@ -51,7 +51,7 @@ class FindingServiceStub:
 @_typing.type_check_only
 class FindingServiceAsyncStub(FindingServiceStub):
     """Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
-    behaves differently than it did before. Needs cluster version 9.
+    behaves differently than it did before.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -70,7 +70,7 @@ class FindingServiceAsyncStub(FindingServiceStub):
 
 class FindingServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages the findings of anomaly detection, and throttles agents. A finding reports that an agent
-    behaves differently than it did before. Needs cluster version 9.
+    behaves differently than it did before.
     """
 
     @_abc_1.abstractmethod

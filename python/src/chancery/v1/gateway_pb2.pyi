@@ -161,12 +161,11 @@ class ConnectionSpec(_message.Message):
     """The connection's name: 1 to 48 lower-case letters, digits and hyphens, beginning with a letter."""
     mcp_path: _builtins.str
     """The path of the MCP endpoint, if the upstream is an MCP server. Grants then name tools, and no
-    other path is forwarded. If empty, grants name HTTP methods and paths. From cluster version 15,
-    it may have a query.
+    other path is forwarded. If empty, grants name HTTP methods and paths. It may have a query.
     """
     error_format: _builtins.str
-    """The format of refusals: `openai`, `anthropic`, `github`, `slack` or `aws`. Empty for plain JSON.
-    From cluster version 15, also `gemini`.
+    """The format of refusals: `openai`, `anthropic`, `gemini`, `github`, `slack` or `aws`. Empty for
+    plain JSON.
     """
     placeholder_prefix: _builtins.str
     """How a placeholder key begins, such as `sk-`, for clients that check the shape of keys. At most
@@ -180,14 +179,13 @@ class ConnectionSpec(_message.Message):
     """The path that the base URL ends in, such as `/v1`. May be empty."""
     api_kind: _builtins.str
     """The kind of API, which decides its built-in operations and whether budgets treat it as a model
-    API: `openai`, `anthropic`, `gemini`, `bedrock`, `model`, `aws`, `github`, `slack` or `http`. If
-    unset, the other fields imply it. Set it only if they imply another kind, because it needs cluster
-    version 17 and gateways of 0.4.0 or later.
+    API: `openai`, `anthropic`, `gemini`, `bedrock`, `model`, `aws`, `github`, `slack` or `http`.
+    If unset, the other fields imply it. Set it only if they imply another kind.
     """
     @_builtins.property
     def upstreams(self) -> _containers.RepeatedCompositeFieldContainer[Global___Upstream]:
-        """The 1 to 16 servers that receive the secret. From cluster version 15, a server that takes several
-        secret headers has an entry for each, and its nth entry gets the nth line of the secret.
+        """The 1 to 16 servers that receive the secret. A server that takes several secret headers has an
+        entry for each, and its nth entry gets the nth line of the secret.
         """
 
     @_builtins.property
@@ -233,9 +231,7 @@ class Provider(_message.Message):
     KIND_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     kind: _builtins.str
-    """`aws`, `github-app`, `oauth`, `openai` or `anthropic`. From cluster version 16, also
-    `oauth-account`.
-    """
+    """`aws`, `github-app`, `oauth`, `oauth-account`, `openai` or `anthropic`."""
     @_builtins.property
     def settings(self) -> _containers.RepeatedCompositeFieldContainer[Global___ProviderSetting]:
         """At most 16 settings, in order of their names. None of them is secret."""
@@ -292,8 +288,8 @@ class Upstream(_message.Message):
     BASIC_USER_FIELD_NUMBER: _builtins.int
     QUERY_PARAMETER_FIELD_NUMBER: _builtins.int
     host: _builtins.str
-    """A DNS name in lower case without a trailing dot, or an IPv4 address. No wildcards. From cluster
-    version 15, the prefix `http://` selects plain HTTP instead of TLS.
+    """A DNS name in lower case without a trailing dot, or an IPv4 address. No wildcards. The prefix
+    `http://` selects plain HTTP instead of TLS.
     """
     port: _builtins.int
     """The TCP port."""
@@ -556,8 +552,8 @@ class PutConnectionRequest(_message.Message):
     `CONNECTION_CHANGED` if it does not match.
     """
     may_unset_api_kind: _builtins.bool
-    """Allows a `spec` without `api_kind` to replace one that has it. Otherwise that is refused, because
-    an older client drops the field without knowing.
+    """Allows a `spec` without `api_kind` to replace one that has it. Otherwise that is refused, so
+    that a client that does not know the field cannot drop it.
     """
     @_builtins.property
     def meta(self) -> _consistency_pb2.CommandMeta:
@@ -707,7 +703,7 @@ class ListConnectionsResponse(_message.Message):
     trust_domain: _builtins.str
     """The cluster's trust domain, for which secrets are sealed."""
     supports_api_kind: _builtins.bool
-    """Whether a connection may have an `api_kind`. An older node would ignore that field."""
+    """Whether a connection may have an `api_kind`. Always true."""
     @_builtins.property
     def connections(self) -> _containers.RepeatedCompositeFieldContainer[Global___Connection]:
         """The connections, in order of their names."""
@@ -734,23 +730,6 @@ class ListConnectionsResponse(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__supports_api_kind) -> _WhichOneofReturnType__supports_api_kind | None: ...
 
 Global___ListConnectionsResponse: _TypeAlias = ListConnectionsResponse  # noqa: Y015
-
-@_typing.final
-class WatchConnectionsRequest(_message.Message):
-    """The request of `GatewayService.WatchConnections`."""
-
-    DESCRIPTOR: _descriptor.Descriptor
-
-    def __init__(
-        self,
-    ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _Never  # noqa: Y015
-    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
-
-Global___WatchConnectionsRequest: _TypeAlias = WatchConnectionsRequest  # noqa: Y015
 
 @_typing.final
 class WatchConnectionsResponse(_message.Message):
@@ -1041,12 +1020,11 @@ Global___StreamAuthorization: _TypeAlias = StreamAuthorization  # noqa: Y015
 
 @_typing.final
 class ConnectionRequirements(_message.Message):
-    """What a connection demands of gateways, given its description and its budgets."""
+    """What gateways apply to a connection, besides its description and its budgets."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     CONNECTION_FIELD_NUMBER: _builtins.int
-    CAPABILITIES_FIELD_NUMBER: _builtins.int
     IS_MODEL_API_FIELD_NUMBER: _builtins.int
     ROUTES_FIELD_NUMBER: _builtins.int
     RECORDING_FIELD_NUMBER: _builtins.int
@@ -1058,20 +1036,15 @@ class ConnectionRequirements(_message.Message):
     routes: _builtins.str
     """The route file that gateways apply, or empty."""
     requires_provider_grants: _builtins.bool
-    """Whether gateways refuse a `provider.*` operation that no grant allows. Older nodes leave it unset."""
-    @_builtins.property
-    def capabilities(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Nodes withhold the connection from a gateway that lacks one of these, such as `money-budgets`."""
-
+    """Whether gateways refuse a `provider.*` operation that no grant allows."""
     @_builtins.property
     def recording(self) -> Global___RecordingSettings:
-        """What gateways record. Older nodes leave it unset."""
+        """What gateways record."""
 
     def __init__(
         self,
         *,
         connection: _builtins.str = ...,
-        capabilities: _abc.Iterable[_builtins.str] | None = ...,
         is_model_api: _builtins.bool = ...,
         routes: _builtins.str = ...,
         recording: Global___RecordingSettings | None = ...,
@@ -1079,7 +1052,7 @@ class ConnectionRequirements(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_requires_provider_grants", b"_requires_provider_grants", "recording", b"recording", "requires_provider_grants", b"requires_provider_grants"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_requires_provider_grants", b"_requires_provider_grants", "capabilities", b"capabilities", "connection", b"connection", "is_model_api", b"is_model_api", "recording", b"recording", "requires_provider_grants", b"requires_provider_grants", "routes", b"routes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_requires_provider_grants", b"_requires_provider_grants", "connection", b"connection", "is_model_api", b"is_model_api", "recording", b"recording", "requires_provider_grants", b"requires_provider_grants", "routes", b"routes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__requires_provider_grants: _TypeAlias = _typing.Literal["requires_provider_grants"]  # noqa: Y015
     _WhichOneofArgType__requires_provider_grants: _TypeAlias = _typing.Literal["_requires_provider_grants", b"_requires_provider_grants"]  # noqa: Y015
@@ -1146,7 +1119,9 @@ class WatchConfigurationRequest(_message.Message):
     CAPABILITIES_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def capabilities(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """What the gateway can do. Nodes ignore names that they do not know."""
+        """Read only if the gateway declares no cluster version. It is then served at cluster version 26
+        if it lists all capabilities of release 0.12.0.
+        """
 
     def __init__(
         self,
@@ -1174,7 +1149,7 @@ class WatchConfigurationResponse(_message.Message):
     PEOPLE_FIELD_NUMBER: _builtins.int
     @_builtins.property
     def registry(self) -> Global___WatchConnectionsResponse:
-        """The connections and budgets for which the gateway has the capabilities."""
+        """The connections and budgets."""
 
     @_builtins.property
     def prices(self) -> _containers.RepeatedCompositeFieldContainer[_price_pb2.PriceList]:
@@ -1182,7 +1157,7 @@ class WatchConfigurationResponse(_message.Message):
 
     @_builtins.property
     def requirements(self) -> _containers.RepeatedCompositeFieldContainer[Global___ConnectionRequirements]:
-        """The requirements of all connections, including the withheld ones."""
+        """The requirements of all connections."""
 
     @_builtins.property
     def accounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___Account]:
@@ -1367,7 +1342,7 @@ class ListAccountsResponse(_message.Message):
     consistency_token: _builtins.str
     """The consistency token of the state that this response reflects."""
     is_supported: _builtins.bool
-    """Whether the cluster version allows accounts."""
+    """Whether the cluster supports accounts. Always true."""
     @_builtins.property
     def accounts(self) -> _containers.RepeatedCompositeFieldContainer[Global___Account]:
         """The accounts, in order of their connections' names."""
@@ -1475,9 +1450,7 @@ class RecordingSettings(_message.Message):
     PATHS_FIELD_NUMBER: _builtins.int
     REQUIRED_FIELD_NUMBER: _builtins.int
     resources: _builtins.bool
-    """Records the arguments that are declared as resources. Set for connections that are created from
-    cluster version 16 on.
-    """
+    """Records the arguments that are declared as resources. Set for new connections."""
     paths: _builtins.bool
     """Records paths, which can contain secrets."""
     required: _builtins.bool

@@ -28,7 +28,9 @@ if _version_not_supported:
 class GatewayServiceStub:
     """Manages gateways and connections. A connection describes an outside API and holds its secret,
     sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
-    that have a grant for the audience `connection:NAME`. Changes need cluster version 13.
+    that have a grant for the audience `connection:NAME`. A gateway says which cluster version it
+    knows with the product `chancery-cluster/VERSION` in its `user-agent` header. If that is below
+    the cluster version, every call is refused with `GATEWAY_TOO_OLD`.
     """
 
     def __init__(self, channel):
@@ -77,11 +79,6 @@ class GatewayServiceStub:
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.ListConnectionsRequest.SerializeToString,
                 response_deserializer=chancery_dot_v1_dot_gateway__pb2.ListConnectionsResponse.FromString,
                 _registered_method=True)
-        self.WatchConnections = channel.unary_stream(
-                '/chancery.v1.GatewayService/WatchConnections',
-                request_serializer=chancery_dot_v1_dot_gateway__pb2.WatchConnectionsRequest.SerializeToString,
-                response_deserializer=chancery_dot_v1_dot_gateway__pb2.WatchConnectionsResponse.FromString,
-                _registered_method=True)
         self.WatchConfiguration = channel.unary_stream(
                 '/chancery.v1.GatewayService/WatchConfiguration',
                 request_serializer=chancery_dot_v1_dot_gateway__pb2.WatchConfigurationRequest.SerializeToString,
@@ -122,7 +119,9 @@ class GatewayServiceStub:
 class GatewayServiceServicer:
     """Manages gateways and connections. A connection describes an outside API and holds its secret,
     sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
-    that have a grant for the audience `connection:NAME`. Changes need cluster version 13.
+    that have a grant for the audience `connection:NAME`. A gateway says which cluster version it
+    knows with the product `chancery-cluster/VERSION` in its `user-agent` header. If that is below
+    the cluster version, every call is refused with `GATEWAY_TOO_OLD`.
     """
 
     def PutGateway(self, request, context):
@@ -156,23 +155,22 @@ class GatewayServiceServicer:
 
     def PutRoutes(self, request, context):
         """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
-        Needs the admin role and cluster version 15.
+        Needs the admin role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PutRecording(self, request, context):
-        """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16.
+        """Sets what gateways record about a connection's calls. Needs the admin role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def PutProviderPolicy(self, request, context):
-        """Sets whether gateways require grants for what a model provider does for an agent, such as calling
-        an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
-        version 18.
+        """Sets whether gateways require grants for what a model provider does for an agent, such as
+        calling an MCP server. Requiring them revokes the connection's tokens. Needs the admin role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -186,24 +184,16 @@ class GatewayServiceServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
-    def WatchConnections(self, request, context):
-        """**Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
-        that need a capability.
-        """
-        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
-        context.set_details('Method not implemented!')
-        raise NotImplementedError('Method not implemented!')
-
     def WatchConfiguration(self, request, context):
-        """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
-        and again whenever one changes. Only gateways may call it, and they declare their capabilities.
+        """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the
+        start, and again whenever one changes. Only gateways may call it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ListRequirements(self, request, context):
-        """Lists the capabilities that gateways need for each connection.
+        """Lists each connection's route file, recording settings and provider policy.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -290,11 +280,6 @@ def add_GatewayServiceServicer_to_server(servicer, server):
                     request_deserializer=chancery_dot_v1_dot_gateway__pb2.ListConnectionsRequest.FromString,
                     response_serializer=chancery_dot_v1_dot_gateway__pb2.ListConnectionsResponse.SerializeToString,
             ),
-            'WatchConnections': grpc.unary_stream_rpc_method_handler(
-                    servicer.WatchConnections,
-                    request_deserializer=chancery_dot_v1_dot_gateway__pb2.WatchConnectionsRequest.FromString,
-                    response_serializer=chancery_dot_v1_dot_gateway__pb2.WatchConnectionsResponse.SerializeToString,
-            ),
             'WatchConfiguration': grpc.unary_stream_rpc_method_handler(
                     servicer.WatchConfiguration,
                     request_deserializer=chancery_dot_v1_dot_gateway__pb2.WatchConfigurationRequest.FromString,
@@ -341,7 +326,9 @@ def add_GatewayServiceServicer_to_server(servicer, server):
 class GatewayService:
     """Manages gateways and connections. A connection describes an outside API and holds its secret,
     sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
-    that have a grant for the audience `connection:NAME`. Changes need cluster version 13.
+    that have a grant for the audience `connection:NAME`. A gateway says which cluster version it
+    knows with the product `chancery-cluster/VERSION` in its `user-agent` header. If that is below
+    the cluster version, every call is refused with `GATEWAY_TOO_OLD`.
     """
 
     @staticmethod
@@ -550,33 +537,6 @@ class GatewayService:
             '/chancery.v1.GatewayService/ListConnections',
             chancery_dot_v1_dot_gateway__pb2.ListConnectionsRequest.SerializeToString,
             chancery_dot_v1_dot_gateway__pb2.ListConnectionsResponse.FromString,
-            options,
-            channel_credentials,
-            insecure,
-            call_credentials,
-            compression,
-            wait_for_ready,
-            timeout,
-            metadata,
-            _registered_method=True)
-
-    @staticmethod
-    def WatchConnections(request,
-            target,
-            options=(),
-            channel_credentials=None,
-            call_credentials=None,
-            insecure=False,
-            compression=None,
-            wait_for_ready=None,
-            timeout=None,
-            metadata=None):
-        return grpc.experimental.unary_stream(
-            request,
-            target,
-            '/chancery.v1.GatewayService/WatchConnections',
-            chancery_dot_v1_dot_gateway__pb2.WatchConnectionsRequest.SerializeToString,
-            chancery_dot_v1_dot_gateway__pb2.WatchConnectionsResponse.FromString,
             options,
             channel_credentials,
             insecure,

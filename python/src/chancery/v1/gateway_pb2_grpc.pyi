@@ -29,7 +29,9 @@ GRPC_VERSION: str
 class GatewayServiceStub:
     """Manages gateways and connections. A connection describes an outside API and holds its secret,
     sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
-    that have a grant for the audience `connection:NAME`. Changes need cluster version 13.
+    that have a grant for the audience `connection:NAME`. A gateway says which cluster version it
+    knows with the product `chancery-cluster/VERSION` in its `user-agent` header. If that is below
+    the cluster version, every call is refused with `GATEWAY_TOO_OLD`.
     """
 
     @_typing.overload
@@ -48,29 +50,24 @@ class GatewayServiceStub:
     """
     PutRoutes: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.PutRoutesRequest, _gateway_pb2.PutRoutesResponse]
     """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
-    Needs the admin role and cluster version 15.
+    Needs the admin role.
     """
     PutRecording: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.PutRecordingRequest, _gateway_pb2.PutRecordingResponse]
-    """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16."""
+    """Sets what gateways record about a connection's calls. Needs the admin role."""
     PutProviderPolicy: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.PutProviderPolicyRequest, _gateway_pb2.PutProviderPolicyResponse]
-    """Sets whether gateways require grants for what a model provider does for an agent, such as calling
-    an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
-    version 18.
+    """Sets whether gateways require grants for what a model provider does for an agent, such as
+    calling an MCP server. Requiring them revokes the connection's tokens. Needs the admin role.
     """
     ListConnections: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.ListConnectionsRequest, _gateway_pb2.ListConnectionsResponse]
     """Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
     agent those that its grants name.
     """
-    WatchConnections: _grpc.UnaryStreamMultiCallable[_gateway_pb2.WatchConnectionsRequest, _gateway_pb2.WatchConnectionsResponse]
-    """**Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
-    that need a capability.
-    """
     WatchConfiguration: _grpc.UnaryStreamMultiCallable[_gateway_pb2.WatchConfigurationRequest, _gateway_pb2.WatchConfigurationResponse]
-    """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
-    and again whenever one changes. Only gateways may call it, and they declare their capabilities.
+    """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the
+    start, and again whenever one changes. Only gateways may call it.
     """
     ListRequirements: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.ListRequirementsRequest, _gateway_pb2.ListRequirementsResponse]
-    """Lists the capabilities that gateways need for each connection."""
+    """Lists each connection's route file, recording settings and provider policy."""
     AwaitGateways: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.AwaitGatewaysRequest, _gateway_pb2.AwaitGatewaysResponse]
     """Waits until a change is enforced on every node and at every gateway. Any principal may call it."""
     MintAssertion: _grpc.UnaryUnaryMultiCallable[_gateway_pb2.MintAssertionRequest, _gateway_pb2.MintAssertionResponse]
@@ -92,7 +89,9 @@ class GatewayServiceStub:
 class GatewayServiceAsyncStub(GatewayServiceStub):
     """Manages gateways and connections. A connection describes an outside API and holds its secret,
     sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
-    that have a grant for the audience `connection:NAME`. Changes need cluster version 13.
+    that have a grant for the audience `connection:NAME`. A gateway says which cluster version it
+    knows with the product `chancery-cluster/VERSION` in its `user-agent` header. If that is below
+    the cluster version, every call is refused with `GATEWAY_TOO_OLD`.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -108,29 +107,24 @@ class GatewayServiceAsyncStub(GatewayServiceStub):
     """
     PutRoutes: _aio.UnaryUnaryMultiCallable[_gateway_pb2.PutRoutesRequest, _gateway_pb2.PutRoutesResponse]  # type: ignore[assignment]
     """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
-    Needs the admin role and cluster version 15.
+    Needs the admin role.
     """
     PutRecording: _aio.UnaryUnaryMultiCallable[_gateway_pb2.PutRecordingRequest, _gateway_pb2.PutRecordingResponse]  # type: ignore[assignment]
-    """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16."""
+    """Sets what gateways record about a connection's calls. Needs the admin role."""
     PutProviderPolicy: _aio.UnaryUnaryMultiCallable[_gateway_pb2.PutProviderPolicyRequest, _gateway_pb2.PutProviderPolicyResponse]  # type: ignore[assignment]
-    """Sets whether gateways require grants for what a model provider does for an agent, such as calling
-    an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
-    version 18.
+    """Sets whether gateways require grants for what a model provider does for an agent, such as
+    calling an MCP server. Requiring them revokes the connection's tokens. Needs the admin role.
     """
     ListConnections: _aio.UnaryUnaryMultiCallable[_gateway_pb2.ListConnectionsRequest, _gateway_pb2.ListConnectionsResponse]  # type: ignore[assignment]
     """Lists gateways and connections, without sealed secrets. An operator gets all connections, and an
     agent those that its grants name.
     """
-    WatchConnections: _aio.UnaryStreamMultiCallable[_gateway_pb2.WatchConnectionsRequest, _gateway_pb2.WatchConnectionsResponse]  # type: ignore[assignment]
-    """**Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
-    that need a capability.
-    """
     WatchConfiguration: _aio.UnaryStreamMultiCallable[_gateway_pb2.WatchConfigurationRequest, _gateway_pb2.WatchConfigurationResponse]  # type: ignore[assignment]
-    """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
-    and again whenever one changes. Only gateways may call it, and they declare their capabilities.
+    """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the
+    start, and again whenever one changes. Only gateways may call it.
     """
     ListRequirements: _aio.UnaryUnaryMultiCallable[_gateway_pb2.ListRequirementsRequest, _gateway_pb2.ListRequirementsResponse]  # type: ignore[assignment]
-    """Lists the capabilities that gateways need for each connection."""
+    """Lists each connection's route file, recording settings and provider policy."""
     AwaitGateways: _aio.UnaryUnaryMultiCallable[_gateway_pb2.AwaitGatewaysRequest, _gateway_pb2.AwaitGatewaysResponse]  # type: ignore[assignment]
     """Waits until a change is enforced on every node and at every gateway. Any principal may call it."""
     MintAssertion: _aio.UnaryUnaryMultiCallable[_gateway_pb2.MintAssertionRequest, _gateway_pb2.MintAssertionResponse]  # type: ignore[assignment]
@@ -151,7 +145,9 @@ class GatewayServiceAsyncStub(GatewayServiceStub):
 class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages gateways and connections. A connection describes an outside API and holds its secret,
     sealed to a key that only gateways have. A gateway attaches that secret to the requests of agents
-    that have a grant for the audience `connection:NAME`. Changes need cluster version 13.
+    that have a grant for the audience `connection:NAME`. A gateway says which cluster version it
+    knows with the product `chancery-cluster/VERSION` in its `user-agent` header. If that is below
+    the cluster version, every call is refused with `GATEWAY_TOO_OLD`.
     """
 
     @_abc_1.abstractmethod
@@ -195,7 +191,7 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_gateway_pb2.PutRoutesResponse, _abc.Awaitable[_gateway_pb2.PutRoutesResponse]]:
         """Replaces a connection's route file, and revokes the connection's tokens if the file differs.
-        Needs the admin role and cluster version 15.
+        Needs the admin role.
         """
 
     @_abc_1.abstractmethod
@@ -204,7 +200,7 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _gateway_pb2.PutRecordingRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_gateway_pb2.PutRecordingResponse, _abc.Awaitable[_gateway_pb2.PutRecordingResponse]]:
-        """Sets what gateways record about a connection's calls. Needs the admin role and cluster version 16."""
+        """Sets what gateways record about a connection's calls. Needs the admin role."""
 
     @_abc_1.abstractmethod
     def PutProviderPolicy(
@@ -212,9 +208,8 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _gateway_pb2.PutProviderPolicyRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_gateway_pb2.PutProviderPolicyResponse, _abc.Awaitable[_gateway_pb2.PutProviderPolicyResponse]]:
-        """Sets whether gateways require grants for what a model provider does for an agent, such as calling
-        an MCP server. Requiring them revokes the connection's tokens. Needs the admin role and cluster
-        version 18.
+        """Sets whether gateways require grants for what a model provider does for an agent, such as
+        calling an MCP server. Requiring them revokes the connection's tokens. Needs the admin role.
         """
 
     @_abc_1.abstractmethod
@@ -228,23 +223,13 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         """
 
     @_abc_1.abstractmethod
-    def WatchConnections(
-        self,
-        request: _gateway_pb2.WatchConnectionsRequest,
-        context: _ServicerContext,
-    ) -> _typing.Union[_abc.Iterator[_gateway_pb2.WatchConnectionsResponse], _abc.AsyncIterator[_gateway_pb2.WatchConnectionsResponse]]:
-        """**Prefer `WatchConfiguration`.** Streams only its connections and budgets, without the connections
-        that need a capability.
-        """
-
-    @_abc_1.abstractmethod
     def WatchConfiguration(
         self,
         request: _gateway_pb2.WatchConfigurationRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_abc.Iterator[_gateway_pb2.WatchConfigurationResponse], _abc.AsyncIterator[_gateway_pb2.WatchConfigurationResponse]]:
-        """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the start,
-        and again whenever one changes. Only gateways may call it, and they declare their capabilities.
+        """Streams all connections with their sealed secrets, budgets, prices and accounts: once at the
+        start, and again whenever one changes. Only gateways may call it.
         """
 
     @_abc_1.abstractmethod
@@ -253,7 +238,7 @@ class GatewayServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _gateway_pb2.ListRequirementsRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_gateway_pb2.ListRequirementsResponse, _abc.Awaitable[_gateway_pb2.ListRequirementsResponse]]:
-        """Lists the capabilities that gateways need for each connection."""
+        """Lists each connection's route file, recording settings and provider policy."""
 
     @_abc_1.abstractmethod
     def AwaitGateways(

@@ -107,8 +107,8 @@ class GrantSetServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Share(self, request, context):
-        """Shares a grant set with teams. Operators who are limited to one of the listed owners may then
-        give the set to that owner's agents. Needs the registrar role and cluster version 10.
+        """Shares a grant set with teams. Operators who are limited to one of the listed owners may then give
+        the set to that owner's agents. Needs the registrar role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -53,8 +53,8 @@ class GrantSetServiceStub:
     the registrar role.
     """
     Share: _grpc.UnaryUnaryMultiCallable[_grant_set_pb2.ShareGrantSetRequest, _grant_set_pb2.ShareGrantSetResponse]
-    """Shares a grant set with teams. Operators who are limited to one of the listed owners may then
-    give the set to that owner's agents. Needs the registrar role and cluster version 10.
+    """Shares a grant set with teams. Operators who are limited to one of the listed owners may then give
+    the set to that owner's agents. Needs the registrar role.
     """
 
 @_typing.type_check_only
@@ -82,8 +82,8 @@ class GrantSetServiceAsyncStub(GrantSetServiceStub):
     the registrar role.
     """
     Share: _aio.UnaryUnaryMultiCallable[_grant_set_pb2.ShareGrantSetRequest, _grant_set_pb2.ShareGrantSetResponse]  # type: ignore[assignment]
-    """Shares a grant set with teams. Operators who are limited to one of the listed owners may then
-    give the set to that owner's agents. Needs the registrar role and cluster version 10.
+    """Shares a grant set with teams. Operators who are limited to one of the listed owners may then give
+    the set to that owner's agents. Needs the registrar role.
     """
 
 class GrantSetServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -138,8 +138,8 @@ class GrantSetServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _grant_set_pb2.ShareGrantSetRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_grant_set_pb2.ShareGrantSetResponse, _abc.Awaitable[_grant_set_pb2.ShareGrantSetResponse]]:
-        """Shares a grant set with teams. Operators who are limited to one of the listed owners may then
-        give the set to that owner's agents. Needs the registrar role and cluster version 10.
+        """Shares a grant set with teams. Operators who are limited to one of the listed owners may then give
+        the set to that owner's agents. Needs the registrar role.
         """
 
 def add_GrantSetServiceServicer_to_server(servicer: GrantSetServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -197,9 +197,7 @@ class HeldCall(_message.Message):
 
     @_builtins.property
     def earlier(self) -> Global___EarlierAttempt:
-        """An earlier attempt at the same call. Set only when a single pending call is read, not in lists,
-        and only from cluster version 22 on.
-        """
+        """An earlier attempt at the same call. Set only when a single pending call is read, not in lists."""
 
     def __init__(
         self,
@@ -441,9 +439,8 @@ class HoldCallRequest(_message.Message):
     effect: _builtins.str
     """As in `HeldCall`: at most 1,024 bytes without control characters. It is stored in the audit log."""
     preview: _builtins.str
-    """The text of the request, for an approver to read. It has at most 960 KiB, and no control
-    characters except line feeds. It is never stored on disk. Nodes before 0.11.0 accept only 16
-    KiB.
+    """The text of the request, for an approver to read. It has at most 960 KiB, and no control characters
+    except line feeds. It is never stored on disk.
     """
     supersedes: _builtins.bool
     """Whether a new request supersedes the run's unclaimed ones with the same `scope`."""
@@ -597,8 +594,8 @@ class ClaimHeldCallRequest(_message.Message):
     release: _builtins.bool
     """Returns the claim instead. Only a holder that has sent nothing, and never will, may do so."""
     api_status: _builtins.int
-    """If set, reports the HTTP status of the API's response instead of claiming the call. Report a
-    4xx status only if the response was complete. Ignored before cluster version 22.
+    """If set, reports the HTTP status of the API's response instead of claiming the call. Report a 4xx
+    status only if the response was complete.
     """
     def __init__(
         self,

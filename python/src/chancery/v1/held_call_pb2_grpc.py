@@ -28,7 +28,7 @@ if _version_not_supported:
 class HeldCallServiceStub:
     """Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
     of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
-    restore. Needs cluster version 20.
+    restore.
     """
 
     def __init__(self, channel):
@@ -67,7 +67,7 @@ class HeldCallServiceStub:
 class HeldCallServiceServicer:
     """Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
     of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
-    restore. Needs cluster version 20.
+    restore.
     """
 
     def ListHeldCalls(self, request, context):
@@ -148,7 +148,7 @@ def add_HeldCallServiceServicer_to_server(servicer, server):
 class HeldCallService:
     """Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
     of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
-    restore. Needs cluster version 20.
+    restore.
     """
 
     @staticmethod

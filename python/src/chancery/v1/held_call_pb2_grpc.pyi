@@ -29,7 +29,7 @@ GRPC_VERSION: str
 class HeldCallServiceStub:
     """Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
     of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
-    restore. Needs cluster version 20.
+    restore.
     """
 
     @_typing.overload
@@ -58,7 +58,7 @@ class HeldCallServiceStub:
 class HeldCallServiceAsyncStub(HeldCallServiceStub):
     """Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
     of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
-    restore. Needs cluster version 20.
+    restore.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -83,7 +83,7 @@ class HeldCallServiceAsyncStub(HeldCallServiceStub):
 class HeldCallServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages the calls that gateways hold because their grant has `approval=required`. Revoking the tokens
     of a call's agent, person, owner, grant set, instance or connection voids its approval, and so does a
-    restore. Needs cluster version 20.
+    restore.
     """
 
     @_abc_1.abstractmethod

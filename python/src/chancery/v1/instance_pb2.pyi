@@ -62,7 +62,7 @@ class AddEnrolmentRequest(_message.Message):
     @_builtins.property
     def run(self) -> Global___InteractiveRun:
         """Set if the caller runs the instance interactively. The instance then records the caller, and
-        removing that operator removes it. Ignored before cluster version 20.
+        removing that operator removes it.
         """
 
     def __init__(
@@ -404,10 +404,10 @@ class BeginRunRequest(_message.Message):
     request is not mistaken for a second run.
     """
     exclusive_sha256: _builtins.bytes
-    """Reserves the key for this run. The value is the SHA-256 of a secret that the program keeps only
-    in memory. The program must then send `chancery-run/SECRET` in the `user-agent` header of every
-    call. A call that uses the key without the secret shows that the key was copied, and suspends
-    the instance. If unset, other programs may also use the key. Needs cluster version 5.
+    """Reserves the key for this run. The value is the SHA-256 of a secret that the program keeps only in
+    memory. The program must then send `chancery-run/SECRET` in the `user-agent` header of every call.
+    A call that uses the key without the secret shows that the key was copied, and suspends the
+    instance. If unset, other programs may also use the key.
     """
     @_builtins.property
     def meta(self) -> _consistency_pb2.CommandMeta:

@@ -26,9 +26,9 @@ if _version_not_supported:
 
 
 class InstanceServiceStub:
-    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
-    that agent. A suspension or revocation of the agent applies to all of its instances, including
-    those that enrol later. Needs cluster version 3.
+    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as that
+    agent. A suspension or revocation of the agent applies to all of its instances, including those that
+    enrol later.
     """
 
     def __init__(self, channel):
@@ -80,9 +80,9 @@ class InstanceServiceStub:
 
 
 class InstanceServiceServicer:
-    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
-    that agent. A suspension or revocation of the agent applies to all of its instances, including
-    those that enrol later. Needs cluster version 3.
+    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as that
+    agent. A suspension or revocation of the agent applies to all of its instances, including those that
+    enrol later.
     """
 
     def AddEnrolment(self, request, context):
@@ -104,8 +104,8 @@ class InstanceServiceServicer:
 
     def EnrolByPlatform(self, request, context):
         """Enrols the caller as an instance, using a token from a trusted identity provider
-        (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another
-        key with the same token replaces the first instance. Needs cluster version 4.
+        (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another key
+        with the same token replaces the first instance.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -127,32 +127,30 @@ class InstanceServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def BeginRun(self, request, context):
-        """Announces that a restarted program continues as the calling instance, with the key that an
-        earlier run stored. This detects copied keys. If `former` is not the number of the instance's
-        last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
-        version 4.
+        """Announces that a restarted program continues as the calling instance, with the key that an earlier
+        run stored. This detects copied keys. If `former` is not the number of the instance's last run, the
+        instance is suspended and the call fails with `KEY_COPIED`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ConfirmPerson(self, request, context):
-        """Extends a run's access by presenting a new ID token for the person that the calling instance
-        acts for. The instance stops minting once its latest ID token is older than the setting
-        `person_grace_s`. Needs cluster version 20.
+        """Extends a run's access by presenting a new ID token for the person that the calling instance acts
+        for. The instance stops minting once its latest ID token is older than the setting
+        `person_grace_s`.
 
-        From version 22, a person may also call this method with the key of their login. That key can
-        approve held calls only while the person's latest ID token is no older than `person_grace_s`.
+        A person may also call this method with the key of their login. That key can approve held calls
+        only while the person's latest ID token is no older than `person_grace_s`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
     def ExposeKey(self, request, context):
-        """Reports that an instance's program can read the caller's private key, and so could approve its
-        own held calls. If the caller is an operator, they can no longer approve that instance's calls.
-        If the caller is a person, they can no longer approve any call, whichever login they use. Needs
-        cluster version 22.
+        """Reports that an instance's program can read the caller's private key, and so could approve its own
+        held calls. If the caller is an operator, they can no longer approve that instance's calls. If the
+        caller is a person, they can no longer approve any call, whichever login they use.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -210,9 +208,9 @@ def add_InstanceServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class InstanceService:
-    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
-    that agent. A suspension or revocation of the agent applies to all of its instances, including
-    those that enrol later. Needs cluster version 3.
+    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as that
+    agent. A suspension or revocation of the agent applies to all of its instances, including those that
+    enrol later.
     """
 
     @staticmethod

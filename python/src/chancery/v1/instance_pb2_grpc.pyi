@@ -27,9 +27,9 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class InstanceServiceStub:
-    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
-    that agent. A suspension or revocation of the agent applies to all of its instances, including
-    those that enrol later. Needs cluster version 3.
+    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as that
+    agent. A suspension or revocation of the agent applies to all of its instances, including those that
+    enrol later.
     """
 
     @_typing.overload
@@ -47,8 +47,8 @@ class InstanceServiceStub:
     """
     EnrolByPlatform: _grpc.UnaryUnaryMultiCallable[_instance_pb2.EnrolByPlatformRequest, _instance_pb2.EnrolResponse]
     """Enrols the caller as an instance, using a token from a trusted identity provider
-    (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another
-    key with the same token replaces the first instance. Needs cluster version 4.
+    (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another key
+    with the same token replaces the first instance.
     """
     List: _grpc.UnaryUnaryMultiCallable[_instance_pb2.ListInstancesRequest, _instance_pb2.ListInstancesResponse]
     """Lists an agent's or a person's instances. Any operator may call it. A person gets their own."""
@@ -57,31 +57,29 @@ class InstanceServiceStub:
     instance may remove itself, and a person their own.
     """
     BeginRun: _grpc.UnaryUnaryMultiCallable[_instance_pb2.BeginRunRequest, _instance_pb2.BeginRunResponse]
-    """Announces that a restarted program continues as the calling instance, with the key that an
-    earlier run stored. This detects copied keys. If `former` is not the number of the instance's
-    last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
-    version 4.
+    """Announces that a restarted program continues as the calling instance, with the key that an earlier
+    run stored. This detects copied keys. If `former` is not the number of the instance's last run, the
+    instance is suspended and the call fails with `KEY_COPIED`.
     """
     ConfirmPerson: _grpc.UnaryUnaryMultiCallable[_instance_pb2.ConfirmPersonRequest, _instance_pb2.ConfirmPersonResponse]
-    """Extends a run's access by presenting a new ID token for the person that the calling instance
-    acts for. The instance stops minting once its latest ID token is older than the setting
-    `person_grace_s`. Needs cluster version 20.
+    """Extends a run's access by presenting a new ID token for the person that the calling instance acts
+    for. The instance stops minting once its latest ID token is older than the setting
+    `person_grace_s`.
 
-    From version 22, a person may also call this method with the key of their login. That key can
-    approve held calls only while the person's latest ID token is no older than `person_grace_s`.
+    A person may also call this method with the key of their login. That key can approve held calls
+    only while the person's latest ID token is no older than `person_grace_s`.
     """
     ExposeKey: _grpc.UnaryUnaryMultiCallable[_instance_pb2.ExposeKeyRequest, _instance_pb2.ExposeKeyResponse]
-    """Reports that an instance's program can read the caller's private key, and so could approve its
-    own held calls. If the caller is an operator, they can no longer approve that instance's calls.
-    If the caller is a person, they can no longer approve any call, whichever login they use. Needs
-    cluster version 22.
+    """Reports that an instance's program can read the caller's private key, and so could approve its own
+    held calls. If the caller is an operator, they can no longer approve that instance's calls. If the
+    caller is a person, they can no longer approve any call, whichever login they use.
     """
 
 @_typing.type_check_only
 class InstanceServiceAsyncStub(InstanceServiceStub):
-    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
-    that agent. A suspension or revocation of the agent applies to all of its instances, including
-    those that enrol later. Needs cluster version 3.
+    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as that
+    agent. A suspension or revocation of the agent applies to all of its instances, including those that
+    enrol later.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -96,8 +94,8 @@ class InstanceServiceAsyncStub(InstanceServiceStub):
     """
     EnrolByPlatform: _aio.UnaryUnaryMultiCallable[_instance_pb2.EnrolByPlatformRequest, _instance_pb2.EnrolResponse]  # type: ignore[assignment]
     """Enrols the caller as an instance, using a token from a trusted identity provider
-    (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another
-    key with the same token replaces the first instance. Needs cluster version 4.
+    (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another key
+    with the same token replaces the first instance.
     """
     List: _aio.UnaryUnaryMultiCallable[_instance_pb2.ListInstancesRequest, _instance_pb2.ListInstancesResponse]  # type: ignore[assignment]
     """Lists an agent's or a person's instances. Any operator may call it. A person gets their own."""
@@ -106,30 +104,28 @@ class InstanceServiceAsyncStub(InstanceServiceStub):
     instance may remove itself, and a person their own.
     """
     BeginRun: _aio.UnaryUnaryMultiCallable[_instance_pb2.BeginRunRequest, _instance_pb2.BeginRunResponse]  # type: ignore[assignment]
-    """Announces that a restarted program continues as the calling instance, with the key that an
-    earlier run stored. This detects copied keys. If `former` is not the number of the instance's
-    last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
-    version 4.
+    """Announces that a restarted program continues as the calling instance, with the key that an earlier
+    run stored. This detects copied keys. If `former` is not the number of the instance's last run, the
+    instance is suspended and the call fails with `KEY_COPIED`.
     """
     ConfirmPerson: _aio.UnaryUnaryMultiCallable[_instance_pb2.ConfirmPersonRequest, _instance_pb2.ConfirmPersonResponse]  # type: ignore[assignment]
-    """Extends a run's access by presenting a new ID token for the person that the calling instance
-    acts for. The instance stops minting once its latest ID token is older than the setting
-    `person_grace_s`. Needs cluster version 20.
+    """Extends a run's access by presenting a new ID token for the person that the calling instance acts
+    for. The instance stops minting once its latest ID token is older than the setting
+    `person_grace_s`.
 
-    From version 22, a person may also call this method with the key of their login. That key can
-    approve held calls only while the person's latest ID token is no older than `person_grace_s`.
+    A person may also call this method with the key of their login. That key can approve held calls
+    only while the person's latest ID token is no older than `person_grace_s`.
     """
     ExposeKey: _aio.UnaryUnaryMultiCallable[_instance_pb2.ExposeKeyRequest, _instance_pb2.ExposeKeyResponse]  # type: ignore[assignment]
-    """Reports that an instance's program can read the caller's private key, and so could approve its
-    own held calls. If the caller is an operator, they can no longer approve that instance's calls.
-    If the caller is a person, they can no longer approve any call, whichever login they use. Needs
-    cluster version 22.
+    """Reports that an instance's program can read the caller's private key, and so could approve its own
+    held calls. If the caller is an operator, they can no longer approve that instance's calls. If the
+    caller is a person, they can no longer approve any call, whichever login they use.
     """
 
 class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as
-    that agent. A suspension or revocation of the agent applies to all of its instances, including
-    those that enrol later. Needs cluster version 3.
+    """Manages instances. An instance is one process of an agent, with its own key, and mints tokens as that
+    agent. A suspension or revocation of the agent applies to all of its instances, including those that
+    enrol later.
     """
 
     @_abc_1.abstractmethod
@@ -160,8 +156,8 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.EnrolResponse, _abc.Awaitable[_instance_pb2.EnrolResponse]]:
         """Enrols the caller as an instance, using a token from a trusted identity provider
-        (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another
-        key with the same token replaces the first instance. Needs cluster version 4.
+        (`PlatformService`) instead of a secret. A token has one instance at a time: enrolling another key
+        with the same token replaces the first instance.
         """
 
     @_abc_1.abstractmethod
@@ -188,10 +184,9 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _instance_pb2.BeginRunRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.BeginRunResponse, _abc.Awaitable[_instance_pb2.BeginRunResponse]]:
-        """Announces that a restarted program continues as the calling instance, with the key that an
-        earlier run stored. This detects copied keys. If `former` is not the number of the instance's
-        last run, the instance is suspended and the call fails with `KEY_COPIED`. Needs cluster
-        version 4.
+        """Announces that a restarted program continues as the calling instance, with the key that an earlier
+        run stored. This detects copied keys. If `former` is not the number of the instance's last run, the
+        instance is suspended and the call fails with `KEY_COPIED`.
         """
 
     @_abc_1.abstractmethod
@@ -200,12 +195,12 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _instance_pb2.ConfirmPersonRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.ConfirmPersonResponse, _abc.Awaitable[_instance_pb2.ConfirmPersonResponse]]:
-        """Extends a run's access by presenting a new ID token for the person that the calling instance
-        acts for. The instance stops minting once its latest ID token is older than the setting
-        `person_grace_s`. Needs cluster version 20.
+        """Extends a run's access by presenting a new ID token for the person that the calling instance acts
+        for. The instance stops minting once its latest ID token is older than the setting
+        `person_grace_s`.
 
-        From version 22, a person may also call this method with the key of their login. That key can
-        approve held calls only while the person's latest ID token is no older than `person_grace_s`.
+        A person may also call this method with the key of their login. That key can approve held calls
+        only while the person's latest ID token is no older than `person_grace_s`.
         """
 
     @_abc_1.abstractmethod
@@ -214,10 +209,9 @@ class InstanceServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _instance_pb2.ExposeKeyRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_instance_pb2.ExposeKeyResponse, _abc.Awaitable[_instance_pb2.ExposeKeyResponse]]:
-        """Reports that an instance's program can read the caller's private key, and so could approve its
-        own held calls. If the caller is an operator, they can no longer approve that instance's calls.
-        If the caller is a person, they can no longer approve any call, whichever login they use. Needs
-        cluster version 22.
+        """Reports that an instance's program can read the caller's private key, and so could approve its own
+        held calls. If the caller is an operator, they can no longer approve that instance's calls. If the
+        caller is a person, they can no longer approve any call, whichever login they use.
         """
 
 def add_InstanceServiceServicer_to_server(servicer: InstanceServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -51,8 +51,8 @@ Global___IntrospectedCalls: _TypeAlias = IntrospectedCalls  # noqa: Y015
 
 @_typing.final
 class IntrospectionSettings(_message.Message):
-    """What nodes enforce when a service introspects a token (RFC 7662). In a request, a field that is
-    unset keeps its value. Needs cluster version 24.
+    """What nodes enforce when a service introspects a token (RFC 7662). In a request, a field that is unset
+    keeps its value.
     """
 
     DESCRIPTOR: _descriptor.Descriptor

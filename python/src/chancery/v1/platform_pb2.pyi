@@ -62,13 +62,13 @@ class Platform(_message.Message):
     the token file with which the node authenticates to that server.
     """
     tenant: _builtins.str
-    """The name of the tenant that this provider's people belong to. It may contain placeholders:
-    `{org}` is replaced by the value of the claim `org`. Empty means no tenant. In a `Put`, unset
-    keeps the current value. Needs cluster version 25.
+    """The name of the tenant that this provider's people belong to. It may contain placeholders: `{org}`
+    is replaced by the value of the claim `org`. Empty means no tenant. In a `Put`, unset keeps the
+    current value.
     """
     account_claim: _builtins.str
     """The claim that identifies a person's account permanently. Empty means `sub`, or `uid` in Okta's
-    access tokens. In a `Put`, unset keeps the current value. Needs cluster version 25.
+    access tokens. In a `Put`, unset keeps the current value.
     """
     @_builtins.property
     def rules(self) -> _containers.RepeatedCompositeFieldContainer[Global___PlatformRule]:
@@ -160,17 +160,16 @@ class PlatformRule(_message.Message):
 
     @_builtins.property
     def people(self) -> Global___People:
-        """Set if the tokens identify people on whose behalf agents act. `agent` is then the pattern for
-        the people's names. Agents can exchange these tokens (`TokenService.Exchange`). From cluster
-        version 20, the people can also log in and run the listed agents. In a name, a character that is
-        not allowed in a SPIFFE ID is escaped as `_` and two digits. Needs cluster version 5.
+        """Set if the tokens identify people on whose behalf agents act. `agent` is then the pattern for the
+        people's names. Agents can exchange these tokens (`TokenService.Exchange`). The people can also log
+        in and run the listed agents. In a name, a character that is not allowed in a SPIFFE ID is escaped
+        as `_` and two digits.
         """
 
     @_builtins.property
     def operators(self) -> Global___OperatorRule:
-        """Set if the tokens identify people who sign in as operators through SSO
-        (`PrincipalService.SignIn`). It must then be set in all of the provider's rules. Needs cluster
-        version 10.
+        """Set if the tokens identify people who sign in as operators through SSO (`PrincipalService.SignIn`).
+        It must then be set in all of the provider's rules.
 
         `agent` is then the operator's name, such as `{email}`. `instance_lasts` is the session length:
         10 hours by default, and at most 12. All rules that a token matches are combined. A claim with

@@ -26,9 +26,9 @@ if _version_not_supported:
 
 
 class PlatformServiceStub:
-    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
-    or any other OIDC issuer. A process presents a provider's token to
-    `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.
+    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions or
+    any other OIDC issuer. A process presents a provider's token to `InstanceService.EnrolByPlatform` to
+    enrol as an instance of an agent.
     """
 
     def __init__(self, channel):
@@ -60,9 +60,9 @@ class PlatformServiceStub:
 
 
 class PlatformServiceServicer:
-    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
-    or any other OIDC issuer. A process presents a provider's token to
-    `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.
+    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions or
+    any other OIDC issuer. A process presents a provider's token to `InstanceService.EnrolByPlatform` to
+    enrol as an instance of an agent.
     """
 
     def Put(self, request, context):
@@ -83,10 +83,9 @@ class PlatformServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def Remove(self, request, context):
-        """Removes an identity provider, so that its tokens can no longer enrol instances. Instances that
-        have already enrolled remain. From cluster version 12 on, tokens minted under the grant sets in
-        its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
-        rules set `operators`.
+        """Removes an identity provider, so that its tokens can no longer enrol instances. Instances that have
+        already enrolled remain. Tokens minted under the grant sets in its `People` rules are revoked.
+        Needs the registrar role, or the admin role if the provider's rules set `operators`.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -94,9 +93,9 @@ class PlatformServiceServicer:
 
     def ReleaseNames(self, request, context):
         """Frees people's names, so that other accounts can get them. An account at the identity provider
-        keeps the first Chancery name that a rule gave it, and that name is reserved until it is
-        released. The next account to get the name inherits its budgets and records. A suspended
-        person's name is not released. Needs the admin role and cluster version 22.
+        keeps the first Chancery name that a rule gave it, and that name is reserved until it is released.
+        The next account to get the name inherits its budgets and records. A suspended person's name is not
+        released. Needs the admin role.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -134,9 +133,9 @@ def add_PlatformServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class PlatformService:
-    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
-    or any other OIDC issuer. A process presents a provider's token to
-    `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.
+    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions or
+    any other OIDC issuer. A process presents a provider's token to `InstanceService.EnrolByPlatform` to
+    enrol as an instance of an agent.
     """
 
     @staticmethod

@@ -27,9 +27,9 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class PlatformServiceStub:
-    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
-    or any other OIDC issuer. A process presents a provider's token to
-    `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.
+    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions or
+    any other OIDC issuer. A process presents a provider's token to `InstanceService.EnrolByPlatform` to
+    enrol as an instance of an agent.
     """
 
     @_typing.overload
@@ -45,23 +45,22 @@ class PlatformServiceStub:
     List: _grpc.UnaryUnaryMultiCallable[_platform_pb2.ListPlatformsRequest, _platform_pb2.ListPlatformsResponse]
     """Lists the identity providers. Any operator may call it."""
     Remove: _grpc.UnaryUnaryMultiCallable[_platform_pb2.RemovePlatformRequest, _platform_pb2.RemovePlatformResponse]
-    """Removes an identity provider, so that its tokens can no longer enrol instances. Instances that
-    have already enrolled remain. From cluster version 12 on, tokens minted under the grant sets in
-    its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
-    rules set `operators`.
+    """Removes an identity provider, so that its tokens can no longer enrol instances. Instances that have
+    already enrolled remain. Tokens minted under the grant sets in its `People` rules are revoked.
+    Needs the registrar role, or the admin role if the provider's rules set `operators`.
     """
     ReleaseNames: _grpc.UnaryUnaryMultiCallable[_platform_pb2.ReleaseNamesRequest, _platform_pb2.ReleaseNamesResponse]
     """Frees people's names, so that other accounts can get them. An account at the identity provider
-    keeps the first Chancery name that a rule gave it, and that name is reserved until it is
-    released. The next account to get the name inherits its budgets and records. A suspended
-    person's name is not released. Needs the admin role and cluster version 22.
+    keeps the first Chancery name that a rule gave it, and that name is reserved until it is released.
+    The next account to get the name inherits its budgets and records. A suspended person's name is not
+    released. Needs the admin role.
     """
 
 @_typing.type_check_only
 class PlatformServiceAsyncStub(PlatformServiceStub):
-    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
-    or any other OIDC issuer. A process presents a provider's token to
-    `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.
+    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions or
+    any other OIDC issuer. A process presents a provider's token to `InstanceService.EnrolByPlatform` to
+    enrol as an instance of an agent.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -74,22 +73,21 @@ class PlatformServiceAsyncStub(PlatformServiceStub):
     List: _aio.UnaryUnaryMultiCallable[_platform_pb2.ListPlatformsRequest, _platform_pb2.ListPlatformsResponse]  # type: ignore[assignment]
     """Lists the identity providers. Any operator may call it."""
     Remove: _aio.UnaryUnaryMultiCallable[_platform_pb2.RemovePlatformRequest, _platform_pb2.RemovePlatformResponse]  # type: ignore[assignment]
-    """Removes an identity provider, so that its tokens can no longer enrol instances. Instances that
-    have already enrolled remain. From cluster version 12 on, tokens minted under the grant sets in
-    its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
-    rules set `operators`.
+    """Removes an identity provider, so that its tokens can no longer enrol instances. Instances that have
+    already enrolled remain. Tokens minted under the grant sets in its `People` rules are revoked.
+    Needs the registrar role, or the admin role if the provider's rules set `operators`.
     """
     ReleaseNames: _aio.UnaryUnaryMultiCallable[_platform_pb2.ReleaseNamesRequest, _platform_pb2.ReleaseNamesResponse]  # type: ignore[assignment]
     """Frees people's names, so that other accounts can get them. An account at the identity provider
-    keeps the first Chancery name that a rule gave it, and that name is reserved until it is
-    released. The next account to get the name inherits its budgets and records. A suspended
-    person's name is not released. Needs the admin role and cluster version 22.
+    keeps the first Chancery name that a rule gave it, and that name is reserved until it is released.
+    The next account to get the name inherits its budgets and records. A suspended person's name is not
+    released. Needs the admin role.
     """
 
 class PlatformServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions
-    or any other OIDC issuer. A process presents a provider's token to
-    `InstanceService.EnrolByPlatform` to enrol as an instance of an agent. Needs cluster version 4.
+    """Manages identity providers, which this API calls platforms: a Kubernetes cluster, GitHub Actions or
+    any other OIDC issuer. A process presents a provider's token to `InstanceService.EnrolByPlatform` to
+    enrol as an instance of an agent.
     """
 
     @_abc_1.abstractmethod
@@ -118,10 +116,9 @@ class PlatformServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _platform_pb2.RemovePlatformRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_platform_pb2.RemovePlatformResponse, _abc.Awaitable[_platform_pb2.RemovePlatformResponse]]:
-        """Removes an identity provider, so that its tokens can no longer enrol instances. Instances that
-        have already enrolled remain. From cluster version 12 on, tokens minted under the grant sets in
-        its `People` rules are revoked. Needs the registrar role, or the admin role if the provider's
-        rules set `operators`.
+        """Removes an identity provider, so that its tokens can no longer enrol instances. Instances that have
+        already enrolled remain. Tokens minted under the grant sets in its `People` rules are revoked.
+        Needs the registrar role, or the admin role if the provider's rules set `operators`.
         """
 
     @_abc_1.abstractmethod
@@ -131,9 +128,9 @@ class PlatformServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_platform_pb2.ReleaseNamesResponse, _abc.Awaitable[_platform_pb2.ReleaseNamesResponse]]:
         """Frees people's names, so that other accounts can get them. An account at the identity provider
-        keeps the first Chancery name that a rule gave it, and that name is reserved until it is
-        released. The next account to get the name inherits its budgets and records. A suspended
-        person's name is not released. Needs the admin role and cluster version 22.
+        keeps the first Chancery name that a rule gave it, and that name is reserved until it is released.
+        The next account to get the name inherits its budgets and records. A suspended person's name is not
+        released. Needs the admin role.
         """
 
 def add_PlatformServiceServicer_to_server(servicer: PlatformServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

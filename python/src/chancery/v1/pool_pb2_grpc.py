@@ -26,8 +26,7 @@ if _version_not_supported:
 
 
 class PoolServiceStub:
-    """Manages replica pools: read replicas that join with a shared secret, and leave without an
-    operator. Needs cluster version 26.
+    """Manages replica pools: read replicas that join with a shared secret, and leave without an operator.
     """
 
     def __init__(self, channel):
@@ -64,8 +63,7 @@ class PoolServiceStub:
 
 
 class PoolServiceServicer:
-    """Manages replica pools: read replicas that join with a shared secret, and leave without an
-    operator. Needs cluster version 26.
+    """Manages replica pools: read replicas that join with a shared secret, and leave without an operator.
     """
 
     def PutPool(self, request, context):
@@ -142,8 +140,7 @@ def add_PoolServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class PoolService:
-    """Manages replica pools: read replicas that join with a shared secret, and leave without an
-    operator. Needs cluster version 26.
+    """Manages replica pools: read replicas that join with a shared secret, and leave without an operator.
     """
 
     @staticmethod

@@ -27,9 +27,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class PoolServiceStub:
-    """Manages replica pools: read replicas that join with a shared secret, and leave without an
-    operator. Needs cluster version 26.
-    """
+    """Manages replica pools: read replicas that join with a shared secret, and leave without an operator."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -52,9 +50,7 @@ class PoolServiceStub:
 
 @_typing.type_check_only
 class PoolServiceAsyncStub(PoolServiceStub):
-    """Manages replica pools: read replicas that join with a shared secret, and leave without an
-    operator. Needs cluster version 26.
-    """
+    """Manages replica pools: read replicas that join with a shared secret, and leave without an operator."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     PutPool: _aio.UnaryUnaryMultiCallable[_pool_pb2.PutPoolRequest, _pool_pb2.PutPoolResponse]  # type: ignore[assignment]
@@ -73,9 +69,7 @@ class PoolServiceAsyncStub(PoolServiceStub):
     """Tells a replica whether it is still a member. Needs no authentication."""
 
 class PoolServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Manages replica pools: read replicas that join with a shared secret, and leave without an
-    operator. Needs cluster version 26.
-    """
+    """Manages replica pools: read replicas that join with a shared secret, and leave without an operator."""
 
     @_abc_1.abstractmethod
     def PutPool(

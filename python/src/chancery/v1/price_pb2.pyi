@@ -119,7 +119,7 @@ class PriceList(_message.Message):
     revision: _builtins.int
     """The revision of the last change, or 0 if the connection has no prices."""
     as_of: _builtins.int
-    """When the imported prices were current, in seconds since the Unix epoch. Needs cluster version 19."""
+    """When the imported prices were current, in seconds since the Unix epoch."""
     @_builtins.property
     def models(self) -> _containers.RepeatedCompositeFieldContainer[Global___ModelPrice]:
         """The models, with different names. A call has the price of the first one that matches."""
@@ -161,11 +161,9 @@ class ModelPrice(_message.Message):
     whole entry if they have no details.
     """
     max_output: _builtins.int
-    """The most output tokens of one response. The default is 128,000. Needs cluster version 19."""
+    """The most output tokens of one response. The default is 128,000."""
     tokens_per_second: _builtins.int
-    """The most tokens that the model generates in a second while it sends none. The default is 200.
-    Needs cluster version 19.
-    """
+    """The most tokens that the model generates in a second while it sends none. The default is 200."""
     @_builtins.property
     def patterns(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The entry matches if any pattern matches the lower-case model name of a call. A pattern is
@@ -253,7 +251,7 @@ class PriceRate(_message.Message):
     """Requests."""
     @_builtins.property
     def details(self) -> Global___PriceDetails:
-        """Further prices, and where each price comes from. Needs cluster version 19."""
+        """Further prices, and where each price comes from."""
 
     def __init__(
         self,
@@ -438,7 +436,7 @@ class GetPricesResponse(_message.Message):
     consistency_token: _builtins.str
     """The consistency token of the state that this response reflects."""
     supports_details: _builtins.bool
-    """Whether the cluster stores the fields that need cluster version 19."""
+    """Always true."""
     @_builtins.property
     def prices(self) -> Global___PriceList:
         """The prices. The list has no models if none are set."""

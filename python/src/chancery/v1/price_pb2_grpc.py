@@ -26,7 +26,7 @@ if _version_not_supported:
 
 
 class PriceServiceStub:
-    """Manages the prices by which gateways charge money budgets. Changes need cluster version 15.
+    """Manages the prices by which gateways charge money budgets.
     """
 
     def __init__(self, channel):
@@ -48,7 +48,7 @@ class PriceServiceStub:
 
 
 class PriceServiceServicer:
-    """Manages the prices by which gateways charge money budgets. Changes need cluster version 15.
+    """Manages the prices by which gateways charge money budgets.
     """
 
     def PutPrices(self, request, context):
@@ -87,7 +87,7 @@ def add_PriceServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class PriceService:
-    """Manages the prices by which gateways charge money budgets. Changes need cluster version 15.
+    """Manages the prices by which gateways charge money budgets.
     """
 
     @staticmethod

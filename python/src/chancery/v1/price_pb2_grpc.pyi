@@ -27,7 +27,7 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class PriceServiceStub:
-    """Manages the prices by which gateways charge money budgets. Changes need cluster version 15."""
+    """Manages the prices by which gateways charge money budgets."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
@@ -40,7 +40,7 @@ class PriceServiceStub:
 
 @_typing.type_check_only
 class PriceServiceAsyncStub(PriceServiceStub):
-    """Manages the prices by which gateways charge money budgets. Changes need cluster version 15."""
+    """Manages the prices by which gateways charge money budgets."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     PutPrices: _aio.UnaryUnaryMultiCallable[_price_pb2.PutPricesRequest, _price_pb2.PutPricesResponse]  # type: ignore[assignment]
@@ -49,7 +49,7 @@ class PriceServiceAsyncStub(PriceServiceStub):
     """Returns the prices of a connection."""
 
 class PriceServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Manages the prices by which gateways charge money budgets. Changes need cluster version 15."""
+    """Manages the prices by which gateways charge money budgets."""
 
     @_abc_1.abstractmethod
     def PutPrices(

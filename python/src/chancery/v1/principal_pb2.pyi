@@ -275,8 +275,8 @@ class AddOperatorRequest(_message.Message):
 
     @_builtins.property
     def owners(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """Limits the operator to the agents of these owners, at most 64. If empty, the operator manages
-        all agents. Needs cluster version 10.
+        """Limits the operator to the agents of these owners, at most 64. If empty, the operator manages all
+        agents.
         """
 
     def __init__(
@@ -437,9 +437,7 @@ class UpdateOperatorRequest(_message.Message):
 
     @_builtins.property
     def owners(self) -> Global___OwnerLimit:
-        """The new owners that the operator is limited to. If unset, the limit is unchanged. Needs cluster
-        version 10.
-        """
+        """The new owners that the operator is limited to. If unset, the limit is unchanged."""
 
     def __init__(
         self,
@@ -732,9 +730,7 @@ class AddOwnerRequest(_message.Message):
     description: _builtins.str
     """Free text for operators, at most 256 bytes."""
     tenant: _builtins.bool
-    """Makes the owner a tenant, which tokens name in the claim `tenant`. This cannot be changed later.
-    Needs cluster version 25.
-    """
+    """Makes the owner a tenant, which tokens name in the claim `tenant`. This cannot be changed later."""
     @_builtins.property
     def meta(self) -> _consistency_pb2.CommandMeta:
         """The request id, the reason and how long to wait."""
@@ -971,7 +967,7 @@ class ListSignInsResponse(_message.Message):
 
     @_builtins.property
     def people(self) -> _containers.RepeatedCompositeFieldContainer[Global___SignInPlace]:
-        """The identity providers at which people can log in (`LogIn`). Empty before cluster version 20."""
+        """The identity providers at which people can log in (`LogIn`)."""
 
     def __init__(
         self,

@@ -188,9 +188,9 @@ class PrincipalServiceServicer:
         raise NotImplementedError('Method not implemented!')
 
     def SignIn(self, request, context):
-        """Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from
-        an identity provider whose rules set `operators`, and presents a new key in the TLS handshake.
-        Signing in again replaces the key of the previous session. Needs cluster version 10.
+        """Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from an
+        identity provider whose rules set `operators`, and presents a new key in the TLS handshake. Signing
+        in again replaces the key of the previous session.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -205,8 +205,8 @@ class PrincipalServiceServicer:
 
     def LogIn(self, request, context):
         """Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
-        list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
-        up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+        list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has up
+        to 8 keys, and a further one replaces the oldest.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')

@@ -69,16 +69,16 @@ class PrincipalServiceStub:
     ListSignIns: _grpc.UnaryUnaryMultiCallable[_principal_pb2.ListSignInsRequest, _principal_pb2.ListSignInsResponse]
     """Lists the identity providers at which operators can sign in. Needs no authentication."""
     SignIn: _grpc.UnaryUnaryMultiCallable[_principal_pb2.SignInRequest, _principal_pb2.SignInResponse]
-    """Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from
-    an identity provider whose rules set `operators`, and presents a new key in the TLS handshake.
-    Signing in again replaces the key of the previous session. Needs cluster version 10.
+    """Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from an
+    identity provider whose rules set `operators`, and presents a new key in the TLS handshake. Signing
+    in again replaces the key of the previous session.
     """
     SignOut: _grpc.UnaryUnaryMultiCallable[_principal_pb2.SignOutRequest, _principal_pb2.SignOutResponse]
     """Ends the calling operator's SSO session."""
     LogIn: _grpc.UnaryUnaryMultiCallable[_principal_pb2.LogInRequest, _principal_pb2.LogInResponse]
     """Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
-    list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
-    up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+    list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has up
+    to 8 keys, and a further one replaces the oldest.
     """
 
 @_typing.type_check_only
@@ -122,16 +122,16 @@ class PrincipalServiceAsyncStub(PrincipalServiceStub):
     ListSignIns: _aio.UnaryUnaryMultiCallable[_principal_pb2.ListSignInsRequest, _principal_pb2.ListSignInsResponse]  # type: ignore[assignment]
     """Lists the identity providers at which operators can sign in. Needs no authentication."""
     SignIn: _aio.UnaryUnaryMultiCallable[_principal_pb2.SignInRequest, _principal_pb2.SignInResponse]  # type: ignore[assignment]
-    """Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from
-    an identity provider whose rules set `operators`, and presents a new key in the TLS handshake.
-    Signing in again replaces the key of the previous session. Needs cluster version 10.
+    """Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from an
+    identity provider whose rules set `operators`, and presents a new key in the TLS handshake. Signing
+    in again replaces the key of the previous session.
     """
     SignOut: _aio.UnaryUnaryMultiCallable[_principal_pb2.SignOutRequest, _principal_pb2.SignOutResponse]  # type: ignore[assignment]
     """Ends the calling operator's SSO session."""
     LogIn: _aio.UnaryUnaryMultiCallable[_principal_pb2.LogInRequest, _principal_pb2.LogInResponse]  # type: ignore[assignment]
     """Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
-    list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
-    up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+    list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has up
+    to 8 keys, and a further one replaces the oldest.
     """
 
 class PrincipalServiceServicer(metaclass=_abc_1.ABCMeta):
@@ -238,9 +238,9 @@ class PrincipalServiceServicer(metaclass=_abc_1.ABCMeta):
         request: _principal_pb2.SignInRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_principal_pb2.SignInResponse, _abc.Awaitable[_principal_pb2.SignInResponse]]:
-        """Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from
-        an identity provider whose rules set `operators`, and presents a new key in the TLS handshake.
-        Signing in again replaces the key of the previous session. Needs cluster version 10.
+        """Signs the caller in as an operator for a limited time (SSO). The caller sends an ID token from an
+        identity provider whose rules set `operators`, and presents a new key in the TLS handshake. Signing
+        in again replaces the key of the previous session.
         """
 
     @_abc_1.abstractmethod
@@ -258,8 +258,8 @@ class PrincipalServiceServicer(metaclass=_abc_1.ABCMeta):
         context: _ServicerContext,
     ) -> _typing.Union[_principal_pb2.LogInResponse, _abc.Awaitable[_principal_pb2.LogInResponse]]:
         """Registers the caller's key for a person, without a role, for up to 12 hours. The key can start,
-        list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has
-        up to 8 keys, and a further one replaces the oldest. Needs cluster version 20.
+        list and end that person's runs, and answer their held calls. `SignOut` removes it. A person has up
+        to 8 keys, and a further one replaces the oldest.
         """
 
 def add_PrincipalServiceServicer_to_server(servicer: PrincipalServiceServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...

@@ -26,9 +26,9 @@ if _version_not_supported:
 
 
 class ProofServiceStub:
-    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
-    node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
-    transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.
+    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each node
+    publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
+    transparency log is a Merkle tree over the heads of all nodes.
     """
 
     def __init__(self, channel):
@@ -50,9 +50,9 @@ class ProofServiceStub:
 
 
 class ProofServiceServicer:
-    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
-    node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
-    transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.
+    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each node
+    publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
+    transparency log is a Merkle tree over the heads of all nodes.
     """
 
     def GetCheckpoint(self, request, context):
@@ -93,9 +93,9 @@ def add_ProofServiceServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class ProofService:
-    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
-    node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
-    transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.
+    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each node
+    publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
+    transparency log is a Merkle tree over the heads of all nodes.
     """
 
     @staticmethod

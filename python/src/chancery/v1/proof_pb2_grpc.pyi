@@ -27,9 +27,9 @@ GRPC_GENERATED_VERSION: str
 GRPC_VERSION: str
 
 class ProofServiceStub:
-    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
-    node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
-    transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.
+    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each node
+    publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
+    transparency log is a Merkle tree over the heads of all nodes.
     """
 
     @_typing.overload
@@ -47,9 +47,9 @@ class ProofServiceStub:
 
 @_typing.type_check_only
 class ProofServiceAsyncStub(ProofServiceStub):
-    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
-    node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
-    transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.
+    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each node
+    publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
+    transparency log is a Merkle tree over the heads of all nodes.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -63,9 +63,9 @@ class ProofServiceAsyncStub(ProofServiceStub):
     """
 
 class ProofServiceServicer(metaclass=_abc_1.ABCMeta):
-    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each
-    node publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
-    transparency log is a Merkle tree over the heads of all nodes. Needs cluster version 9.
+    """Proves that a token was minted, using a transparency log in the C2SP formats. Every minute, each node
+    publishes a head: the root of a Merkle tree over its new issuance log records. The cluster's
+    transparency log is a Merkle tree over the heads of all nodes.
     """
 
     @_abc_1.abstractmethod

@@ -716,7 +716,7 @@ class PolicyRevisions(_message.Message):
     throttles: _builtins.int
     """The throttles of `CallService.WatchCallPolicy`."""
     connections: _builtins.int
-    """The connections and budgets of `GatewayService.WatchConnections`."""
+    """The connections and budgets of `GatewayService.WatchConfiguration`."""
     def __init__(
         self,
         *,
@@ -1070,8 +1070,8 @@ class IssuerOpened(_message.Message):
     ed25519: _builtins.bytes
     """The public key for EdDSA, 32 bytes (RFC 8032)."""
     p256: _builtins.bytes
-    """The public key for ES256, as an uncompressed point of 65 bytes (SEC 1 §2.3.3). Empty for
-    signing keys that were created before cluster version 4.
+    """The public key for ES256, as an uncompressed point of 65 bytes (SEC 1 §2.3.3). Empty if the signing
+    key has none.
     """
     def __init__(
         self,

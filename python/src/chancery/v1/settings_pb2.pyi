@@ -294,37 +294,27 @@ class SettingsChange(_message.Message):
     records_when_behind: Global___RecordsWhenBehind.ValueType
     """How a node handles a mint that it cannot write to its issuance log."""
     slow_on_alert: _builtins.bool
-    """Whether nodes automatically throttle an agent to its usual rate when its rate raises an alert.
-    Needs cluster version 9.
-    """
+    """Whether nodes automatically throttle an agent to its usual rate when its rate raises an alert."""
     second_person: _builtins.bool
-    """Turns two-person approval on or off. Enabling it needs cluster version 10 and three admins with
-    no expiry date.
-    """
+    """Turns two-person approval on or off. Enabling it needs three admins with no expiry date."""
     hold_idle_days: _builtins.int
-    """Nodes suspend an agent that has minted no token for this many days. 0 disables this. Needs
-    cluster version 10.
-    """
+    """Nodes suspend an agent that has minted no token for this many days. 0 disables this."""
     person_grace_s: _builtins.int
-    """How long after a person's last ID token was issued their runs stop: 10 to 86,400 seconds. Needs
-    cluster version 20.
-    """
+    """How long after a person's last ID token was issued their runs stop: 10 to 86,400 seconds."""
     unisolated_self_approval: _builtins.bool
-    """Whether people and operators may approve the calls of their own runs that are not isolated. Needs
-    cluster version 20.
-    """
+    """Whether people and operators may approve the calls of their own runs that are not isolated."""
     person_login_s: _builtins.int
-    """The maximum age of a person's last login, in seconds. After that, their ID tokens are refused
-    until they log in again. At least 10, or 0 to disable the limit. Needs cluster version 22.
+    """The maximum age of a person's last login, in seconds. After that, their ID tokens are refused until
+    they log in again. At least 10, or 0 to disable the limit.
     """
     @_builtins.property
     def sensitive(self) -> Global___AudiencePatterns:
-        """The complete new list of sensitive audience patterns, at most 64. Needs cluster version 10."""
+        """The complete new list of sensitive audience patterns, at most 64."""
 
     @_builtins.property
     def server_names(self) -> Global___ServerNames:
-        """Replaces the list of DNS names and IP addresses that every node's server certificate needs. It
-        has at most 32 entries. Needs cluster version 23.
+        """Replaces the list of DNS names and IP addresses that every node's server certificate needs. It has
+        at most 32 entries.
         """
 
     def __init__(

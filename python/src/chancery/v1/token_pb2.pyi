@@ -75,9 +75,9 @@ class ArgumentLimit(_message.Message):
     MINIMUM_FIELD_NUMBER: _builtins.int
     MAXIMUM_FIELD_NUMBER: _builtins.int
     name: _builtins.str
-    """The argument's name. From cluster version 20, the name U+001D followed by `approval`, with
-    `minimum` 1 and `maximum` 0, means that a person must approve each call. Every rule of the grant
-    must then have it, and the audience must be a connection.
+    """The argument's name. The name U+001D followed by `approval`, with `minimum` 1 and `maximum` 0,
+    means that a person must approve each call. Every rule of the grant must then have it, and the
+    audience must be a connection.
     """
     minimum: _builtins.int
     """The lowest allowed number. Applies only if `one_of` is empty."""
@@ -85,9 +85,9 @@ class ArgumentLimit(_message.Message):
     """The highest allowed number. Applies only if `one_of` is empty."""
     @_builtins.property
     def one_of(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
-        """The allowed values. A number or boolean is compared by its JSON representation.
-        From cluster version 15, an entry that begins with U+001F is a pattern such as `agent/*`, and the
-        entry U+001E allows a call to omit the argument. Other control characters are refused.
+        """The allowed values. A number or boolean is compared by its JSON representation. An entry that
+        begins with U+001F is a pattern such as `agent/*`, and the entry U+001E allows a call to omit the
+        argument. Other control characters are refused.
         """
 
     def __init__(
@@ -183,9 +183,8 @@ class MintRequest(_message.Message):
     `TokenService.Nonce` returns.
     """
     limited_audience: _builtins.str
-    """Use this instead of `audience` if `may_act`, `tool_calls`, `dpop_proof`, `transaction` or
-    `svid` is set. An older node that ignores those fields then refuses the request, instead of
-    minting a less restricted token.
+    """Use this instead of `audience` if `may_act`, `tool_calls`, `dpop_proof`, `transaction` or `svid` is
+    set.
     """
     svid: _builtins.bool
     """Requests a JWT-SVID, with which the agent authenticates to SPIFFE-aware services. A JWT-SVID is
@@ -194,9 +193,7 @@ class MintRequest(_message.Message):
     """
     tenant: _builtins.str
     """The tenant that the token is for. Only an agent with `Limits.any_tenant` can choose it. Other
-    agents' tokens get the agent's own tenant, and an exchanged token gets the subject token's
-    tenant. Nodes of release 0.11.0 or earlier ignore this field, so check the returned token's
-    `tenant` claim.
+    agents' tokens get the agent's own tenant, and an exchanged token gets the subject token's tenant.
     """
     @_builtins.property
     def scopes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
@@ -373,6 +370,7 @@ class Refusal(_message.Message):
     MESSAGE_FIELD_NUMBER: _builtins.int
     REMEDY_FIELD_NUMBER: _builtins.int
     RETRY_AFTER_FIELD_NUMBER: _builtins.int
+    CAUSE_FIELD_NUMBER: _builtins.int
     code: _builtins.int
     """The gRPC status code."""
     reason: _builtins.str
@@ -381,6 +379,10 @@ class Refusal(_message.Message):
     """A human-readable description of the error."""
     remedy: _builtins.str
     """What to do about the error. A unary call returns it in `google.rpc.LocalizedMessage`."""
+    cause: _builtins.str
+    """A second reason code, such as `TOKEN_REVOKED`, if `reason` has several possible causes. A unary
+    call returns it in `google.rpc.ErrorInfo.metadata`, with the key `cause`.
+    """
     @_builtins.property
     def retry_after(self) -> _duration_pb2.Duration:
         """How long to wait before retrying. Set only if a retry can help. A unary call returns it in
@@ -395,10 +397,11 @@ class Refusal(_message.Message):
         message: _builtins.str = ...,
         remedy: _builtins.str = ...,
         retry_after: _duration_pb2.Duration | None = ...,
+        cause: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["retry_after", b"retry_after"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "message", b"message", "reason", b"reason", "remedy", b"remedy", "retry_after", b"retry_after"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "code", b"code", "message", b"message", "reason", b"reason", "remedy", b"remedy", "retry_after", b"retry_after"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

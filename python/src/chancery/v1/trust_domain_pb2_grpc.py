@@ -28,7 +28,6 @@ if _version_not_supported:
 class TrustDomainServiceStub:
     """Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
     workloads from those domains. Federation does not make those workloads agents of this cluster.
-    Needs cluster version 8.
     """
 
     def __init__(self, channel):
@@ -62,7 +61,6 @@ class TrustDomainServiceStub:
 class TrustDomainServiceServicer:
     """Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
     workloads from those domains. Federation does not make those workloads agents of this cluster.
-    Needs cluster version 8.
     """
 
     def Put(self, request, context):
@@ -131,7 +129,6 @@ def add_TrustDomainServiceServicer_to_server(servicer, server):
 class TrustDomainService:
     """Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
     workloads from those domains. Federation does not make those workloads agents of this cluster.
-    Needs cluster version 8.
     """
 
     @staticmethod

@@ -29,7 +29,6 @@ GRPC_VERSION: str
 class TrustDomainServiceStub:
     """Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
     workloads from those domains. Federation does not make those workloads agents of this cluster.
-    Needs cluster version 8.
     """
 
     @_typing.overload
@@ -56,7 +55,6 @@ class TrustDomainServiceStub:
 class TrustDomainServiceAsyncStub(TrustDomainServiceStub):
     """Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
     workloads from those domains. Federation does not make those workloads agents of this cluster.
-    Needs cluster version 8.
     """
 
     def __init__(self, channel: _aio.Channel) -> None: ...
@@ -79,7 +77,6 @@ class TrustDomainServiceAsyncStub(TrustDomainServiceStub):
 class TrustDomainServiceServicer(metaclass=_abc_1.ABCMeta):
     """Manages federated trust domains (SPIFFE Federation), so that this cluster's agents can verify
     workloads from those domains. Federation does not make those workloads agents of this cluster.
-    Needs cluster version 8.
     """
 
     @_abc_1.abstractmethod

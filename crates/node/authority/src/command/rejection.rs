@@ -427,7 +427,7 @@ reasons! {
         "specify 1 to 8 owners"
     KeysCount "KEYS_COUNT" InvalidArgument
         "an operator, a service or a gateway must have 1 to 8 keys, and an agent at most 8, not {}"
-        "register 1 to 8 keys; from cluster version 3, an agent whose processes enrol as instances needs no key"
+        "register 1 to 8 keys; an agent whose processes enrol as instances needs no key"
     GrantsCount "GRANTS_COUNT" InvalidArgument
         "an agent or a grant set can have at most 64 grants, not {}"
         "split the grants across several grant sets"

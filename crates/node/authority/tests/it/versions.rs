@@ -5,7 +5,11 @@ use chancery_authority::{Bootstrap, CLUSTER_VERSION, Command, Event, MIN_CLUSTER
 use crate::support::{START_MS, World, bootstrap, owner};
 
 /// The digests of the state in release 0.12.0 after each of the first three entries of its log.
-const RELEASED_DIGESTS: [&str; 3] = ["450db922fbda029fd33f2b15a528e3d99a55d02e2feb7f766f16ac451b46b7d4", "4e12e5c267f8eea7ff86cb52381e9ef4e6b69f569781c9b6cb3a6f5da20c217b", "0ed4626f8ad14d0945b1d86c1b35bc924aea8aa254f355b712b93668b8972cca"];
+const RELEASED_DIGESTS: [&str; 3] = [
+    "450db922fbda029fd33f2b15a528e3d99a55d02e2feb7f766f16ac451b46b7d4",
+    "4e12e5c267f8eea7ff86cb52381e9ef4e6b69f569781c9b6cb3a6f5da20c217b",
+    "0ed4626f8ad14d0945b1d86c1b35bc924aea8aa254f355b712b93668b8972cca",
+];
 
 fn created_at(version: Option<u32>) -> Result<World, Reason> {
     let mut world = World::before_bootstrap();

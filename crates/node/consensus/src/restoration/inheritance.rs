@@ -42,7 +42,8 @@ impl Inheritance {
         Ok(history)
     }
 
-    /// Migrates the state if it is from an older release, moves it to the new cluster ID, and checks that it is consistent.
+    /// Migrates the state if it is from an older release, moves it to the new cluster ID, and
+    /// checks that it is consistent.
     ///
     /// # Errors
     /// The rows are not the state of a cluster, or not all of it.
