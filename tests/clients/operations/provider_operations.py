@@ -22,7 +22,7 @@ from harness.apis import ApiHandler, Apis
 from harness.certificates import create_certificates
 from harness.cluster import LOCAL_UPSTREAMS, chancery, start_cluster
 from harness.models import Json
-from harness.processes import TIMEOUT, eventually, run, serve, servers
+from harness.processes import TIMEOUT, eventually, run
 from provider_client import PASSED
 from request_types import MARKER, Case, Value
 
