@@ -79,8 +79,7 @@ func (Issuer_State) EnumDescriptor() ([]byte, []int) {
 	return file_chancery_v1_key_proto_rawDescGZIP(), []int{0, 0}
 }
 
-// A signing key: a node's own key for EdDSA, or a key for ES256 that all nodes share. Until an
-// upgraded cluster uses a shared key, each node has its own ES256 keys too.
+// A signing key: a node's own key for EdDSA, or a key for ES256 that all nodes share.
 type Issuer struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The signing key's number, which is never reused.
@@ -104,8 +103,8 @@ type Issuer struct {
 	// The public key for ES256, as an uncompressed point of 65 bytes (SEC 1 §2.3.3). Empty if there
 	// is none.
 	P256 []byte `protobuf:"bytes,10,opt,name=p256,proto3" json:"p256,omitempty"`
-	// Whether this is a persistent signing key, which survives a node's restart. It signs only ES256
-	// tokens, and stays in use for hours.
+	// Whether the key outlives a node's process, as a shared key does. It signs only ES256 tokens, and
+	// stays in use for hours.
 	Lasting bool `protobuf:"varint,11,opt,name=lasting,proto3" json:"lasting,omitempty"`
 	// Whether this is a shared key that has not been released for signing. It is published in
 	// advance, so that JWKS caches have it in time.

@@ -105,13 +105,6 @@ volumes:
 {{- if or (gt $maxReplicas 64) (gt $minReplicas $maxReplicas) }}
   {{- fail "pool.maxReplicas must be between pool.minReplicas and 64" }}
 {{- end }}
-{{- /* With a pool, the clients' Service selects a label that the pods of chart 0.11.0 and earlier lack. */}}
-{{- range (lookup "v1" "Pod" .Release.Namespace "").items }}
-  {{- $labels := .metadata.labels | default dict }}
-  {{- if and (eq (get $labels "app.kubernetes.io/name") "chancery") (not (hasKey $labels "app.kubernetes.io/component")) }}
-    {{- fail (print "the pod " .metadata.name " is of an earlier chart: finish the upgrade before you set pool.enabled") }}
-  {{- end }}
-{{- end }}
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -201,7 +194,7 @@ metadata:
   name: chancery-pool-setup-{{ toYaml $pod | sha256sum | trunc 8 }}
   namespace: {{ .Release.Namespace }}
 spec:
-  # About eight hours. After an upgrade from 0.11.0, the cluster refuses to create a pool for three.
+  # About eight hours, because the nodes may have to be admitted by hand first.
   backoffLimit: 100
   template:
     metadata:

@@ -23,9 +23,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class Issuer(_message.Message):
-    """A signing key: a node's own key for EdDSA, or a key for ES256 that all nodes share. Until an
-    upgraded cluster uses a shared key, each node has its own ES256 keys too.
-    """
+    """A signing key: a node's own key for EdDSA, or a key for ES256 that all nodes share."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -91,8 +89,8 @@ class Issuer(_message.Message):
     is none.
     """
     lasting: _builtins.bool
-    """Whether this is a persistent signing key, which survives a node's restart. It signs only ES256
-    tokens, and stays in use for hours.
+    """Whether the key outlives a node's process, as a shared key does. It signs only ES256 tokens, and
+    stays in use for hours.
     """
     standby: _builtins.bool
     """Whether this is a shared key that has not been released for signing. It is published in
