@@ -41,8 +41,13 @@ fn every_fixture_is_tested() {
     assert_eq!(commits_with("data.tar.gz"), tested.collect());
 }
 
+/// Whether a recorded command reads the issuance log, whose answers change with the first mint.
+fn is_offline(name: &str) -> bool {
+    name.starts_with("records")
+}
+
 async fn assert_whole(fixture: &mut Fixture) {
-    fixture.assert_answers(|_| true);
+    fixture.assert_answers(|name| !is_offline(name));
     fixture.assert_gateway_has_its_secret().await;
     fixture.assert_mints_and_proves().await;
     assert!(!fixture.has("cluster/node/lasting-issuers"));
@@ -52,6 +57,7 @@ async fn one_node(commit: &'static str) {
     let mut fixture = Fixture::single(commit);
     fixture.spawn_node(NODES[0]);
     fixture.eventually("settings show").await;
+    fixture.assert_answers(is_offline);
     assert_whole(&mut fixture).await;
     assert_eq!(
         fixture.has("cluster/node/data/before-migration"),
@@ -72,6 +78,7 @@ async fn a_state_behind_its_log(commit: &'static str) {
     let mut fixture = Fixture::scenario(commit, "behind");
     fixture.spawn_node(NODES[0]);
     fixture.eventually("agent get straggler").await;
+    fixture.assert_answers(is_offline);
     assert_whole(&mut fixture).await;
 }
 
@@ -96,6 +103,7 @@ async fn per_node_keys(commit: &'static str) {
 }
 
 async fn run_three(fixture: &mut Fixture) {
+    fixture.assert_answers(is_offline);
     fixture.start(&NODES).await;
     assert_whole(fixture).await;
     fixture.eventually("cluster upgrade").await;
@@ -112,18 +120,18 @@ async fn chancery_dev(commit: &'static str) {
     fixture.until_logged("dev", "Ctrl-C ends it.").await;
     assert!(fixture.log("dev").contains("migrated the cluster's data"));
     fixture.eventually("agent get straggler").await;
-    fixture.assert_answers(|_| true);
+    fixture.assert_answers(|name| !is_offline(name));
     fixture.stop(&["dev"]);
 }
 
 async fn a_backup(commit: &'static str) {
     let mut fixture = Fixture::scenario(commit, "behind");
-    fixture.succeed("backup verify backup.age --key backup.key");
+    fixture.succeed("backup verify backup.age --key backup");
     let [api, peer, admin] =
         [0, 1, 2].map(|offset| format!("127.0.0.1:{}", fixture.api_port() + offset));
     fs::remove_dir_all(fixture.path().join(NODES[0])).unwrap();
     let restored = fixture.json(&format!(
-        "restore backup.age --key backup.key --ca cluster/ca --dir {} --name restored --api {api} \
+        "restore backup.age --key backup --ca cluster/ca --dir {} --name restored --api {api} \
          --peer {peer} --api-listen {api} --peer-listen {peer} --admin-listen {admin} --san 127.0.0.1 \
          --profile cluster/profile",
         NODES[0]

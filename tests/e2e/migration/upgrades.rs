@@ -26,7 +26,7 @@ async fn an_omitted_voter_that_returns_with_its_old_binary_learns_of_its_removal
     fixture
         .until_logged(omitted, "removed from the cluster")
         .await;
-    fixture.assert_answers(|_| true);
+    fixture.assert_answers(|name| !name.starts_with("records"));
     fixture.succeed("suspend agent straggler --reason test");
 }
 

@@ -15,12 +15,13 @@ use chancery_tests::released::{LATEST, commits_with, unpack_scenario};
 const NODES: [&str; 3] = ["node", "dev-node-2", "dev-node-3"];
 
 /// The tables that differ because the oracle's nodes ran: time passed, and each registered its keys.
-const CHANGED_BY_RUNNING: [Table; 6] = [
+const CHANGED_BY_RUNNING: [Table; 7] = [
     Table::Clock,
     Table::Calendar,
     Table::Meta,
     Table::Epoch,
     Table::Issuer,
+    Table::IssuingCa,
     Table::Request,
 ];
 
@@ -33,6 +34,12 @@ fn comparable(state: &State) -> BTreeMap<RowKey, Row> {
         match &mut row {
             Row::Version(version) => version.raised_at = Revision(0),
             Row::Node(node) => Arc::make_mut(node).newest_issuer = None,
+            // The oracle's leader tried to fetch the bundle.
+            Row::TrustDomain(domain) => Arc::make_mut(domain).failure = None,
+            // This is the time at which the version was raised.
+            Row::Person(person) => Arc::make_mut(person).logged_in_at = 0,
+            // Today's rules record who suspended, also for an entry from before cluster version 12.
+            Row::Suspension(_, suspension) => suspension.by.clear(),
             _ => {}
         }
         (row.key(), row)
