@@ -314,7 +314,7 @@ reasons! {
         "gateway {} is not known"
         "check the name with `chancery gateway list`"
     GatewayOutdated "GATEWAY_OUTDATED" FailedPrecondition
-        "the cluster version cannot be raised, because these gateways do not support the new version: {}"
+        "the cluster version cannot be raised, because some gateways ({}) do not support the new version"
         "upgrade or stop every process of these gateways, and try again; `chancery doctor` shows their addresses"
     GatewaysFull "GATEWAYS_FULL" ResourceExhausted
         "the cluster already has {} gateways, which is the limit"
