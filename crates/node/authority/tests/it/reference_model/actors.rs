@@ -106,6 +106,8 @@ fn node_may_not(number: NodeNumber, command: &Command) -> Option<Reason> {
         | Command::RaiseFloor(_)
         | Command::ForgetFormer(_)
         | Command::CompareState { .. }
+        | Command::RetireNode(_)
+        | Command::RemoveNode { .. }
         | Command::OpenEpoch { emergency: false } => None,
         Command::OpenIssuer(request) if request.node == number => None,
         Command::OpenIssuer(_) => Some(Reason::NotYourNode),

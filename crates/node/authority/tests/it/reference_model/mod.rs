@@ -5,6 +5,7 @@ mod actors;
 mod model;
 mod people;
 mod rules;
+mod suspensions;
 
 use std::collections::BTreeSet;
 use std::sync::LazyLock;

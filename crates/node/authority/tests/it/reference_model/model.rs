@@ -13,6 +13,8 @@ use chancery_credential::{
     PrincipalName, SpiffeId, Subject, TokenId,
 };
 
+use super::suspensions::Held;
+
 /// Every rule that a command breaks.
 pub type Refusals = BTreeSet<Reason>;
 pub type Outcome = Result<Answer, Refusals>;
@@ -81,6 +83,10 @@ pub struct ReferenceModel {
     /// The suspended subjects, each with the time in milliseconds before which a resume is
     /// outdated.
     pub suspended: BTreeMap<Subject, u64>,
+    /// What each suspension covers besides that which the registry connects to its subject.
+    pub held: Vec<(Subject, Held)>,
+    /// The agents that came under an owner, and kept tokens which do not name that owner.
+    pub kept_tokens: BTreeSet<(Subject, SpiffeId)>,
     pub revocations: Vec<Revocation>,
     pub floor: u64,
     pub requests: Vec<DecidedRequest>,

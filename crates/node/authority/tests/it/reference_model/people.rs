@@ -54,6 +54,7 @@ impl ReferenceModel {
         broken.push((self.has_ended(spec.expires_at), Reason::ExpiryPast));
         broken.push((!kept, Reason::LastKeeper));
         refuse(&broken)?;
+        self.free_keys(&spec.keys);
         self.operators.insert(name.clone(), spec);
         let asked = asked_ms.max(self.time_ms.saturating_sub(2_000)).max(stands);
         self.operators_asked.insert(name.clone(), asked);
@@ -80,15 +81,41 @@ impl ReferenceModel {
             Reason::KeyNotTheirs,
         ));
         refuse(&broken)?;
+        self.free_keys(&spec.keys);
         self.services.insert(name.clone(), spec);
         let asked = asked_ms.max(self.time_ms.saturating_sub(2_000)).max(stands);
         self.services_asked.insert(name.clone(), asked);
         Ok(())
     }
 
+    /// Drops the expired registrations that have one of these keys.
+    pub fn free_keys(&mut self, keys: &[KeyThumbprint]) {
+        self.drop_expired(|own| own.iter().any(|key| keys.contains(key)));
+    }
+
+    /// Drops the expired registrations whose keys `which` selects.
+    pub fn drop_expired(&mut self, which: impl Fn(&[KeyThumbprint]) -> bool) {
+        for agent in self.agents.clone().values() {
+            if self.has_lapsed(agent) && which(&agent.keys) {
+                self.drop_agent(&agent.id);
+            }
+        }
+        for operator in self.operators.clone().values() {
+            if self.has_ended(operator.expires_at) && which(&operator.keys) {
+                self.operators.remove(&operator.name);
+            }
+        }
+    }
+
     pub fn key_rules(&self, keys: &[KeyThumbprint], own: Option<Actor>) -> Vec<(bool, Reason)> {
         let own = own.map(|own| own.to_string());
-        let taken = |key| self.holder(key).is_some_and(|holder| Some(holder) != own);
+        let is_freed = |key| {
+            let (mut agents, mut operators) = (self.agents.values(), self.operators.values());
+            agents.any(|it| it.keys.contains(key) && self.has_lapsed(it))
+                || operators.any(|it| it.keys.contains(key) && self.has_ended(it.expires_at))
+        };
+        let taken =
+            |key| self.holder(key).is_some_and(|holder| Some(holder) != own) && !is_freed(key);
         vec![
             (keys.iter().any(taken), Reason::KeyInUse),
             (keys.is_empty() || keys.len() > 8, Reason::KeysCount),

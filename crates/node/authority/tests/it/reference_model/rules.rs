@@ -8,6 +8,7 @@ use chancery_authority::{
 use chancery_credential::{EpochNumber, Grant, IssuerNumber, NodeNumber, Subject, TokenId};
 
 use super::model::{Issuer, Node, Outcome, ReferenceModel, Refusals, Revocation, Standing};
+use super::suspensions::Held;
 
 pub fn refuse(rules: &[(bool, Reason)]) -> Result<(), Refusals> {
     let broken = rules.iter().filter(|(broken, _)| *broken);
@@ -26,23 +27,25 @@ impl ReferenceModel {
         let asked_ms = stamped.meta.request.time_ms;
         match &stamped.command {
             Command::Tick => Ok(Answer::Nothing),
-            Command::RegisterAgent(spec) => self.register(spec),
-            Command::RegisterAgents(specs) => self.register_all(specs),
+            Command::RegisterAgent(spec) => {
+                self.register(std::slice::from_ref(spec))?;
+                Ok(Answer::Agent(spec.id.clone()))
+            }
+            Command::RegisterAgents(specs) => self.register(specs),
             Command::UpdateAgent {
                 spec, keep_tokens, ..
             } => self.update(spec, *keep_tokens),
             Command::RemoveAgent(id) => {
                 refuse(&[(!self.agents.contains_key(id), Reason::AgentUnknown)])?;
-                self.agents.remove(id);
+                self.drop_agent(id);
                 self.revoke_tokens_of(Subject::Agent(id.clone()));
                 Ok(Answer::Nothing)
             }
             Command::Suspend(subject) => {
-                self.must_know(subject)?;
                 let asked = asked_ms.max(self.time_ms.saturating_sub(2_000));
                 let stands = self.suspended.entry(subject.clone()).or_default();
                 *stands = asked.max(*stands);
-                self.revoke_tokens_of(subject.clone());
+                self.revoke_all_under(subject);
                 Ok(Answer::Nothing)
             }
             Command::Resume(subject) => {
@@ -51,6 +54,7 @@ impl ReferenceModel {
                     None => self.must_know(subject)?,
                 }
                 self.suspended.remove(subject);
+                self.held.retain(|(by, _)| by != subject);
                 Ok(self.may_mint_anew(subject))
             }
             Command::RevokeTokens(subject) => self.revoke_tokens(subject),
@@ -66,9 +70,12 @@ impl ReferenceModel {
                 keep_tokens,
             } => {
                 let asked = asked_ms.max(self.time_ms.saturating_sub(2_000));
-                if let Some(stands) = self.sets_asked.get(name) {
-                    refuse(&[(asked_ms < *stands, Reason::AskedBefore)])?;
-                }
+                let stands = self.sets_asked.get(name).copied().unwrap_or(0);
+                refuse(&[
+                    (asked_ms < stands, Reason::AskedBefore),
+                    (self.set_bypasses(name, grants), Reason::AgentHeldDown),
+                ])?;
+                self.hold_audiences(name);
                 let stands = self.sets_asked.entry(name.clone()).or_default();
                 *stands = asked.max(*stands);
                 let former = self.sets.insert(name.clone(), grants.clone());
@@ -86,6 +93,7 @@ impl ReferenceModel {
                     (!self.sets.contains_key(name), Reason::GrantSetUnknown),
                     (used, Reason::GrantSetInUse),
                 ])?;
+                self.hold_audiences(name);
                 self.sets.remove(name);
                 self.sets_asked.remove(name);
                 self.revoke_tokens_of(Subject::GrantSet(name.clone()));
@@ -113,20 +121,25 @@ impl ReferenceModel {
                 refuse(&[(at.0 >= self.revision, Reason::ComparedAhead)])?;
                 Ok(Answer::Nothing)
             }
-            other => self.decide_on_principals_and_nodes(other, asked_ms),
+            other => self.decide_on_principals_and_nodes(actor, other, asked_ms),
         }
     }
 
-    fn decide_on_principals_and_nodes(&mut self, command: &Command, asked_ms: u64) -> Outcome {
+    fn decide_on_principals_and_nodes(
+        &mut self,
+        actor: &Actor,
+        command: &Command,
+        asked_ms: u64,
+    ) -> Outcome {
         match command {
             Command::AddOperator(spec) => {
                 let mut broken = self.key_rules(&spec.keys, None);
-                broken.push((
-                    self.operators.contains_key(&spec.name),
-                    Reason::OperatorExists,
-                ));
+                let former = self.operators.get(&spec.name);
+                let exists = former.is_some_and(|former| !self.has_ended(former.expires_at));
+                broken.push((exists, Reason::OperatorExists));
                 broken.push((self.has_ended(spec.expires_at), Reason::ExpiryPast));
                 refuse(&broken)?;
+                self.free_keys(&spec.keys);
                 self.operators.insert(spec.name.clone(), spec.clone());
                 let stands = asked_ms.max(self.time_ms.saturating_sub(2_000));
                 self.operators_asked.insert(spec.name.clone(), stands);
@@ -150,6 +163,7 @@ impl ReferenceModel {
                     Reason::ServiceExists,
                 ));
                 refuse(&broken)?;
+                self.free_keys(&spec.keys);
                 self.services.insert(spec.name.clone(), spec.clone());
                 let stands = asked_ms.max(self.time_ms.saturating_sub(2_000));
                 self.services_asked.insert(spec.name.clone(), stands);
@@ -180,7 +194,11 @@ impl ReferenceModel {
             Command::RetireNode(number) => {
                 self.must_know_node(*number)?;
                 let node = &mut self.nodes[number.0 as usize - 1];
-                refuse(&[(node.removed, Reason::NodeRemoved)])?;
+                refuse(&[
+                    (node.removed, Reason::NodeRemoved),
+                    // A node may retire only a pool's replica, and these histories have none.
+                    (matches!(actor, Actor::Node(_)), Reason::RoleMissing),
+                ])?;
                 node.retiring = true;
                 node.votes = false;
                 return Ok(self.retire(|issuer| issuer.node == number.0));
@@ -239,38 +257,44 @@ impl ReferenceModel {
         Ok(Answer::Nothing)
     }
 
-    fn register(&mut self, spec: &AgentSpec) -> Outcome {
-        let mut broken = self.agent_rules(spec);
-        broken.push((self.agents.contains_key(&spec.id), Reason::AgentExists));
-        refuse(&broken)?;
-        self.agents.insert(spec.id.clone(), spec.clone());
-        Ok(Answer::Agent(spec.id.clone()))
-    }
-
-    /// Registers one after the other, and none if one is rejected.
-    fn register_all(&mut self, specs: &[AgentSpec]) -> Outcome {
-        let before = self.agents.clone();
+    /// Registers all agents, or none if one is rejected. Each may replace expired registrations.
+    fn register(&mut self, specs: &[AgentSpec]) -> Outcome {
+        let bypasses = specs.iter().any(|spec| self.agent_bypasses(None, spec));
+        refuse(&[(bypasses, Reason::AgentHeldDown)])?;
         for (place, spec) in specs.iter().enumerate() {
-            if let Err(mut refusals) = self.register(spec) {
-                let earlier = specs[..place].iter().any(|other| other.id == spec.id);
-                if earlier && refusals.remove(&Reason::AgentExists) {
-                    refusals.insert(Reason::AgentTwice);
-                }
-                let keys = specs[..place].iter().flat_map(|other| &other.keys);
-                if keys.into_iter().any(|key| spec.keys.contains(key)) {
-                    refusals.insert(Reason::KeyTwice);
-                }
-                self.agents = before;
-                return Err(refusals);
-            }
+            let earlier = || specs[..place].iter();
+            let exists = (self.agents.get(&spec.id)).is_some_and(|former| !self.has_lapsed(former));
+            let shares_key = earlier()
+                .flat_map(|it| &it.keys)
+                .any(|key| spec.keys.contains(key));
+            let mut broken = self.agent_rules(spec);
+            broken.extend([
+                (exists, Reason::AgentExists),
+                (earlier().any(|it| it.id == spec.id), Reason::AgentTwice),
+                (shares_key, Reason::KeyTwice),
+            ]);
+            refuse(&broken)?;
+        }
+        let inherited = Vec::from_iter(specs.iter().map(|spec| self.inherited(None, spec)));
+        for (spec, inherited) in specs.iter().zip(inherited) {
+            self.drop_agent(&spec.id);
+            self.put_agent(spec, inherited);
         }
         Ok(Answer::Nothing)
     }
 
+    fn put_agent(&mut self, spec: &AgentSpec, inherited: BTreeSet<Subject>) {
+        self.agents.remove(&spec.id);
+        self.free_keys(&spec.keys);
+        self.agents.insert(spec.id.clone(), spec.clone());
+        self.hold_heir(spec, inherited);
+    }
+
     fn update(&mut self, spec: &AgentSpec, keep_tokens: bool) -> Outcome {
-        let Some(former) = self.agents.get(&spec.id).cloned() else {
-            return Err(Refusals::from([Reason::AgentUnknown]));
-        };
+        let former = self.agents.get(&spec.id).cloned();
+        let bypasses = self.agent_bypasses(former.as_ref(), spec);
+        refuse(&[(bypasses, Reason::AgentHeldDown)])?;
+        let former = former.ok_or_else(|| Refusals::from([Reason::AgentUnknown]))?;
         refuse(&self.agent_rules(spec))?;
         let set = |spec: &AgentSpec| -> [BTreeSet<String>; 3] {
             [
@@ -294,8 +318,21 @@ impl ReferenceModel {
                 former.terms.limits.rate.into(),
             )
             || tighter(spec.expires_at, former.expires_at);
-        self.agents.insert(spec.id.clone(), spec.clone());
-        let revokes = narrowed && !keep_tokens;
+        let inherited = self.inherited(Some(&former), spec);
+        for key in former.keys.iter().filter(|key| !spec.keys.contains(key)) {
+            self.hold(&spec.id, || Held::Key(*key));
+        }
+        self.put_agent(spec, inherited);
+        let mut revokes = narrowed && !keep_tokens;
+        // Kept tokens do not name a new owner. They are revoked at once if it is suspended, and
+        // otherwise together with its tokens.
+        let joined = (spec.terms.owners.iter()).filter(|it| !former.terms.owners.contains(it));
+        for owner in BTreeSet::from_iter(joined.cloned().map(Subject::Owner)) {
+            revokes |= self.suspended.contains_key(&owner);
+            if !revokes {
+                self.kept_tokens.insert((owner, spec.id.clone()));
+            }
+        }
         if revokes {
             self.revoke_tokens_of(Subject::Agent(spec.id.clone()));
         }
@@ -304,7 +341,7 @@ impl ReferenceModel {
 
     fn revoke_tokens(&mut self, subject: &Subject) -> Outcome {
         self.must_know(subject)?;
-        self.revoke_tokens_of(subject.clone());
+        self.revoke_all_under(subject);
         Ok(self.may_mint_anew(subject))
     }
 
@@ -456,13 +493,20 @@ impl ReferenceModel {
     }
 
     fn expire_registrations(&mut self) -> Answer {
-        let now_s = self.time_ms / 1_000;
-        let ended = |expires_at: u64| expires_at != 0 && expires_at <= now_s;
         let before = self.agents.len() + self.operators.len();
-        self.agents.retain(|_, agent| !ended(agent.expires_at));
-        self.operators
-            .retain(|_, operator| !ended(operator.expires_at));
+        self.drop_expired(|_| true);
         Answer::Expired((before - self.agents.len() - self.operators.len()) as u32)
+    }
+
+    /// Revokes the tokens that name a subject, and those that agents kept when they came under it.
+    fn revoke_all_under(&mut self, subject: &Subject) {
+        self.revoke_tokens_of(subject.clone());
+        let kept = self
+            .kept_tokens
+            .extract_if(.., |(under, _)| under == subject);
+        for (_, agent) in Vec::from_iter(kept) {
+            self.revoke_tokens_of(Subject::Agent(agent));
+        }
     }
 
     fn revoke_tokens_of(&mut self, subject: Subject) {
@@ -489,7 +533,11 @@ impl ReferenceModel {
     }
 
     fn agent_rules(&self, spec: &AgentSpec) -> Vec<(bool, Reason)> {
-        let mut broken = self.key_rules(&spec.keys, Some(Actor::Agent(spec.id.clone())));
+        // An agent needs no key of its own.
+        let mut broken = match spec.keys.is_empty() {
+            true => Vec::new(),
+            false => self.key_rules(&spec.keys, Some(Actor::Agent(spec.id.clone()))),
+        };
         let terms = &spec.terms;
         let unknown_owner = (terms.owners.iter()).any(|owner| !self.owners.contains(owner));
         let unknown_set = (terms.grant_sets.iter()).any(|set| !self.sets.contains_key(set));
