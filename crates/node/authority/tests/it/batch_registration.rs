@@ -23,8 +23,10 @@ fn one_command_registers_a_batch_of_agents() {
 
 #[test]
 fn one_invalid_agent_rejects_the_whole_batch_and_is_named_in_the_error() {
-    let keyless = AgentSpec {
-        keys: [].into(),
+    let nine_keys = AgentSpec {
+        keys: (0..9)
+            .map(|at| crate::support::key(&format!("k{at}")))
+            .collect(),
         ..agent_spec("b")
     };
     let thief = AgentSpec {
@@ -34,7 +36,7 @@ fn one_invalid_agent_rejects_the_whole_batch_and_is_named_in_the_error() {
     let but_for = |odd: AgentSpec| vec![agent_spec("a"), odd, agent_spec("c")];
     for (specs, reason, named) in [
         (but_for(agent_spec("there")), Reason::AgentExists, "/there"),
-        (but_for(keyless), Reason::KeysCount, "/b"),
+        (but_for(nine_keys), Reason::KeysCount, "/b"),
         (but_for(thief), Reason::KeyTwice, "/a and "),
         (fleet(&["a", "b", "a"]), Reason::AgentTwice, "/a"),
         (Vec::new(), Reason::AgentsCount, "0"),

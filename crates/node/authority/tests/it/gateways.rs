@@ -96,10 +96,12 @@ fn a_connection_with_an_invalid_field_is_rejected_and_the_error_names_the_field(
             it.spec.upstreams[0].credential = credential.clone()
         });
     }
-    for path in ["mcp", "//a", "/a/../b", "/a?b", "/a b"] {
+    for path in ["mcp", "//a", "/a/../b", "/a?", "/a?b c", "/a b"] {
         refused("MCP path", &|it| it.spec.mcp_path = path.to_owned());
         refused("URL path", &|it| it.spec.base_url_path = path.to_owned());
     }
+    // Only an MCP path may have a query.
+    refused("URL path", &|it| it.spec.base_url_path = "/a?b".to_owned());
     for name in [
         "PATH",
         "LD_PRELOAD",

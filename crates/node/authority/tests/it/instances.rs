@@ -151,7 +151,8 @@ fn suspending_an_agent_blocks_its_instances_and_new_enrolments() {
     assert_eq!(fleet.world.judge(&neighbour), "VALID");
 
     fleet.world.must("rob", Command::Resume(agent("a")));
-    fleet.try_enrol("next", "p2").unwrap();
+    fleet.add_secret("after");
+    fleet.try_enrol("after", "p2").unwrap();
     assert_eq!(fleet.world.judge(&fleet.token_of("p2")), "VALID");
     assert_eq!(fleet.world.judge(&token), "AGENT_REVOKED");
 }

@@ -381,6 +381,13 @@ fn each_command_is_permitted_for_exactly_the_expected_actors() {
             };
             let judged = command.check_permission(&actor, roles);
             assert_eq!(judged.is_ok(), may, "{name}: {command:?}");
+            let may = match (name, &command) {
+                // The state also lets a node finish a removal.
+                ("node:1", Command::RemoveNode { .. }) => true,
+                // Of the services, it accepts only gateways.
+                ("service:s", _) => false,
+                _ => may,
+            };
             match world().by(name, command.clone()) {
                 Ok(_) => assert!(may, "{name}: {command:?}"),
                 Err(rejection) if may => {
@@ -398,6 +405,21 @@ fn each_command_is_permitted_for_exactly_the_expected_actors() {
                     );
                 }
             }
+        }
+    }
+}
+
+#[test]
+fn gateways_may_send_the_commands_of_services() {
+    let mut world = world();
+    world.must("root", Command::PutGateway(gateway_spec("g")));
+    for (command, allowed) in table(&world) {
+        if allowed.contains(&"service:s")
+            && let Err(rejection) = world.by("service:g", command.clone())
+        {
+            let reason = rejection.reason();
+            let is_accepted = !is_about_permission(reason) && !reason.code().starts_with("ACTOR_");
+            assert!(is_accepted, "{command:?}: {reason:?}");
         }
     }
 }

@@ -55,10 +55,6 @@ fn an_agent_with_out_of_range_fields_is_rejected() {
         refused_agent(|spec| spec.terms_mut().owners = [owner("x")].into()),
         Reason::OwnerUnknown
     );
-    assert_eq!(
-        refused_agent(|spec| spec.keys = [].into()),
-        Reason::KeysCount
-    );
     let keys = many(9).iter().map(|name| key(name)).collect();
     assert_eq!(refused_agent(|spec| spec.keys = keys), Reason::KeysCount);
     assert_eq!(

@@ -468,14 +468,16 @@ fn removing_a_grant_set_requires_that_no_agent_has_it_and_revokes_its_tokens() {
 }
 
 #[test]
-fn the_rejection_for_suspending_an_unknown_subject_includes_its_name() {
+fn the_rejection_for_resuming_or_revoking_an_unknown_subject_includes_its_name() {
     let mut world = World::with_owners_and_set();
     for (subject, name) in [
         (agent("ghost"), "/ghost"),
         (Subject::Owner(owner("nobody")), "nobody"),
         (Subject::GrantSet(set("nothing")), "nothing"),
     ] {
-        let rejection = world.by("rob", Command::Suspend(subject)).unwrap_err();
-        assert!(rejection.to_string().contains(name), "{rejection}");
+        for command in [Command::Resume, Command::RevokeTokens] {
+            let rejection = world.by("rob", command(subject.clone())).unwrap_err();
+            assert!(rejection.to_string().contains(name), "{rejection}");
+        }
     }
 }

@@ -164,6 +164,8 @@ fn an_expired_agent_is_retained_while_its_owner_is_suspended() {
     let refused = cluster
         .by("rita", Command::RegisterAgent(freed))
         .unwrap_err();
+    assert_eq!(refused, Reason::AgentHeldDown);
+    let refused = cluster.by("rita", register("a")).unwrap_err();
     assert_eq!(refused, Reason::AgentExists);
     cluster.by("rob", Command::Resume(alice())).unwrap();
     assert!(cluster.state().has_expired_registrations());

@@ -56,21 +56,29 @@ impl Entropy for FixedEntropy {
 #[derive(Default)]
 pub(super) struct MachineClocks {
     ahead_ms: AtomicU64,
+    skipped_ms: AtomicU64,
 }
 
 impl MachineClocks {
     pub(super) fn set_ahead(&self, ahead_ms: u64) {
         self.ahead_ms.store(ahead_ms, Ordering::Relaxed);
     }
+
+    /// Advances both clocks, as if that time had passed.
+    pub(super) fn skip(&self, ms: u64) {
+        self.skipped_ms.fetch_add(ms, Ordering::Relaxed);
+    }
 }
 
 impl Clocks for MachineClocks {
     fn boot(&self) -> BootTime {
-        SystemClocks.boot()
+        BootTime(SystemClocks.boot().0 + self.skipped_ms.load(Ordering::Relaxed) * 1_000_000)
     }
 
     fn wall_ms(&self) -> u64 {
-        SystemClocks.wall_ms() + self.ahead_ms.load(Ordering::Relaxed)
+        SystemClocks.wall_ms()
+            + self.ahead_ms.load(Ordering::Relaxed)
+            + self.skipped_ms.load(Ordering::Relaxed)
     }
 }
 

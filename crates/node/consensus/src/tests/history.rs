@@ -302,12 +302,12 @@ async fn a_snapshots_row_count_covers_the_state_and_the_audit_log() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn entries_past_the_retention_age_are_removed() {
     let mut cluster = Cluster::bootstrapped().await;
-    cluster.add_owner(1, "early").await;
-    cluster.history.age = Duration::from_secs(60);
+    cluster.history.age = Duration::from_secs(600);
     cluster.stop(1).await;
-    // An hour later by this machine's clock.
-    cluster.machines[&1].clocks.set_ahead(3_600_000);
     cluster.start(1).await;
+    cluster.add_owner(1, "early").await;
+    assert_eq!(entries_of(&cluster, 1, about("owner:early")).await.len(), 1);
+    cluster.machines[&1].clocks.skip(3_600_000);
     let mut late = cluster.proposal(owner("late"));
     late.request.time_ms += 3_600_000;
     let outcome = cluster.nodes[&1].propose(late, TIMEOUT).await.unwrap();

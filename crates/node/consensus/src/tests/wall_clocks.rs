@@ -1,10 +1,10 @@
 //! Tests with skewed wall clocks: which time is used, and that suspensions and revocations still
 //! succeed.
 
-use chancery_authority::{Answer, Command, Reason};
+use chancery_authority::{Answer, Command, State};
 use chancery_credential::{NodeNumber, Subject};
 
-use super::cluster::{Cluster, TIMEOUT, eventually, owner};
+use super::cluster::{Cluster, TIMEOUT, eventually};
 use crate::{Clocks, MembershipChange, SystemClocks};
 
 const AHEAD_MS: u64 = 3_600_000;
@@ -102,36 +102,44 @@ async fn the_earlier_of_two_differing_clocks_stamps_commands() {
     cluster.end().await;
 }
 
-/// All clocks were an hour ahead and are right again. Log time does not go back.
+/// All clocks were an hour ahead and are right again. The cluster wall clock follows them, and log
+/// time does not.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn suspensions_succeed_after_all_clocks_were_wrong() {
     let cluster = Cluster::of_three().await;
     cluster.add_owner(1, "payments").await;
+    let read = |time_ms: fn(&State) -> u64| cluster.nodes[&1].read_state(time_ms);
+    let right = read(State::log_time_ms);
     let all = || cluster.machines.values();
     all().for_each(|machine| machine.clocks.set_ahead(AHEAD_MS));
-    let log_time = |number: u64| cluster.nodes[&number].read_state(|state| state.log_time_ms());
-    let right = log_time(1);
-    eventually("log time is ahead", async || {
-        let _ = cluster.command(1, Command::Tick).await;
-        log_time(1).saturating_sub(right) >= AHEAD_MS
-    })
-    .await;
+    // These nodes run no maintenance, whose ticks would adjust the cluster wall clock.
+    let tick_until = async |what, is_ahead: bool| {
+        eventually(what, async || {
+            let _ = cluster.command(1, Command::Tick).await;
+            is_ahead == (read(State::calendar_ms).saturating_sub(right) >= AHEAD_MS / 2)
+        })
+        .await;
+    };
+    tick_until("the cluster wall clock is ahead", true).await;
     all().for_each(|machine| machine.clocks.set_ahead(0));
 
-    let refused = cluster.command(1, owner("later")).await.unwrap();
-    let reason = refused.verdict.unwrap_err().reason();
-    assert_eq!(reason, Reason::RequestTooOld, "what is no stop waits");
     let subject = Subject::Owner("payments".parse().unwrap());
-    for number in [1, 2, 3] {
-        for time_ms in [0, SystemClocks.wall_ms(), u64::MAX] {
-            let mut proposal = cluster.proposal(Command::Suspend(subject.clone()));
-            proposal.request.time_ms = time_ms;
-            let outcome = cluster.nodes[&number].propose(proposal, TIMEOUT).await;
-            assert_eq!(outcome.unwrap().verdict, Ok(Answer::Nothing), "{time_ms}");
+    let suspending = async {
+        for number in [1, 2, 3] {
+            for time_ms in [0, SystemClocks.wall_ms(), u64::MAX] {
+                let mut proposal = cluster.proposal(Command::Suspend(subject.clone()));
+                proposal.request.time_ms = time_ms;
+                let outcome = cluster.nodes[&number].propose(proposal, TIMEOUT).await;
+                assert_eq!(outcome.unwrap().verdict, Ok(Answer::Nothing), "{time_ms}");
+            }
         }
-        let request = cluster.nodes[&number].new_request().unwrap();
-        assert!(request.time_ms.saturating_sub(right) >= AHEAD_MS);
-    }
+    };
+    tokio::join!(
+        suspending,
+        tick_until("the cluster wall clock is right", false)
+    );
+    cluster.add_owner(1, "later").await;
+    assert!(read(State::log_time_ms).saturating_sub(right) < AHEAD_MS / 2);
     cluster.end().await;
 }
 

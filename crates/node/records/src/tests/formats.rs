@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     Cause, Gap,
     files::is_plain,
-    format::{SegmentEnd, SegmentHeader, Version},
+    format::{SegmentEnd, SegmentHeader, Version, scopes_hash},
     next_head,
     read::Opening,
     rollups::{self, RollupWriter},
@@ -32,7 +32,8 @@ fn the_log_continues_after_a_segment_of_the_first_format() {
     let found = node.find(&Filter::default());
     let scopes: Vec<_> = found.iter().map(|found| found.scope.as_deref()).collect();
     assert_eq!(scopes, [None, None, Some("ledger:read")]);
-    assert_eq!(found[0].scope_sha256, found[2].scope_sha256);
+    assert_eq!(found[0].scope_sha256, [9; 32], "the hash that was stored");
+    assert_eq!(found[2].scope_sha256, scopes_hash("ledger:read"));
 }
 
 #[test]
