@@ -7,22 +7,19 @@ use chancery_tests::preload::compile;
 
 use super::fixture::{Fixture, NODES, write};
 
+const SIGKILL: i32 = 9;
+
 /// Runs `line` on copies of the directory `node`, and kills it after its first write, and then after
 /// every `stride`th. Calls `check` after each kill. Leaves the directory as it was.
 fn kill_after_writes(fixture: &Fixture, node: &str, line: &str, stride: usize, check: impl Fn()) {
     let (directory, saved) = (fixture.path().join(node), fixture.path().join("saved"));
-    let clock = fixture.path().join("clock.so");
-    let libraries = format!(
-        "{}:{}",
-        compile("disk", fixture.path()).display(),
-        clock.display()
-    );
+    let library = compile("disk", fixture.path());
     copy(&directory, &saved);
     let mut kills = 0;
     for writes in (1..).step_by(stride) {
         let mut command = fixture.command(line);
         command
-            .env("LD_PRELOAD", &libraries)
+            .env("LD_PRELOAD", &library)
             .env("CHANCERY_TEST_ROOT", &directory);
         command.env("CHANCERY_TEST_JOURNAL", "/dev/null");
         let output = command
@@ -32,7 +29,7 @@ fn kill_after_writes(fixture: &Fixture, node: &str, line: &str, stride: usize, c
         println!("{line}: after {writes} writes: {}", output.status);
         check();
         copy(&saved, &directory);
-        if output.status.signal().is_none() {
+        if output.status.signal() != Some(SIGKILL) {
             break;
         }
         kills += 1;

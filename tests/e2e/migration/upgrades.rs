@@ -26,7 +26,7 @@ async fn an_omitted_voter_that_returns_with_its_old_binary_learns_of_its_removal
     fixture
         .until_logged(omitted, "removed from the cluster")
         .await;
-    fixture.assert_answers(|name| !name.starts_with("records"));
+    fixture.assert_answers(|name| name.ends_with("list") || name == "tokens");
     fixture.succeed("suspend agent straggler --reason test");
 }
 
@@ -132,12 +132,12 @@ async fn a_replica_never_replays_older_entries_and_joins_once_the_voters_are_upg
     let serve = format!(
         "pool serve --secret web --dir replica --api-listen {api} --peer-listen {peer} --admin-listen {admin}"
     );
-    fixture.assert_refused(&serve, "finish the upgrade");
+    fixture.spawn("replica", &serve);
+    fixture.until_logged("replica", "finish the upgrade").await;
     for node in NODES {
         fixture.stop(&[node]);
         fixture.start(&[node]).await;
     }
-    fixture.spawn("replica", &serve);
     fixture.mint_at(&api).await;
     assert!(!fixture.has("cluster/node/data/before-migration"));
 }

@@ -32,7 +32,7 @@ use crate::{
     codec::{AppliedRecord, decode_row, decode_stamped, decode_vote},
     error::StartError,
     options::DirectoryIdentity,
-    raft::{CommittedLeaderId, LogId, Membership, StoredMembership},
+    raft::{CommittedLeaderId, Entry, LogId, Membership, StoredMembership},
     state_machine::{Loaded, load},
 };
 
@@ -286,16 +286,25 @@ fn needs_migration(stores: &ReadOnlyStores) -> io::Result<bool> {
     }
     // The state is empty or has just been created, as after a power failure, so the log decides.
     for entry in unapplied(stores) {
-        if let EntryPayload::Normal(command) = entry?.payload {
-            match decode_stamped(command.0)?.command {
-                command if !state.has_rules_for(&command) => return Ok(true),
-                Command::RaiseVersion(_) => return Ok(false),
-                Command::Bootstrap(bootstrap) if bootstrap.version.is_some() => return Ok(false),
-                _ => {}
-            }
+        if let Some(is_older) = begins_older_log(&entry?)? {
+            return Ok(is_older);
         }
     }
     Ok(state.is_bootstrapped())
+}
+
+/// Whether a log that begins with this entry needs the rules of an older release. `None` if the next
+/// entry decides.
+pub(crate) fn begins_older_log(entry: &Entry) -> io::Result<Option<bool>> {
+    let EntryPayload::Normal(command) = &entry.payload else {
+        return Ok(None);
+    };
+    Ok(match decode_stamped(command.0.clone())?.command {
+        command if !State::default().has_rules_for(&command) => Some(true),
+        Command::RaiseVersion(_) => Some(false),
+        Command::Bootstrap(bootstrap) => bootstrap.version.map(|_| false),
+        _ => None,
+    })
 }
 
 fn without(membership: &Membership, omitted: &BTreeSet<NodeNumber>) -> io::Result<Membership> {

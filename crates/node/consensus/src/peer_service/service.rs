@@ -2,7 +2,12 @@
 //! connection proved: the node number that the request claims must be the one that the key proves
 //! at this moment.
 
-use std::{collections::BTreeSet, pin::Pin, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeSet,
+    pin::Pin,
+    sync::{Arc, Once},
+    time::Duration,
+};
 
 use chancery_authority::CLUSTER_VERSION;
 use chancery_credential::{NodeNumber, Revision};
@@ -22,9 +27,10 @@ use crate::{
     freshness::{LeaseRefusal, ReadLeases},
     membership::{ChangeError, ChangeRequest, Members, answered},
     messaging::{PeerContext, PeerHandlers, PeerMessage},
+    migration::begins_older_log,
     peers::{book::PeerBook, dialer::Lane, limits::MAX_GROUP_COMMANDS},
     propose::{FORWARDING, Proposer},
-    raft::{Raft, Vote},
+    raft::{Entry, Raft, Vote},
     release::Hold,
     replication::{receive_appends, receive_snapshot},
     spans,
@@ -132,6 +138,25 @@ fn check_elected(vote: &Vote) -> Result<(), Status> {
     }
 }
 
+/// Rejects the beginning of a log that needs the rules of an older release, before this node stores
+/// it. A leader of this release has purged those entries, and sends a snapshot instead.
+fn check_log_beginning(entries: &[Entry]) -> Result<(), Status> {
+    static LOGGED: Once = Once::new();
+    if entries.first().is_none_or(|first| first.log_id.index > 0) {
+        return Ok(());
+    }
+    let decided = entries
+        .iter()
+        .find_map(|entry| begins_older_log(entry).transpose());
+    if !decided.transpose()?.unwrap_or(false) {
+        return Ok(());
+    }
+    let message = "the leader's log has entries that this release cannot replay: finish the upgrade \
+                   of the other nodes, and this node then joins by itself";
+    LOGGED.call_once(|| tracing::error!("{message}"));
+    Err(Status::failed_precondition(message))
+}
+
 impl Peers {
     /// Checks that a request came with the key that the applied state lists for its sender. A key
     /// that a command has replaced still proves the node's number to Raft, until the membership
@@ -217,6 +242,7 @@ impl PeerService for Peers {
                 let request = peer_codec::read_append(request).map_err(invalid)?;
                 check_elected(&request.vote)?;
                 check_vote_sender(&book, from, &request.vote)?;
+                check_log_beginning(&request.entries)?;
                 if awaited {
                     reporter.want(peer_codec::last_revision(&request));
                 }

@@ -44,8 +44,8 @@ pub(crate) enum LoadError {
     /// The leader has sent entries or a snapshot from before [`MIN_CLUSTER_VERSION`].
     #[error(
         "the leader has sent data of cluster version {0}, but this build needs version \
-         {MIN_CLUSTER_VERSION} or later: finish the upgrade of the other nodes before you add this \
-         one (docs/operations/upgrade.md)"
+         {MIN_CLUSTER_VERSION} or later: finish the upgrade of the other nodes \
+         (docs/operations/upgrade.md)"
     )]
     OlderVersion(u32),
     #[error("this node's stored state is inconsistent: {0}")]

@@ -57,7 +57,9 @@ impl Received {
         }
         let version = loaded.state.version();
         if loaded.state.is_bootstrapped() && version < MIN_CLUSTER_VERSION {
-            return Err(LoadError::OlderVersion(version));
+            let refusal = LoadError::OlderVersion(version);
+            tracing::error!("{refusal}");
+            return Err(refusal);
         }
         Ok(Self { finished, loaded })
     }
