@@ -8,7 +8,11 @@ use chancery_credential::Subject;
 use tokio::task::JoinHandle;
 
 use super::cluster::{Cluster, TIMEOUT, eventually};
-use crate::{Clocks, Consensus, Outcome, Proposal, ProposeError, SystemClocks};
+use crate::{Consensus, Outcome, Proposal, ProposeError};
+
+/// How far apart requests are dated whose order matters across a change of leader. Log time stands
+/// still during the change, so a request can count as that much earlier than it was made.
+const APART_MS: u64 = 20_000;
 
 fn subject(name: &str) -> Subject {
     Subject::Owner(name.parse().unwrap())
@@ -187,7 +191,8 @@ fn scripts() -> Vec<Script> {
 async fn play(cluster: &Cluster, script: Script, name: &str) {
     cluster.add_owner(1, name).await;
     cluster.command(1, suspend(name)).await.unwrap();
-    let request = cluster.proposal(resume(name));
+    let mut request = cluster.proposal(resume(name));
+    request.request.time_ms += APART_MS;
     let follower = cluster.follower().await;
     cluster.caught_up(follower).await;
 
@@ -214,12 +219,9 @@ async fn play(cluster: &Cluster, script: Script, name: &str) {
         answers.push(cluster.propose_until_known(other, &request).await);
     }
     let leader = cluster.leader_among(follower).await;
-    // A request of the same millisecond does not count as later.
-    eventually("later", async || {
-        SystemClocks.wall_ms() > request.request.time_ms
-    })
-    .await;
-    let suspension = cluster.command(leader, suspend(name)).await.unwrap();
+    let mut suspension = cluster.proposal(suspend(name));
+    suspension.request.time_ms += 2 * APART_MS;
+    let suspension = cluster.propose_until_known(leader, &suspension).await;
     if script.leader_after {
         cluster.lead_elsewhere(follower).await;
     }
@@ -273,7 +275,8 @@ async fn concurrent_retries_during_a_leader_change_are_applied_once() {
         let name = format!("owner-{round}");
         cluster.add_owner(1, &name).await;
         cluster.command(1, suspend(&name)).await.unwrap();
-        let request = cluster.proposal(resume(&name));
+        let mut request = cluster.proposal(resume(&name));
+        request.request.time_ms += APART_MS;
         let mut copies = Vec::new();
         for number in [1, 2, 3, 1, 2, 3] {
             copies.push(cluster.send(number, &request));
