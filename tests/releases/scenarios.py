@@ -263,6 +263,7 @@ def main() -> None:
                 shutil.rmtree(earlier / "three/oracle")
                 homes.append(Home((earlier / "three").rename(work / "per-node-keys"), oracle, clock))
                 upgrade(homes[-1])
+                homes[-1].record_answers(offline_node=1)
             for home in homes:
                 add_oracle(home, oracle)
                 home.relocate(NEUTRAL)

@@ -18,7 +18,9 @@ fn contains(found: &Value, expected: &Value) -> bool {
         (Value::Object(found), Value::Object(expected)) => {
             expected.iter().all(|(name, value)| match found.get(name) {
                 // A message is not stored, and may be reworded. Its reason code is compared.
-                Some(Value::String(text)) if name == "message" => text.is_empty() == (value == ""),
+                Some(Value::String(text)) if name == "message" || name == "problem" => {
+                    text.is_empty() == (value == "")
+                }
                 found => found.is_some_and(|found| contains(found, value)),
             })
         }

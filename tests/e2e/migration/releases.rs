@@ -146,7 +146,8 @@ async fn a_backup(commit: &'static str) {
         fixture.succeed(&format!("approve {number} --profile bob"));
     }
     fixture.mint_at(&api).await;
-    // A restore ends every token, login and pending change, and does not include the nodes' logs.
-    fixture.assert_answers(|name| name.ends_with(" list") || name.starts_with("history"));
+    // A restore ends every token, login and pending change, and signs the connections' accounts out.
+    let is_kept = |name: &str| name.ends_with(" list") || name.starts_with("history");
+    fixture.assert_answers(|name| is_kept(name) && name != "connection list");
     fixture.assert_gateway_has_its_secret().await;
 }
