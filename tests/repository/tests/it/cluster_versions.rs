@@ -11,7 +11,7 @@ const BOUNDS: &str = "crates/node/authority/src/bounds.rs";
 /// The steps that bring older data to the oldest supported version.
 const MIGRATION: [&str; 2] = [
     "crates/node/authority/src/cluster/migration.rs",
-    "crates/node/authority/src/cluster/version_transitions.rs",
+    "crates/node/consensus/src/migration/mod.rs",
 ];
 
 /// Constants and comparisons that name a cluster version. The only group is its number.
