@@ -181,9 +181,9 @@ def three(home: Home, port: int) -> None:
         home.run_approved("settings set --second-person false --reason 'nodes join'")
     for number in (2, 3):
         node, address = NODES[number - 1], f"127.0.0.{number}"
-        listen = [f"--{kind}-listen {address}:{port + offset}" for offset, kind in enumerate(LISTENERS)]
+        listen = " ".join(f"--{kind}-listen {address}:{port + step}" for step, kind in enumerate(LISTENERS))
         home.run(f"""
-node request --dir {node} --name n{number} --api {address}:{port} --peer {address}:{port + 1} {" ".join(listen)}
+node request --dir {node} --name n{number} --api {address}:{port} --peer {address}:{port + 1} {listen}
 node add --request {node}/request.json --san {address} --ca cluster/ca --admission bundle-{number}.json
 join bundle-{number}.json --dir {node}
 """)

@@ -164,6 +164,13 @@ pub(crate) fn status_of(refusal: v1::Refusal) -> Status {
     Status::with_error_details(Code::from_i32(refusal.code), refusal.message, details)
 }
 
+/// The status of a node that did not execute a request, for a reason that the SDK has found.
+pub(crate) fn unavailable(reason: &str, message: String, remedy: &str) -> Status {
+    let mut details = ErrorDetails::with_localized_message("en", remedy);
+    details.set_error_info(reason, DOMAIN, cause::metadata(""));
+    Status::with_error_details(Code::Unavailable, message, details)
+}
+
 pub(crate) fn reason_of(status: &Status) -> Option<String> {
     status
         .get_error_details()

@@ -164,7 +164,7 @@ impl MintStream {
                 remedy: refusal.remedy,
                 retry_after: refusal.retry_after.and_then(|delay| delay.try_into().ok()),
             })),
-            None => {
+            _ => {
                 return Err(Error::StreamEnded(
                     "the node uses a newer protocol than this SDK".to_owned(),
                 ));

@@ -3,16 +3,13 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use chancery_credential::{ConsistencyToken, Revision};
-use chancery_wire::{
-    headers, reasons,
-    v1::{self, MintRequest},
-};
+use chancery_wire::{headers, reasons, v1::MintRequest};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use parking_lot::Mutex;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::{
-    error::{reason_of, status_of},
+    error::{reason_of, unavailable},
     pin::{ClusterId, OTHER_CLUSTER},
 };
 
@@ -72,19 +69,15 @@ impl NewestState {
         if !is_other {
             return;
         }
-        let refusal = status_of(v1::Refusal {
-            code: Code::Unavailable.into(),
-            reason: OTHER_CLUSTER.to_owned(),
-            message: format!(
+        let refusal = unavailable(
+            OTHER_CLUSTER,
+            format!(
                 "the node belongs to another cluster, and the profile is pinned to cluster \
                  {pinned}; the node did not execute the request"
             ),
-            remedy: "if that cluster is a test copy, correct the address. If it has replaced your \
-                 cluster after a restore or a recovery, run `chancery profile pin --endpoint \
-                 HOST:PORT`"
-                .to_owned(),
-            ..Default::default()
-        });
+            "if that cluster is a test copy, correct the address. If it has replaced your cluster \
+             after a restore or a recovery, run `chancery profile pin --endpoint HOST:PORT`",
+        );
         // Writing the status headers fails only if the message cannot be encoded.
         let _ = refusal.add_header(headers);
     }

@@ -229,7 +229,7 @@ impl Reader {
         let outcome = match message.outcome {
             Some(Outcome::Response(response)) => Ok(response),
             Some(Outcome::Refusal(refusal)) => Err(status_of(refusal)),
-            None => Err(lost("the node uses a newer protocol than this SDK")),
+            _ => Err(lost("the node uses a newer protocol than this SDK")),
         };
         let _ = request.answer.send(Answer::Received(outcome));
         Ok(())

@@ -6,7 +6,7 @@ use chancery_wire::{cluster_version::MIN as MIN_CLUSTER_VERSION, reasons, v1};
 use tonic::{Code, Status};
 
 use crate::{
-    Client, Error, Idempotence, Refusal, error::status_of,
+    Client, Error, Idempotence, Refusal, error::unavailable,
     v1::cluster_service_client::ClusterServiceClient,
 };
 
@@ -73,14 +73,11 @@ impl Client {
 
 /// A node that is still replaying the log reports a version that the cluster has left behind.
 fn behind() -> Status {
-    status_of(v1::Refusal {
-        code: Code::Unavailable.into(),
-        reason: reasons::STALE.to_owned(),
-        message: "the node cannot confirm the cluster version".to_owned(),
-        remedy: "wait until the node has caught up; if it runs an old release, upgrade it"
-            .to_owned(),
-        ..Default::default()
-    })
+    unavailable(
+        reasons::STALE,
+        "the node cannot confirm the cluster version".to_owned(),
+        "wait until the node has caught up; if it runs an old release, upgrade it",
+    )
 }
 
 /// The refusal of a node that ignores, or would ignore, a part of a request.
@@ -107,7 +104,7 @@ mod tests {
     use tonic_prost::ProstCodec;
 
     use super::*;
-    use crate::{RetryPolicy, fake_node::FakeNode};
+    use crate::{RetryPolicy, error::status_of, fake_node::FakeNode};
 
     /// A client of a node that reports this status and knows no other RPC, and the RPCs it got.
     fn node(cluster_version: u32, fresh: bool) -> (Client, Arc<Mutex<Vec<String>>>) {

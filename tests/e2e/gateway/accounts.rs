@@ -151,7 +151,7 @@ async fn start_with(
         .unwrap();
     let binding = Binding {
         trust_domain: &listed.trust_domain,
-        spec: &notes.spec.clone().unwrap().into(),
+        spec: &notes.spec.clone().unwrap(),
         sign_in: notes.changed_revision,
         generation: 0,
     };

@@ -81,7 +81,7 @@ async fn only_a_gateway_gets_an_assertion_and_only_for_a_valid_token() {
     admin.put_connection(with_secret).await.unwrap();
     let mut watch = super::registry::Watch::open(&edge).await.unwrap();
     let watched = watch.next().await;
-    assert_eq!(watched.connections[0].spec, create.spec.map(Into::into));
+    assert_eq!(watched.connections[0].spec, create.spec);
     assert_eq!(watched.connections[0].secret, None);
 
     let triage = agent(&cluster, "triage", AWS).await;

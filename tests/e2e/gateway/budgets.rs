@@ -55,7 +55,7 @@ fn monthly(connection: &str, subject: Subject, unit: v1::BudgetUnit) -> v1::Budg
 async fn put(deployment: &Deployment, key: &v1::BudgetKey, limit: u64) {
     let request = v1::PutBudgetRequest {
         meta: None,
-        key: Some(key.clone().into()),
+        key: Some(key.clone()),
         limit,
         reservation: (key.unit() == v1::BudgetUnit::Tokens)
             .then_some(v1::ReservationRule::Requested.into()),

@@ -47,11 +47,7 @@ pub(super) fn spec(name: &str) -> v1::ConnectionSpec {
 
 pub(super) fn sealed(key: &SealingKey, spec: v1::ConnectionSpec) -> v1::PutConnectionRequest {
     v1::PutConnectionRequest {
-        secret: Some(
-            key.public()
-                .seal(TRUST_DOMAIN, &spec.clone().into(), SECRET)
-                .unwrap(),
-        ),
+        secret: Some(key.public().seal(TRUST_DOMAIN, &spec, SECRET).unwrap()),
         spec: Some(spec),
         ..Default::default()
     }
@@ -265,10 +261,7 @@ async fn only_admins_edit_connections_only_gateways_get_secrets_and_only_exact_g
     };
     admin.put_connection(rotate.clone()).await.unwrap();
     let rotated = watch.next().await;
-    assert_eq!(
-        rotated.connections[0].secret,
-        rotate.secret.clone().map(Into::into)
-    );
+    assert_eq!(rotated.connections[0].secret, rotate.secret);
     assert_usable(&rotated, &key, &token);
     assert_refused(admin.put_connection(rotate).await, "CONNECTION_CHANGED");
     assert_eq!(verify(&edge, &token, GITHUB).await.unwrap(), "");
@@ -298,8 +291,8 @@ async fn only_admins_edit_connections_only_gateways_get_secrets_and_only_exact_g
     {
         let mut spec = spec(&format!("c{number}"));
         host.clone_into(&mut spec.upstreams[0].host);
-        let is_canonical = Authority::of(&spec.upstreams[0].clone().into())
-            .is_ok_and(|authority| authority.host() == host);
+        let is_canonical =
+            Authority::of(&spec.upstreams[0]).is_ok_and(|authority| authority.host() == host);
         let outcome = admin.put_connection(sealed(&key, spec)).await;
         assert_eq!(outcome.is_ok(), is_canonical, "{host}: {outcome:?}");
     }

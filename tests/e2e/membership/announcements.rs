@@ -25,7 +25,7 @@ async fn mints(client: &Client) -> Versions {
     let mut service = TokenServiceClient::new(client.channel().unwrap());
     let responses = service.mint_stream(sent).await.unwrap().into_inner();
     let request = v1::MintStreamRequest {
-        request: Some(mint_request().into()),
+        request: Some(mint_request()),
         ..Default::default()
     };
     requests.unbounded_send(request.clone()).unwrap();

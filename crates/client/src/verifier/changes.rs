@@ -47,6 +47,8 @@ fn decode_change(change: v1::ViewChange) -> Result<Change, Unreadable> {
         ),
         Wire::Floor(revision) => Change::Floor(Revision(revision)),
         Wire::Time(seconds) => Change::Time(seconds),
+        #[cfg(not(feature = "exhaustive"))]
+        _ => return Err(Unreadable("its kind")),
     })
 }
 
@@ -72,5 +74,7 @@ fn decode_subject(subject: Option<v1::Subject>) -> Result<Subject, Unreadable> {
         }
         Wire::Everything(true) => Subject::Everything,
         Wire::Everything(false) => return Err(Unreadable("an empty subject")),
+        #[cfg(not(feature = "exhaustive"))]
+        _ => return Err(Unreadable("a subject")),
     })
 }

@@ -203,6 +203,8 @@ impl Follower {
             Event::Snapshot(part) => self.receive_part(part).map(|()| None),
             Event::Delta(delta) => self.receive_delta(delta).map(|()| None),
             Event::Pong(pong) => self.receive_pong(&pong).map(Some),
+            #[cfg(not(feature = "exhaustive"))]
+            _ => Err(FeedError::OutOfOrder),
         };
         result.inspect_err(|broken| {
             self.end();

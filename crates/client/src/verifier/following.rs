@@ -278,7 +278,7 @@ async fn stream(
         let idle = follower.next_action_in(now, wanted).min(MAX_SLEEP);
         tokio::select! {
             message = feed.message() => {
-                let v1::WatchResponse { event, policy, members_version } = match message {
+                let v1::WatchResponse { event, policy, members_version, .. } = match message {
                     Ok(Some(message)) => message,
                     Ok(None) => return "the node closed the revocation stream".to_owned(),
                     Err(status) => return shared.record_status(&status),
