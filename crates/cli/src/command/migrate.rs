@@ -7,7 +7,7 @@ use std::{
 };
 
 use chancery_admin::{Failure, shell::shell_word};
-use chancery_admission::{Admission, data_directory};
+use chancery_admission::{ADMISSION_FILE, data_directory};
 use chancery_backup::{LogPosition, MigratedSnapshot, OlderData, install_snapshot, write_snapshot};
 use chancery_credential::NodeNumber;
 use chancery_files::durable;
@@ -26,13 +26,13 @@ pub enum MigrateCommand {
     Position {
         #[command(flatten)]
         node: NodeArgs,
-        /// A node that is lost, and that the migration removes from the cluster. Give the same nodes
+        /// The number of a node that is lost, and that the migration removes from the cluster. Give the same nodes
         /// on every other node. You can add to them later, but cannot take one back. A majority of
         /// the voters must remain
-        #[arg(long, value_name = "NODE")]
+        #[arg(long, value_name = "NUMBER")]
         without: Vec<u64>,
     },
-    /// On the node with the longest log: migrate its data, and write a snapshot for the others
+    /// On the node with the highest revision: migrate its data, and write a snapshot for the others
     ///
     /// On any other node, the command changes nothing, and names the right one. Run it again to
     /// write the snapshot again. The snapshot has the registry and the audit log, and is not
@@ -81,36 +81,53 @@ impl MigrateCommand {
 
 fn position(dir: &Path, without: &[u64], output: Output) -> Result<(), Failure> {
     let _node_user = act_as_owner(dir);
-    Admission::load(dir)?;
-    let older = OlderData::open(&data_directory(dir))?.ok_or_else(|| {
-        Failure::refused("this node's data needs no migration").next(
-            "start the node; if other nodes still need their migration and this one has never \
-             run, leave it out with --without",
-        )
+    let older = OlderData::open(&data_of(dir)?)?.ok_or_else(|| {
+        Failure::refused("this node's data is migrated already, or needs no migration")
+            .next("install the snapshot on any node that still lacks it, and start all nodes")
     })?;
     let position = older.position(&without.iter().copied().map(NodeNumber).collect())?;
+    let omitted = position.omitted.iter().map(|node| {
+        let name = older.name_of(*node).unwrap_or("unknown to this node");
+        format!("{node} ({name})")
+    });
     let view = json!({
         "node": position.node.0,
         "revision": position.revision(),
+        "without": Vec::from_iter(omitted),
         "position": position.to_string(),
     });
     let columns = [
         ("node", "/node"),
         ("revision", "/revision"),
+        ("without", "/without"),
         ("position", "/position"),
     ];
     output.record(&view, &columns)?;
-    output.note(
-        "\nnext: get the other nodes' positions, and then run on the node with the highest revision:\n  \
-         chancery cluster migrate write --out FILE POSITION...",
-    );
+    output.note(&format!(
+        "\nThe older data is kept in `data/before-migration`.\nnext: get the other nodes' positions, \
+         and then run on the node with the highest revision:\n  chancery cluster migrate write --dir \
+         {} --out FILE POSITION...",
+        shell_word(dir)
+    ));
     Ok(())
 }
 
+/// The data directory of the node in `dir`.
+fn data_of(dir: &Path) -> Result<PathBuf, Failure> {
+    match dir.join(ADMISSION_FILE).try_exists() {
+        Ok(true) => Ok(data_directory(dir)),
+        Ok(false) => Err(Failure::usage(format_args!(
+            "`{}` is not a node's directory",
+            dir.display()
+        ))
+        .next("set --dir to the node's `data_dir`, which contains `peer.key` and `data`")),
+        Err(error) => Err(Failure::of_file(dir, error)),
+    }
+}
+
 fn write(dir: &Path, out: &Path, positions: &[LogPosition], output: Output) -> Result<(), Failure> {
-    let data = data_directory(dir);
+    let data = data_of(dir)?;
     let node_user = act_as_owner(dir);
-    Admission::load(dir)?;
     if let Some(older) = OlderData::open(&data)? {
         for warning in older.migrate(positions)?.warnings {
             output.note_always(&format!("warning: {warning}"));
@@ -130,7 +147,7 @@ fn write(dir: &Path, out: &Path, positions: &[LogPosition], output: Output) -> R
             .next("this node is migrated; run the command again to write the snapshot")
     })?;
     output.note(&format!(
-        "this node is migrated\nnext: on each other node, run `chancery cluster migrate install {}`; \
+        "this node is migrated\nnext: on each other node, run `chancery cluster migrate install --dir DIR {}`; \
          then start all nodes",
         shell_word(out)
     ));
@@ -143,9 +160,8 @@ fn install(dir: &Path, file: &Path, output: Output) -> Result<(), Failure> {
         false => Box::new(File::open(file).map_err(|error| Failure::of_file(file, error))?),
     };
     let _node_user = act_as_owner(dir);
-    Admission::load(dir)?;
     output.note(
-        match install_snapshot(BufReader::new(input), &data_directory(dir))? {
+        match install_snapshot(BufReader::new(input), &data_of(dir)?)? {
             true => "this node is migrated; start it",
             false => "this node has the snapshot already; start it",
         },

@@ -36,6 +36,8 @@ use crate::{
     state_machine::{Loaded, load},
 };
 
+const GUIDE: &str = "see docs/operations/upgrade.md";
+
 /// The data of a stopped node that needs a migration. The directory is locked while this exists.
 pub struct OlderData {
     identity: DirectoryIdentity,
@@ -115,7 +117,7 @@ impl OlderData {
             return Ok(None);
         };
         if older.members() != BTreeSet::from([older.identity.node]) {
-            return Err(StartError::Migration(older.steps()));
+            return Err(StartError::Migration(older.steps()?));
         }
         let position = older.position(&BTreeSet::new())?;
         older.migrate(&[position]).map(Some)
@@ -127,24 +129,31 @@ impl OlderData {
         position::members(&self.membership)
     }
 
-    fn steps(&self) -> String {
-        let (what, through) = match self.version < MIN_CLUSTER_VERSION {
-            true => (
-                format!("has cluster version {}", self.version),
-                "run `chancery cluster upgrade`, and ",
-            ),
-            false => ("is from before the shared ES256 key signed".to_owned(), ""),
+    /// The name of a node, if this node's data knows it.
+    #[must_use]
+    pub fn name_of(&self, node: NodeNumber) -> Option<&str> {
+        self.replay.state.node(node).map(|node| node.name.as_str())
+    }
+
+    /// What to do with older data that this node cannot migrate alone.
+    fn steps(&self) -> Result<String, StartError> {
+        if self.given_position()?.is_some() {
+            return Ok(format!(
+                "this node's migration has begun, but is not finished. Finish it with `chancery \
+                 cluster migrate write` or `install`, or abandon it: {GUIDE}"
+            ));
+        }
+        let what = match self.version < MIN_CLUSTER_VERSION {
+            true => format!("has cluster version {}", self.version),
+            false => "is from before the shared ES256 key signed".to_owned(),
         };
-        format!(
+        Ok(format!(
             "this node's data {what}, so it needs a migration. Nothing was changed. Stop every \
-             node, and then:\n  \
-             1. On each node, run `chancery cluster migrate position`.\n  \
-             2. On one node, run `chancery cluster migrate write --out FILE` with all positions.\n  \
-             3. On each other node, run `chancery cluster migrate install FILE`.\n\
-             To avoid the downtime, run release 0.12.0 on every node instead, {through}wait until \
-             this release's `chancery doctor` reports no upgrade problem. See \
-             docs/operations/upgrade.md"
-        )
+             node, and run `chancery cluster migrate position` on each. Then run `chancery cluster \
+             migrate write` on one node, and `chancery cluster migrate install` on the others. To \
+             avoid the downtime, run release 0.12.0 on every node instead, raise the cluster \
+             version, and wait three hours: {GUIDE}"
+        ))
     }
 
     /// Returns the node's position, for a migration without the `omitted` nodes. From now on, no

@@ -38,7 +38,10 @@ impl MigratedSnapshot {
         let is_migrated =
             !needs_migration(&stores)? && stores.directory().migration_record()? == key;
         let applied = stores.applied().filter(|_| is_migrated);
-        let applied = applied.ok_or_else(|| refused(NOT_THIS_MIGRATION))?;
+        let applied = applied.ok_or_else(|| refused(format_args!(
+            "this node's data needs no migration, or was migrated with other positions, and a node \
+             never installs a second snapshot. {START_AGAIN}"
+        )))?;
         Ok(Self {
             head: Some(Row {
                 table: HEAD_TABLE,
@@ -94,10 +97,10 @@ impl MigratedSnapshot {
             return Self::open(path, &positions).map(|_| false);
         };
         if !positions.contains(&older.required_position()?) {
-            return Err(refused(
+            return Err(refused(format_args!(
                 "the file was not made from this node's latest position: it belongs to another \
-                 cluster or attempt, or leaves this node out",
-            ));
+                 cluster or attempt, or leaves this node out. {START_AGAIN}"
+            )));
         }
         let record = decode_applied(head.value).map_err(io::Error::from)?;
         older.replace_state(&positions, &record, |_, staged| {
@@ -112,8 +115,8 @@ impl MigratedSnapshot {
     }
 }
 
-const NOT_THIS_MIGRATION: &str = "this node's data needs no migration, or another migration has \
-    replaced it. A node never installs a second snapshot";
+const START_AGAIN: &str = "If a position was outdated and no migrated node has run yet, abandon the \
+    migration on every node, and start again (docs/operations/upgrade.md)";
 
 impl OlderData {
     /// Replaces the state by the rows that `fill` stages. Raft purges the log at the next start.
