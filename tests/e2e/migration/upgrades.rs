@@ -30,6 +30,14 @@ async fn an_omitted_voter_that_returns_with_its_old_binary_learns_of_its_removal
     fixture.succeed("suspend agent straggler --reason test");
 }
 
+/// Moves the copy from before the migration back, as the upgrade guide says.
+fn abandon(fixture: &Fixture, node: &str) {
+    let node = fixture.path().join(node);
+    fs::rename(node.join("data/before-migration"), node.join("data.old")).unwrap();
+    fs::rename(node.join("data"), node.join("data.abandoned")).unwrap();
+    fs::rename(node.join("data.old"), node.join("data")).unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs the latest release's binary: make test-extended"]
 async fn the_copy_from_before_a_migration_runs_with_the_old_binary() {
@@ -38,13 +46,7 @@ async fn the_copy_from_before_a_migration_runs_with_the_old_binary() {
     };
     let mut fixture = Fixture::scenario("5d12a0da", "behind");
     fixture.migrate(&NODES[..1], "");
-    let node = fixture.path().join(NODES[0]);
-    fs::rename(node.join("data"), node.join("data.migrated")).unwrap();
-    fs::rename(
-        node.join("data.migrated/before-migration"),
-        node.join("data"),
-    )
-    .unwrap();
+    abandon(&fixture, NODES[0]);
     fixture.use_build(old);
     fixture.spawn_node(NODES[0]);
     fixture.eventually("agent get straggler").await;

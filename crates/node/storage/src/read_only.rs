@@ -55,14 +55,6 @@ impl ReadOnlyStores {
         Rows::new(self.state.clone(), Some(table), &self.directory)
     }
 
-    /// The node's vote.
-    ///
-    /// # Errors
-    /// [`crate::Error::Corrupt`], or a disk I/O error.
-    pub fn vote(&self) -> Result<Option<Bytes>> {
-        log::vote_on_disk(&self.log)
-    }
-
     /// The data directory, which stays locked as long as a clone of it exists.
     pub const fn directory(&self) -> &DataDirectory {
         &self.directory

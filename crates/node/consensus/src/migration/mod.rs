@@ -22,17 +22,17 @@ use std::{
 use chancery_authority::{Command, MIN_CLUSTER_VERSION, State, Table};
 use chancery_credential::{NodeNumber, Subject};
 use chancery_storage::ReadOnlyStores;
-use openraft::{EntryPayload, entry::RaftEntry as _, vote::RaftLeaderId as _};
+use openraft::{EntryPayload, entry::RaftEntry as _};
 
 pub use position::LogPosition;
 pub(crate) use replay::{Replay, unapplied};
 pub use snapshot::MigratedSnapshot;
 
 use crate::{
-    codec::{AppliedRecord, decode_row, decode_stamped, decode_vote},
+    codec::{AppliedRecord, decode_row, decode_stamped},
     error::StartError,
     options::DirectoryIdentity,
-    raft::{CommittedLeaderId, Entry, LogId, Membership, StoredMembership},
+    raft::{Entry, LogId, Membership, StoredMembership},
     state_machine::{Loaded, load},
 };
 
@@ -152,7 +152,8 @@ impl OlderData {
              node, and run `chancery cluster migrate position` on each. Then run `chancery cluster \
              migrate write` on one node, and `chancery cluster migrate install` on the others. To \
              avoid the downtime, run release 0.12.0 on every node instead, raise the cluster \
-             version, and wait three hours: {GUIDE}"
+             version, and wait three hours. If the other nodes already run this release, stop none of \
+             them: run this node with 0.12.0 until it has caught up, or replace it. For details, {GUIDE}"
         ))
     }
 
@@ -182,18 +183,15 @@ impl OlderData {
         if self.membership.voter_ids().any(|voter| voter == node.0) {
             position::check_majority(&self.membership, omitted).map_err(refused)?;
         }
-        let vote = self.stores.vote()?.map(decode_vote).transpose();
         let leader = self.last.leader_id;
-        let term = (vote.map_err(io::Error::from)?).map_or(leader.term, |it| it.leader_id.term);
-        // An interrupted installation may have changed the vote, but not the promise.
-        let mut position = given.unwrap_or(LogPosition {
+        // An interrupted installation may have shortened the log, but does not change the promise.
+        let logged = [leader.term, leader.node_id, self.last.index];
+        let position = LogPosition {
             cluster_id: self.identity.lineage,
             node,
-            last: [leader.term, leader.node_id, self.last.index],
-            term,
-            omitted: BTreeSet::new(),
-        });
-        position.omitted.clone_from(omitted);
+            last: given.map_or(logged, |given| given.last),
+            omitted: omitted.clone(),
+        };
         let directory = self.stores.directory();
         directory.begin_migration(position.to_string().as_bytes())?;
         Ok(position)
@@ -230,24 +228,16 @@ impl OlderData {
             .map_err(refused)?;
         let reason = format!("migrated offline from cluster version {}", self.version);
         let mut commands = self.replay.state.last_migration_commands(&own.omitted);
-        if let Some(revision) = self.replay.refused_removal {
+        if self.replay.warn_of_refused_removal() {
             commands.push(Command::Suspend(Subject::Everything));
-            self.replay.warnings.push(format!(
-                "everything is suspended, because this release has refused the command at revision \
-                 {revision}, which may have removed access. Read `chancery history` from there, \
-                 repeat what is missing, and then run `chancery resume everything`"
-            ));
         }
         for command in commands {
             self.replay.carry_out(own.node, command, &reason)?;
         }
-        // A term above every vote makes the migrated state supersede each node's log.
-        let term = positions.iter().map(|it| it.term).max().unwrap_or(own.term);
+        // The term stays that of the last entry. If other nodes have returned to their old release,
+        // any write that they acknowledge has a later term, so this node cannot win an election.
         let revision = self.replay.state.revision().0;
-        let last = LogId::new(
-            CommittedLeaderId::new(term.saturating_add(1), own.node.0),
-            revision,
-        );
+        let last = LogId::new(self.last.leader_id, revision);
         let record = AppliedRecord {
             last: Some(last),
             membership: StoredMembership::new(Some(last), without(&self.membership, &own.omitted)?),

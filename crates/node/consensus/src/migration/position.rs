@@ -17,8 +17,6 @@ pub struct LogPosition {
     pub node: NodeNumber,
     /// The term, leader and index of the last entry. Raft orders logs by these.
     pub(super) last: [u64; 3],
-    /// The term of the node's vote.
-    pub(super) term: u64,
     /// The nodes that the migration leaves out.
     pub omitted: BTreeSet<NodeNumber>,
 }
@@ -117,7 +115,7 @@ pub(super) fn check_majority(
 impl fmt::Display for LogPosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Lineage { generation, random } = self.cluster_id;
-        let fixed = [self.node.0, generation, random, self.term];
+        let fixed = [self.node.0, generation, random];
         let numbers =
             (fixed.into_iter().chain(self.last)).chain(self.omitted.iter().map(|it| it.0));
         let text = String::from_iter(numbers.map(|number| format!("{number}.")));
@@ -138,7 +136,6 @@ impl FromStr for LogPosition {
             generation,
             random,
             term,
-            last_term,
             leader,
             index,
             ref omitted @ ..,
@@ -150,8 +147,7 @@ impl FromStr for LogPosition {
         let position = Self {
             cluster_id: Lineage { generation, random },
             node: NodeNumber(node),
-            last: [last_term, leader, index],
-            term,
+            last: [term, leader, index],
             omitted: omitted.iter().copied().map(NodeNumber).collect(),
         };
         (position.to_string() == text)

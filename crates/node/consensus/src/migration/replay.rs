@@ -23,7 +23,7 @@ pub(crate) struct Replay {
     /// What the operator should know about the effects of a migration.
     pub(crate) warnings: Vec<String>,
     /// The first refused command that may have removed access under its own release's rules.
-    pub(crate) refused_removal: Option<Revision>,
+    pub(super) refused_removal: Option<Revision>,
 }
 
 impl Replay {
@@ -59,6 +59,20 @@ impl Replay {
         let entry = history_entry(&self.state, revision, stamped, named, &applied);
         self.entries.extend(entry);
         Ok(())
+    }
+
+    /// Adds a warning if a command was refused that may have removed access, and returns whether one
+    /// was. The caller must then suspend everything.
+    pub(crate) fn warn_of_refused_removal(&mut self) -> bool {
+        let warning = self.refused_removal.map(|revision| {
+            format!(
+                "everything is suspended, and this release has refused the command at revision \
+                 {revision}, which may have removed access. Read `chancery history` from there, \
+                 repeat what is missing, and then run `chancery resume everything`"
+            )
+        });
+        self.warnings.extend(warning);
+        self.refused_removal.is_some()
     }
 
     /// Carries out a command of the migration itself, on the node `via`.

@@ -362,6 +362,13 @@ impl PeerService for Peers {
         let versions = &self.proposer.versions;
         versions.record_gateways(from, &request.get_ref().outdated_gateways, now);
         versions.record_report(from, knows, now);
+        let needed = self.proposer.published.state.read().version();
+        if knows < needed {
+            return Err(Status::failed_precondition(format!(
+                "this node's release does not support cluster version {needed}: upgrade this node \
+                 to the build that the rest of the cluster runs"
+            )));
+        }
         let known = (self.read_leases).adopt_refused(request.get_ref().refused.as_ref());
         let heartbeat_wait = Duration::from_millis(request.get_ref().heartbeat_wait_ms.into());
         let answer = self

@@ -73,7 +73,7 @@ pub struct Restored {
     pub revision: Revision,
     /// The cluster version: that of the previous cluster, unless its data was migrated.
     pub version: u32,
-    /// What the operator should check, if the data was migrated.
+    /// What the operator should check before resuming the cluster.
     pub warnings: Vec<String>,
     /// How many agents are registered.
     pub agents: usize,
@@ -128,6 +128,7 @@ impl Restoration {
         let former = self.inherited.state().revision();
         let survivor = matches!(first, FirstNode::Survivor).then_some(node);
         self.inherited.succeed(lineage, survivor)?;
+        self.inherited.replay.warn_of_refused_removal();
         let Replay {
             mut state,
             mut entries,

@@ -8,8 +8,9 @@ use openraft::{EntryPayload, vote::RaftLeaderId as _};
 use super::cluster::{Cluster, operator_key};
 use crate::{
     Migrated, OlderData, Survivor,
-    codec::{encode_entry, encode_proposal, encode_stamped},
+    codec::{decode_applied, encode_entry, encode_proposal, encode_stamped},
     command::EncodedCommand,
+    migration::open_stopped,
     raft::{CommittedLeaderId, Entry, LogId, Membership},
 };
 
@@ -57,6 +58,12 @@ async fn migrate(command: Stamped) -> (Option<Migrated>, State) {
     cluster.end().await;
 
     let migrated = OlderData::migrate_alone(&data).unwrap();
+    if migrated.is_some() {
+        // A later term would win an election against nodes that have abandoned the migration.
+        let (_, stores) = open_stopped(&data).unwrap();
+        let last = decode_applied(stores.applied().unwrap().meta).unwrap().last;
+        assert_eq!(last.unwrap().leader_id, CommittedLeaderId::new(1, 1));
+    }
     (migrated, Survivor::open(&data).unwrap().state().clone())
 }
 

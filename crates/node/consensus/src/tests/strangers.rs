@@ -40,7 +40,7 @@ fn question(from: u64) -> pb::ProveFreshRequest {
         state_digest: None,
         report: Some(report()),
         disk_full: false,
-        knows_version: 0,
+        knows_version: chancery_authority::CLUSTER_VERSION,
         outdated_gateways: Vec::new(),
         heartbeat_wait_ms: 0,
         refused: None,

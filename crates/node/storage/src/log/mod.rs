@@ -109,10 +109,6 @@ impl Extent {
     }
 }
 
-pub(crate) fn vote_on_disk(database: &Database) -> Result<Option<bytes::Bytes>> {
-    Ok(form::read_metadata(database)?.vote)
-}
-
 /// Returns an error when the log of a member is missing.
 pub(crate) fn must_exist(directory: &Path) -> Result<()> {
     Database::must_exist(&directory.join(DIRECTORY))
