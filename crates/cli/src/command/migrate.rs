@@ -26,9 +26,9 @@ pub enum MigrateCommand {
     Position {
         #[command(flatten)]
         node: NodeArgs,
-        /// The number of a node that is lost, and that the migration removes from the cluster. Give the same nodes
-        /// on every other node. You can add to them later, but cannot take one back. A majority of
-        /// the voters must remain
+        /// The number of a node that is lost, and that the migration removes from the cluster. Give
+        /// the same nodes on every other node. You can add to them later, but cannot take one back. A
+        /// majority of the voters must remain
         #[arg(long, value_name = "NUMBER")]
         without: Vec<u64>,
     },

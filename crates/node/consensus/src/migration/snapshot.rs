@@ -38,10 +38,12 @@ impl MigratedSnapshot {
         let is_migrated =
             !needs_migration(&stores)? && stores.directory().migration_record()? == key;
         let applied = stores.applied().filter(|_| is_migrated);
-        let applied = applied.ok_or_else(|| refused(format_args!(
-            "this node's data needs no migration, or was migrated with other positions, and a node \
-             never installs a second snapshot. {START_AGAIN}"
-        )))?;
+        let applied = applied.ok_or_else(|| {
+            refused(format_args!(
+                "this node's data needs no migration, or was migrated with other positions, and a \
+                 node never installs a second snapshot. {START_AGAIN}"
+            ))
+        })?;
         Ok(Self {
             head: Some(Row {
                 table: HEAD_TABLE,
