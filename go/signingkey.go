@@ -17,7 +17,7 @@ import (
 // signingKey is what the API calls an issuer: a node's numbered set of public keys.
 type signingKey struct {
 	ed25519           ed25519.PublicKey
-	p256              *ecdsa.PublicKey // Nil for keys from before cluster version 4.
+	p256              *ecdsa.PublicKey // Nil for a key that signs only with EdDSA.
 	ed25519ID, p256ID [32]byte         // RFC 7638 thumbprints.
 	openedAt          uint64
 

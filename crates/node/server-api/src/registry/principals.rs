@@ -332,8 +332,7 @@ impl Principals {
                 common_grants(&grants, &set.record.grants, directory)
             });
         }
-        // Clients never write these grants back, so they can use the plain audience that older
-        // releases understand.
+        // Clients never write these grants back, so `audience` is set even for a limited grant.
         let message = |grant: chancery_credential::Grant| v1::Grant {
             audience: grant.audience.to_string(),
             limited_audience: String::new(),
