@@ -170,7 +170,7 @@ async fn exit_codes_show_a_supervisor_whether_to_restart() {
     let start_once_more = run(&home, &serve);
     let text = stderr(&start_once_more);
     assert_eq!(start_once_more.status.code(), Some(LOCAL), "{text}");
-    assert!(text.contains("peer_listen"), "{text}");
+    assert!(text.contains("in use by another process"), "{text}");
 
     cluster.nodes[0].kill();
     let misspelt = home.join("misspelt.toml");

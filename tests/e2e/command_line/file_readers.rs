@@ -94,6 +94,8 @@ const ALIKE: [&str; 50] = [
     "workload --platform",
     "workload --secret",
 ];
+/// Arguments whose files are not text. `migration::mistakes` tests damaged ones.
+const BINARY: [&str; 1] = ["cluster migrate install FILE"];
 /// Options whose files are written, only referenced, or read as raw bytes.
 const NOT_READ: [&str; 4] = ["--admission", "--body", "--out", "--token-file"];
 
@@ -148,6 +150,6 @@ fn every_command_that_reads_a_file_is_listed_here() {
     let home = tempfile::tempdir().unwrap();
     let mut found = BTreeSet::new();
     find_readers(home.path(), &[], &mut found);
-    let known = READERS.iter().chain(&ALIKE);
+    let known = READERS.iter().chain(&ALIKE).chain(&BINARY);
     assert_eq!(found, known.map(|reader| (*reader).to_owned()).collect());
 }

@@ -61,7 +61,10 @@ async fn only_a_client_that_knows_the_kind_can_remove_it() {
     let llm = listed.unwrap().connections.pop().unwrap();
     let written_back = operator.put_connection(v1::PutConnectionRequest {
         meta: None,
-        spec: llm.spec,
+        spec: llm.spec.map(|spec| v1::ConnectionSpec {
+            api_kind: None,
+            ..spec
+        }),
         secret: None,
         replaces_revision: llm.changed_revision,
         ..Default::default()
