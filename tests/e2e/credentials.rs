@@ -95,7 +95,7 @@ async fn tokens_verify_everywhere_before_during_and_after_a_rotation_and_a_resta
     }
 
     // An emergency rotation does not wait, and reports for how long verifiers with cached keys may
-    // refuse tokens. All nodes stay ready, because no node has an older signing key.
+    // refuse tokens. No node settles, because none has an older signing key.
     until("every issuer had settled", || async {
         (readiness(&cluster) == [200; 3]).then_some(())
     })
@@ -109,7 +109,16 @@ async fn tokens_verify_everywhere_before_during_and_after_a_rotation_and_a_resta
     for position in 0..3 {
         mint_in_epoch(&cluster, &agent, position, rotated.epoch).await;
     }
-    assert_eq!(readiness(&cluster), [200; 3]);
+    for node in &cluster.nodes {
+        // A node may still be fetching the new shared key.
+        let (status, text) = http::get(&node.admin(), "/readyz").unwrap();
+        let is_fetching = text.starts_with("not ready: refusing ES256 tokens");
+        assert!(status == 200 || is_fetching, "{text}");
+    }
+    until("every node had the new shared key", || async {
+        (readiness(&cluster) == [200; 3]).then_some(())
+    })
+    .await;
 
     settled(&cluster, &[1, 2]).await;
     assert_eq!(cluster.nodes[0].stop(), Some(0), "SIGTERM drains");
