@@ -245,6 +245,17 @@ impl Fixture {
     }
 }
 
+impl Drop for Fixture {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            for name in self.running.keys() {
+                let log = fs::read_to_string(self.log_file(name)).unwrap_or_default();
+                eprintln!("{name}:\n{log}");
+            }
+        }
+    }
+}
+
 /// The command that migrates `node`, and writes its snapshot to `file`.
 pub fn write(node: &str, file: &str, positions: &[impl AsRef<str>]) -> String {
     let positions = Vec::from_iter(positions.iter().map(AsRef::as_ref)).join(" ");

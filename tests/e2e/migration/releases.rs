@@ -76,6 +76,10 @@ async fn one_node(commit: &'static str) {
 
 async fn a_state_behind_its_log(commit: &'static str) {
     let mut fixture = Fixture::scenario(commit, "behind");
+    // The release may have answered before it had counted its last mint.
+    if fixture.has("expected/activity.json") {
+        fs::remove_file(fixture.path().join("expected/activity.json")).unwrap();
+    }
     fixture.spawn_node(NODES[0]);
     fixture.eventually("agent get straggler").await;
     fixture.assert_answers(is_offline);
@@ -115,6 +119,8 @@ async fn run_three(fixture: &mut Fixture) {
 }
 
 async fn chancery_dev(commit: &'static str) {
+    // `dev` also checks that the ports which it would give a second node are free.
+    let _owner_of_those_ports = Fixture::single("41b1f43f");
     let mut fixture = Fixture::scenario(commit, "three");
     fixture.spawn("dev", "dev ./cluster --no-gateway");
     fixture.until_logged("dev", "Ctrl-C ends it.").await;
