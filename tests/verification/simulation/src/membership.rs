@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use chancery_authority::{Command, Seat, State};
+use chancery_authority::{Command, Seat};
 use chancery_consensus::{Departure, MembershipChange, Progress};
 use chancery_credential::NodeNumber;
 
-use crate::{board::Phase, client::Client, cluster::peer_signer};
+use crate::{board::Phase, client::Client};
 
 /// The greatest number of members.
 const MAX_MEMBERS: usize = 7;
