@@ -8,6 +8,7 @@ use chancery_credential::{
 };
 use proptest::prelude::*;
 use proptest::sample::select;
+use proptest::test_runner::RngSeed;
 
 use super::{
     World, agent_id, agent_spec, grant, key, later_peer_key, node_spec, operator_spec, owner,
@@ -186,11 +187,17 @@ fn usual_sender(command: &Command) -> &'static str {
 }
 
 /// A configuration that runs `cases` random histories, and prints failures instead of saving them.
+/// The histories are the same in each run, unless `PROPTEST_RNG_SEED` selects others.
 pub fn config(cases: u32) -> ProptestConfig {
+    let default = ProptestConfig::default();
     ProptestConfig {
         cases,
         failure_persistence: None,
-        ..ProptestConfig::default()
+        rng_seed: match default.rng_seed {
+            RngSeed::Random => RngSeed::Fixed(1),
+            RngSeed::Fixed(seed) => RngSeed::Fixed(seed),
+        },
+        ..default
     }
 }
 
