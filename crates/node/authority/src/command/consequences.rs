@@ -95,7 +95,7 @@ impl State {
                 not_ended: has_left_some.then(|| OLDER_INSTANCES.to_owned()),
             };
         };
-        let ended = self.instances_ended_by(before, next).len() as u64;
+        let ended = self.count_instances_ended_by(before, next) as u64;
         let ended = (ended > 0).then(|| format!("ended {}", counted(ended, "instance")));
         Consequences {
             side_effects: ended.into_iter().collect(),

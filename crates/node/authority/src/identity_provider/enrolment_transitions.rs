@@ -92,6 +92,7 @@ impl Transition<'_> {
         let instance_source = self.state.ends_dependants().then(|| InstanceSource {
             rules: [platform.spec.enrolment_rule_hash(rule)].into(),
             identity: platform.spec.identity_in(&enrolment.claims),
+            covered_by: self.state.template_or_agent(&agent).clone(),
         });
         self.put_instance(InstanceRecord {
             number,

@@ -3,7 +3,7 @@
 //! The instance stores the rule's hash, and counts as absent once no provider has that rule. A removal
 //! therefore takes effect at once, and the leader can drop the rows afterwards, in batches.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_credential::{InstanceNumber, SecretHash, SpiffeId, Subject};
 
@@ -27,14 +27,25 @@ pub struct InstanceSource {
     /// The hash of its token's issuer and subject, if the token names no pod, job or machine. While
     /// the instance is suspended, no token with that identity enrols.
     pub identity: Option<SecretHash>,
+    /// The template of its agent, or else the agent. Revoking that subject's tokens covers the
+    /// instance's, so the removal of a rule need not read its instances.
+    pub covered_by: SpiffeId,
 }
+
+/// The instances of one rule, by [`InstanceSource::covered_by`]. No set is empty.
+pub(crate) type RuleInstances = BTreeMap<SpiffeId, BTreeSet<InstanceNumber>>;
 
 impl InstanceSource {
     pub(crate) fn encode(&self, out: &mut Canonical) {
-        let Self { rules, identity } = self;
+        let Self {
+            rules,
+            identity,
+            covered_by,
+        } = self;
         out.text("source");
         out.list(rules, |out, rule| out.fixed(rule.as_bytes()));
         out.list(identity.as_slice(), |out, it| out.fixed(it.as_bytes()));
+        out.text(covered_by.as_str());
     }
 }
 
@@ -96,15 +107,35 @@ impl State {
         instance.source.as_ref()?.identity
     }
 
-    /// The instances that end if a provider's configuration `before` becomes `next`.
-    pub(crate) fn instances_ended_by(
+    /// See [`InstanceSource::covered_by`].
+    pub(super) fn template_or_agent<'a>(&'a self, agent: &'a SpiffeId) -> &'a SpiffeId {
+        let template = self.agent(agent).and_then(|it| it.templates.first());
+        template.unwrap_or(agent)
+    }
+
+    /// The instances that end if a provider's configuration `before` becomes `next`, in groups with
+    /// the template or agent that covers them.
+    fn instances_ended_by(
         &self,
         before: &PlatformSpec,
         next: Option<&PlatformSpec>,
-    ) -> BTreeSet<InstanceNumber> {
+    ) -> impl Iterator<Item = (&SpiffeId, &BTreeSet<InstanceNumber>)> + use<'_> {
         let removed = before.rules_removed_by(next).into_iter();
-        let instances = removed.filter_map(|(hash, _)| self.tables.rule_instances.get(&hash));
-        instances.flatten().copied().collect()
+        let removed: BTreeSet<SecretHash> = removed.map(|(hash, _)| hash).collect();
+        let rules = removed.into_iter();
+        rules
+            .filter_map(|hash| self.tables.rule_instances.get(&hash))
+            .flatten()
+    }
+
+    /// The number of those instances. One from before version 27 counts for each of its rules.
+    pub(crate) fn count_instances_ended_by(
+        &self,
+        before: &PlatformSpec,
+        next: Option<&PlatformSpec>,
+    ) -> usize {
+        let groups = self.instances_ended_by(before, next);
+        groups.map(|(_, instances)| instances.len()).sum()
     }
 
     /// Whether that change removes a rule which may have enrolled an instance that names no rule.
@@ -136,16 +167,15 @@ impl State {
     pub(crate) fn instances_without_rule(&self) -> impl Iterator<Item = &InstanceNumber> {
         let rules = self.tables.rule_instances.iter();
         let removed = rules.filter(|(rule, _)| !self.tables.enrolment_rules.contains(rule));
-        removed.flat_map(|(_, instances)| instances)
+        removed.flat_map(|(_, instances)| instances.values().flatten())
     }
 
-    /// A bounded number of subjects that together cover the tokens of these instances: their templates
-    /// or agents, or else everything.
-    fn subjects_above(&self, instances: &BTreeSet<InstanceNumber>) -> Vec<Subject> {
+    /// A bounded number of subjects that together cover the tokens of the instances that a change of
+    /// a provider ends: their templates or agents, or else everything.
+    fn subjects_ended_by(&self, before: &PlatformSpec, next: Option<&PlatformSpec>) -> Vec<Subject> {
         let mut agents = BTreeSet::new();
-        for instance in instances.iter().filter_map(|number| self.instance(*number)) {
-            let agent = self.agent(&instance.agent);
-            agents.extend(agent.map(|agent| agent.templates.first().unwrap_or(&agent.id)));
+        for (agent, _) in self.instances_ended_by(before, next) {
+            agents.insert(agent);
             if agents.len() > MAX_EXPIRED_PER_COMMAND {
                 return vec![Subject::Everything];
             }
@@ -163,14 +193,15 @@ impl Transition<'_> {
         before: &PlatformSpec,
         next: Option<&PlatformSpec>,
     ) {
-        let ended = self.state.instances_ended_by(before, next);
-        if ended.len() > MAX_EXPIRED_PER_COMMAND {
-            for subject in self.state.subjects_above(&ended) {
+        if self.state.count_instances_ended_by(before, next) > MAX_EXPIRED_PER_COMMAND {
+            for subject in self.state.subjects_ended_by(before, next) {
                 self.revoke_all_under(&subject);
             }
             self.emit(Event::AuthorizationLost);
             return;
         }
+        let groups = self.state.instances_ended_by(before, next);
+        let ended: BTreeSet<_> = groups.flat_map(|(_, group)| group).copied().collect();
         for number in ended {
             if let Some(instance) = self.state.instance(number).cloned() {
                 self.link_keys(&instance.agent, &[instance.key]);
@@ -202,6 +233,7 @@ impl Transition<'_> {
             let source = InstanceSource {
                 rules: matching.map(|(hash, _)| *hash).collect(),
                 identity: None,
+                covered_by: state.template_or_agent(&older.agent).clone(),
             };
             InstanceRecord {
                 source: Some(Box::new(source)),

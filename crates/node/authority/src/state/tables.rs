@@ -22,6 +22,7 @@ use crate::connection::ConnectionRecord;
 use crate::finding::FindingRecord;
 use crate::held_call::HeldCallRecord;
 use crate::identity_provider::{PlatformRecord, PlatformTokenRecord};
+use crate::identity_provider::source::RuleInstances;
 use crate::instance::{EnrolmentRecord, InstanceRecord};
 use crate::node::NodeRecord;
 use crate::pending_change::PendingRecord;
@@ -129,8 +130,8 @@ pub(crate) struct Tables {
     /// Index: the hashes of the identity providers' rules that enrol instances.
     pub(crate) enrolment_rules: BTreeSet<SecretHash>,
     /// Index: the instances of each such rule, which may have been removed since. Never an empty
-    /// set.
-    pub(crate) rule_instances: BTreeMap<SecretHash, BTreeSet<InstanceNumber>>,
+    /// map.
+    pub(crate) rule_instances: BTreeMap<SecretHash, RuleInstances>,
     /// Index: the identity providers' instances from before version 27, which name no rule.
     pub(crate) older_instances: BTreeSet<InstanceNumber>,
     /// Index: the tombstones of removed access, ordered by the log time at which they end.
@@ -703,8 +704,12 @@ impl Tables {
         if let Row::Instance(instance) = row {
             let entry = (instance.agent.clone(), instance.number);
             self.agent_instances.insert(entry);
-            for rule in instance.rules() {
-                (self.rule_instances.entry(*rule).or_default()).insert(instance.number);
+            if let Some(source) = &instance.source {
+                for rule in &source.rules {
+                    let groups = self.rule_instances.entry(*rule).or_default();
+                    let group = groups.entry(source.covered_by.clone()).or_default();
+                    group.insert(instance.number);
+                }
             }
             if instance.platform_token.is_some() && instance.source.is_none() {
                 self.older_instances.insert(instance.number);
@@ -788,8 +793,14 @@ impl Tables {
         if let Row::Instance(instance) = row {
             let entry = (instance.agent.clone(), instance.number);
             self.agent_instances.remove(&entry);
-            for rule in instance.rules() {
-                remove_from(&mut self.rule_instances, rule, &instance.number);
+            if let Some(source) = &instance.source {
+                for rule in &source.rules {
+                    let groups = self.rule_instances.entry(*rule).or_default();
+                    remove_from(groups, &source.covered_by, &instance.number);
+                    if groups.is_empty() {
+                        self.rule_instances.remove(rule);
+                    }
+                }
             }
             self.older_instances.remove(&instance.number);
             if let Some(workload) = instance.workload.as_deref() {

@@ -42,6 +42,7 @@ pub(super) fn instance(record: &InstanceRecord) -> pb::Instance {
         source: source.as_ref().map(|source| pb::InstanceSource {
             rules: source.rules.iter().map(|it| bytes(it.as_bytes())).collect(),
             identity: source.identity.map(|it| bytes(it.as_bytes())),
+            covered_by: text(&source.covered_by),
         }),
         run: run.as_ref().map(|run| pb::Run {
             number: run.number,
@@ -80,6 +81,7 @@ fn read_source(source: &pb::InstanceSource) -> Result<Box<InstanceSource>, Undec
     Ok(Box::new(InstanceSource {
         rules: rules.collect::<Result<_, _>>()?,
         identity: identity.transpose()?,
+        covered_by: parse("an agent's id", &source.covered_by)?,
     }))
 }
 
@@ -199,7 +201,7 @@ pub(crate) mod samples {
             )| {
                 InstanceRecord {
                     number: InstanceNumber(number),
-                    agent,
+                    agent: agent.clone(),
                     key,
                     description: description.into(),
                     lifetime_ms,
@@ -210,6 +212,7 @@ pub(crate) mod samples {
                         Box::new(InstanceSource {
                             rules: [rule].into(),
                             identity: workload,
+                            covered_by: agent,
                         })
                     }),
                     workload: workload.map(Box::new),
