@@ -106,7 +106,8 @@ async fn the_proxy_serves_only_its_own_program() {
 }
 
 #[tokio::test]
-async fn a_real_key_in_the_environment_and_a_runtime_that_ignores_proxies_cause_warnings() {
+async fn a_real_key_is_withheld_unless_allowed_and_a_runtime_that_ignores_proxies_causes_a_warning()
+{
     const KEY: &str = "sk-ant-api03-Vb7Qx2Lm9Tz4Kd8Rw1Hs6Jn3Pf5Yc0Ga";
     let deployment = Deployment::start(&[]).await;
     deployment.agent("a", &["connection:api GET /"]).await;
@@ -117,12 +118,17 @@ async fn a_real_key_in_the_environment_and_a_runtime_that_ignores_proxies_cause_
     let program = Program::start(command.env("API_KEY", SECRET).env("ANTHROPIC_API_KEY", KEY));
     assert_ne!(program.environment["API_KEY"], SECRET);
     let errors = program.errors();
-    let is_warning = |line: &str| line.contains("warning") && line.contains("ANTHROPIC_API_KEY");
-    assert!(errors.lines().any(is_warning), "{errors}");
+    assert!(!program.environment.contains_key("ANTHROPIC_API_KEY"));
+    assert!(errors.contains("--allow-env ANTHROPIC_API_KEY"), "{errors}");
     assert!(
         !errors.contains(KEY) && !errors.contains(SECRET),
         "{errors}"
     );
+
+    let mut command = deployment.command(&["agent", "run", "a", "--allow-env=ANTHROPIC_*", "--"]);
+    command.args(["sh", "-c", &Program::script("")]);
+    let program = Program::start(command.env("ANTHROPIC_API_KEY", KEY));
+    assert_eq!(program.environment["ANTHROPIC_API_KEY"], KEY);
 
     // A shell writes the scripts: a file that this process has open cannot be executed.
     let write = r##"printf '#!/bin/sh\necho %s\n' "$0" >node

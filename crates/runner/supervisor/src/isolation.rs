@@ -106,6 +106,14 @@ pub struct IsolationOptions {
     pub api_key_files: Vec<PathBuf>,
 }
 
+/// Whether a value of `--allow-env`, which is `NAME` or `PREFIX*`, matches a variable.
+pub(crate) fn matches_variable(pattern: &str, name: &OsStr) -> bool {
+    match pattern.strip_suffix('*') {
+        Some(prefix) => name.as_encoded_bytes().starts_with(prefix.as_bytes()),
+        None => name == pattern,
+    }
+}
+
 impl IsolationOptions {
     /// Whether the program inherits this variable.
     #[must_use]
@@ -115,10 +123,7 @@ impl IsolationOptions {
             .iter()
             .map(String::as_str)
             .chain(INHERITED.split(' '));
-        patterns.any(|pattern| match pattern.strip_suffix('*') {
-            Some(prefix) => name.as_encoded_bytes().starts_with(prefix.as_bytes()),
-            None => name == pattern,
-        })
+        patterns.any(|pattern| matches_variable(pattern, name))
     }
 
     /// Whether the resolved path `real` is in Chancery's state directory, or matches a path or

@@ -1,8 +1,11 @@
-//! Keeps a program from reading the keys that were replaced for it out of this process.
+//! Keeps the real keys in this process's environment from a program that is not isolated.
 
 use std::{env, fs, os::unix::fs::FileExt, process::Command};
 
+use chancery_admin::Notes;
 use rustix::process::{DumpableBehavior, set_dumpable_behavior};
+
+use crate::isolation::matches_variable;
 
 /// The position of `env_start` after the process's name (proc_pid_stat(5)).
 const ENVIRONMENT_START: usize = 47;
@@ -25,6 +28,35 @@ pub(crate) fn conceal(command: &Command) {
         // Copies remain in freed memory.
         let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
     }
+}
+
+/// Removes the inherited variables that look like keys, except those that match `allowed`, because
+/// a stop could not take them away. Their values stay in this process, whose token command may need
+/// them.
+pub(crate) fn withhold(command: &mut Command, allowed: &[String], notes: Notes) {
+    let mut withheld = Vec::new();
+    for (name, value) in env::vars_os() {
+        let is_changed = command.get_envs().any(|(changed, _)| changed == name);
+        let is_allowed = allowed.iter().any(|it| matches_variable(it, &name));
+        if let (Some(name), Some(value)) = (name.to_str(), value.to_str())
+            && chancery_proxy::is_key(name, value)
+            && !is_changed
+            && !is_allowed
+        {
+            command.env_remove(name);
+            withheld.push(name.to_owned());
+        }
+    }
+    if withheld.is_empty() {
+        return;
+    }
+    withheld.sort();
+    notes.note_always(&format!(
+        "the program does not get what looks like a real key, because `chancery stop` could not \
+         take it away. Add a connection for it, or pass --allow-env {}",
+        withheld.join(",")
+    ));
+    let _ = set_dumpable_behavior(DumpableBehavior::NotDumpable);
 }
 
 /// Overwrites the values. `/proc/PID/environ` shows the initial stack, which `unsetenv` leaves alone.

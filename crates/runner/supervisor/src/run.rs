@@ -60,6 +60,9 @@ pub struct RunOptions {
     pub token_files: bool,
     /// Whether to start a proxy if the agent has grants for connections.
     pub proxy: bool,
+    /// The variables, as `NAME` or `PREFIX*`, that a program with a proxy and without isolation
+    /// inherits even if they look like keys.
+    pub allowed_keys: Vec<String>,
     /// Runs the program in a sandbox.
     pub isolation: Option<IsolationOptions>,
     /// Whether to print what the program changed, was refused and spent.
@@ -312,8 +315,11 @@ async fn start(
         .collect();
     let launcher = Launcher::new(options.json_errors);
     let Some(isolation) = &options.isolation else {
-        let command = with_credentials(launcher.command(&options.command), instance, renewer);
+        let mut command = with_credentials(launcher.command(&options.command), instance, renewer);
         replaced_keys::conceal(&command);
+        if renewer.proxy.is_some() {
+            replaced_keys::withhold(&mut command, &options.allowed_keys, notes);
+        }
         return Ok((Program::start(command, signals, &temporary).await?, None));
     };
     let (mut egress, (record, alerts)) = (renewer.egress().zip(record))

@@ -76,6 +76,11 @@ pub(crate) struct Access {
 }
 
 impl IsolationArgs {
+    /// The values of `--allow-env`, which also applies to a run without isolation.
+    pub(crate) fn allowed_variables(&self) -> Result<&[String], Failure> {
+        self.access.variables()
+    }
+
     /// The given and the saved options. Saves the options if asked.
     pub fn options(&self, agent: Option<&str>, notes: Notes) -> Result<IsolationOptions, Failure> {
         self.read(agent, self.save_isolation, notes)
@@ -155,16 +160,6 @@ impl Access {
                 .hosts
                 .push(host.parse::<HostPattern>().map_err(invalid)?);
         }
-        if self
-            .allow_env
-            .iter()
-            .any(|it| it.is_empty() || it.contains('='))
-        {
-            return Err(
-                Failure::usage("--allow-env takes a variable's name, without a value")
-                    .next("export the variable, and pass only its name"),
-            );
-        }
         options.hosts.extend(
             self.allow_port
                 .iter()
@@ -182,8 +177,19 @@ impl Access {
             (text, pattern)
         });
         options.hidden_patterns.extend(hidden);
-        options.variables.extend_from_slice(&self.allow_env);
+        options.variables.extend_from_slice(self.variables()?);
         Ok(())
+    }
+
+    fn variables(&self) -> Result<&[String], Failure> {
+        let is_invalid = |name: &String| name.is_empty() || name.contains('=');
+        if self.allow_env.iter().any(is_invalid) {
+            return Err(
+                Failure::usage("--allow-env takes a variable's name, without a value")
+                    .next("export the variable, and pass only its name"),
+            );
+        }
+        Ok(&self.allow_env)
     }
 
     /// A relative hidden path stays relative, so that it applies in every project.

@@ -141,9 +141,8 @@ pub struct RunArgs {
 fn require_isolation(option: Arg) -> Arg {
     match option.get_id().as_str() {
         "save_isolation" => option.requires("isolate").requires("agent"),
-        id if id != "isolate" && option.get_help_heading() == Some(HEADING) => {
-            option.requires("isolate")
-        }
+        "isolate" | "allow_env" => option,
+        _ if option.get_help_heading() == Some(HEADING) => option.requires("isolate"),
         _ => option,
     }
 }
@@ -207,6 +206,7 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         exclusive: args.exclusive,
         token_files: !args.no_token_files,
         proxy: !args.no_proxy,
+        allowed_keys: args.isolation.allowed_variables()?.to_vec(),
         summary: match args.summary {
             When::Auto => !args.no_proxy && io::stderr().is_terminal(),
             When::Always => true,

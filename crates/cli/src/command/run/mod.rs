@@ -144,6 +144,7 @@ pub async fn run(args: &RunArgs, output: Output) -> Result<(), Failure> {
         dns_names: Vec::new(),
         exclusive: false,
         token_files: true,
+        allowed_keys: Vec::new(),
         proxy: true,
         isolation: Some(isolation),
         summary: io::stderr().is_terminal(),

@@ -1,4 +1,4 @@
-//! Placeholder keys, base URLs, and the real keys that remain in the environment.
+//! Placeholder keys and base URLs, and how real keys are recognized.
 //!
 //! Names come from the cluster and are checked again here: a variable such as `LD_PRELOAD` would
 //! let whoever writes the cluster's log run code on this machine.
@@ -38,19 +38,6 @@ pub(super) fn set(environment: &mut Environment, inputs: &Inputs<'_>) {
         if !connection.spec.base_url_variable.is_empty() {
             set_base_url(environment, inputs, connection);
         }
-    }
-    let inherited = inputs.inherited.0.iter();
-    let left: Vec<_> = inherited
-        .filter_map(|(name, value)| Some((name.to_str()?, value.to_str()?)))
-        .filter(|(name, value)| !environment.changes.contains_key(*name) && is_key(name, value))
-        .map(|(name, _)| name)
-        .collect();
-    if !left.is_empty() {
-        environment.notes.push(format!(
-            "warning: the program inherits what looks like a real key in {}. `chancery stop` \
-             cannot take it away: unset it, or add a connection for it",
-            left.join(", ")
-        ));
     }
 }
 

@@ -48,20 +48,15 @@ fn with_variables(name: &str, keys: &[&str], base_url: &str) -> v1::ConnectionSp
 }
 
 #[test]
-fn real_keys_are_replaced_or_reported_and_never_printed() {
-    let inherited = [
-        ("A_KEY", REAL_KEY),
-        ("OTHER", REAL_KEY),
-        ("VENDOR_TOKEN", "0123456789abcdef01234567"),
-        ("SSH_KEY", "/home/user/.ssh/id_ed25519"),
-    ];
+fn a_real_key_is_replaced_and_never_printed() {
+    let inherited = [("A_KEY", REAL_KEY)];
     let built = Built::new(&[with_variables("a", &["A_KEY"], "A_URL")], &inherited);
     assert_eq!(built.get("A_KEY"), format!("sk-s3cret{}", tag("a")));
     assert_eq!(built.get("A_URL"), "http://127.0.0.1:9/api.test/v1");
-    let [replaced, left] = &built.0.notes[..] else {
+    let [replaced] = &built.0.notes[..] else {
         panic!("{:?}", built.0.notes);
     };
-    assert!(replaced.contains("A_KEY") && left.contains(" in OTHER, VENDOR_TOKEN. "));
+    assert!(replaced.contains("A_KEY"));
     assert!(!built.0.notes.concat().contains("0123456789"));
     assert!(!built.0.changes.contains_key("HTTP_PROXY"));
 }
