@@ -23,6 +23,7 @@ impl BudgetRecord {
 
 impl State {
     /// A person's usage of the budget `default`, with that budget's current limit and rule.
+    /// If the person has other names, the limit is reduced by what those have used.
     #[must_use]
     pub fn person_budget(&self, default: &BudgetRecord, person: &SpiffeId) -> BudgetRecord {
         let subject = BudgetSubject::Agent(person.clone());
@@ -38,12 +39,33 @@ impl State {
                 ..default.clone()
             },
         };
-        if default.ledger.limit > record.ledger.limit {
+        let used_elsewhere = self.used_under_other_names(default, person);
+        let limit = default.ledger.limit.saturating_sub(used_elsewhere);
+        if limit > record.ledger.limit {
             record.refused = None;
         }
-        record.ledger.limit = default.ledger.limit;
+        record.ledger.limit = limit;
         record.ledger.reservation = default.ledger.reservation;
         record
+    }
+
+    /// What a person has spent or leased in this period under the names that other rules gave them,
+    /// from the budget `default` or from a name's own budget that replaces it.
+    fn used_under_other_names(&self, default: &BudgetRecord, person: &SpiffeId) -> u64 {
+        if !self.ends_dependants() {
+            return 0;
+        }
+        let records = self.other_names(person).into_iter().filter_map(|name| {
+            let key = BudgetKey {
+                subject: BudgetSubject::Agent(name.clone()),
+                ..default.key.clone()
+            };
+            let own = self.budget(&key);
+            own.or_else(|| self.tables.person_budgets.get(&(default.id, key.subject)))
+        });
+        let usages = records.map(|record| record.ledger.usage(self.calendar_ms()));
+        let used = usages.map(|usage| usage.spent.saturating_add(usage.leased));
+        used.fold(0, u64::saturating_add)
     }
 
     /// The budget for each person that this key's budget replaces, if its subject is a person.

@@ -250,6 +250,41 @@ fn each_person_spends_a_default_budget_separately() {
 }
 
 #[test]
+fn a_person_whom_two_patterns_name_has_one_default_budget() {
+    let mut world = World::with_people();
+    world.must("rita", each_person(100));
+    let budget = world.state.revision();
+    let first = budget::first_report(budget, "ann");
+    let spent = SliceReport {
+        sequence: 2,
+        spent: 30,
+        wanted: 30,
+        needed: 0,
+        is_new: false,
+        ..first.clone()
+    };
+    let small = SliceReport {
+        wanted: 30,
+        needed: 30,
+        ..first
+    };
+    world.must("service:g", Command::LeaseBudgets(vec![small]));
+    world.must("service:g", Command::LeaseBudgets(vec![spent]));
+
+    let mut provider = staff(&["a"]);
+    provider.rules[0].agent = "spiffe://example.org/users/senior/{name}".to_owned();
+    world.must("rita", Command::PutPlatform(provider));
+    world.log_in(world.person("ann"), "second login").unwrap();
+    let key = budget::calls("each person", "pay");
+    let default = world.state.budget(&key).unwrap();
+    let limit_of = |name| {
+        let record = world.state.person_budget(default, &person_id(name));
+        record.ledger.limit
+    };
+    assert_eq!(["senior/ann", "bea"].map(limit_of), [70, 100]);
+}
+
+#[test]
 fn a_persons_own_budget_above_the_default_needs_two_person_approval() {
     let mut world = World::with_people();
     world.must("rita", each_person(100));
