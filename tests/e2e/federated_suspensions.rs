@@ -1,6 +1,10 @@
 //! Suspending an agent in its own cluster also suspends it in a federated cluster.
 
-use chancery_tests::{chancery::json, cluster::Cluster, until::until};
+use chancery_tests::{
+    chancery::{self, json, succeed},
+    cluster::Cluster,
+    until::until,
+};
 use serde_json::Value;
 
 const VISITOR: &str = "spiffe://home.example/visitor";
@@ -30,10 +34,10 @@ fn is_suspended(cluster: &Cluster) -> bool {
         .is_some_and(|by| !by.is_empty())
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_suspension_reaches_a_federated_cluster_even_after_an_outage() {
+/// Creates two clusters. The second accepts the agent `visitor` of the first.
+async fn federation() -> (Cluster, Cluster) {
     let home = found("home.example").await;
-    let mut abroad = found("abroad.example").await;
+    let abroad = found("abroad.example").await;
     // The second cluster accepts the first one's agents, and the first registers the second.
     operate(&abroad, &["allow", "visitor", "https://shop.example buy"]);
     operate(&home, &["allow", "visitor", "https://shop.example buy"]);
@@ -55,7 +59,59 @@ async fn a_suspension_reaches_a_federated_cluster_even_after_an_outage() {
         &bundle,
     ];
     operate(&home, &[&put[..], &["--roots", "abroad.pem"]].concat());
+    (home, abroad)
+}
 
+/// Enrols an instance of `visitor` at home, and with its token an instance abroad. Both outlive their
+/// programs. Returns their numbers.
+async fn enrol_in_both(home: &Cluster, abroad: &Cluster, name: &str) -> [String; 2] {
+    let token = abroad.path().join(format!("{name}.token"));
+    let copy = format!("cp \"$CHANCERY_TOKEN_FILE\" {}", token.display());
+    let run = ["agent", "run", "--dir", name, "--description", name];
+    let program = ["visitor", "--profile", "profile", "--", "sh", "-c", &copy];
+    succeed(&home.path(), &[&run[..], &program].concat());
+    let access = ["platform", "access", "--profile", "profile"];
+    let access = chancery::run(&abroad.path(), &access).stdout;
+    std::fs::write(abroad.path().join("access.toml"), access).unwrap();
+    let command = format!("cat {}", token.display());
+    let provider = ["--platform", "access.toml", "--token-command", &command];
+    let run = [&run[..], &provider, &["--", "true"]].concat();
+    until("the second cluster accepts the token", || async {
+        let status = chancery::run(&abroad.path(), &run).status;
+        status.success().then_some(())
+    })
+    .await;
+    [home, abroad].map(|cluster| instance(cluster, name)["number"].to_string())
+}
+
+fn instance(cluster: &Cluster, description: &str) -> Value {
+    let listed = operate(cluster, &["agent", "instances", "visitor"]);
+    let mut instances = listed.as_array().unwrap().iter();
+    let found = instances.find(|it| it["description"] == description);
+    found.unwrap_or_else(|| panic!("{listed}")).clone()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_suspension_of_an_instance_reaches_only_the_instances_that_it_enrolled_abroad() {
+    let (home, abroad) = federation().await;
+    operate(&home, &["disallow", "visitor", "https://shop.example"]);
+    let grant = format!("{} enrol bearer", url(&abroad));
+    operate(&home, &["allow", "visitor", &grant]);
+    enrol_in_both(&home, &abroad, "sound").await;
+    let [wild, _] = enrol_in_both(&home, &abroad, "wild").await;
+
+    operate(&home, &["suspend", "instance", &wild, "--reason", "wild"]);
+    until("the suspension arrived", || async {
+        (instance(&abroad, "wild")["suspended"] == true).then_some(())
+    })
+    .await;
+    assert_eq!(instance(&abroad, "sound")["suspended"], false);
+    assert!(!is_suspended(&abroad));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_suspension_reaches_a_federated_cluster_even_after_an_outage() {
+    let (home, mut abroad) = federation().await;
     let suspend = ["suspend", "agent", "visitor", "--reason", "it went wild"];
     until("the second cluster asked", || async {
         let stopped = operate(&home, &suspend);

@@ -136,6 +136,7 @@ pub use identity_provider::rule::{People, PlatformClaim, PlatformRule};
 pub use identity_provider::source::InstanceSource;
 pub use identity_provider::{
     PlatformEnrolment, PlatformKeys, PlatformRecord, PlatformSpec, PlatformTokenRecord,
+    REMOTE_INSTANCE_CLAIM,
 };
 pub use instance::{EnrolmentRecord, EnrolmentSpec, InstanceRecord, Run};
 pub use introspection::{Checks, IntrospectedCalls, Introspection};

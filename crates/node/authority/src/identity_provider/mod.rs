@@ -41,6 +41,10 @@ pub(crate) const WORKLOAD_CLAIMS: [&str; 5] = [
     "/google/compute_engine/instance_id",
 ];
 
+/// The claim under which a node passes on the instance that a federated cluster's token names in
+/// `set`. Like a machine, that instance can enrol several, which are suspended together.
+pub const REMOTE_INSTANCE_CLAIM: &str = "chancery_instance";
+
 /// How many of [`WORKLOAD_CLAIMS`] identify a pod or job. The others identify a machine.
 const JOB_CLAIMS: usize = 3;
 
@@ -153,7 +157,8 @@ impl PlatformSpec {
     /// A hash that identifies the pod, CI job or machine named in these claims, if they name one.
     pub(crate) fn workload_of(&self, claims: &[PlatformClaim]) -> Option<SecretHash> {
         let claim = |name: &str| claims.iter().find(|claim| claim.name == name);
-        let claim = WORKLOAD_CLAIMS.into_iter().find_map(claim)?;
+        let mut names = WORKLOAD_CLAIMS.into_iter().chain([REMOTE_INSTANCE_CLAIM]);
+        let claim = names.find_map(claim)?;
         Some(SecretHash::of_secret(&format!("{} {claim}", self.issuer)))
     }
 
@@ -398,12 +403,16 @@ impl State {
     }
 
     /// Whether an identity provider may suspend this subject, which must be an agent that the
-    /// provider's tokens can enrol as.
+    /// provider's tokens can enrol as, or an instance that one of its rules enrolled.
     pub(crate) fn provider_may_suspend(
         &self,
         platform: &PlatformRecord,
         subject: &Subject,
     ) -> bool {
+        if let Some(instance) = self.instance_of(subject).and_then(|it| self.instance(it)) {
+            let mut rules = platform.spec.enrolment_rules();
+            return rules.any(|(hash, _)| instance.rules().contains(&hash));
+        }
         let Subject::Agent(id) = subject else {
             return false;
         };
@@ -428,6 +437,21 @@ impl State {
     pub fn enrols_one_instance(&self, claims: &[PlatformClaim]) -> bool {
         let mut names = WORKLOAD_CLAIMS.into_iter().take(JOB_CLAIMS);
         !self.ends_dependants() || names.any(|name| claims.iter().any(|claim| claim.name == name))
+    }
+
+    /// The instances that enrolled with tokens of the instance `remote` of the federated cluster
+    /// `platform`.
+    pub fn instances_enrolled_from(
+        &self,
+        platform: &PlatformSpec,
+        remote: InstanceNumber,
+    ) -> impl Iterator<Item = InstanceNumber> + use<'_> {
+        let claim = PlatformClaim {
+            name: REMOTE_INSTANCE_CLAIM.to_owned(),
+            value: remote.set_name().to_string(),
+        };
+        let workload = platform.workload_of(&[claim]).into_iter();
+        workload.flat_map(|workload| self.instances_in(&workload).map(|it| it.number))
     }
 
     /// The instance with this key, if the identity provider's token `token` enrolled it.

@@ -172,7 +172,11 @@ impl State {
 
     /// A bounded number of subjects that together cover the tokens of the instances that a change of
     /// a provider ends: their templates or agents, or else everything.
-    fn subjects_ended_by(&self, before: &PlatformSpec, next: Option<&PlatformSpec>) -> Vec<Subject> {
+    fn subjects_ended_by(
+        &self,
+        before: &PlatformSpec,
+        next: Option<&PlatformSpec>,
+    ) -> Vec<Subject> {
         let mut agents = BTreeSet::new();
         for (agent, _) in self.instances_ended_by(before, next) {
             agents.insert(agent);

@@ -277,6 +277,21 @@ impl State {
         instances.filter(|instance| instance.has_rules(&self.tables.enrolment_rules))
     }
 
+    /// The suspended instances, each with its agent. They include those that were removed since.
+    pub fn suspended_instances(&self) -> impl Iterator<Item = (InstanceNumber, &SpiffeId)> {
+        self.tables.suspensions.keys().filter_map(|subject| {
+            let number = self.instance_of(subject)?;
+            let linked_agent = || {
+                self.links_from(subject).find_map(|linked| match linked {
+                    Linked::InstanceOf(agent) => Some(agent),
+                    _ => None,
+                })
+            };
+            let agent = self.instance(number).map(|instance| &instance.agent);
+            Some((number, agent.or_else(linked_agent)?))
+        })
+    }
+
     /// The instances of a pod or job, of any agent, the oldest first.
     pub(crate) fn instances_in(
         &self,

@@ -7,7 +7,9 @@ use std::collections::BTreeSet;
 use chancery_credential::{Audience, GrantSetName, Revision, SpiffeId, Subject};
 
 use crate::identity_provider::rule::{PlatformClaim, PlatformRule, placeholders};
-use crate::identity_provider::{PlatformRecord, PlatformSpec, WORKLOAD_CLAIMS};
+use crate::identity_provider::{
+    PlatformRecord, PlatformSpec, REMOTE_INSTANCE_CLAIM, WORKLOAD_CLAIMS,
+};
 use crate::sso::ACCOUNT;
 use crate::state::State;
 
@@ -26,6 +28,7 @@ impl State {
         let names = names
             .chain(account.filter(|_| platform.spec.has_people()))
             .chain(self.ends_dependants().then_some(ACCOUNT))
+            .chain(self.ends_dependants().then_some(REMOTE_INSTANCE_CLAIM))
             .map(str::to_owned);
         names.chain(WORKLOAD_CLAIMS.map(str::to_owned)).collect()
     }

@@ -1,7 +1,7 @@
 //! The endpoint at which a federated cluster asks which of this cluster's agents are suspended or
 //! removed, and reports which of them it has suspended in turn.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{
     extract::State,
@@ -18,6 +18,10 @@ use serde_json::Value;
 use tonic::{Code, Status};
 
 use super::{OauthContext, form::invalid, request::OauthRequest};
+
+/// An answer lists at most this many suspended instances, the newest, so that it stays below the
+/// size that the other cluster reads.
+const MAX_INSTANCES: usize = 10_000;
 
 pub(super) async fn serve(
     State(context): State<Arc<OauthContext>>,
@@ -60,20 +64,28 @@ async fn answer(context: &OauthContext, request: &mut OauthRequest) -> Result<St
         let id = id.filter(|id| id.is_member_of(&settings.trust_domain));
         id.is_some_and(|id| state.is_enrolment_suspended(&id) || state.has_lost_access(&id))
     };
+    let asked: BTreeSet<&str> = question.agents.iter().map(String::as_str).collect();
     let find = |state: &Registry| {
         let agents = question.agents.iter();
         let stopped = agents.filter(|name| is_stopped(state, name));
-        stopped.cloned().collect()
+        let mut instances: Vec<u64> = (state.suspended_instances())
+            .filter(|(_, agent)| asked.contains(agent.as_str()))
+            .map(|(number, _)| number.0)
+            .collect();
+        instances.sort_unstable_by(|one, other| other.cmp(one));
+        instances.truncate(MAX_INSTANCES);
+        (stopped.cloned().collect(), instances)
     };
-    let (stopped, _) = context.replica.read_state(find).await?;
+    let ((stopped, instances), _) = context.replica.read_state(find).await?;
     (context.federated_clusters).hear(from, &question, SystemClock::boot());
-    let answer = Statement::new(
+    let mut answer = Statement::new(
         (own, settings.trust_domain.to_string()),
         question.iss,
         context.replica.now_s(),
         Vec::new(),
         stopped,
     );
+    answer.instances = instances;
     answer
         .signed(SuspensionMessageKind::Answer, &context.minter.signer)
         .ok_or_else(|| {

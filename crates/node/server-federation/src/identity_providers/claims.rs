@@ -5,7 +5,9 @@ use std::collections::BTreeSet;
 
 use chancery_authority::{
     MAX_CLAIM_BYTES, MAX_PLATFORM_CLAIMS, NONCE, PlatformClaim, PlatformRule, PlatformSpec,
+    REMOTE_INSTANCE_CLAIM,
 };
+use chancery_credential::{GrantSetName, InstanceNumber};
 use serde_json::Value;
 
 use super::{
@@ -54,6 +56,10 @@ pub(super) fn further_claims(
 ) -> Vec<PlatformClaim> {
     let mut further = Vec::new();
     for name in names {
+        if name == REMOTE_INSTANCE_CLAIM {
+            further.extend(remote_instance(claims).filter(|_| purpose == Purpose::Enrolment));
+            continue;
+        }
         further.extend(claim(claims, name));
         let values = list(claims, name)
             .filter(|_| matches!(purpose, Purpose::Delegation | Purpose::Login))
@@ -66,6 +72,17 @@ pub(super) fn further_claims(
     }
     further.retain(|claim| claim.value.len() <= MAX_CLAIM_BYTES);
     further
+}
+
+/// The instance that a federated cluster's token was minted for.
+fn remote_instance(claims: &Value) -> Option<PlatformClaim> {
+    let sets = list(claims, "set")?.into_iter();
+    let mut sets = sets.filter_map(|name| name.parse::<GrantSetName>().ok());
+    let instance = sets.find(|name| InstanceNumber::from_set_name(name).is_some())?;
+    Some(PlatformClaim {
+        name: REMOTE_INSTANCE_CLAIM.to_owned(),
+        value: instance.to_string(),
+    })
 }
 
 /// Rejects a token that gets a different name when its list-valued claims are ignored, as earlier

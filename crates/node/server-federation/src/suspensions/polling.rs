@@ -14,7 +14,7 @@ use chancery_authority::{
 };
 use chancery_consensus::{Consensus, EnforcementState, Proposal, Wait};
 use chancery_credential::{
-    PrincipalName, Revision, SecretHash, SpiffeId, Subject, SuspensionMessageKind,
+    InstanceNumber, PrincipalName, Revision, SecretHash, SpiffeId, Subject, SuspensionMessageKind,
 };
 use chancery_machine::SystemClock;
 use chancery_outbound::fetch::Fetcher;
@@ -252,21 +252,27 @@ impl PolledCluster {
         in_force.map(|(name, _)| name).collect()
     }
 
-    /// Suspends the local agents mapped to suspended remote agents. Returns true if any was newly
-    /// suspended.
+    /// Suspends the local agents and instances that stand for suspended remote ones. Returns true if
+    /// any was newly suspended.
     async fn stop(&self, said: &Statement, evidence: SecretHash) -> Result<bool, String> {
+        let agents = said.stopped.iter().filter_map(|name| self.agents.get(name));
+        let mut subjects: Vec<_> = agents.flatten().cloned().map(Subject::Agent).collect();
+        self.node.consensus.read_state(|state| {
+            for remote in said.instances.iter().copied().map(InstanceNumber) {
+                let local = state.instances_enrolled_from(&self.platform.spec, remote);
+                subjects.extend(local.map(InstanceNumber::subject));
+            }
+        });
         let mut is_new = false;
-        let stopped = said.stopped.iter();
-        let stopped = stopped.filter_map(|name| self.agents.get(name));
-        let stopped: Vec<SpiffeId> = stopped.flatten().cloned().collect();
-        for agent in stopped {
-            let subject = Subject::Agent(agent.clone());
+        for subject in subjects {
             if (self.node.consensus).read_state(|state| state.is_suspended(&subject)) {
                 continue;
             }
-            self.suspend(subject, said, evidence).await?;
-            info!(%agent, by = said.trust_domain, "suspended an agent because the agent's own federated cluster suspended it; to \
-                 undo this, resume the agent in both clusters");
+            self.suspend(subject.clone(), said, evidence).await?;
+            info!(
+                %subject, by = said.trust_domain,
+                "applied a suspension from a federated cluster; to undo this, resume in both clusters"
+            );
             is_new = true;
         }
         Ok(is_new)

@@ -28,6 +28,9 @@ pub struct Statement {
     pub agents: Vec<String>,
     /// The agents that are suspended in the sending cluster.
     pub stopped: Vec<String>,
+    /// In a response: the numbers of the suspended instances of the agents in the request.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub instances: Vec<u64>,
 }
 
 impl Statement {
@@ -46,6 +49,7 @@ impl Statement {
             exp: now_s.saturating_add(LIFETIME_S),
             agents,
             stopped,
+            instances: Vec::new(),
         }
     }
 
