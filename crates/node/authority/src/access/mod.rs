@@ -184,13 +184,13 @@ impl Command {
             // commands. The leader refuses them from others (`propose/forwarded.rs`).
             (Actor::Node(_), _) => who.has(Who::LEADER),
             (Actor::Bootstrap, _) => who.has(Who::BOOTSTRAP),
-            // `authorize` checks that the provider's rules can map a token to the agent.
+            // `authorize` checks that the subject is an agent or an instance of the provider's rules.
             (
                 Actor::Platform(_),
                 Self::EnrolByPlatform(_)
                 | Self::SignIn(_)
                 | Self::LogIn(_)
-                | Self::Suspend(Subject::Agent(_)),
+                | Self::Suspend(Subject::Agent(_) | Subject::GrantSet(_)),
             ) => true,
             (Actor::Platform(_), _) => false,
         };
