@@ -114,9 +114,11 @@ pub const MAX_REQUESTS: usize = 1 << 20;
 /// The part of [`MAX_REQUESTS`] that is reserved for operators and nodes, so that agents cannot
 /// block a responder.
 pub const RESERVED_REQUESTS: usize = MAX_REQUESTS / 16;
-/// Maximum number of expired registrations, or of agents and instances without a source, that one
-/// command drops.
+/// Maximum number of expired registrations, or of instances of a removed rule, that one command drops.
 pub const MAX_EXPIRED_PER_COMMAND: usize = 1_024;
+/// Maximum number of agents or instances without a source that one command drops. They are refused
+/// already, so there is no hurry, and mints wait while a command is applied.
+pub(crate) const MAX_SWEPT_DEPENDANTS: usize = 256;
 /// How long a tombstone of removed access or of a person's resumption is kept: 400 days, in
 /// milliseconds.
 pub const TOMBSTONE_MS: u64 = 400 * 24 * 3_600 * 1_000;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use chancery_credential::{Grant, RuleKind, SpiffeId, Subject};
 
 use crate::agent::{AgentRecord, AgentSpec, AgentTerms, Limits, unlimited_last};
-use crate::bounds::MAX_EXPIRED_PER_COMMAND;
+use crate::bounds::MAX_SWEPT_DEPENDANTS;
 use crate::command::rejection::{Reason, Rejection};
 use crate::directory::Connections;
 use crate::principal::AgentEntry;
@@ -178,7 +178,7 @@ impl Transition<'_> {
     /// already refuses them, and their tokens ended with the template's.
     pub(crate) fn drop_agents_without_template(&mut self) -> usize {
         let agents = self.state.agents_without_template();
-        let batch: Vec<_> = agents.take(MAX_EXPIRED_PER_COMMAND).cloned().collect();
+        let batch: Vec<_> = agents.take(MAX_SWEPT_DEPENDANTS).cloned().collect();
         let now_ms = self.now.calendar_ms();
         for id in &batch {
             if let Some(agent) = self.state.agent(id).cloned() {

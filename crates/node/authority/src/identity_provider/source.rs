@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use chancery_credential::{InstanceNumber, SecretHash, SpiffeId, Subject};
 
-use crate::bounds::MAX_EXPIRED_PER_COMMAND;
+use crate::bounds::{MAX_EXPIRED_PER_COMMAND, MAX_SWEPT_DEPENDANTS};
 use crate::command::event::Event;
 use crate::identity_provider::PlatformSpec;
 use crate::identity_provider::rule::{PlatformClaim, PlatformRule};
@@ -218,7 +218,7 @@ impl Transition<'_> {
     /// were revoked with the rule.
     pub(crate) fn drop_instances_without_rule(&mut self) -> usize {
         let instances = self.state.instances_without_rule();
-        let batch: Vec<_> = instances.take(MAX_EXPIRED_PER_COMMAND).copied().collect();
+        let batch: Vec<_> = instances.take(MAX_SWEPT_DEPENDANTS).copied().collect();
         for number in &batch {
             self.drop_stale_instance(&Holder::Instance(*number));
         }
