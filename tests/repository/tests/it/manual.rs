@@ -4,10 +4,9 @@ use std::{collections::BTreeMap, fs};
 
 use crate::tree::{files, root};
 
-/// The limits on the manual's size. Before you raise one, merge pages or remove repetition. Never
-/// compress sentences to fit.
+/// Before you raise this limit, merge pages or remove repetition. Words are not limited, because a limit
+/// on them leads to compressed sentences.
 const MAX_PAGES: usize = 82;
-const MAX_WORDS: usize = 95_000;
 
 /// The pages that are linked from messages, alerts and packages in published releases. They must
 /// not be moved or deleted.
@@ -52,15 +51,13 @@ fn pages() -> BTreeMap<String, String> {
 }
 
 #[test]
-fn the_hand_written_pages_stay_within_the_page_and_word_limits() {
+fn the_hand_written_pages_stay_within_the_page_limit() {
     let mut pages = pages();
     pages.retain(|_, text| !text.lines().any(|it| it.starts_with("<!-- Generated")));
     let count = pages.len();
-    let words = pages.values().flat_map(|it| it.split_whitespace()).count();
     assert!(
-        count <= MAX_PAGES && words <= MAX_WORDS,
-        "the manual has {count} pages and {words} words, but may have {MAX_PAGES} and {MAX_WORDS}: \
-         merge pages, or remove what is repeated"
+        count <= MAX_PAGES,
+        "the manual has {count} pages, but may have {MAX_PAGES}: merge pages, or remove what is repeated"
     );
 }
 
