@@ -102,7 +102,7 @@ func (f *feed) receivePart(part *pb.ViewSnapshot) error {
 	if err := next.apply(part.GetChanges()); err != nil || !part.GetLast() {
 		return err
 	}
-	next.revision = part.GetRevision()
+	next.reach(part.GetRevision())
 	if at, _ := parsePosition(part.GetConsistencyToken()); at != next.position {
 		return errOutOfOrder
 	}
@@ -138,7 +138,7 @@ func (f *feed) receiveDelta(delta *pb.ViewDelta) error {
 		return err
 	}
 	f.isLive, f.at = true, delta.GetRevision()
-	f.view.revision = max(f.view.revision, f.at)
+	f.view.reach(max(f.view.revision, f.at))
 	for _, change := range delta.GetChanges() {
 		f.hasNews = f.hasNews || change.GetTime() == 0
 	}

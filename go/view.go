@@ -28,12 +28,20 @@ type view struct {
 	keys       map[uint32]*signingKey
 	nextKey    uint64 // A missing key with a lower number has expired. Any other is unknown.
 	revoked    map[uint32]map[tokenID]struct{}
+	dated      []revokedIDs // The IDs in revoked, oldest first.
+	undated    []tokenID    // Those whose revision is not known yet.
 	watermarks map[subject]uint64
 	floor      uint64 // The garbage-collection horizon.
 	clock      uint64 // The cluster wall clock.
 
 	// The view had every committed change at the uptime asOf, and may be used for maxAge from then.
 	asOf, maxAge time.Duration
+}
+
+// revokedIDs are IDs that were revoked at a revision or earlier.
+type revokedIDs struct {
+	by  uint64
+	ids []tokenID
 }
 
 func newView(cluster clusterID) *view {
@@ -88,6 +96,7 @@ func (v *view) apply(changes []*pb.ViewChange) error {
 		case *pb.ViewChange_Floor:
 			v.floor = max(v.floor, c.Floor)
 			maps.DeleteFunc(v.watermarks, func(_ subject, revision uint64) bool { return revision <= v.floor })
+			v.dropRevoked()
 		case *pb.ViewChange_Time:
 			v.clock = max(v.clock, c.Time)
 		default:
@@ -106,6 +115,27 @@ func (v *view) revoke(id tokenID) {
 		v.revoked[number] = map[tokenID]struct{}{}
 	}
 	v.revoked[number][id] = struct{}{}
+	v.undated = append(v.undated, id)
+}
+
+// reach moves the view to a revision, once it has applied every change up to it.
+func (v *view) reach(revision uint64) {
+	v.revision = revision
+	if len(v.undated) > 0 {
+		v.dated = append(v.dated, revokedIDs{revision, v.undated})
+		v.undated = nil
+	}
+}
+
+// dropRevoked drops the IDs whose tokens the garbage-collection horizon refuses.
+func (v *view) dropRevoked() {
+	for len(v.dated) > 0 && v.dated[0].by <= v.floor {
+		for _, id := range v.dated[0].ids {
+			delete(v.revoked[id.keyNumber()], id)
+		}
+		v.dated[0] = revokedIDs{}
+		v.dated = v.dated[1:]
+	}
 }
 
 func (v *view) isRevoked(id tokenID) bool {

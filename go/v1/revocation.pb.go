@@ -2211,6 +2211,7 @@ type ViewChange_TokenRevoked struct {
 type ViewChange_Floor struct {
 	// The new garbage-collection horizon. Reject all tokens with a lower `rev` claim. Watermarks at
 	// or below this revision can be dropped.
+	// So can the token IDs that were revoked at or below it.
 	Floor uint64 `protobuf:"varint,7,opt,name=floor,proto3,oneof"`
 }
 

@@ -7,7 +7,7 @@ use chancery_credential::{
 };
 
 use crate::memory::{Published, Reader, Table};
-use crate::revoked_ids::{Full, RevokedIds};
+use crate::revoked_ids::{Full, Offset, RevokedIds};
 
 /// The state of a signing key. A view does not list expired signing keys.
 #[derive(Copy, Clone, Debug, PartialEq, Eq)]
@@ -234,13 +234,33 @@ impl Issuers {
         }
     }
 
+    /// Drops ids that were revoked by `floor`. The floor refuses their tokens, and all that were
+    /// derived from them, because those were minted before the revocation.
+    pub(crate) fn drop_ids_through(&self, floor: Revision) {
+        let mut numbers = Vec::new();
+        self.by_number.visit(|number, _| numbers.push(*number));
+        for number in numbers {
+            self.replace(number, |record| {
+                let opened_at = Some(record.issuer.opened_at).filter(|at| *at <= floor)?;
+                let rest =
+                    (record.revoked).without_ids_through(Offset::between(opened_at, floor))?;
+                Some(Record {
+                    issuer: record.issuer.clone(),
+                    revoked: Arc::new(rest),
+                })
+            });
+        }
+        self.by_number.free();
+    }
+
     /// Adds a token id to its signing key's revoked set, growing the set if needed. Does nothing if
-    /// the key is revoked or not in the view.
-    pub(crate) fn revoke_token(&self, id: TokenId) {
+    /// the key is revoked or not in the view. The id was revoked at revision `by` or earlier.
+    pub(crate) fn revoke_token(&self, id: TokenId, by: Revision) {
         let number = id.issuer();
+        let offset = |record: &Record| Offset::between(record.issuer.opened_at, by);
         let added = self.by_number.read(&number, |record| {
             if record.issuer.verifies() {
-                record.revoked.add(&id)
+                record.revoked.add(&id, offset(record))
             } else {
                 Ok(())
             }
@@ -248,7 +268,7 @@ impl Issuers {
         if let Some(Err(Full)) = added {
             self.replace(number, |record| {
                 let revoked = record.revoked.grown();
-                revoked.add(&id).ok()?;
+                revoked.add(&id, offset(record)).ok()?;
                 Some(Record {
                     issuer: record.issuer.clone(),
                     revoked: Arc::new(revoked),

@@ -34,7 +34,7 @@ impl View {
     /// then updates its other consumers, and calls [`publish_revision`](Self::publish_revision).
     pub fn publish_changes(&self, at: Revision, changes: &[Change]) {
         let mut changed_at = self.changed_at.lock();
-        self.publish_each(changes);
+        self.publish_each(at, changes);
         if changes.iter().any(Change::changes_the_view) {
             *changed_at = at.max(*changed_at);
         }
@@ -160,18 +160,19 @@ impl View {
         // The order of the other changes does not matter.
         for change in &snapshot.changes {
             if !matches!(change, Change::IssuerOpened { .. }) {
-                self.publish_one(change, before);
+                self.publish_one(change, snapshot.revision, before);
             }
         }
     }
 
-    fn publish_each(&self, changes: &[Change]) {
+    fn publish_each(&self, at: Revision, changes: &[Change]) {
         for change in changes {
-            self.publish_one(change, self.issuers.assigned());
+            self.publish_one(change, at, self.issuers.assigned());
         }
     }
 
-    fn publish_one(&self, change: &Change, before: AssignedIssuers) {
+    /// Publishes a change that was made at revision `by` or earlier.
+    fn publish_one(&self, change: &Change, by: Revision, before: AssignedIssuers) {
         match change {
             Change::IssuerOpened { number, .. } => {
                 if let Some(issuer) = opened(change) {
@@ -185,7 +186,7 @@ impl View {
             Change::IssuerExpired(number) => self.issuers.expire(*number),
             Change::IssuerRevoked(number) => self.issuers.revoke(*number),
             Change::Watermark { subject, revision } => self.raise_watermark(subject, *revision),
-            Change::TokenRevoked(id) => self.issuers.revoke_token(*id),
+            Change::TokenRevoked(id) => self.issuers.revoke_token(*id, by),
             Change::Floor(floor) => self.raise_floor(*floor),
             Change::Time(seconds) => self.time.raise(*seconds, |held, new| new > held),
         }
@@ -198,12 +199,13 @@ impl View {
         }
     }
 
-    /// Publishes the garbage-collection horizon before dropping the watermarks that it makes
-    /// redundant.
+    /// Publishes the garbage-collection horizon before dropping the watermarks and the revoked ids
+    /// that it makes redundant.
     fn raise_floor(&self, floor: Revision) {
         if floor > self.floor() {
             self.floor.publish(floor.0);
             self.watermarks.drop_through(floor);
+            self.issuers.drop_ids_through(floor);
         }
     }
 }

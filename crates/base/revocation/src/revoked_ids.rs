@@ -8,12 +8,12 @@
 //! ```
 //!
 //! So to check a token that is not revoked costs one read of the filter, which is a sixteenth as
-//! large as the slots, however many ids are revoked. Ids are only ever added: an id stays in the
-//! slot where readers find it.
+//! large as the slots, however many ids are revoked. An id stays in the slot where readers find it:
+//! to drop ids, the set is replaced.
 
 use std::hash::BuildHasher;
 
-use chancery_credential::{IssuerNumber, TokenId};
+use chancery_credential::{IssuerNumber, Revision, TokenId};
 
 use crate::filter::{Filter, hash_to_index};
 use crate::memory::{Hashing, Published};
@@ -31,6 +31,22 @@ pub(crate) struct RevokedIds {
     filter: Filter,
     slots: Box<[Slot]>,
     count: Published,
+    /// The least and the greatest [`Offset`] of the ids.
+    earliest: Published,
+    latest: Published,
+}
+
+/// How many revisions after its signing key's registration an id was revoked, at most.
+#[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Offset(u64);
+
+impl Offset {
+    /// The largest offset that fits into a slot. It also stands for all larger ones.
+    const MAX: u64 = (1 << 31) - 1;
+
+    pub(crate) fn between(opened_at: Revision, revision: Revision) -> Self {
+        Self(revision.0.saturating_sub(opened_at.0).min(Self::MAX))
+    }
 }
 
 /// The set has no slot left for an id: it has to be [grown](RevokedIds::grown) first.
@@ -49,6 +65,8 @@ impl RevokedIds {
             filter: Filter::with_words(slots.div_ceil(SLOTS_PER_WORD)),
             slots: (0..slots).map(|_| Slot::empty()).collect(),
             count: Published::new(0),
+            earliest: Published::new(Offset::MAX),
+            latest: Published::new(0),
         }
     }
 
@@ -73,11 +91,11 @@ impl RevokedIds {
     ///
     /// # Errors
     /// [`Full`]: nothing was changed.
-    pub(crate) fn add(&self, id: &TokenId) -> Result<(), Full> {
-        self.put(Random::from_id(id))
+    pub(crate) fn add(&self, id: &TokenId, offset: Offset) -> Result<(), Full> {
+        self.put(Random::from_id(id), offset)
     }
 
-    fn put(&self, random: Random) -> Result<(), Full> {
+    fn put(&self, random: Random, offset: Offset) -> Result<(), Full> {
         let hash = self.hasher.hash_one(random);
         for slot in self.slots_from(hash) {
             match slot.read() {
@@ -88,7 +106,9 @@ impl RevokedIds {
                     if count > self.capacity() {
                         return Err(Full);
                     }
-                    slot.fill(random);
+                    slot.fill(random, offset);
+                    self.earliest.raise(offset.0, |held, new| new < held);
+                    self.latest.raise(offset.0, |held, new| new > held);
                     self.count.publish(count);
                     self.filter.add(hash);
                     return Ok(());
@@ -101,13 +121,32 @@ impl RevokedIds {
     /// A larger set with the same ids.
     pub(crate) fn grown(&self) -> Self {
         let slots = self.slots.len();
-        let grown = Self::with_slots(slots + slots / 16 + GROWTH, self.hasher.clone());
-        // The slots are in the order of the hashes, so both sets are walked from start to end once.
-        for random in self.slots.iter().filter_map(Slot::read) {
-            // This cannot fail, because the new set is larger.
-            let _ = grown.put(random);
+        self.copied(slots + slots / 16 + GROWTH, |_| true)
+    }
+
+    /// A set without the ids that were revoked by `floor`. `None` while that would drop little, so
+    /// that a steady stream of revocations does not cause a copy each time the floor rises.
+    pub(crate) fn without_ids_through(&self, floor: Offset) -> Option<Self> {
+        let halfway = self.earliest.observe().midpoint(self.latest.observe());
+        if self.count.observe() == 0 || floor.0 < halfway {
+            return None;
         }
-        grown
+        let is_kept = |offset: Offset| offset > floor || offset.0 == Offset::MAX;
+        let occupied = self.slots.iter().filter(|slot| slot.read().is_some());
+        let kept = occupied.filter(|slot| is_kept(slot.offset())).count();
+        Some(self.copied(kept + kept / 4 + GROWTH, is_kept))
+    }
+
+    fn copied(&self, slots: usize, is_kept: impl Fn(Offset) -> bool) -> Self {
+        let copy = Self::with_slots(slots, self.hasher.clone());
+        // The slots are in the order of the hashes, so both sets are walked from start to end once.
+        for slot in &self.slots {
+            if let Some(random) = slot.read().filter(|_| is_kept(slot.offset())) {
+                // This cannot fail, because the copy has room for all that are kept.
+                let _ = copy.put(random, slot.offset());
+            }
+        }
+        copy
     }
 
     /// Passes every id to `inspect`, in no order. `issuer` is the signing key of this set.
@@ -156,13 +195,14 @@ impl Random {
 
 /// Memory for one id.
 struct Slot {
-    /// 0 while the slot is empty; otherwise the id's head with [`OCCUPIED`]. Published last and
-    /// observed first.
+    /// 0 while the slot is empty; otherwise the id's head, [`OCCUPIED`] and above it the
+    /// [`Offset`]. Published last and observed first.
     head: Published,
     tail: Published,
 }
 
 const OCCUPIED: u64 = 1 << 32;
+const OFFSET_SHIFT: u32 = 33;
 
 impl Slot {
     fn empty() -> Self {
@@ -175,14 +215,19 @@ impl Slot {
     fn read(&self) -> Option<Random> {
         let head = self.head.observe();
         (head & OCCUPIED != 0).then(|| Random {
-            head: u32::try_from(head & !OCCUPIED).unwrap_or_default(),
+            head: u32::try_from(head & (OCCUPIED - 1)).unwrap_or_default(),
             tail: self.tail.observe(),
         })
     }
 
-    fn fill(&self, random: Random) {
+    fn offset(&self) -> Offset {
+        Offset(self.head.observe() >> OFFSET_SHIFT)
+    }
+
+    fn fill(&self, random: Random, offset: Offset) {
         self.tail.publish(random.tail);
-        self.head.publish(OCCUPIED | u64::from(random.head));
+        self.head
+            .publish(offset.0 << OFFSET_SHIFT | OCCUPIED | u64::from(random.head));
     }
 }
 
@@ -200,11 +245,12 @@ mod tests {
     }
 
     fn add(ids: RevokedIds, id: &TokenId) -> RevokedIds {
-        match ids.add(id) {
+        let offset = Offset(ids.count.observe());
+        match ids.add(id, offset) {
             Ok(()) => ids,
             Err(Full) => {
                 let grown = ids.grown();
-                grown.add(id).unwrap();
+                grown.add(id, offset).unwrap();
                 grown
             }
         }
@@ -229,10 +275,19 @@ mod tests {
     }
 
     #[test]
+    fn ids_up_to_the_floor_are_dropped_once_they_are_half_of_the_set() {
+        let ids = (0..1_000).fold(RevokedIds::none(), |ids, number| add(ids, &id(number)));
+        assert!(ids.without_ids_through(Offset(400)).is_none());
+        let rest = ids.without_ids_through(Offset(600)).unwrap();
+        assert!((0..1_000).all(|number| rest.contains(&id(number)) == (number > 600)));
+        assert!(rest.slots.len() < ids.slots.len() * 2 / 3);
+    }
+
+    #[test]
     fn adding_a_duplicate_id_uses_no_extra_slot() {
         let ids = add(RevokedIds::none(), &id(0));
         for _ in 0..1000 {
-            ids.add(&id(0)).unwrap();
+            ids.add(&id(0), Offset(0)).unwrap();
         }
         assert_eq!(ids.count.observe(), 1);
     }

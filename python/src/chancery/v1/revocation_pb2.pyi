@@ -1044,6 +1044,7 @@ class ViewChange(_message.Message):
     floor: _builtins.int
     """The new garbage-collection horizon. Reject all tokens with a lower `rev` claim. Watermarks at
     or below this revision can be dropped.
+    So can the token IDs that were revoked at or below it.
     """
     time: _builtins.int
     """The cluster wall clock, in seconds since the Unix epoch."""

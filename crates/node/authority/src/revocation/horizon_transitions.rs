@@ -30,12 +30,14 @@ impl Transition<'_> {
 
 impl State {
     /// The greatest revision up to `at_most` to which it is worth raising the garbage-collection
-    /// horizon, because watermarks can then be dropped.
+    /// horizon, because watermarks or revoked ids can then be dropped.
     #[must_use]
     pub fn gc_horizon_due(&self, at_most: Revision) -> Option<Revision> {
         let candidate = self.floor_candidate(at_most)?;
         let droppable = (Bound::Excluded(self.floor()), Bound::Included(candidate));
-        (self.tables.watermark_at.range(droppable).next()).map(|_| candidate)
+        let has_watermark = self.tables.watermark_at.range(droppable).next().is_some();
+        (has_watermark || self.tables.revoked_at.range(droppable).next().is_some())
+            .then_some(candidate)
     }
 
     /// The greatest revision up to `at_most` to which the garbage-collection horizon may be raised,
@@ -43,15 +45,17 @@ impl State {
     ///
     /// A token's `rev` is a revision that changed the revocation view. A garbage-collection horizon
     /// between two such revisions would reject tokens that were minted after it. So only a revision
-    /// that the state itself shows to be one is accepted: a watermark's, or one at which a signing
-    /// key was registered, retired or revoked.
+    /// that the state itself shows to be one is accepted: a watermark's, a revoked token's, or one
+    /// at which a signing key was registered, retired or revoked.
     #[must_use]
     pub fn floor_candidate(&self, at_most: Revision) -> Option<Revision> {
         let watermark =
             (self.tables.watermark_at.range(..=at_most).next_back()).map(|(revision, _)| *revision);
+        let token = (self.tables.revoked_at.range(..=at_most).next_back()).map(|(at, _)| *at);
         self.issuers()
             .flat_map(|issuer| view_changes(issuer))
             .chain(watermark)
+            .chain(token)
             .filter(|revision| (self.floor() < *revision) && *revision <= at_most)
             .max()
     }

@@ -1,8 +1,8 @@
 //! The revocation view of a state, expressed as the changes that build it from an empty view.
 //!
 //! `chancery-revocation` validates tokens against this view. `transitions` revokes single tokens,
-//! and `horizon_transitions` advances the garbage-collection horizon, which lets old watermarks be
-//! dropped.
+//! and `horizon_transitions` advances the garbage-collection horizon, which lets old watermarks and
+//! revoked ids be dropped.
 
 mod horizon_transitions;
 mod transitions;
@@ -123,6 +123,7 @@ impl State {
             None | Some(ViewCursor::Issuer(_) | ViewCursor::Watermark(_)) => None,
         };
         let first = last.map_or(IssuerNumber(0), |token| token.issuer());
+        let floor = self.floor();
         let known = |issuer: &IssuerNumber| self.tables.issuers.contains_key(issuer);
         (self.tables.revoked.range(first..))
             .filter(move |(issuer, _)| known(issuer))
@@ -130,7 +131,8 @@ impl State {
                 let from = last.map_or(Bound::Unbounded, Bound::Excluded);
                 tokens.range((from, Bound::Unbounded))
             })
-            .map(|token| (ViewCursor::Token(*token), Change::TokenRevoked(*token)))
+            .filter(move |(_, revoked_at)| revoked_at.is_none_or(|at| at > floor))
+            .map(|(token, _)| (ViewCursor::Token(*token), Change::TokenRevoked(*token)))
     }
 }
 

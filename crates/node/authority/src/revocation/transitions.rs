@@ -12,8 +12,8 @@ use crate::state::row::Row;
 use crate::transition::Transition;
 
 impl Transition<'_> {
-    /// Revokes a token by storing its id until its signing key expires. No effect if the token or
-    /// the key is already revoked.
+    /// Revokes a token by storing its id, until its signing key expires or the garbage-collection
+    /// horizon passes this revision. No effect if the token or the key is already revoked.
     pub(crate) fn revoke_token(&mut self, token: TokenId) -> Result<Answer, Rejection> {
         let number = token.issuer();
         let Some(issuer) = self.state.issuer(number) else {
@@ -39,7 +39,8 @@ impl Transition<'_> {
         if self.state.revoked_tokens(number) >= limit {
             return Err(Rejection::new(Reason::RevokedTokensFull, number));
         }
-        self.put(Row::RevokedToken(token));
+        let revoked_at = self.state.ends_dependants().then_some(self.revision);
+        self.put(Row::RevokedToken(token, revoked_at));
         self.emit(Event::View(Change::TokenRevoked(token)));
         Ok(Answer::Nothing)
     }

@@ -76,7 +76,7 @@ mod tests {
     use chancery_credential::TokenId;
 
     fn row(byte: u8) -> Row {
-        Row::RevokedToken(TokenId::from_bytes([byte; 16]))
+        Row::RevokedToken(TokenId::from_bytes([byte; 16]), None)
     }
 
     #[test]

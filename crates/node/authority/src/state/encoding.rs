@@ -92,7 +92,12 @@ pub(crate) fn canonical(row: &Row) -> Vec<u8> {
             out.subject(subject);
             out.u64(revision.0);
         }
-        Row::RevokedToken(token) => out.fixed(token.as_bytes()),
+        Row::RevokedToken(token, revoked_at) => {
+            out.fixed(token.as_bytes());
+            if let Some(revision) = revoked_at {
+                out.u64(revision.0);
+            }
+        }
         Row::Request(key, record) => out.request(key, record),
         Row::Version(version) => {
             out.u32(version.number);

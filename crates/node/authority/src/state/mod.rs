@@ -543,6 +543,9 @@ impl State {
     /// How many tokens of a signing key were revoked by their id.
     #[must_use]
     pub fn revoked_tokens(&self, issuer: IssuerNumber) -> usize {
-        self.tables.revoked.get(&issuer).map_or(0, BTreeSet::len)
+        self.tables
+            .revoked
+            .get(&issuer)
+            .map_or(0, std::collections::BTreeMap::len)
     }
 }

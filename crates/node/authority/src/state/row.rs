@@ -322,8 +322,9 @@ pub enum Row {
     Suspension(Subject, SuspensionRecord),
     /// A row of [`Table::Watermark`]: the subject's tokens with an earlier `rev` are revoked.
     Watermark(Subject, Revision),
-    /// A row of [`Table::RevokedToken`].
-    RevokedToken(TokenId),
+    /// A row of [`Table::RevokedToken`], with the revision of the revocation. Cluster versions
+    /// before 27 did not store that.
+    RevokedToken(TokenId, Option<Revision>),
     /// A row of [`Table::Request`].
     Request(RequestKey, Arc<RequestRecord>),
     /// The row of [`Table::Version`].
@@ -392,7 +393,7 @@ impl Row {
             Self::Issuer(record) => RowKey::Issuer(record.number),
             Self::Suspension(subject, _) => RowKey::Suspension(subject.clone()),
             Self::Watermark(subject, _) => RowKey::Watermark(subject.clone()),
-            Self::RevokedToken(token) => RowKey::RevokedToken(*token),
+            Self::RevokedToken(token, _) => RowKey::RevokedToken(*token),
             Self::Request(key, _) => RowKey::Request(key.clone()),
             Self::Version(_) => RowKey::Version,
             Self::Calendar(_) => RowKey::Calendar,

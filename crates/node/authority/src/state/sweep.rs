@@ -8,12 +8,13 @@ use crate::state::row::RowKey;
 
 impl State {
     /// Drops up to [`SWEPT_ROWS`] rows: first requests too old to retry, then revoked ids of
-    /// expired signing keys, then watermarks at or below the garbage-collection horizon, then
-    /// people's usage of past periods.
+    /// expired signing keys, then revoked ids and watermarks at or below the garbage-collection
+    /// horizon, then people's usage of past periods.
     pub(crate) fn sweep(&mut self) {
         for _ in 0..SWEPT_ROWS {
             let unreachable = (self.old_request())
                 .or_else(|| self.orphaned_token())
+                .or_else(|| self.obsolete_token())
                 .or_else(|| self.obsolete_watermark())
                 .or_else(|| self.ended_person_budget());
             match unreachable {
@@ -34,7 +35,15 @@ impl State {
         let mut orphaned =
             (self.tables.revoked.iter()).filter(|(issuer, _)| !known.contains_key(issuer));
         let (_, tokens) = orphaned.next()?;
-        tokens.first().map(|token| RowKey::RevokedToken(*token))
+        tokens
+            .keys()
+            .next()
+            .map(|token| RowKey::RevokedToken(*token))
+    }
+
+    fn obsolete_token(&self) -> Option<RowKey> {
+        let (revision, token) = self.tables.revoked_at.first_key_value()?;
+        (*revision <= self.floor()).then_some(RowKey::RevokedToken(*token))
     }
 
     fn obsolete_watermark(&self) -> Option<RowKey> {

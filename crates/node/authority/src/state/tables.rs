@@ -57,8 +57,9 @@ pub(crate) struct Tables {
     pub(crate) issuers: BTreeMap<IssuerNumber, Arc<IssuerRecord>>,
     pub(crate) suspensions: BTreeMap<Subject, SuspensionRecord>,
     pub(crate) watermarks: BTreeMap<Subject, Revision>,
-    /// The ids of revoked tokens, by signing key. No set is empty.
-    pub(crate) revoked: BTreeMap<IssuerNumber, BTreeSet<TokenId>>,
+    /// The ids of revoked tokens, by signing key, each with the revision of its revocation. No map is
+    /// empty.
+    pub(crate) revoked: BTreeMap<IssuerNumber, BTreeMap<TokenId, Option<Revision>>>,
     pub(crate) requests: BTreeMap<RequestKey, Arc<RequestRecord>>,
     pub(crate) version: Option<VersionRecord>,
     pub(crate) calendar: Option<Arc<CalendarRecord>>,
@@ -115,6 +116,8 @@ pub(crate) struct Tables {
     pub(crate) keys: KeyHolders,
     /// Index: the watermarks by revision. Never an empty set.
     pub(crate) watermark_at: BTreeMap<Revision, BTreeSet<Subject>>,
+    /// Index: the revoked tokens by the revision of their revocation. A command revokes one token.
+    pub(crate) revoked_at: BTreeMap<Revision, TokenId>,
     /// Index: the registrations that expire, ordered by expiry in seconds since the Unix epoch.
     pub(crate) ends: BTreeSet<(u64, Holder)>,
     /// Index: the instances, enrolment secrets, identity providers' tokens, links and held calls,
@@ -223,9 +226,10 @@ impl Tables {
                 .watermarks
                 .get(subject)
                 .map(|revision| Row::Watermark(subject.clone(), *revision)),
-            RowKey::RevokedToken(token) => {
-                self.is_revoked(token).then_some(Row::RevokedToken(*token))
-            }
+            RowKey::RevokedToken(token) => Some(Row::RevokedToken(
+                *token,
+                *self.revoked.get(&token.issuer())?.get(token)?,
+            )),
             RowKey::Request(key) => self
                 .requests
                 .get(key)
@@ -283,7 +287,8 @@ impl Tables {
             .map(|(subject, record)| Row::Suspension(subject.clone(), record.clone()));
         let watermarks = (self.watermarks.iter())
             .map(|(subject, revision)| Row::Watermark(subject.clone(), *revision));
-        let revoked = (self.revoked.values().flatten()).map(|token| Row::RevokedToken(*token));
+        let revoked =
+            (self.revoked.values().flatten()).map(|(token, at)| Row::RevokedToken(*token, *at));
         let requests = (self.requests.iter())
             .map(|(key, record)| Row::Request(key.clone(), Arc::clone(record)));
         single
@@ -338,7 +343,7 @@ impl Tables {
             + self.issuers.len()
             + self.suspensions.len()
             + self.watermarks.len()
-            + self.revoked.values().map(BTreeSet::len).sum::<usize>()
+            + self.revoked.values().map(BTreeMap::len).sum::<usize>()
             + self.requests.len()
             + self.instances.len()
             + self.enrolments.len()
@@ -365,7 +370,7 @@ impl Tables {
     pub(crate) fn is_revoked(&self, token: &TokenId) -> bool {
         self.revoked
             .get(&token.issuer())
-            .is_some_and(|tokens| tokens.contains(token))
+            .is_some_and(|tokens| tokens.contains_key(token))
     }
 
     /// The registrations that have expired by `now_s`, the earliest first.
@@ -450,11 +455,8 @@ impl Tables {
             Row::Watermark(subject, revision) => {
                 self.watermarks.insert(subject, revision);
             }
-            Row::RevokedToken(token) => {
-                self.revoked
-                    .entry(token.issuer())
-                    .or_default()
-                    .insert(token);
+            Row::RevokedToken(token, revoked_at) => {
+                (self.revoked.entry(token.issuer()).or_default()).insert(token, revoked_at);
             }
             Row::Request(key, record) => {
                 self.requests.insert(key, record);
@@ -560,7 +562,13 @@ impl Tables {
             RowKey::Watermark(subject) => {
                 self.watermarks.remove(subject);
             }
-            RowKey::RevokedToken(token) => remove_from(&mut self.revoked, &token.issuer(), token),
+            RowKey::RevokedToken(token) => {
+                let tokens = self.revoked.entry(token.issuer()).or_default();
+                tokens.remove(token);
+                if tokens.is_empty() {
+                    self.revoked.remove(&token.issuer());
+                }
+            }
             RowKey::Request(key) => {
                 self.requests.remove(key);
             }
@@ -667,6 +675,9 @@ impl Tables {
         if let Row::Watermark(subject, revision) = row {
             (self.watermark_at.entry(*revision).or_default()).insert(subject.clone());
         }
+        if let Row::RevokedToken(token, Some(revision)) = row {
+            self.revoked_at.insert(*revision, *token);
+        }
         if let Row::Link(link, ends_ms) = row {
             let subjects = self.link_subjects.entry(link.to.clone()).or_default();
             subjects.insert(link.subject.clone());
@@ -751,6 +762,9 @@ impl Tables {
         }
         if let Row::Watermark(subject, revision) = row {
             remove_from(&mut self.watermark_at, revision, subject);
+        }
+        if let Row::RevokedToken(_, Some(revision)) = row {
+            self.revoked_at.remove(revision);
         }
         if let Row::Link(link, ends_ms) = row {
             remove_from(&mut self.link_subjects, &link.to, &link.subject);

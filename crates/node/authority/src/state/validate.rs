@@ -472,7 +472,9 @@ impl State {
             let sound = issuer.0 < meta.next_issuer
                 && !tokens.is_empty()
                 && tokens.len() <= MAX_SHARED_KEY_REVOKED_TOKENS
-                && tokens.iter().all(|token| token.issuer() == *issuer);
+                && tokens.iter().all(|(token, at)| {
+                    token.issuer() == *issuer && at.is_none_or(|at| at <= meta.view_revision)
+                });
             ensure(
                 sound,
                 format!("the list of revoked tokens of signing key {issuer} is invalid"),

@@ -290,7 +290,7 @@ fn revoked_ids_are_capped_and_garbage_collected_in_batches() {
         TokenId::new(issuer, random)
     };
     let fill = |world: &mut World, numbers: std::ops::Range<usize>| {
-        let rows = numbers.map(|number| Row::RevokedToken(token(number as u64)));
+        let rows = numbers.map(|number| Row::RevokedToken(token(number as u64), None));
         rows.for_each(|row| world.state.load_row(row));
     };
     let unreserved = MAX_REVOKED_TOKENS - RESERVED_REVOKED_TOKENS;

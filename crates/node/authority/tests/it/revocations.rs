@@ -410,6 +410,29 @@ fn tokens_older_than_the_gc_horizon_are_refused() {
 }
 
 #[test]
+fn a_revoked_id_leaves_the_view_at_the_gc_horizon_and_its_token_stays_refused() {
+    let mut fixture = Fixture::new();
+    let [old, new] = [(); 2].map(|()| {
+        let minted = fixture.world.mint("a", fixture.issuer).unwrap();
+        let claims = chancery_credential::UnverifiedToken::parse(&minted).unwrap();
+        let (token, agent) = (claims.claims().jti, None);
+        fixture
+            .world
+            .must("rob", Command::RevokeToken { token, agent });
+        (minted, fixture.world.state.revision(), token)
+    });
+    assert_eq!(fixture.world.state.gc_horizon_due(old.1), Some(old.1));
+    fixture.world.must("node:1", Command::RaiseFloor(old.1));
+    let changes = fixture.world.state.view().unwrap().changes;
+    let is_listed = |id| changes.contains(&chancery_revocation::Change::TokenRevoked(id));
+    assert_eq!([old.2, new.2].map(is_listed), [false, true]);
+    assert_eq!(fixture.world.judge(&old.0), "BELOW_FLOOR");
+    assert_eq!(fixture.world.judge(&new.0), "TOKEN_REVOKED");
+    fixture.world.must("node:1", Command::Tick);
+    assert_eq!(fixture.world.state.revoked_tokens(fixture.issuer), 1);
+}
+
+#[test]
 fn resuming_or_revoking_an_unknown_subject_is_rejected() {
     let mut fixture = Fixture::new();
     for (subject, reason) in [

@@ -94,7 +94,11 @@ pub(crate) fn encode_row(row: &Row) -> Bytes {
             subject: Some(subject(whose)),
             revision: revision.0,
         }),
-        Row::RevokedToken(token) => Kind::RevokedToken(bytes(token.as_bytes())),
+        Row::RevokedToken(token, None) => Kind::RevokedToken(bytes(token.as_bytes())),
+        Row::RevokedToken(token, Some(at)) => Kind::DatedRevokedToken(pb::RevokedToken {
+            token: bytes(token.as_bytes()),
+            revoked_at: at.0,
+        }),
         Row::Request(key, it) => Kind::Request(record::request(key, it)),
         Row::Version(it) => Kind::ClusterVersion(record::version(it)),
         Row::Calendar(it) => Kind::Calendar(record::calendar(it)),
@@ -154,7 +158,10 @@ pub(crate) fn decode_row(encoded: Bytes) -> Result<Row, Undecodable> {
                 read_subject(required(it.subject.as_ref(), "watermark.subject")?)?,
                 Revision(it.revision),
             ),
-            Kind::RevokedToken(token) => Row::RevokedToken(read_token_id(&token)?),
+            Kind::RevokedToken(token) => Row::RevokedToken(read_token_id(&token)?, None),
+            Kind::DatedRevokedToken(it) => {
+                Row::RevokedToken(read_token_id(&it.token)?, Some(Revision(it.revoked_at)))
+            }
             Kind::Request(it) => {
                 let (key, it) = record::read_request(&it)?;
                 Row::Request(key, Arc::new(it))

@@ -44,6 +44,13 @@ fn judged(stated: &OwnedFacts, view: &View) -> Verdict<()> {
     judge_facts(&stated.facts(), LIMITS, view, &NOW)
 }
 
+fn possible<'a>(
+    statements: &'a [OwnedFacts],
+    twin: &Naive,
+) -> impl Iterator<Item = &'a OwnedFacts> {
+    (statements.iter()).filter(|stated| twin.could_exist(&stated.facts()))
+}
+
 fn opinion(verdict: &Verdict<()>) -> ModelVerdict {
     match verdict {
         Verdict::Valid(..) => ModelVerdict::Valid,
@@ -58,18 +65,14 @@ fn verdicts_match_the_reference_model() {
     let seen = RefCell::new(BTreeMap::new());
     let cases = (logs(), vec(statements(), 30), any::<bool>());
     let agree = |(deltas, statements, fresh): (Vec<Delta>, Vec<OwnedFacts>, bool)| {
-        let view = View::new(Lineage::default());
-        let mut twin = Naive::default();
-        for delta in &deltas {
-            view.apply(delta).unwrap();
-            twin.apply(delta);
-        }
+        let view = view_of(&deltas);
+        let twin = Naive::after(&deltas);
         if fresh {
             prove(&view);
         }
         prop_assert_eq!(view.revision(), twin.revision);
         prop_assert_eq!(view.view_revision(), twin.view_revision);
-        for stated in &statements {
+        for stated in possible(&statements, &twin) {
             let verdict = judged(stated, &view);
             let expected = twin.judge(&stated.facts(), LIMITS, NOW.wall, fresh);
             prop_assert_eq!(opinion(&verdict), expected, "{:?}: {:?}", stated, verdict);
@@ -114,6 +117,7 @@ proptest! {
         cuts.sort_unstable();
         let [early, late] = cuts;
         let from_the_start = view_of(&deltas);
+        let (twin, twin_at_snapshot) = (Naive::after(&deltas), Naive::after(&deltas[..late]));
         let snapshot = view_of(&deltas[..late]).snapshot();
 
         let from_nothing = View::new(Lineage::default());
@@ -123,7 +127,10 @@ proptest! {
         let in_one_delta = View::new(Lineage::default());
         in_one_delta.apply(&coalesced(&deltas)).unwrap();
         for view in [&from_nothing, &from_an_older] {
-            prop_assert_eq!(&view.snapshot(), &snapshot);
+            prop_assert_eq!(
+                twin_at_snapshot.essential(view.snapshot()),
+                twin_at_snapshot.essential(snapshot.clone())
+            );
             // Deltas that overlap the snapshot add nothing new.
             deltas[early..].iter().for_each(|delta| view.apply(delta).unwrap());
         }
@@ -135,12 +142,20 @@ proptest! {
                 // differ.
                 snapshot.view_revision = from_the_start.view_revision();
             }
-            prop_assert_eq!(snapshot, from_the_start.snapshot());
+            prop_assert_eq!(twin.essential(snapshot), twin.essential(from_the_start.snapshot()));
         }
         prove(&from_the_start);
-        for stated in &statements {
-            prop_assert_eq!(judged(stated, &from_nothing), judged(stated, &from_the_start));
-            prop_assert_eq!(judged(stated, &from_an_older), judged(stated, &from_the_start));
+        for stated in possible(&statements, &twin) {
+            let expected = judged(stated, &from_the_start);
+            for view in [&from_nothing, &from_an_older] {
+                let verdict = judged(stated, view);
+                // A view that has dropped a revoked id refuses the token for another reason.
+                if stated.facts().revision < twin.floor {
+                    prop_assert_eq!(opinion(&verdict), opinion(&expected));
+                } else {
+                    prop_assert_eq!(&verdict, &expected);
+                }
+            }
         }
     }
 
@@ -152,7 +167,8 @@ proptest! {
             view.publish_changes(delta.revision, &delta.changes);
             view.publish_revision(delta.revision);
         }
-        prop_assert_eq!(view.snapshot(), before);
+        let twin = Naive::after(&deltas);
+        prop_assert_eq!(twin.essential(view.snapshot()), twin.essential(before));
     }
 
     #[test]
@@ -162,7 +178,8 @@ proptest! {
         shuffle(&mut shuffled.changes, seed);
         let view = View::new(Lineage::default());
         view.install(&shuffled).unwrap();
-        prop_assert_eq!(view.snapshot(), snapshot);
+        let twin = Naive::after(&deltas);
+        prop_assert_eq!(twin.essential(view.snapshot()), twin.essential(snapshot));
     }
 
     #[test]
@@ -175,7 +192,7 @@ proptest! {
         let later = view_of(&deltas);
         prove(&earlier);
         prove(&later);
-        for stated in &statements {
+        for stated in possible(&statements, &Naive::after(&deltas)) {
             let before = judged(stated, &earlier);
             // Only a token that is not yet valid can become valid, as time advances.
             let for_good = matches!(&before, Verdict::Refused(reason)

@@ -1,10 +1,10 @@
 //! A naive reference model of the view and validation, with linear searches and no garbage
 //! collection.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use chancery_credential::{KeyId, Revision, Subject, TokenId};
-use chancery_revocation::{Change, Delta, Facts, Limits};
+use chancery_revocation::{Change, Delta, Facts, Limits, Snapshot};
 
 #[derive(Copy, Clone, PartialEq)]
 enum State {
@@ -25,10 +25,11 @@ pub struct Naive {
     pub revision: Revision,
     pub view_revision: Revision,
     time: u64,
-    floor: Revision,
+    pub floor: Revision,
     issuers: BTreeMap<u32, Issuer>,
     watermarks: BTreeMap<Subject, Revision>,
-    revoked: BTreeSet<TokenId>,
+    /// Each revoked id, with the revision of its first revocation.
+    revoked: BTreeMap<TokenId, Revision>,
 }
 
 #[derive(Copy, Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,9 +41,32 @@ pub enum ModelVerdict {
 }
 
 impl Naive {
-    pub fn apply(&mut self, delta: &Delta) {
+    pub fn after(deltas: &[Delta]) -> Self {
+        let mut model = Self::default();
+        deltas.iter().for_each(|delta| model.apply(delta));
+        model
+    }
+
+    /// Whether a node could have minted the token. An id is revoked after its token was minted, and
+    /// a node that has applied the revocation derives no token from it.
+    pub fn could_exist(&self, facts: &Facts<'_>) -> bool {
+        let ids = facts.ancestors.iter().chain([&facts.token_id]);
+        ids.filter_map(|id| self.revoked.get(id))
+            .all(|revoked_at| facts.revision < *revoked_at)
+    }
+
+    /// The snapshot without the ids that the floor makes redundant. A view may keep or drop those.
+    pub fn essential(&self, mut snapshot: Snapshot) -> Snapshot {
+        snapshot.changes.retain(|change| match change {
+            Change::TokenRevoked(id) => self.revoked[id] > self.floor,
+            _ => true,
+        });
+        snapshot
+    }
+
+    fn apply(&mut self, delta: &Delta) {
         for change in &delta.changes {
-            self.change(change);
+            self.change(change, delta.revision);
             if change.changes_the_view() {
                 self.view_revision = delta.revision;
             }
@@ -50,7 +74,7 @@ impl Naive {
         self.revision = delta.revision;
     }
 
-    fn change(&mut self, change: &Change) {
+    fn change(&mut self, change: &Change, at: Revision) {
         match change {
             Change::IssuerOpened {
                 number,
@@ -84,7 +108,7 @@ impl Naive {
                 self.watermarks.insert(subject.clone(), *revision);
             }
             Change::TokenRevoked(id) => {
-                self.revoked.insert(*id);
+                self.revoked.entry(*id).or_insert(at);
             }
             Change::Floor(floor) => self.floor = self.floor.max(*floor),
             Change::Time(time) => self.time = self.time.max(*time),
@@ -116,7 +140,7 @@ impl Naive {
             || !(facts.issued_at <= t + limits.leeway && t < facts.expires_at)
             || facts.revision < self.floor
             || !self.is_above_watermarks(facts)
-            || self.revoked.contains(&facts.token_id)
+            || self.revoked.contains_key(&facts.token_id)
             || facts.ancestors.iter().any(|id| self.revokes(id, facts));
         if refused {
             ModelVerdict::Refused
@@ -141,7 +165,7 @@ impl Naive {
     }
 
     fn revokes(&self, ancestor: &TokenId, facts: &Facts<'_>) -> bool {
-        self.revoked.contains(ancestor)
+        self.revoked.contains_key(ancestor)
             || match self.issuers.get(&ancestor.issuer().0) {
                 Some(issuer) => !verifies(issuer) || issuer.opened_at > facts.revision,
                 None => facts.revision <= self.revision,

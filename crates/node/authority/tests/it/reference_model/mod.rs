@@ -180,7 +180,10 @@ fn compare_issuers(world: &World, twin: &ReferenceModel) {
         assert_eq!(Some(record.expiry_ms), expiries.max());
     }
     for revocation in &twin.revocations {
-        if let model::Revocation::Token(token) = revocation {
+        // An id that the horizon has just passed stays until the next command.
+        if let model::Revocation::Token(token, at) = revocation
+            && *at > twin.floor
+        {
             let counts = twin.issuer(token.issuer().0).unwrap().standing != Standing::Revoked;
             if counts {
                 assert_eq!(world.state.is_revoked(token), twin.is_revoked(token));

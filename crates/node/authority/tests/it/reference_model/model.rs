@@ -51,7 +51,7 @@ pub struct Issuer {
 /// A revocation, which holds for ever.
 pub enum Revocation {
     Subject(Subject, u64),
-    Token(TokenId),
+    Token(TokenId, u64),
 }
 
 pub struct DecidedRequest {
@@ -105,7 +105,7 @@ impl ReferenceModel {
             Standing::Revoked | Standing::Expired => false,
         };
         let revoked = self.revocations.iter().any(|revocation| match revocation {
-            Revocation::Token(id) => *id == claims.jti,
+            Revocation::Token(id, _) => *id == claims.jti,
             Revocation::Subject(subject, at) => {
                 *at > rev
                     && match subject {
@@ -201,13 +201,15 @@ impl ReferenceModel {
         of_it.max().filter(|at| *at > self.floor)
     }
 
+    /// Whether the token's id is revoked, and the garbage-collection horizon does not cover that.
     pub fn is_revoked(&self, token: &TokenId) -> bool {
         let known = self
             .unexpired()
             .any(|(number, _)| number == token.issuer().0);
         known
-            && (self.revocations.iter())
-                .any(|revocation| matches!(revocation, Revocation::Token(id) if id == token))
+            && self.revocations.iter().any(|revocation| {
+                matches!(revocation, Revocation::Token(id, at) if id == token && *at > self.floor)
+            })
     }
 
     /// Applies an entry of the log.

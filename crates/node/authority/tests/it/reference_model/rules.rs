@@ -356,7 +356,11 @@ impl ReferenceModel {
 
     fn revoke_token(&mut self, token: TokenId) -> Outcome {
         self.must_be_unexpired(token.issuer())?;
-        self.revocations.push(Revocation::Token(token));
+        let standing = self.issuer(token.issuer().0).unwrap().standing;
+        if standing != Standing::Revoked && !self.is_revoked(&token) {
+            self.revocations
+                .push(Revocation::Token(token, self.revision));
+        }
         Ok(Answer::Nothing)
     }
 
@@ -479,7 +483,7 @@ impl ReferenceModel {
             Revocation::Subject(subject, at) => {
                 *at == floor && self.watermark(subject) == Some(floor)
             }
-            Revocation::Token(_) => false,
+            Revocation::Token(token, at) => *at == floor && self.is_revoked(token),
         });
         let turned = self.unexpired().any(|(_, issuer)| {
             issuer.opened_at == floor || (floor > 0 && issuer.ended_at == floor)

@@ -435,7 +435,9 @@ fn check_rejection(before: &State, after: &State, rejection: &Rejection) {
     };
     let reachable = |row: &Row| match row {
         Row::Watermark(_, revision) => *revision > before.floor(),
-        Row::RevokedToken(token) => before.issuer(token.issuer()).is_some(),
+        Row::RevokedToken(token, at) => {
+            before.issuer(token.issuer()).is_some() && at.is_none_or(|at| at > before.floor())
+        }
         _ => true,
     };
     let rows =

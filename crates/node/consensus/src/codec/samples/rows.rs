@@ -258,7 +258,9 @@ pub(crate) fn rows() -> Vec<BoxedStrategy<Row>> {
         (subject(), revision())
             .prop_map(|(whose, at)| Row::Watermark(whose, at))
             .boxed(),
-        token_id().prop_map(Row::RevokedToken).boxed(),
+        (token_id(), proptest::option::of(revision()))
+            .prop_map(|(token, at)| Row::RevokedToken(token, at))
+            .boxed(),
         request
             .prop_map(|(actor, id, digest, revision, outcome)| {
                 let record = RequestRecord {

@@ -84,7 +84,7 @@ impl Fake {
                 for number in 0..IDS {
                     fixture
                         .state
-                        .load_row(Row::RevokedToken(id(issuer, number)));
+                        .load_row(Row::RevokedToken(id(issuer, number), None));
                 }
             }
             for number in 0..MARKS {
