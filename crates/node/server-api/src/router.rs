@@ -167,6 +167,7 @@ fn add_credentials(
         scheduler: scheduler.clone(),
         recent: node.recent.clone(),
         subscriptions: node.subscriptions.clone(),
+        pace: Default::default(),
     });
     let tokens = Tokens(Arc::new(TokenContext {
         replica: replica.clone(),

@@ -1,6 +1,7 @@
 //! The revocation feed: verifiers stream it (`Watch`) or poll it (`ListChanges`).
 
 pub mod ahead;
+mod pace;
 pub mod polling;
 pub mod recent;
 mod snapshot;
@@ -13,6 +14,7 @@ use std::sync::Arc;
 
 use chancery_server_listener::scheduler::FairScheduler;
 
+pub use self::pace::SnapshotPace;
 use self::{recent::Recent, subscriptions::Subscriptions};
 use crate::Replica;
 
@@ -26,4 +28,6 @@ pub struct RevocationFeed {
     pub recent: Arc<Recent>,
     /// The verifiers that hold a lease from this node.
     pub subscriptions: Arc<Subscriptions>,
+    /// Limits the rate at which all snapshots together are sent.
+    pub pace: SnapshotPace,
 }

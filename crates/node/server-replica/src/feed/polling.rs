@@ -130,6 +130,8 @@ impl RevocationFeed {
             (began, part)
         };
         let ((now, part), current) = self.replica.read(read)?;
+        let read_at = tokio::time::Instant::now();
+        self.pace.admit(part.changes.len()).await;
         // Readers see the state of this page from here on, so the changes that end the listing
         // include everything up to it.
         self.replica.catch_up_to(part.revision).await?;
@@ -146,7 +148,8 @@ impl RevocationFeed {
             next,
             more: !is_complete,
             revision: began.revision,
-            age_ms: u64::try_from(current.age.as_millis()).unwrap_or(u64::MAX),
+            age_ms: u64::try_from((current.age + read_at.elapsed()).as_millis())
+                .unwrap_or(u64::MAX),
         })
     }
 }

@@ -151,7 +151,9 @@ impl Source for Node {
             let _turn = context.scheduler.take(watcher).await;
             (context.replica.consensus).read_state(|state| Part::of(state, after.as_ref(), weight))
         });
-        reading.await
+        let part = reading.await;
+        self.context.pace.admit(part.changes.len()).await;
+        part
     }
 
     async fn past(&self, revision: Revision) {
