@@ -8,6 +8,8 @@ use std::{io, path::Path};
 const RESERVED_BYTES: u64 = 256 << 20;
 /// The reserve is capped at the disk's total size divided by this number.
 const RESERVED_PART: u64 = 8;
+/// The free space that growing logs leave. It exceeds the space below which any write is refused.
+const LEFT_BY_LOGS_BYTES: u64 = 2 << 30;
 
 /// How much free space a disk has, relative to the reserve for suspensions and revocations.
 #[derive(Copy, Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -31,6 +33,9 @@ pub struct Disk {
 }
 
 impl Disk {
+    /// The size that a log may reach on any disk.
+    pub const LEAST_LOG_BYTES: u64 = 8 << 30;
+
     /// The disk that holds `path`.
     ///
     /// # Errors
@@ -41,6 +46,20 @@ impl Disk {
             free: disk.available_space(),
             total: disk.total_space(),
         })
+    }
+
+    /// Whether logs that grow with this disk have to give up space.
+    #[must_use]
+    pub const fn is_short(self) -> bool {
+        self.free < LEFT_BY_LOGS_BYTES
+    }
+
+    /// The size limit of a log that has `used` bytes and grows with this disk, up to one `part` of it.
+    /// The limit falls when other files need the space, but never below [`Self::LEAST_LOG_BYTES`].
+    #[must_use]
+    pub fn log_limit(self, part: u64, used: u64) -> u64 {
+        let available = (self.free.saturating_add(used)).saturating_sub(LEFT_BY_LOGS_BYTES);
+        available.min(self.total / part).max(Self::LEAST_LOG_BYTES)
     }
 
     /// Classifies the disk's free space.
@@ -77,6 +96,19 @@ impl DiskSpace {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_log_grows_with_its_disk_and_gives_way_to_other_files() {
+        let limit = |free: u64, total: u64, used: u64| {
+            let (free, total) = (free << 30, total << 30);
+            Disk { free, total }.log_limit(8, used << 30) >> 30
+        };
+        assert_eq!(limit(700, 800, 1), 100);
+        assert_eq!(limit(1, 800, 50), 49, "the disk is nearly full");
+        assert_eq!(limit(1, 800, 3), 8);
+        assert_eq!(limit(15, 16, 0), 8, "a small disk");
+        assert_eq!(limit(0, 0, 0), 8, "the disk reports no size");
+    }
 
     #[test]
     fn the_reserve_is_fixed_on_large_disks_and_proportional_on_small_ones() {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use chancery_admin::Failure;
 use chancery_admission::ADMISSION_FILE;
+use chancery_machine::Disk;
 use chancery_provision::{node::CONFIG_FILE, serve::unusable};
 use chancery_server::Config;
 
@@ -72,7 +73,13 @@ impl DevDirectory {
     pub(crate) fn config(&self, number: u16) -> Result<Config, Failure> {
         let file = self.node(number).join(CONFIG_FILE);
         // A copy of a development directory uses its own files, not those of the original.
-        Config::from_file_in_place(&file).map_err(|error| unusable(&file, error))
+        let config = Config::from_file_in_place(&file);
+        let mut config = config.map_err(|error| unusable(&file, error))?;
+        // The disk is not the cluster's own, so the logs do not grow with it.
+        for keep_bytes in [&mut config.records.keep_bytes, &mut config.calls.keep_bytes] {
+            keep_bytes.get_or_insert(Disk::LEAST_LOG_BYTES);
+        }
+        Ok(config)
     }
 
     pub(crate) fn profile(&self) -> PathBuf {

@@ -1,5 +1,6 @@
 //! The call log's retention and quota.
 
+use chancery_machine::Disk;
 use serde::Deserialize;
 
 /// The section `[calls]` of a node's configuration. Every key has a default.
@@ -7,8 +8,8 @@ use serde::Deserialize;
 #[serde(deny_unknown_fields, default)]
 pub struct CallLimits {
     /// The maximum size of the log, which also never exceeds a quarter of its disk. Beyond it, the
-    /// oldest segment is deleted.
-    pub keep_bytes: u64,
+    /// oldest segment is deleted. With `None`, the log grows with its disk.
+    pub keep_bytes: Option<u64>,
     /// A segment is deleted this long after its last batch arrived.
     pub keep_seconds: u64,
     /// The rate at which this node accepts reports from one principal.
@@ -18,7 +19,7 @@ pub struct CallLimits {
 impl Default for CallLimits {
     fn default() -> Self {
         Self {
-            keep_bytes: 8 << 30,
+            keep_bytes: None,
             keep_seconds: 30 * 86_400,
             reporter_bytes_per_second: 8 << 20,
         }
@@ -28,11 +29,11 @@ impl Default for CallLimits {
 impl CallLimits {
     /// Each limit's key, value, minimum, maximum, and allowed range in words.
     #[must_use]
-    pub const fn bounds(&self) -> [(&'static str, u64, u64, u64, &'static str); 3] {
+    pub fn bounds(&self) -> [(&'static str, u64, u64, u64, &'static str); 3] {
         [
             (
                 "calls.keep_bytes",
-                self.keep_bytes,
+                self.keep_bytes.unwrap_or(Disk::LEAST_LOG_BYTES),
                 1 << 20,
                 1 << 40,
                 "1048576 to 1099511627776",

@@ -87,7 +87,7 @@ impl Writer {
             catalog,
             compressor: Compressor::new(1)?,
             open: None,
-            keep_bytes: limits.keep_bytes,
+            keep_bytes: limits.keep_bytes.unwrap_or(u64::MAX),
             has_space: true,
             failed_at: None,
         })
@@ -171,7 +171,13 @@ impl Writer {
 
     fn measure_disk(&mut self) -> io::Result<Disk> {
         let disk = Disk::of(&self.directory)?;
-        let (keep_bytes, has_space) = allowance(disk, self.limits.keep_bytes);
+        // Only a disk that is short of space needs the log's size, which takes a pass over all segments.
+        let wanted = match self.limits.keep_bytes {
+            Some(bytes) => bytes,
+            None if disk.is_short() => disk.log_limit(4, self.bytes()),
+            None => disk.total / 4,
+        };
+        let (keep_bytes, has_space) = allowance(disk, wanted);
         if self.has_space && !has_space {
             warn!("the disk is nearly full: this node stores no calls until it has more space");
         }
@@ -302,14 +308,17 @@ impl Writer {
             .set(seconds.min(self.limits.keep_seconds) as f64);
     }
 
+    /// The size of all segments.
+    fn bytes(&self) -> u64 {
+        let catalog = self.catalog.read();
+        let open = catalog.open.iter().map(|(_, index)| &index.summary);
+        let summaries = catalog.closed.values().chain(open);
+        summaries.map(Summary::disk_bytes).sum()
+    }
+
     /// Deletes the oldest segments while they exceed the quota, or ended before `expired_ms`.
     fn delete_old(&mut self, expired_ms: u64) -> io::Result<()> {
-        let mut total: u64 = {
-            let catalog = self.catalog.read();
-            let open = catalog.open.iter().map(|(_, index)| &index.summary);
-            let summaries = catalog.closed.values().chain(open);
-            summaries.map(Summary::disk_bytes).sum()
-        };
+        let mut total = self.bytes();
         loop {
             let mut catalog = self.catalog.write();
             let is_newest = catalog.open.is_none() && catalog.closed.len() == 1;

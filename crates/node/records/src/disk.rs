@@ -10,7 +10,7 @@ use std::{
 
 use chancery_credential::NodeNumber;
 use chancery_files::durable;
-use chancery_machine::DiskSpace;
+use chancery_machine::{Disk as Space, DiskSpace};
 
 use super::{
     closing::SegmentProcessor,
@@ -52,6 +52,14 @@ pub(super) trait Disk: Send {
     /// Whether a segment's file still exists. Somebody may delete it while it is open for writing.
     fn has(&self, _segment: u64) -> bool {
         true
+    }
+
+    /// The free and total space.
+    ///
+    /// # Errors
+    /// The system cannot report it.
+    fn space(&self) -> io::Result<Space> {
+        Ok(Space { free: 0, total: 0 })
     }
 
     /// The processor for the node's closed segments; `None` if this disk leaves them unchanged.
@@ -142,6 +150,10 @@ struct Segment {
 }
 
 impl Disk for Directory {
+    fn space(&self) -> io::Result<Space> {
+        Space::of(&self.0)
+    }
+
     fn create(&self, segment: u64, beginning: &[u8]) -> io::Result<Arc<dyn SegmentFile>> {
         self.check_disk_space()?;
         let staged = self.0.join("next.tmp");

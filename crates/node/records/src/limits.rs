@@ -1,5 +1,6 @@
 //! How many records a node keeps, and how many can wait to be written.
 
+use chancery_machine::Disk;
 use serde::Deserialize;
 
 /// The section `[records]` of a node's configuration. Every key has a default.
@@ -11,8 +12,8 @@ pub struct RecordLimits {
     /// A segment also ends after this many seconds, a minute to a week.
     pub segment_seconds: u64,
     /// The maximum number of bytes of all segments together, at least four segments and at most 16
-    /// TiB. Beyond it the oldest segment is deleted.
-    pub keep_bytes: u64,
+    /// TiB. Beyond it the oldest segment is deleted. With `None`, the log grows with its disk.
+    pub keep_bytes: Option<u64>,
     /// A segment is deleted this many seconds after it ended, an hour to ten years. Only the time
     /// counts in which the node ran, so that neither a wrong wall clock nor a pause makes records
     /// old.
@@ -34,7 +35,7 @@ impl Default for RecordLimits {
         Self {
             segment_bytes: 64 << 20,
             segment_seconds: 86_400,
-            keep_bytes: 8 << 30,
+            keep_bytes: None,
             keep_seconds: 90 * 86_400,
             waiting: 65_536,
             uncounted: 16 << 20,
@@ -48,6 +49,13 @@ impl Default for RecordLimits {
 pub type Bound = (&'static str, u64, u64, u64, &'static str);
 
 impl RecordLimits {
+    /// The size limit of a log that has `used` bytes on `disk`. By default that is an eighth of the
+    /// disk, which leaves room for the call log and for mirrors within half of it.
+    #[must_use]
+    pub fn size_limit(&self, disk: Disk, used: u64) -> u64 {
+        self.keep_bytes.unwrap_or_else(|| disk.log_limit(8, used))
+    }
+
     /// Each numeric setting with its key, current value and allowed range, for validation.
     pub fn bounds(&self) -> [Bound; 6] {
         [
@@ -67,7 +75,7 @@ impl RecordLimits {
             ),
             (
                 "records.keep_bytes",
-                self.keep_bytes,
+                self.keep_bytes.unwrap_or(Disk::LEAST_LOG_BYTES),
                 self.segment_bytes.saturating_mul(4),
                 16 << 40,
                 "at least four times `records.segment_bytes`, and at most 17592186044416",

@@ -307,9 +307,6 @@ impl Config {
             why: describe(&error, &text),
         };
         let mut table: toml::Table = text.parse().map_err(invalid)?;
-        let has_keep_bytes = table
-            .get("records")
-            .is_some_and(|it| it.get("keep_bytes").is_some());
         for (key, value) in REPLICA_DEFAULTS.parse::<toml::Table>().map_err(invalid)? {
             table.entry(key).or_insert(value);
         }
@@ -320,9 +317,7 @@ impl Config {
             bundle_listen: None,
             ..table.try_into().map_err(invalid)?
         };
-        if !has_keep_bytes {
-            config.records.keep_bytes = REPLICA_KEEP_BYTES;
-        }
+        config.records.keep_bytes.get_or_insert(REPLICA_KEEP_BYTES);
         config.validate()?;
         Ok(config)
     }
@@ -538,7 +533,7 @@ mod tests {
         let mut config: Config = toml::from_str(&written).unwrap();
         assert_eq!(config.records.waiting, RecordLimits::default().waiting);
         config.validate().unwrap();
-        config.records.keep_bytes = 3 << 20;
+        config.records.keep_bytes = Some(3 << 20);
         let refused = config.validate().unwrap_err().to_string();
         assert!(
             refused.starts_with("`records.keep_bytes` is 3145728"),

@@ -17,7 +17,7 @@ const NOW_MS: u64 = 1_800_000_000_000;
 /// Call log limits that are small enough for a test to fill several segments.
 fn limits() -> CallLimits {
     CallLimits {
-        keep_bytes: 1 << 20,
+        keep_bytes: Some(1 << 20),
         keep_seconds: 3_600,
         ..CallLimits::default()
     }
