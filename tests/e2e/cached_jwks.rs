@@ -189,8 +189,51 @@ async fn a_node_that_missed_an_emergency_rotation_discards_its_signing_key() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_shared_key_survives_while_any_node_runs_and_is_replaced_after_all_nodes_crash() {
+async fn by_default_the_shared_key_survives_a_crash_of_all_nodes_and_only_voters_store_it() {
+    let mut cluster = Cluster::of(1).await;
+    let learner = cluster.join().await;
+    let agent = es256(&cluster).await;
+    token_at(&cluster, &agent, learner).await;
+    let keys = CachedJwks::at(&cluster).await;
+    sealed(&cluster, 0).await;
+    crash_together(&mut cluster, &[0, learner]).await;
+    assert_eq!(
+        keys.refuses(&token_at(&cluster, &agent, learner).await),
+        None
+    );
+    assert!(
+        !cluster.nodes[learner]
+            .directory()
+            .join("shared-keys")
+            .exists()
+    );
+
+    // A file that cannot be read stops the node, instead of costing the cluster its key.
+    cluster.nodes[learner].kill();
+    cluster.nodes[0].kill();
+    let files = chancery_tests::exporter::files(&cluster.nodes[0].directory().join("shared-keys"));
+    let set_mode = |mode| {
+        let permissions = std::os::unix::fs::PermissionsExt::from_mode(mode);
+        std::fs::set_permissions(&files[0], permissions).unwrap();
+    };
+    set_mode(0o640);
+    cluster.spawn(0);
+    let code = until("the node ended", || {
+        std::future::ready(cluster.nodes[0].ended())
+    })
+    .await;
+    assert_eq!(code, 3);
+    set_mode(0o600);
+    cluster.start(0).await;
+    assert_eq!(keys.refuses(&token_at(&cluster, &agent, 0).await), None);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn without_a_sealing_key_the_shared_key_survives_only_while_any_node_runs() {
     let mut cluster = Cluster::of(3).await;
+    for node in &cluster.nodes {
+        set_sealing_key(node, Path::new(""));
+    }
     let replica = cluster.join().await;
     let agent = es256(&cluster).await;
     token_at(&cluster, &agent, replica).await;
@@ -216,6 +259,7 @@ async fn one_voters_sealing_key_preserves_the_shared_key_when_all_nodes_crash() 
     let mut cluster = Cluster::of(2).await;
     let agent = es256(&cluster).await;
     let keys = CachedJwks::at(&cluster).await;
+    set_sealing_key(&cluster.nodes[0], Path::new(""));
     set_sealing_key(&cluster.nodes[1], &secret);
     // Set the sealing key, and then change it. After each restart, the node fetches the shared keys
     // from its peer.
@@ -228,7 +272,6 @@ async fn one_voters_sealing_key_preserves_the_shared_key_when_all_nodes_crash() 
         let refused = keys.refuses(&token_at(&cluster, &agent, 0).await);
         assert_eq!(refused, None, "secret {letter}");
     }
-    assert!(!cluster.nodes[0].directory().join("shared-keys").exists());
 
     write_private(&secret, "a secret that decrypts none of the stored keys");
     crash_together(&mut cluster, &[0, 1]).await;

@@ -217,6 +217,8 @@ fn modes(directory: &Path) -> BTreeMap<PathBuf, u32> {
         "node/records",
         "node/issuing-ca.key",
         "node/checkpoint.key",
+        "node/sealing.key",
+        "node/shared-keys",
         "ca/workload-root.key",
         "ca/workload-root.pem",
         ".gitignore",

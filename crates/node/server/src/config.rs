@@ -192,11 +192,10 @@ pub struct Config {
     /// issuer alone (RFC 10070).
     #[serde(default = "yes")]
     pub assertions_for_endpoints: bool,
-    /// A file with a secret of at least 32 bytes that is not stored on the node's disk, such as a
-    /// systemd credential. The node stores the shared ES256 signing keys encrypted under it, so that
-    /// they survive a restart of all nodes. If this is empty, they are only in the nodes' memory.
-    #[serde(default)]
-    pub sealing_key: PathBuf,
+    /// A file with a secret of at least 32 bytes. The node stores the shared ES256 signing keys under
+    /// it, so that they survive a restart of all nodes. With `None`, the node uses its systemd
+    /// credential or generates a file. With an empty path, the keys are only in memory.
+    pub sealing_key: Option<PathBuf>,
     /// The limits on the issuance records that are kept.
     #[serde(default)]
     pub records: RecordLimits,
@@ -313,7 +312,7 @@ impl Config {
         let mut config = Self {
             data_dir,
             is_pooled: true,
-            sealing_key: PathBuf::new(),
+            sealing_key: Some(PathBuf::new()),
             bundle_listen: None,
             ..table.try_into().map_err(invalid)?
         };
@@ -334,32 +333,6 @@ impl Config {
 
     pub(crate) fn parse(text: &str) -> Result<Self, toml::de::Error> {
         toml::from_str(text)
-    }
-
-    /// The secret in [`sealing_key`](Self::sealing_key), if there is one.
-    ///
-    /// # Errors
-    /// The file cannot be read, others can read it, or it is too short.
-    pub(crate) fn sealing_key(&self) -> Result<Option<Zeroizing<Vec<u8>>>, ConfigError> {
-        if self.sealing_key.as_os_str().is_empty() {
-            return Ok(None);
-        }
-        let secret = match chancery_files::read_secret(&self.sealing_key) {
-            Ok(text) => Zeroizing::new(text.trim().as_bytes().to_vec()),
-            // A binary secret is fine too. Its permissions were already checked.
-            Err(FileError::NotText { path, .. }) => std::fs::read(&path)
-                .map(Zeroizing::new)
-                .map_err(|source| ConfigError::Unusable(FileError::Read { path, source }))?,
-            Err(error) => return Err(ConfigError::Unusable(error)),
-        };
-        within(
-            "the number of bytes in `sealing_key`",
-            secret.len() as u64,
-            32,
-            u64::MAX,
-            "at least 32",
-        )?;
-        Ok(Some(secret))
     }
 
     /// Checks every bound.
@@ -448,6 +421,29 @@ fn directory_of(file: &Path) -> PathBuf {
     file.parent().map(Path::to_owned).unwrap_or_default()
 }
 
+/// Reads the secret under which the shared signing keys are stored.
+///
+/// # Errors
+/// The file cannot be read, others can read it, or it is too short.
+pub(crate) fn read_sealing_key(path: &Path) -> Result<Zeroizing<Vec<u8>>, ConfigError> {
+    let secret = match chancery_files::read_secret(path) {
+        Ok(text) => Zeroizing::new(text.trim().as_bytes().to_vec()),
+        // A binary secret is fine too. Its permissions were already checked.
+        Err(FileError::NotText { path, .. }) => std::fs::read(&path)
+            .map(Zeroizing::new)
+            .map_err(|source| ConfigError::Unusable(FileError::Read { path, source }))?,
+        Err(error) => return Err(ConfigError::Unusable(error)),
+    };
+    within(
+        "the number of bytes in `sealing_key`",
+        secret.len() as u64,
+        32,
+        u64::MAX,
+        "at least 32",
+    )?;
+    Ok(secret)
+}
+
 fn within(
     key: &'static str,
     value: u64,
@@ -502,6 +498,10 @@ mod tests {
         let mut defaults: Config = toml::from_str(example).unwrap();
         // The default is the number of cores.
         defaults.api_threads = explicit.api_threads;
+        // These are examples: the defaults depend on the node's machine.
+        defaults.sealing_key.clone_from(&explicit.sealing_key);
+        defaults.records.keep_bytes = explicit.records.keep_bytes;
+        defaults.calls.keep_bytes = explicit.calls.keep_bytes;
         assert_eq!(explicit, defaults);
         let settings = all.lines().filter(|line| is_setting(line)).count();
         assert_eq!(

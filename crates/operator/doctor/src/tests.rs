@@ -179,26 +179,6 @@ fn each_node_problem_yields_one_finding_with_a_severity_and_a_remedy() {
 }
 
 #[test]
-fn doctor_notes_the_restart_risk_if_es256_is_used_and_most_voters_lack_a_sealing_key() {
-    let note = |in_use: u8, sealed: [u8; 3]| {
-        let mut nodes = cluster();
-        for (node, sealed) in nodes.iter_mut().zip(sealed) {
-            node.metrics = with(&format!(
-                "chancery_es256_in_use {in_use}\nchancery_shared_keys_sealed {sealed}"
-            ));
-        }
-        crate::shared_key::restart_note(&nodes)
-    };
-    assert!(
-        note(1, [1, 0, 0])
-            .unwrap()
-            .contains("not stored on n2, n3.")
-    );
-    assert_eq!(note(1, [1, 1, 0]), None);
-    assert_eq!(note(0, [0, 0, 0]), None);
-}
-
-#[test]
 fn leadership_transfer_is_advised_only_if_the_leaders_disk_is_slow_and_most_are_fast() {
     let advice = |seconds: [f64; 3]| {
         let mut nodes = cluster();

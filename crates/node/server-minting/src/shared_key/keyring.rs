@@ -7,11 +7,10 @@ use chancery_authority::IssuerRecord;
 use chancery_credential::{IssuerNumber, KeyId, P256SigningKey};
 use parking_lot::Mutex;
 use tracing::{info, warn};
-use zeroize::Zeroizing;
 
 use crate::signing_keys::{
     PersistentIssuer, Sealing, draw_p256,
-    sealed::{Files, KeyBinding, Sealed, random},
+    sealed::{KeyBinding, Sealed, random},
 };
 
 /// The shared keys that this process holds, and supplies to its peers.
@@ -80,8 +79,7 @@ pub(super) fn unseal(
 
 /// The directory of keys that are encrypted under `sealing_key`.
 pub(super) struct SealedCopies {
-    files: Files,
-    secret: Zeroizing<Vec<u8>>,
+    sealing: Sealing,
     /// The keys that this process has written. `None` before its first attempt.
     written: Option<Vec<KeyId>>,
     /// Whether the last attempt to write failed, so that a lasting failure is logged once.
@@ -89,26 +87,22 @@ pub(super) struct SealedCopies {
 }
 
 impl SealedCopies {
-    /// Returns `None` if `sealing_key` is not configured. Shared keys are then never written to
-    /// disk.
-    pub(super) fn new(sealing: Sealing) -> Option<Self> {
-        Some(Self {
-            files: Files::new(sealing.data_dir.join("shared-keys")),
-            secret: sealing.outside_key?,
+    pub(super) const fn new(sealing: Sealing) -> Self {
+        Self {
+            sealing,
             written: None,
             has_failed: false,
-        })
+        }
     }
 
-    /// Reads the key of `record`. `None` if it has no file, or `sealing_key` has changed.
-    pub(super) async fn load(
+    /// Decrypts the key of `record`. `None` if it had no file, or the sealing key has changed.
+    pub(super) fn load(
         &self,
         record: &IssuerRecord,
         binding: KeyBinding,
     ) -> Option<P256SigningKey> {
-        let (files, id) = (self.files.clone(), record.keys.p256?.key_id());
-        let copies = tokio::task::spawn_blocking(move || files.read(id)).await;
-        (copies.ok()?.iter()).find_map(|sealed| unseal(sealed, &self.secret, binding, record))
+        let Sealing { found, secret, .. } = &self.sealing;
+        (found.iter()).find_map(|sealed| unseal(sealed, secret, binding, record))
     }
 
     /// Writes the `held` keys, and deletes the files of keys that are not `active`. Returns whether
@@ -118,16 +112,24 @@ impl SealedCopies {
         held: &[Arc<PersistentIssuer>],
         active: &[Arc<IssuerRecord>],
         binding: KeyBinding,
+        is_voter: bool,
     ) -> bool {
+        let stores = is_voter || !self.sealing.only_while_voting;
+        let (held, active) = if stores {
+            (held, active)
+        } else {
+            Default::default()
+        };
         let id_of = |held: &Arc<PersistentIssuer>| held.key.public().key_id();
         let ids = Vec::from_iter(held.iter().map(id_of));
         if self.written.as_ref() == Some(&ids) {
-            return true;
+            return stores;
         }
-        let copies = (held.iter()).map(|it| Ok((id_of(it), seal(&it.key, &self.secret, binding)?)));
+        let copies =
+            (held.iter()).map(|it| Ok((id_of(it), seal(&it.key, &self.sealing.secret, binding)?)));
         let copies: io::Result<Vec<_>> = copies.collect();
         let active = Vec::from_iter(active.iter().filter_map(|it| Some(it.keys.p256?.key_id())));
-        let files = self.files.clone();
+        let files = self.sealing.files.clone();
         let write = move || {
             files.keep_only(&active);
             (copies?.into_iter()).try_for_each(|(id, sealed)| files.write(id, &[sealed]))
@@ -140,6 +142,6 @@ impl SealedCopies {
         }
         self.has_failed = result.is_err();
         self.written = result.is_ok().then_some(ids);
-        !self.has_failed
+        stores && !self.has_failed
     }
 }

@@ -55,8 +55,7 @@ pub struct SharedKeyManager {
     pub signer: Arc<Signer>,
     pub keyring: Arc<Keyring>,
     pub draw_seed: SeedSource,
-    /// Where and how the keys are encrypted on disk. If this is `None` or has no `outside_key`, the
-    /// keys are kept only in memory.
+    /// Where and how the keys are encrypted on disk. With `None`, they are kept only in memory.
     pub sealing: Option<Sealing>,
     pub schedule: KeySchedule,
 }
@@ -123,7 +122,7 @@ impl SharedKeyManager {
     pub async fn run(mut self, drain: CancellationToken) {
         let mut task = Task {
             events: self.commands.consensus.events(),
-            files: self.sealing.take().and_then(SealedCopies::new),
+            files: self.sealing.take().map(SealedCopies::new),
             manager: self,
             proposed: None,
             wanted_since: BTreeMap::new(),
@@ -209,7 +208,7 @@ impl Task {
         for record in snapshot.keys.iter().filter(|it| !keyring.has(it.number)) {
             let is_recorded = |key: &mut P256SigningKey| record.keys.p256 == Some(*key.public());
             let key = match (self.proposed.take_if(is_recorded), &self.files) {
-                (None, Some(files)) => files.load(record, self.binding()).await,
+                (None, Some(files)) => files.load(record, self.binding()),
                 (key, _) => key,
             };
             match key {
@@ -226,7 +225,10 @@ impl Task {
         }
         let (binding, held) = (self.binding(), keyring.all());
         let is_sealed = match &mut self.files {
-            Some(files) => files.store(&held, &snapshot.keys, binding).await,
+            Some(files) => {
+                let is_voter = snapshot.standby_holders.contains(&binding.node);
+                files.store(&held, &snapshot.keys, binding, is_voter).await
+            }
             None => false,
         };
         metrics::gauge!("chancery_shared_keys_sealed").set(f64::from(is_sealed));
@@ -323,7 +325,7 @@ impl Task {
             Action::Retire(key) => (Command::RetireIssuer(key), "a newer shared key signs"),
             Action::RetireLost(key) => {
                 warn!(issuer = %key, "no node has this shared signing key any more, so it will be \
-                    replaced; set `sealing_key` to keep keys across a restart of all nodes");
+                    replaced: a voter's sealing key has changed, or `sealing_key` is empty");
                 (Command::RetireIssuer(key), "no node has the key")
             }
         };

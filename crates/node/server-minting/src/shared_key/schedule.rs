@@ -67,9 +67,9 @@ struct Keys {
     /// How long the current shared key has been signing. `None` if no active shared key has started
     /// to sign.
     signing_for: Option<Duration>,
-    /// Whether the current key has used more than half of `MAX_SHARED_KEY_REVOKED_TOKENS`, the
-    /// limit on revoked tokens per key. If so, the key is replaced early.
-    is_filling: bool,
+    /// Whether the current key is replaced early. It is if it has used more than half of
+    /// `MAX_SHARED_KEY_REVOKED_TOKENS`, or if the disk of a removed node may have it.
+    ends_early: bool,
     /// An older shared key, or a node's persistent key, that is still active.
     replaced: Option<IssuerNumber>,
 }
@@ -92,8 +92,9 @@ impl Keys {
         Self {
             standbys: state.shared_keys().filter_map(|key| standby(key)).collect(),
             signing_for: signing.and_then(|key| Some(age(key.release()?.log_time_ms))),
-            is_filling: signing.is_some_and(|key| {
+            ends_early: signing.is_some_and(|key| {
                 state.revoked_tokens(key.number) > MAX_SHARED_KEY_REVOKED_TOKENS / 2
+                    || (state.permanent_nodes()).any(|node| node.removed_at > Some(key.opened_at))
             }),
             replaced: replaced.map(|key| key.number),
         }
@@ -118,7 +119,7 @@ impl KeySchedule {
             return Some(Action::Release(*oldest));
         }
         let release_is_near = (keys.signing_for)
-            .is_none_or(|time| time + self.lead >= self.period || keys.is_filling);
+            .is_none_or(|time| time + self.lead >= self.period || keys.ends_early);
         if release_is_near && keys.standbys.len() < MAX_STANDBYS {
             return Some(Action::Register);
         }
@@ -173,7 +174,7 @@ mod tests {
                     self.releases.push((self.minute, age));
                     self.keys.replaced = self.signing.replace(key);
                     self.keys.signing_for = Some(Duration::ZERO);
-                    self.keys.is_filling = false;
+                    self.keys.ends_early = false;
                 }
                 Action::Retire(_) | Action::RetireLost(_) => {
                     assert_eq!(self.keys.signing_for, Some(MINUTE));
@@ -221,7 +222,7 @@ mod tests {
     fn a_key_past_half_its_limit_of_revoked_tokens_is_replaced_within_three_hours() {
         let mut model = Model::default();
         model.run(60);
-        model.keys.is_filling = true;
+        model.keys.ends_early = true;
         model.run(4 * 60);
         assert_eq!(model.hours_of_releases(), [0, 4]);
     }

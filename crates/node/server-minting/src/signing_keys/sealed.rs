@@ -1,9 +1,9 @@
-//! An encrypted ES256 key, and its file. The key-encryption key is never stored with it.
+//! An ES256 key that is encrypted under a node's sealing key, and its file.
 
 use std::{
     fs,
     io::{self, Write as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
     time::Duration,
 };
 
@@ -14,7 +14,7 @@ use aws_lc_rs::{
 };
 use chancery_consensus::Consensus;
 use chancery_credential::{KeyId, Lineage, NodeNumber};
-use chancery_files::durable;
+use chancery_files::{FileError, durable};
 use thiserror::Error;
 use zeroize::Zeroizing;
 
@@ -24,12 +24,46 @@ const SALT: usize = 32;
 const KEY: usize = 32;
 const TAG: usize = 16;
 
-/// The directory for a node's encrypted signing keys, and an optional external key for them.
-#[derive(Clone)]
+/// A node's stored signing keys, and the secret that opens them.
 pub struct Sealing {
-    pub data_dir: PathBuf,
-    /// The node's `sealing_key`: a secret that is not on its disk.
-    pub outside_key: Option<Zeroizing<Vec<u8>>>,
+    pub(crate) files: Files,
+    pub(crate) secret: Zeroizing<Vec<u8>>,
+    /// The contents of the files when the node started.
+    pub(crate) found: Vec<Sealed>,
+    /// Whether the keys are stored only while the node is a voter.
+    pub(crate) only_while_voting: bool,
+}
+
+impl Sealing {
+    const DIRECTORY: &str = "shared-keys";
+
+    /// Whether the node's directory has any stored key.
+    ///
+    /// # Errors
+    /// A file cannot be read.
+    pub fn has_keys(data_dir: &Path) -> Result<bool, FileError> {
+        Ok(!Files::new(data_dir.join(Self::DIRECTORY))
+            .read()?
+            .is_empty())
+    }
+
+    /// Reads the key files in the node's directory.
+    ///
+    /// # Errors
+    /// A file cannot be read. One that is malformed is skipped, because nothing can restore it.
+    pub fn open(
+        data_dir: &Path,
+        secret: Zeroizing<Vec<u8>>,
+        only_while_voting: bool,
+    ) -> Result<Self, FileError> {
+        let files = Files::new(data_dir.join(Self::DIRECTORY));
+        Ok(Self {
+            found: files.read()?,
+            files,
+            secret,
+            only_while_voting,
+        })
+    }
 }
 
 /// Decryption failed: the file was encrypted with a different key, or for another node.
@@ -171,10 +205,22 @@ impl Files {
         self.0.join(format!("{key}.pem"))
     }
 
-    /// Reads the encrypted copies of the private key with the id `key`.
-    pub(crate) fn read(&self, key: KeyId) -> Vec<Sealed> {
-        let text = chancery_files::read_secret(&self.path(key));
-        text.map(|text| parse(&text)).unwrap_or_default()
+    /// Reads all encrypted keys.
+    fn read(&self) -> Result<Vec<Sealed>, FileError> {
+        let unreadable = |source| FileError::Read {
+            path: self.0.clone(),
+            source,
+        };
+        let entries = durable::if_present(fs::read_dir(&self.0)).map_err(unreadable)?;
+        let mut sealed = Vec::new();
+        for entry in entries.into_iter().flatten() {
+            match chancery_files::read_secret(&entry.map_err(unreadable)?.path()) {
+                Ok(text) => sealed.extend(parse(&text)),
+                Err(FileError::NotText { .. }) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(sealed)
     }
 
     /// Replaces the file of a key.
@@ -193,7 +239,7 @@ impl Files {
         let kept: Vec<_> = keys.iter().map(|key| self.path(*key)).collect();
         for entry in fs::read_dir(&self.0).into_iter().flatten().flatten() {
             if !kept.contains(&entry.path()) {
-                // Ignore failure: a leftover file is small, and nobody can decrypt it.
+                // Ignore failure: the key signs no more, and the next change tries again.
                 let _ = fs::remove_file(entry.path());
             }
         }
@@ -252,7 +298,7 @@ mod tests {
             let key = chancery_credential::P256SigningKey::from_seed(&[seed; 32]).unwrap();
             key.public().key_id()
         });
-        assert_eq!(files.read(first), []);
+        assert_eq!(files.read().unwrap(), []);
         let sealed = sealed();
         assert!(!sealed.encrypted.windows(4).any(|bytes| bytes == [7; 4]));
         files.write(first, std::slice::from_ref(&sealed)).unwrap();
@@ -260,12 +306,14 @@ mod tests {
             .write(first, &[sealed.clone(), sealed.clone()])
             .unwrap();
         files.write(second, std::slice::from_ref(&sealed)).unwrap();
-        assert_eq!(files.read(first), [sealed.clone(), sealed.clone()]);
+        assert_eq!(files.read().unwrap().len(), 3);
         files.keep_only(&[second]);
-        assert_eq!(files.read(first), [], "it signs no more");
-        assert_eq!(files.read(second), [sealed]);
+        assert_eq!(files.read().unwrap(), [sealed]);
 
         fs::write(files.path(second), "nonsense").unwrap();
-        assert_eq!(files.read(second), []);
+        assert_eq!(files.read().unwrap(), []);
+        let readable_by_others = std::os::unix::fs::PermissionsExt::from_mode(0o644);
+        fs::set_permissions(files.path(second), readable_by_others).unwrap();
+        assert!(matches!(files.read(), Err(FileError::Exposed { .. })));
     }
 }

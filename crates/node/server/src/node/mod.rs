@@ -12,6 +12,7 @@ pub(crate) mod peer_names;
 mod pool;
 mod raft_priority;
 mod running;
+mod sealing;
 pub(crate) mod serve_error;
 mod services_ahead;
 pub(crate) mod start;
@@ -231,7 +232,7 @@ mod tests {
             kubernetes_server: "https://kubernetes.invalid".to_owned(),
             assertions_for_endpoints: true,
             kubernetes_token: "/nonexistent".into(),
-            sealing_key: "".into(),
+            sealing_key: None,
             records: RecordLimits::default(),
             calls: CallLimits::default(),
             traces: TraceSettings::default(),

@@ -32,7 +32,7 @@ use chancery_server_minting::{
     checkpoint_key::CheckpointKey,
     log_heads::{LogHeads, Urgency},
     shared_key::{KeySchedule, SharedKeyManager},
-    signing_keys::{IssuerCommands, IssuerManager, Sealing, SeedSource, Signer},
+    signing_keys::{IssuerCommands, IssuerManager, SeedSource, Signer},
     tokens::{Minter, SingleUse, throttle::Throttles},
 };
 use chancery_server_replica::{Replica, instance_renewal, maintenance, removals};
@@ -343,16 +343,13 @@ impl Running {
                 process: startup.process,
             })
         };
-        let sealing = Sealing {
-            data_dir: config.data_dir.clone(),
-            outside_key: config.sealing_key()?,
-        };
+        let sealing = super::sealing::open(config)?;
         let shared = SharedKeyManager {
             commands: commands()?,
             signer: signer.clone(),
             keyring: startup.followers.keyring.clone(),
             draw_seed: draw_seed.clone(),
-            sealing: Some(sealing),
+            sealing,
             schedule: KeySchedule::default(),
         };
         let shared = self.guarded(shared.run(self.stop_issuer.clone()));

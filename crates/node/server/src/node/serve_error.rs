@@ -56,6 +56,16 @@ pub enum ServeError {
     /// The checkpoint key file does not contain a valid key.
     #[error(transparent)]
     CheckpointKey(CheckpointKeyError),
+    /// A file with a shared signing key exists, but cannot be read.
+    #[error("a stored signing key cannot be read, and the node does not start without it: {0}")]
+    SharedKeys(#[from] FileError),
+    /// The node's directory has stored signing keys, but no secret that opens them.
+    #[error(
+        "`{}` has stored signing keys, but no sealing key was given: start the node with its systemd \
+         unit, or set `sealing_key`; if that secret is lost, delete `shared-keys` there",
+        .0.display()
+    )]
+    SealingKeyMissing(std::path::PathBuf),
     /// The issuance log could not be started.
     #[error(transparent)]
     Records(#[from] RecordsError),
@@ -100,6 +110,8 @@ impl ServeError {
             | Self::Admission(_)
             | Self::Tls(_)
             | Self::CheckpointKey(_)
+            | Self::SharedKeys(_)
+            | Self::SealingKeyMissing(_)
             | Self::Reflection(_)
             | Self::Removed(_) => true,
             Self::Identity(error) => !matches!(error, tls::IdentityError::Unreadable { .. }),

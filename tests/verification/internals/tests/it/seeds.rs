@@ -23,6 +23,11 @@ pub struct Seeds {
 impl Seeds {
     /// Starts `node` as `serve-given-seeds` with these arguments.
     pub fn start(node: &mut Node, arguments: &[&str]) -> Self {
+        // Without the keys of its earlier run, the node makes all of its keys from the seeds.
+        let stored_keys = node.directory().join("shared-keys");
+        if stored_keys.exists() {
+            std::fs::remove_dir_all(stored_keys).unwrap();
+        }
         let entropy = node.directory().display().to_string();
         let all: Vec<[u8; 32]> = (0..SEEDS)
             .map(|number| Sha256::digest(format!("{entropy} {number}")).into())
