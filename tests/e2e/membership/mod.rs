@@ -12,6 +12,7 @@ mod join_tokens;
 mod large_clusters;
 mod pools;
 mod read_replicas;
+mod reverts;
 mod roles;
 mod status_lists;
 mod transcript;

@@ -52,6 +52,13 @@ suite-sim-soak() {
     simulate soak --hours "${HOURS:-1}" "$@"
 }
 
+## Revert the voters' disks in one cluster after another, without optimization or openraft's assertions: SEEDS=500
+suite-sim-reverts() {
+    need setup-simulator
+    seq "${SEEDS:-500}" | xargs -P "$(nproc)" -I SEED sh -c \
+        '"$0" scenario reverts:: --seed SEED || { echo "seed SEED failed"; exit 255; }' "$TARGET/debug/chancery-simulation"
+}
+
 ## Inject each deliberate bug, and search for a simulation seed that exposes it: ARGS=names
 suite-sim-hunt() {
     simulate hunt "$@"

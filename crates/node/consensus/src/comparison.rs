@@ -1,45 +1,78 @@
-//! Detects nodes whose state has diverged. Every node records the digest of its state at the same
-//! revisions. The leader asks for one of these digests when it answers read lease requests. The
-//! digest that most voters report becomes an entry of the log, which stops every node that had a
-//! different state at that revision.
+//! Detects nodes whose state has diverged. Every node records the digests of its recent states.
+//!
+//! A node whose digest differs from the leader's gets no read lease, and its reports do not count:
+//! see `enforcement::history`. That does not say which of the two is wrong. So the leader also asks
+//! all nodes for their digest at one revision. The digest that most voters report becomes an entry
+//! of the log, which stops every node that had a different state at that revision.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use chancery_credential::{NodeNumber, Revision};
 use parking_lot::Mutex;
 
-/// A digest is recorded at each revision that is a multiple of this.
+/// The number of revisions for which every digest is kept (1 MiB): four seconds at the highest write
+/// rate, which is longer than a lease request can take.
+const RECENT_KEPT: usize = 32_768;
+/// A digest is kept for longer if its revision is a multiple of this.
 const DIGEST_EVERY: u64 = 32;
-/// The number of digests kept (640 KiB). They cover the last half a million entries, or two minutes
+/// The number of such digests (640 KiB). They cover the last half a million entries, or two minutes
 /// at 4,000 entries a second. A comparison takes only a few lease renewals and one commit.
 const DIGESTS_KEPT: usize = 16_384;
 
-/// The digests of this node's state at the revisions at which every node records one.
+/// The digests of this node's earlier states.
 #[derive(Default)]
-pub(crate) struct StateDigests(Mutex<VecDeque<(Revision, [u8; 32])>>);
+pub(crate) struct StateDigests(Mutex<Digests>);
+
+#[derive(Default)]
+struct Digests {
+    /// The digests of consecutive revisions, which end with `newest`.
+    recent: VecDeque<[u8; 32]>,
+    newest: Revision,
+    periodic: VecDeque<(Revision, [u8; 32])>,
+}
 
 impl StateDigests {
-    /// Records the digest, if `revision` is one at which digests are recorded.
-    pub(crate) fn pass(&self, revision: Revision, digest: impl FnOnce() -> [u8; 32]) {
-        if !revision.0.is_multiple_of(DIGEST_EVERY) {
-            return;
+    /// Records the digest of the state at `revision`.
+    pub(crate) fn record(&self, revision: Revision, digest: [u8; 32]) {
+        let mut digests = self.0.lock();
+        if digests.newest.0.checked_add(1) != Some(revision.0) {
+            digests.recent.clear();
         }
-        let mut marks = self.0.lock();
-        marks.push_back((revision, digest()));
-        while marks.len() > DIGESTS_KEPT {
-            marks.pop_front();
+        if digests.recent.len() == RECENT_KEPT {
+            digests.recent.pop_front();
+        }
+        digests.recent.push_back(digest);
+        digests.newest = revision;
+        if revision.0.is_multiple_of(DIGEST_EVERY) {
+            if digests.periodic.len() == DIGESTS_KEPT {
+                digests.periodic.pop_front();
+            }
+            digests.periodic.push_back((revision, digest));
         }
     }
 
+    /// The newest revision whose digest is kept for long enough to be compared among all nodes.
     pub(crate) fn newest(&self) -> Option<Revision> {
-        self.0.lock().back().map(|(revision, _)| *revision)
+        self.0.lock().periodic.back().map(|(revision, _)| *revision)
     }
 
     /// The digest at `revision`. `None` if that was before this process started, or too long ago.
     pub(crate) fn at(&self, revision: Revision) -> Option<[u8; 32]> {
-        let marks = self.0.lock();
-        let index = marks.binary_search_by_key(&revision, |(at, _)| *at).ok()?;
-        marks.get(index).map(|(_, digest)| *digest)
+        let digests = self.0.lock();
+        let age = usize::try_from(digests.newest.0.checked_sub(revision.0)?).ok()?;
+        if let Some(digest) = digests.recent.iter().nth_back(age) {
+            return Some(*digest);
+        }
+        let periodic = &digests.periodic;
+        let index = periodic
+            .binary_search_by_key(&revision, |(at, _)| *at)
+            .ok()?;
+        periodic.get(index).map(|(_, digest)| *digest)
+    }
+
+    /// The first eight bytes of the digest at `revision`.
+    pub(crate) fn fingerprint_at(&self, revision: Revision) -> Option<u64> {
+        Some(u64::from_be_bytes(*self.at(revision)?.first_chunk()?))
     }
 }
 
@@ -138,13 +171,16 @@ mod tests {
     fn digests_are_recorded_at_fixed_intervals_and_old_ones_are_dropped() {
         let marks = StateDigests::default();
         for revision in 1..=1_000_000 {
-            marks.pass(Revision(revision), || [(revision / DIGEST_EVERY) as u8; 32]);
+            marks.record(Revision(revision), [(revision / DIGEST_EVERY) as u8; 32]);
         }
         assert_eq!(marks.newest(), Some(Revision(1_000_000)));
         assert_eq!(marks.at(Revision(999_968)), Some([17; 32]));
-        assert_eq!(marks.at(Revision(999_967)), None, "no mark");
+        assert_eq!(marks.at(Revision(999_967)), Some([16; 32]), "recent");
+        assert_eq!(marks.at(Revision(900_000)), Some([221; 32]));
+        assert_eq!(marks.at(Revision(900_001)), None, "no longer recent");
+        assert_eq!(marks.at(Revision(1_000_001)), None, "not applied yet");
         assert_eq!(marks.at(Revision(2_048)), None, "long ago");
-        assert_eq!(marks.0.lock().len(), DIGESTS_KEPT);
+        assert_eq!(marks.0.lock().periodic.len(), DIGESTS_KEPT);
     }
 
     /// At 8,000 entries a second, a digest can still be looked up a minute after it was recorded.
@@ -154,7 +190,7 @@ mod tests {
         let marks = StateDigests::default();
         let first = Revision(DIGEST_EVERY);
         for revision in 1..=ENTRIES_A_MINUTE {
-            marks.pass(Revision(revision), || [1; 32]);
+            marks.record(Revision(revision), [1; 32]);
         }
         assert_eq!(marks.at(first), Some([1; 32]));
     }

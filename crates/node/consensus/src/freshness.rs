@@ -7,12 +7,13 @@
 //! ```
 //!
 //! A lease's age is measured from its request, never from the response. Requests may overlap, and
-//! each has its own time limit. A heartbeat by itself proves nothing.
+//! each has its own time limit. A heartbeat by itself proves nothing. Nor does the read index, unless
+//! the node is on the leader's history, so the answer also has a digest of the leader's state.
 
 mod ticks;
 
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     future::Future,
     sync::{
         Arc,
@@ -30,23 +31,20 @@ use tokio::sync::{Notify, watch};
 
 use crate::{
     clock::Clocks,
-    codec::{
-        peer as peer_codec,
-        raft::{read_log_id, required},
-    },
+    codec::{peer as peer_codec, raft::read_log_id},
     comparison::Comparison,
     disk_room::DiskMonitor,
-    enforcement::{Enforcer, Process},
+    enforcement::{Enforcer, History, Process, ReceivedReport},
     leadership::Leadership,
     peers::{
         book::PeerBook,
         dialer::{Dialer, Lane},
     },
     published::Published,
-    raft::{LogId, Raft},
+    raft::{LogId, Metrics, Raft},
     renewal_pause::LEASE_TIMEOUT,
     skew::{MAX_SKEW_MS, OwnClock, Skew},
-    status::{leader_of, voters_of},
+    status::{last_heard_from, leader_of, voters_of},
     versions::Versions,
 };
 
@@ -63,6 +61,9 @@ const LOG_AFTER: Duration = Duration::from_secs(5);
 /// The leader's answer to a request for a lease.
 pub(crate) struct ReadIndex {
     pub(crate) read_index: LogId,
+    /// The leader's state digest at the read index, or at its last applied revision if that is
+    /// earlier. Absent if the leader runs the previous release.
+    pub(crate) state: Option<(Revision, [u8; 32])>,
     pub(crate) freshness_ms: u64,
     /// The revision whose state digest the leader asks for.
     pub(crate) compare_at: Option<Revision>,
@@ -77,6 +78,12 @@ pub(crate) enum LeaseRefusal {
     /// The node is ineligible, for example because its clock is skewed or it is being removed.
     #[error("this node was refused a read lease: {0}")]
     NotThisNode(String),
+    /// The node's state is not one that the leader has had.
+    #[error(
+        "this node's state is from another history than the leader's, as happens when the voters' \
+         disks are reverted to a snapshot: run `chancery doctor`"
+    )]
+    OtherHistory,
 }
 
 /// The node obtained no new read lease before the timeout.
@@ -141,8 +148,7 @@ impl ReadLeases {
         loop {
             tokio::time::sleep(CHECK_EVERY).await;
             let now = self.clocks.boot();
-            let freshness = self.published.view.freshness();
-            if freshness.is_some_and(|freshness| freshness.age(now).is_ok()) {
+            if self.is_fresh(now) {
                 fresh_at = now;
                 if std::mem::take(&mut is_logged) {
                     tracing::info!("this node has a read lease again, and is serving requests");
@@ -163,6 +169,11 @@ impl ReadLeases {
                  connect to `{address}`, and that it can connect to them"
             );
         }
+    }
+
+    fn is_fresh(&self, now: BootTime) -> bool {
+        let freshness = self.published.view.freshness();
+        freshness.is_some_and(|freshness| freshness.age(now).is_ok())
     }
 
     /// Obtains the leases that callers request, one at a time. Callers that arrive during one
@@ -195,7 +206,10 @@ impl ReadLeases {
                 tracing::warn!(%reason, "the leader refuses this node a read lease");
             }
             Some(reason) => tracing::debug!(%reason, "the read lease was not renewed"),
-            None => return true,
+            None => {
+                *self.diverged_since.lock() = None;
+                return true;
+            }
         }
         false
     }
@@ -237,6 +251,14 @@ impl ReadLeases {
                 ));
             }
             *self.compare_at.lock() = answer.compare_at;
+            if let Some((at, digest)) = answer.state {
+                let own = self.published.marks.at(at).ok_or_else(|| {
+                    not_now("this node cannot compare its state with the leader's yet")
+                })?;
+                if own != digest {
+                    return Err(LeaseRefusal::OtherHistory);
+                }
+            }
             Ok(answer.freshness_ms)
         };
         let freshness_ms = tokio::time::timeout(LEASE_TIMEOUT, lease)
@@ -285,7 +307,7 @@ impl ReadLeases {
         let request = pb::ProveFreshRequest {
             refused: verifiers.refused_positions(known.load(Ordering::Relaxed)),
             from: self.own.0,
-            report: Some(self.enforcement.own_report().wire()),
+            report: Some(self.enforcement.encode(self.enforcement.own_report())),
             wall_ms: self.clocks.wall_ms(),
             state_digest: self.requested_digest(),
             disk_full: self.room.is_full(),
@@ -304,13 +326,19 @@ impl ReadLeases {
         let digest = self.adopt_refused(response.refused.as_ref());
         known.store(digest, Ordering::Relaxed);
         (self.versions).record_report(leader, response.knows_version, self.clocks.boot());
-        let read_index = required(response.read_index, "prove_fresh.read_index")
-            .and_then(read_log_id)
-            .map_err(|error| not_now(error.to_string()))?;
+        let compare_at = response.compare_at.map(Revision);
+        let Some(read_index) = response.read_index else {
+            *self.compare_at.lock() = compare_at;
+            return Err(LeaseRefusal::OtherHistory);
+        };
+        let state = response.state.as_ref().map(peer_codec::read_state_digest);
         Ok(ReadIndex {
-            read_index,
+            read_index: read_log_id(read_index).map_err(|error| not_now(error.to_string()))?,
+            state: state
+                .transpose()
+                .map_err(|error| not_now(error.to_string()))?,
             freshness_ms: response.freshness_ms,
-            compare_at: response.compare_at.map(Revision),
+            compare_at,
         })
     }
 
@@ -357,7 +385,7 @@ impl ReadLeases {
     /// and returns a read index once a quorum confirms that this node leads.
     ///
     /// This always uses ReadIndex, because a Raft leader lease would rely on clocks that agree.
-    pub(crate) async fn answer(
+    async fn answer(
         &self,
         from: NodeNumber,
         process: Process,
@@ -381,8 +409,12 @@ impl ReadLeases {
                 .await
         };
         let read_index = taken.map_err(|why| not_now(why.to_string()))?;
+        let at = self.published.revision().min(Revision(read_index.index));
+        let digest = (self.published.marks.at(at))
+            .ok_or_else(|| not_now("the leader's state has moved far past the read index"))?;
         Ok(ReadIndex {
             read_index,
+            state: Some((at, digest)),
             freshness_ms,
             compare_at: self.comparison.asked(),
         })

@@ -153,6 +153,7 @@ impl Published {
     ) -> Result<(), chancery_revocation::InstallError> {
         let revision = Revision(position.last.map_or(0, |id| id.index));
         let snapshot = state.view();
+        self.marks.record(revision, state.digest());
         *self.state.write() = state;
         *self.position.write() = position;
         let consumers = || {

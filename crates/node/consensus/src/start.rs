@@ -201,6 +201,7 @@ impl Assembly {
             verifiers: self.options.verifiers.clone(),
             awaited: self.networks.awaited.clone(),
             ledger: Mutex::default(),
+            ahead: Mutex::default(),
             reported: watch::Sender::default(),
         })
     }

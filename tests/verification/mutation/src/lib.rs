@@ -67,6 +67,8 @@ mutations! {
     QuorumBorrowed = "quorum-borrowed",
     /// a read lease is used before the node has applied the read index
     NotApplied = "not-applied",
+    /// a read lease and a progress report count even if the node is on another history
+    HistoryUnchecked = "history-unchecked",
     /// a node serves before its first read lease, and after the last one expired
     ServeStale = "serve-stale",
     /// a signing key's number is reused
@@ -160,6 +162,7 @@ impl Mutation {
                 | Self::LearnerRefused
                 | Self::LeaseReused
                 | Self::TickKept
+                | Self::HistoryUnchecked
                 | Self::SuccessorUnprobed
                 | Self::BulkTimeout
                 | Self::ConnectTimeout

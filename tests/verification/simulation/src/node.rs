@@ -118,6 +118,7 @@ pub async fn run(setup: Setup) {
         scheduler: FairScheduler::new(2),
         recent: followers.recent,
         subscriptions: followers.subscriptions,
+        pace: Default::default(),
     };
     let listener = setup.network.listen(number, Port::Api);
     tokio::spawn(watching::serve(feed, listener));

@@ -41,6 +41,7 @@ pub async fn create(client: &mut Client) {
             chain: String::new(),
             root: key,
             is_exposed: false,
+            first_node: 0,
         })),
     };
     (client.retry_until_applied(Command::PutPool(Box::new(change)))).await;

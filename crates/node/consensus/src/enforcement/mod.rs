@@ -11,10 +11,12 @@
 //!   revision each node has applied; pure;
 //! - `state`: the enforcement state of a change;
 //! - `report`: a node reports its applied revision, immediately if a caller waits;
+//! - `history`: a report counts only if its sender is on the leader's history;
 //! - `client`: the same answer from any node.
 
 mod applied_times;
 mod client;
+mod history;
 mod leases;
 mod ledger;
 mod process;
@@ -23,6 +25,7 @@ mod state;
 mod verifiers;
 
 use std::{
+    collections::BTreeMap,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -37,6 +40,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 pub(crate) use client::EnforcementClient;
+pub(crate) use history::{History, ReceivedReport};
 use leases::PendingLease;
 pub(crate) use ledger::{LeaseDenied, Report};
 use ledger::{LeaseLedger, LedgerStart, Outstanding, VerifierExpiry};
@@ -86,6 +90,9 @@ pub(crate) struct Enforcer {
     pub(crate) verifiers: Arc<dyn Verifiers>,
     pub(crate) awaited: Arc<EnforcementWaits>,
     pub(crate) ledger: Mutex<LeaseLedger>,
+    /// The nodes that have applied more than this node's log contained, each with the incarnation of
+    /// its data directory.
+    pub(crate) ahead: Mutex<BTreeMap<NodeNumber, u64>>,
     /// Notified when a node has reported anything new.
     pub(crate) reported: watch::Sender<()>,
 }
@@ -161,6 +168,7 @@ impl Enforcer {
     /// Forgets nodes whose records were erased, once the last answers that they gave to verifiers have
     /// expired.
     pub(crate) fn retain(&self, is_on_record: impl Fn(&NodeNumber) -> bool) {
+        self.ahead.lock().retain(|node, _| is_on_record(node));
         if let Some(settings) = self.published.directory.settings() {
             let outlive = outlive(&settings).verifiers;
             self.ledger

@@ -139,7 +139,7 @@ impl Reporter {
             .map_err(|_| ())?;
         let request = pb::ReportAppliedRequest {
             from: self.own.0,
-            report: Some(report.wire()),
+            report: Some(self.enforcement.encode(report)),
             ended_in,
         };
         let sending = tokio::time::timeout(REPORT_LIMIT, client.report_applied(request));
@@ -161,6 +161,7 @@ impl Report {
             applied: self.applied.0,
             verifiers: self.verifiers.map(|known| known.0),
             gateways: self.gateways.map(|known| known.0),
+            fingerprint: None,
         }
     }
 

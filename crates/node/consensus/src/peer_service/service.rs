@@ -23,7 +23,7 @@ use super::{listener::ProvedKey, proposals};
 use crate::{
     codec::{self, peer as peer_codec, raft as raft_codec},
     election_backoff::ElectionBackoff,
-    enforcement::{Enforcement, Enforcer, Report, Reporter, Wait},
+    enforcement::{Enforcement, Enforcer, ReceivedReport, Report, Reporter, Wait},
     freshness::{LeaseRefusal, ReadLeases},
     membership::{ChangeError, ChangeRequest, Members, answered},
     messaging::{PeerContext, PeerHandlers, PeerMessage},
@@ -350,8 +350,8 @@ impl PeerService for Peers {
             let (at, digest) = peer_codec::read_state_digest(reported).map_err(invalid)?;
             self.read_leases.comparison.record_report(from, at, digest);
         }
-        let report = read_report(request.get_ref().report)?;
-        self.enforcement.record_report(from, report);
+        let received = read_report(from, request.get_ref().report)?;
+        self.enforcement.receive(received);
         self.proposer
             .room
             .record_report(from, request.get_ref().disk_full);
@@ -377,10 +377,18 @@ impl PeerService for Peers {
         match answer.await {
             Ok(answer) => Ok(Response::new(pb::ProveFreshResponse {
                 read_index: Some(raft_codec::log_id(&answer.read_index)),
+                state: (answer.state).map(|(at, digest)| peer_codec::state_digest(at, &digest)),
                 freshness_ms: answer.freshness_ms,
                 compare_at: answer.compare_at.map(|at| at.0),
                 knows_version: CLUSTER_VERSION,
                 refused: self.enforcement.verifiers.refused_positions(known),
+            })),
+            // Not an error status, so that the node still takes part in the comparison that shows
+            // which state most voters have.
+            Err(LeaseRefusal::OtherHistory) => Ok(Response::new(pb::ProveFreshResponse {
+                compare_at: self.read_leases.comparison.asked().map(|at| at.0),
+                knows_version: CLUSTER_VERSION,
+                ..pb::ProveFreshResponse::default()
             })),
             Err(refused @ LeaseRefusal::NotNow(_)) => Err(Status::unavailable(refused.to_string())),
             Err(refused @ LeaseRefusal::NotThisNode(_)) => {
@@ -415,13 +423,14 @@ impl PeerService for Peers {
         self.check_recorded_key(from, &proved_key(&request)?)
             .map_err(Status::permission_denied)?;
         let request = request.get_ref();
-        let report = read_report(request.report)?;
+        let received = read_report(from, request.report)?;
         if request.ended_in.is_some() {
             self.proposer.versions.forget(from);
         }
         match request.ended_in {
-            None => self.enforcement.record_report(from, report),
-            Some(term) if self.enforcement.end(from, report, term) => {}
+            None => self.enforcement.receive(received),
+            Some(term)
+                if (self.enforcement).end(from, self.enforcement.trusted_part(received), term) => {}
             Some(term) => {
                 return Err(Status::unavailable(format!(
                     "this node is not, or not yet, the leader of Raft term {term}"
@@ -656,10 +665,15 @@ impl Drop for ChangeSlot {
     }
 }
 
-fn read_report(report: Option<pb::Report>) -> Result<Report, Status> {
-    report
-        .and_then(Report::read)
-        .ok_or_else(|| Status::invalid_argument("the progress report does not identify a process"))
+fn read_report(from: NodeNumber, wire: Option<pb::Report>) -> Result<ReceivedReport, Status> {
+    let report = wire.and_then(Report::read).ok_or_else(|| {
+        Status::invalid_argument("the progress report does not identify a process")
+    })?;
+    Ok(ReceivedReport {
+        from,
+        report,
+        fingerprint: wire.and_then(|wire| wire.fingerprint),
+    })
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ impl StateMachine {
                         reply
                     }
                 };
-                self.published.marks.pass(revision, || state.digest());
+                self.published.marks.record(revision, state.digest());
                 position.pass(entry.log_id);
                 answers.extend(responder.map(|responder| (responder, reply)));
             }

@@ -148,3 +148,35 @@ async fn a_rejected_state_comparison_stops_no_node() {
     }
     cluster.end().await;
 }
+
+/// No entry follows the divergence, so no periodic comparison can find it.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_another_state_gets_no_lease_and_its_reports_do_not_count() {
+    let cluster = Cluster::of_three().await;
+    let leader = cluster.leader().await;
+    let broken = [1, 2, 3].into_iter().find(|number| *number != leader);
+    let node = &cluster.nodes[&broken.unwrap()];
+    break_state(&cluster, broken.unwrap());
+    let revision = cluster.add_owner(leader, "after").await;
+    let is_refused = async || node.status().diverged_for.is_some();
+    eventually("the node learns that it has diverged", is_refused).await;
+    assert!(node.status().applied >= revision);
+    let enforcer = &node.inner.read_leases.enforcement;
+    let report = enforcer.own_report();
+    let received = crate::enforcement::ReceivedReport {
+        from: node.node(),
+        report,
+        fingerprint: enforcer.encode(report).fingerprint,
+    };
+    let at_leader = &cluster.nodes[&leader].inner.read_leases.enforcement;
+    assert_eq!(at_leader.trusted_part(received).applied, Revision(0));
+    let within = std::time::Duration::from_millis(500);
+    assert!(
+        node.inner
+            .read_leases
+            .renew_lease_now(within)
+            .await
+            .is_err()
+    );
+    cluster.end().await;
+}

@@ -58,6 +58,7 @@ fn report() -> pb::Report {
         applied: 0,
         verifiers: None,
         gateways: None,
+        fingerprint: None,
     }
 }
 

@@ -180,6 +180,12 @@ async fn run(
             info!("stopping, because the cluster is removing this replica");
             None
         }
+        () = pool::diverged(&consensus), if config.is_pooled => {
+            // It has no read lease, so it has nothing to drain, and cannot ask to be removed.
+            running.drain(false).await?;
+            consensus.shutdown().await;
+            return Err(ServeError::Diverged);
+        }
         removed = consensus.removed() => {
             error!(%removed, "the node is stopping permanently: it was removed from the cluster");
             Some(removed)

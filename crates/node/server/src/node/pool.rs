@@ -12,13 +12,17 @@ use tokio::time::sleep;
 use tracing::warn;
 
 const POLL: Duration = Duration::from_millis(100);
-const CERTIFICATE_POLL: Duration = Duration::from_secs(1);
+const SLOW_POLL: Duration = Duration::from_secs(1);
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The timeouts of a replica that is shutting down: `LEADER_TIMEOUT` for a leader to accept its
 /// request to leave, and `HANDOVER_TIMEOUT` for the voters to copy its logs.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(20);
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// How long a replica waits before it gives up a state that differs from the leader's. If the leader
+/// is the faulty one, the other voters stop it within this time.
+const DIVERGED_TIMEOUT: Duration = Duration::from_secs(5);
 
 fn own_record(consensus: &Consensus) -> Option<Arc<NodeRecord>> {
     consensus.read_state(|state| state.node(consensus.node()).cloned())
@@ -28,6 +32,13 @@ fn own_record(consensus: &Consensus) -> Option<Arc<NodeRecord>> {
 pub(super) async fn retired(consensus: &Consensus) {
     while own_record(consensus).is_none_or(|record| !record.retiring) {
         sleep(POLL).await;
+    }
+}
+
+/// Resolves when this node has been on another history than the leader for [`DIVERGED_TIMEOUT`].
+pub(super) async fn diverged(consensus: &Consensus) {
+    while consensus.status().diverged_for < Some(DIVERGED_TIMEOUT) {
+        sleep(SLOW_POLL).await;
     }
 }
 
@@ -48,7 +59,7 @@ pub(super) async fn follow_certificate(consensus: Consensus, directory: PathBuf)
     };
     let mut installed = None;
     loop {
-        sleep(CERTIFICATE_POLL).await;
+        sleep(SLOW_POLL).await;
         let Some(chain) = consensus
             .read_state(current)
             .filter(|it| Some(it) != installed.as_ref())

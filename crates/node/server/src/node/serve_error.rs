@@ -78,6 +78,9 @@ pub enum ServeError {
     /// The cluster removed this node for good.
     #[error(transparent)]
     Removed(chancery_consensus::Removed),
+    /// A pool replica is on another history than the leader, and must join anew.
+    #[error("the replica's state is from another history than the cluster's")]
+    Diverged,
     /// A pool replica stopped before the voters had its logs.
     #[error("the replica could not hand over its logs: {0}")]
     NotHandedOver(String),
@@ -113,6 +116,7 @@ impl ServeError {
             | Self::SharedKeys(_)
             | Self::SealingKeyMissing(_)
             | Self::Reflection(_)
+            | Self::Diverged
             | Self::Removed(_) => true,
             Self::Identity(error) => !matches!(error, tls::IdentityError::Unreadable { .. }),
             Self::Bootstrap(_)

@@ -77,6 +77,60 @@ pub fn crash(root: &Path, crash: Crash) {
     with(|disks| disks.crash(root, crash));
 }
 
+/// What was on a machine's disk at one moment.
+pub struct Image {
+    root: PathBuf,
+    directories: Vec<PathBuf>,
+    files: Vec<(PathBuf, FileContent)>,
+    databases: Vec<(PathBuf, Content)>,
+}
+
+/// Copies the disk at `root`, as a snapshot of a running machine would.
+pub fn image(root: &Path) -> Image {
+    with(|disks| {
+        let (random, is_here) = (&mut disks.random, |path: &PathBuf| path.starts_with(root));
+        let files = disks.files.iter().filter(|(path, _)| is_here(path));
+        let databases = disks.databases.iter().filter(|(path, _)| is_here(path));
+        Image {
+            root: root.to_owned(),
+            directories: disks
+                .directories
+                .iter()
+                .filter(|it| is_here(it))
+                .cloned()
+                .collect(),
+            files: files
+                .map(|(path, it)| (path.clone(), it.lock().after(Crash::Process, random)))
+                .collect(),
+            databases: databases
+                .filter_map(|(path, it)| {
+                    Some((path.clone(), it.lock().after(Crash::Process, random)?))
+                })
+                .collect(),
+        }
+    })
+}
+
+/// Returns the disk of a machine that is down to an earlier image.
+pub fn revert(image: Image) {
+    with(|disks| {
+        disks
+            .directories
+            .retain(|path| !path.starts_with(&image.root));
+        disks.files.retain(|path, _| !path.starts_with(&image.root));
+        disks
+            .databases
+            .retain(|path, _| !path.starts_with(&image.root));
+        disks.directories.extend(image.directories);
+        for (path, file) in image.files {
+            disks.files.insert(path, Arc::new(Mutex::new(file)));
+        }
+        for (path, database) in image.databases {
+            disks.databases.insert(path, Arc::new(Mutex::new(database)));
+        }
+    });
+}
+
 /// Records that the content of the database at `path` has been acknowledged as durable.
 pub(crate) fn promise(path: &Path) {
     let database = with(|disks| disks.databases.get(path).cloned());

@@ -5,6 +5,7 @@
 mod command;
 mod leases;
 mod operator;
+mod reverts;
 mod slow_disks;
 mod slow_links;
 mod stalled_leaders;
@@ -71,6 +72,8 @@ scenarios! {
         voters: 3, detects: UnfitLeads;
     unfit_leaders::the_leader_stays_if_no_voter_is_reachable,
         voters: 3, detects: SuccessorUnprobed;
+    unfit_leaders::the_leader_hands_over_once_to_a_voter_that_reaches_the_learner,
+        voters: 3, detects: UnfitLeads;
     unfit_leaders::a_quarantined_leader_hands_over_until_no_other_voter_is_fit,
         voters: 3, detects: UnfitLeads;
     slow_links::a_voter_catches_up_over_a_slow_link,
@@ -79,6 +82,8 @@ scenarios! {
         voters: 3, detects: BulkTimeout;
     slow_links::a_distant_voter_rejoins_after_a_restart,
         voters: 3, detects: ConnectTimeout;
+    reverts::no_node_serves_without_a_suspension_after_a_revert,
+        voters: 3, detects: HistoryUnchecked;
     leases::voters_and_learners_obtain_read_leases,
         voters: 1, detects: LearnerRefused;
     leases::a_node_that_is_cut_off_goes_stale_and_is_fresh_again_when_healed,

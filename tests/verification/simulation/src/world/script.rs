@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use chancery_consensus::{Consensus, Status};
 use chancery_credential::TokenId;
-use chancery_storage::simulated::{self, Crash};
+use chancery_storage::simulated::{self, Crash, Image};
 use futures::FutureExt as _;
 use tokio::task::JoinHandle;
 
@@ -26,13 +26,19 @@ const FOREVER_US: u64 = 3_600_000_000;
 /// operators. Its nodes mint and check tokens continuously.
 pub struct Script {
     world: World,
+    /// Whether a disk was reverted. The general invariants assume one history, so they no longer
+    /// apply, and only the scenario's own checks do.
+    has_reverted: bool,
 }
 
 impl Script {
     pub fn new(plan: Plan, shown: bool) -> Self {
         let mut world = World::new(plan, shown);
         world.begin(|_, _| {});
-        Self { world }
+        Self {
+            world,
+            has_reverted: false,
+        }
     }
 
     /// Creates the cluster at the newest cluster version, removes the drift from every machine's
@@ -52,6 +58,9 @@ impl Script {
 
     /// Ends the run, and returns the invariants that were violated.
     pub fn violations(mut self) -> Vec<String> {
+        if self.has_reverted {
+            return Vec::new();
+        }
         self.world.observe();
         self.world.check_final_states();
         self.world.report().violations
@@ -247,6 +256,23 @@ impl Script {
     /// Kills the process of `node`, and does not start it again.
     pub fn kill(&mut self, node: u64) {
         self.world.crash(node, Crash::Process, FOREVER_US);
+    }
+
+    /// Takes a snapshot of the disk of `node`.
+    pub fn image(&self, node: u64) -> Image {
+        simulated::image(&self.world.machines[&node].root)
+    }
+
+    /// Kills the process of `node`, and returns its disk to `image`.
+    pub fn revert(&mut self, node: u64, image: Image) {
+        self.has_reverted = true;
+        self.kill(node);
+        simulated::revert(image);
+    }
+
+    /// A random number that depends on the seed.
+    pub fn draw(&mut self, range: std::ops::Range<u64>) -> u64 {
+        self.world.random.u64(range)
     }
 
     /// Makes every later disk sync on `nodes` take `duration`.
