@@ -174,7 +174,10 @@ type Node struct {
 	// the leader reports this.
 	ClockAheadMs *int64 `protobuf:"zigzag64,15,opt,name=clock_ahead_ms,json=clockAheadMs,proto3,oneof" json:"clock_ahead_ms,omitempty"`
 	// The node's replica pool. Empty for a permanent node.
-	Pool          string `protobuf:"bytes,16,opt,name=pool,proto3" json:"pool,omitempty"`
+	Pool string `protobuf:"bytes,16,opt,name=pool,proto3" json:"pool,omitempty"`
+	// Whether the node holds a read lease and answers the leader. Only the leader reports this, for
+	// voters and learners.
+	Serving       *bool `protobuf:"varint,17,opt,name=serving,proto3,oneof" json:"serving,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -319,6 +322,13 @@ func (x *Node) GetPool() string {
 		return x.Pool
 	}
 	return ""
+}
+
+func (x *Node) GetServing() bool {
+	if x != nil && x.Serving != nil {
+		return *x.Serving
+	}
+	return false
 }
 
 // The progress of a snapshot transfer. A node gets a snapshot if it is too far behind to catch up
@@ -493,7 +503,11 @@ type StatusResponse struct {
 	// The configured retention of the issuance log: `records.keep_seconds` in the node's `node.toml`.
 	RecordsKeep *durationpb.Duration `protobuf:"bytes,25,opt,name=records_keep,json=recordsKeep,proto3" json:"records_keep,omitempty"`
 	// The number of open anomaly detection findings that are alerts.
-	OpenAlerts    uint32 `protobuf:"varint,26,opt,name=open_alerts,json=openAlerts,proto3" json:"open_alerts,omitempty"`
+	OpenAlerts uint32 `protobuf:"varint,26,opt,name=open_alerts,json=openAlerts,proto3" json:"open_alerts,omitempty"`
+	// How many of the serving voters can fail without an outage. Only the leader reports this.
+	ToleratedFailures *uint32 `protobuf:"varint,27,opt,name=tolerated_failures,json=toleratedFailures,proto3,oneof" json:"tolerated_failures,omitempty"`
+	// Whether the node refuses requests because its state is from another history than the leader's.
+	Diverged      bool `protobuf:"varint,28,opt,name=diverged,proto3" json:"diverged,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -708,6 +722,20 @@ func (x *StatusResponse) GetOpenAlerts() uint32 {
 		return x.OpenAlerts
 	}
 	return 0
+}
+
+func (x *StatusResponse) GetToleratedFailures() uint32 {
+	if x != nil && x.ToleratedFailures != nil {
+		return *x.ToleratedFailures
+	}
+	return 0
+}
+
+func (x *StatusResponse) GetDiverged() bool {
+	if x != nil {
+		return x.Diverged
+	}
+	return false
 }
 
 // The request of `ClusterService.AddNode`.
@@ -2060,7 +2088,7 @@ var File_chancery_v1_cluster_proto protoreflect.FileDescriptor
 
 const file_chancery_v1_cluster_proto_rawDesc = "" +
 	"\n" +
-	"\x19chancery/v1/cluster.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\x1a\x1achancery/v1/platform.proto\x1a\x1egoogle/protobuf/duration.proto\"\xc5\x05\n" +
+	"\x19chancery/v1/cluster.proto\x12\vchancery.v1\x1a\x1dchancery/v1/consistency.proto\x1a\x1achancery/v1/platform.proto\x1a\x1egoogle/protobuf/duration.proto\"\xf0\x05\n" +
 	"\x04Node\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1f\n" +
@@ -2080,7 +2108,8 @@ const file_chancery_v1_cluster_proto_rawDesc = "" +
 	"\asending\x18\r \x01(\v2\x1d.chancery.v1.SnapshotProgressR\asending\x12(\n" +
 	"\rknows_version\x18\x0e \x01(\rH\x02R\fknowsVersion\x88\x01\x01\x12)\n" +
 	"\x0eclock_ahead_ms\x18\x0f \x01(\x12H\x03R\fclockAheadMs\x88\x01\x01\x12\x12\n" +
-	"\x04pool\x18\x10 \x01(\tR\x04pool\"W\n" +
+	"\x04pool\x18\x10 \x01(\tR\x04pool\x12\x1d\n" +
+	"\aserving\x18\x11 \x01(\bH\x04R\aserving\x88\x01\x01\"W\n" +
 	"\bStanding\x12\x18\n" +
 	"\x14STANDING_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aLEARNER\x10\x01\x12\t\n" +
@@ -2090,13 +2119,15 @@ const file_chancery_v1_cluster_proto_rawDesc = "" +
 	"\x04_lagB\v\n" +
 	"\t_heard_msB\x10\n" +
 	"\x0e_knows_versionB\x11\n" +
-	"\x0f_clock_ahead_ms\"U\n" +
+	"\x0f_clock_ahead_msB\n" +
+	"\n" +
+	"\b_serving\"U\n" +
 	"\x10SnapshotProgress\x12\x12\n" +
 	"\x04rows\x18\x01 \x01(\x04R\x04rows\x12\x14\n" +
 	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\x12\x17\n" +
 	"\aof_rows\x18\x03 \x01(\x04R\x06ofRows\"2\n" +
 	"\rStatusRequest\x12!\n" +
-	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\xbf\a\n" +
+	"\fmin_revision\x18\x01 \x01(\tR\vminRevision\"\xa6\b\n" +
 	"\x0eStatusResponse\x12+\n" +
 	"\x11consistency_token\x18\x01 \x01(\tR\x10consistencyToken\x12\x12\n" +
 	"\x04node\x18\x02 \x01(\x04R\x04node\x12\x16\n" +
@@ -2125,9 +2156,12 @@ const file_chancery_v1_cluster_proto_rawDesc = "" +
 	"\rrecords_reach\x18\x18 \x01(\v2\x19.google.protobuf.DurationR\frecordsReach\x12<\n" +
 	"\frecords_keep\x18\x19 \x01(\v2\x19.google.protobuf.DurationR\vrecordsKeep\x12\x1f\n" +
 	"\vopen_alerts\x18\x1a \x01(\rR\n" +
-	"openAlertsB\t\n" +
+	"openAlerts\x122\n" +
+	"\x12tolerated_failures\x18\x1b \x01(\rH\x02R\x11toleratedFailures\x88\x01\x01\x12\x1a\n" +
+	"\bdiverged\x18\x1c \x01(\bR\bdivergedB\t\n" +
 	"\a_age_msB\t\n" +
-	"\a_issuer\"\xdd\x01\n" +
+	"\a_issuerB\x15\n" +
+	"\x13_tolerated_failures\"\xdd\x01\n" +
 	"\x0eAddNodeRequest\x12,\n" +
 	"\x04meta\x18\x01 \x01(\v2\x18.chancery.v1.CommandMetaR\x04meta\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1f\n" +

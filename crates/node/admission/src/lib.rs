@@ -54,7 +54,7 @@ pub use join::{
 };
 pub use node_keys::{NodeKeys, PEER_KEY_FILE, SERVER_KEY_FILE};
 pub use pool_secret::{PoolSecretFile, nominal_address};
-pub use renewal::{ChainStage, Leaf, NodeCertificate};
+pub use renewal::{ChainStage, Leaf, NodeCertificate, leads_to_root};
 pub use request::NodeRequest;
 pub use root::{NewRoot, ROOT_CERTIFICATE_FILE, ROOT_KEY_FILE, Root, SERVER_CERTIFICATE_DAYS};
 pub use server_names::{SubjectName, host_of, missing_names};

@@ -121,6 +121,10 @@ pub(crate) struct ReadLeases {
     pub(crate) awaited: Arc<Notify>,
     /// Why the last lease failed; `None` after one that succeeded.
     pub(crate) last_failure: Mutex<Option<String>>,
+    /// For each other node that said that it serves, when the last lease from this node ends.
+    pub(crate) granted: Mutex<BTreeMap<NodeNumber, BootTime>>,
+    /// Since when this node is known to be on another history than the leader.
+    pub(crate) diverged_since: Mutex<Option<BootTime>>,
     /// The greatest read index that a leader has answered: the log has at least that many
     /// entries.
     pub(crate) greatest_read_index: AtomicU64,
@@ -202,6 +206,13 @@ impl ReadLeases {
         let reason = failure.as_ref().map(ToString::to_string);
         let before = std::mem::replace(&mut *self.last_failure.lock(), reason);
         match failure {
+            Some(reason @ LeaseRefusal::OtherHistory) => {
+                let mut since = self.diverged_since.lock();
+                if since.is_none() {
+                    tracing::error!(%reason, "this node has stopped serving");
+                    *since = Some(self.clocks.boot());
+                }
+            }
             Some(LeaseRefusal::NotThisNode(reason)) if before.is_none() => {
                 tracing::warn!(%reason, "the leader refuses this node a read lease");
             }
@@ -311,6 +322,7 @@ impl ReadLeases {
             wall_ms: self.clocks.wall_ms(),
             state_digest: self.requested_digest(),
             disk_full: self.room.is_full(),
+            is_stale: !self.is_fresh(self.clocks.boot()),
             knows_version: CLUSTER_VERSION,
             outdated_gateways: self.versions.own_gateways.list(self.clocks.boot()),
             heartbeat_wait_ms: u32::try_from(heartbeat_wait.as_millis()).unwrap_or(0),
@@ -379,6 +391,65 @@ impl ReadLeases {
     pub(crate) fn compared(&self) -> Option<(Revision, [u8; 32])> {
         let voters: Vec<_> = voters_of(&self.raft).collect();
         self.comparison.settle(&voters)
+    }
+
+    /// Grants another node a read lease, unless its report shows that it is on another history.
+    pub(crate) async fn answer_peer(
+        &self,
+        received: ReceivedReport,
+        wall_ms: u64,
+        heartbeat_wait: Duration,
+    ) -> Result<ReadIndex, LeaseRefusal> {
+        let (from, report) = (received.from, received.report);
+        if self.enforcement.history_of(received) == History::Other {
+            // A deposed leader has no say.
+            let confirmed = self.leadership.read_index(LEASE_TIMEOUT).await;
+            confirmed.map_err(|why| not_now(why.to_string()))?;
+            // This node may be the faulty one, which only a majority can decide.
+            if self.comparison.asked().is_none() && voters_of(&self.raft).any(|it| it == from) {
+                self.comparison.begin(self.published.revision());
+            }
+            return Err(LeaseRefusal::OtherHistory);
+        }
+        let answer = self
+            .answer(from, report.process, wall_ms, heartbeat_wait)
+            .await?;
+        match (self.enforcement).is_ahead_of_log(received, Revision(answer.read_index.index)) {
+            true => Err(LeaseRefusal::OtherHistory),
+            false => Ok(answer),
+        }
+    }
+
+    /// Notes that `node` has been given a lease, for [`Self::serving`].
+    pub(crate) fn note_lease(&self, node: NodeNumber, lease: &ReadIndex, is_stale: bool) {
+        let lasts = Duration::from_millis(if is_stale { 0 } else { lease.freshness_ms });
+        self.granted
+            .lock()
+            .insert(node, self.clocks.boot().plus(lasts));
+    }
+
+    /// The members that hold a lease from this leader, and answer it. `None` unless this node leads.
+    pub(crate) fn serving(&self, metrics: &Metrics) -> Option<BTreeSet<u64>> {
+        if metrics.current_leader != Some(self.own.0) {
+            return None;
+        }
+        let lease = Duration::from_millis(self.freshness_ms()?);
+        let answers =
+            |node: &&NodeNumber| last_heard_from(metrics, **node).is_some_and(|ago| ago <= lease);
+        let (mut granted, now) = (self.granted.lock(), self.clocks.boot());
+        granted.retain(|_, until| *until > now);
+        let own = self.is_fresh(now).then_some(&self.own);
+        Some(
+            (granted.keys().filter(answers).chain(own))
+                .map(|node| node.0)
+                .collect(),
+        )
+    }
+
+    /// How long this node has been on another history than the leader.
+    pub(crate) fn diverged_for(&self) -> Option<Duration> {
+        let since = (*self.diverged_since.lock())?;
+        Some(self.clocks.boot().since(since).unwrap_or_default())
     }
 
     /// Grants node `from` a read lease: checks that it may serve, records the lease in the ledger,

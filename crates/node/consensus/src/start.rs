@@ -237,6 +237,8 @@ impl Assembly {
             requested: Arc::default(),
             awaited: Arc::default(),
             last_failure: Mutex::new(None),
+            granted: Mutex::default(),
+            diverged_since: Mutex::new(None),
             greatest_read_index: AtomicU64::new(0),
             leaders_refused: AtomicU64::new(0),
             withdrawn: AtomicBool::new(false),

@@ -1,6 +1,6 @@
 //! The status of the log and of the nodes, for operators.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
 use chancery_authority::{CLUSTER_VERSION, entries_between};
 use chancery_credential::{NodeNumber, Revision};
@@ -24,6 +24,8 @@ pub struct Member {
     pub record: PeerRecord,
     /// Whether it votes, and counts for a quorum. A learner does neither.
     pub voter: bool,
+    /// Whether it holds a read lease and answers the leader; known on the leader only.
+    pub serving: Option<bool>,
     /// How many entries of the leader's log it does not hold yet; known on the
     /// leader only.
     pub lag: Option<u64>,
@@ -60,12 +62,16 @@ pub struct Status {
     pub purged: Revision,
     /// Voters and learners by number, changes not yet committed included.
     pub members: Vec<Member>,
+    /// How many of the serving voters can fail without an outage; known on the leader only.
+    pub tolerated_failures: Option<u32>,
     /// Whether two sets of voters decide together, while one replaces the other.
     pub joint: bool,
     /// How long ago a quorum last confirmed this leader; known on the leader only.
     pub quorum_confirmed: Option<Duration>,
     /// Why this node's last read lease failed; `None` after one that succeeded.
     pub unproved: Option<String>,
+    /// For how long this node has been on another history than the leader, and so has not served.
+    pub diverged_for: Option<Duration>,
     /// The number of entries that this node knows of and has not applied yet.
     pub behind: u64,
     /// The progress of the snapshot that this node is receiving, if any.
@@ -147,12 +153,23 @@ pub(crate) fn status(node: NodeNumber, from: &Sources<'_>) -> Status {
     let metrics = metrics_of(from.raft);
     let membership = &metrics.membership_config;
     let voters: Vec<u64> = membership.voter_ids().collect();
+    let serving = from.read_leases.serving(&metrics);
+    let margin = |voters: &BTreeSet<u64>| {
+        let serving = serving.as_ref()?.intersection(voters).count();
+        u32::try_from(serving.saturating_sub(voters.len() / 2 + 1)).ok()
+    };
+    let tolerated_failures = membership
+        .get_joint_config()
+        .iter()
+        .filter_map(margin)
+        .min();
     let members = membership
         .nodes()
         .map(|(number, record)| Member {
             number: NodeNumber(*number),
             record: record.clone(),
             voter: voters.contains(number),
+            serving: serving.as_ref().map(|serving| serving.contains(number)),
             lag: lag_of(&metrics, NodeNumber(*number)),
             heard: last_heard_from(&metrics, NodeNumber(*number)),
             knows_version: knows_version(from, NodeNumber(*number)),
@@ -174,9 +191,11 @@ pub(crate) fn status(node: NodeNumber, from: &Sources<'_>) -> Status {
         snapshot: index(metrics.snapshot),
         purged: index(metrics.purged),
         members,
+        tolerated_failures,
         joint: membership.get_joint_config().len() > 1,
         quorum_confirmed: metrics.last_quorum_acked.map(|at| at.elapsed()),
         unproved: from.read_leases.last_failure.lock().clone(),
+        diverged_for: from.read_leases.diverged_for(),
         behind: entries_between(applied.0, known),
         receiving: from.transfers.receiving(),
     }

@@ -16,7 +16,7 @@ const CLOCK_WARNING_MS: u64 = 500;
 const CLOCK_FAULT_MS: u64 = 2_000;
 /// How long a peer may be silent before that is reported. A leader normally hears from it several
 /// times a second.
-const SILENT_MS: u64 = 5_000;
+pub(crate) const SILENT_MS: u64 = 5_000;
 /// How many log entries a node may lag before that is reported.
 const FAR_BEHIND: u64 = 10_000;
 const DAY_S: f64 = 86_400.0;
@@ -134,6 +134,13 @@ fn check_serving(
             ),
         ),
         _ if status.fresh => return None,
+        _ if status.diverged => (
+            "the node refuses requests because its state is from another history than the \
+             leader's, as happens when voters' disks are reverted to a snapshot",
+            "this node may have changes that the cluster has lost: keep its directory, and see \
+             docs/operations/recover.md"
+                .to_owned(),
+        ),
         Some(member) if member.retiring => (
             "the node refuses requests because it is being removed",
             format!("finish the removal with `chancery node remove {number}`"),
@@ -181,7 +188,7 @@ fn by_status(name: &str, status: &v1::StatusResponse, findings: &mut Vec<Finding
                 duration(reach),
                 duration(keep)
             ),
-            "raise `records.keep_bytes` in the node's `node.toml`, or run `chancery records \
+            "enlarge the disk, or raise `records.keep_bytes` in the node's `node.toml`, or run `chancery records \
              archive` before records are deleted",
         ));
     }

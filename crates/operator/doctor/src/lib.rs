@@ -21,7 +21,6 @@ mod quorum;
 mod restrictions;
 mod reverts;
 mod serving;
-mod shared_key;
 mod slow_disks;
 mod sources;
 #[cfg(test)]
@@ -33,7 +32,7 @@ use std::time::Duration;
 
 use chancery_admin::{
     ClusterAccess, Failure, Notes,
-    membership::upgrade_note,
+    membership::{health, upgrade_note},
     other_clusters::{self, ProbedNode},
     time::DurationArg,
 };
@@ -104,15 +103,13 @@ pub async fn diagnose(
     for note in nodes.iter().filter_map(serving::readiness_note) {
         notes.note(&note);
     }
-    if let Some(note) = shared_key::restart_note(&nodes) {
-        notes.note(&note);
-    }
     findings.extend(nodes.iter().filter_map(reverts::finding));
+    let cluster = quorum::Cluster::of(&nodes);
     let mut lockout = None;
     if let Some((_, client)) = serving {
         lockout = admin_keys::advice(client, &nodes).await;
         let exporters = exporters::list(reachable.into_iter()).await;
-        findings.extend(pools::check(client, !exporters.is_empty(), notes).await);
+        findings.extend(pools::check(client, access, cluster.leader(), notes).await);
         findings.extend(exporters::check(exporters, &nodes));
         let versions = nodes.iter().flat_map(|it| &it.status);
         let version = versions.map(|it| it.cluster_version).max().unwrap_or(0);
@@ -124,8 +121,10 @@ pub async fn diagnose(
         findings.extend(misleading_settings::check(client, notes).await);
     }
     findings.extend(others.iter().map(of_other_cluster).chain(slow_dns));
-    let cluster = quorum::Cluster::of(&nodes);
     if let Some(leader) = cluster.leader() {
+        if let Some(summary) = health::summary(leader) {
+            notes.note(&summary);
+        }
         if let Some(note) = cluster.spare_voter_note() {
             notes.note(&note);
         }

@@ -75,6 +75,7 @@ class Node(_message.Message):
     KNOWS_VERSION_FIELD_NUMBER: _builtins.int
     CLOCK_AHEAD_MS_FIELD_NUMBER: _builtins.int
     POOL_FIELD_NUMBER: _builtins.int
+    SERVING_FIELD_NUMBER: _builtins.int
     number: _builtins.int
     """The node's number."""
     name: _builtins.str
@@ -113,6 +114,10 @@ class Node(_message.Message):
     """
     pool: _builtins.str
     """The node's replica pool. Empty for a permanent node."""
+    serving: _builtins.bool
+    """Whether the node holds a read lease and answers the leader. Only the leader reports this, for
+    voters and learners.
+    """
     @_builtins.property
     def sending(self) -> Global___SnapshotProgress:
         """The progress of the snapshot that the responding node is sending to this node, if any."""
@@ -136,10 +141,11 @@ class Node(_message.Message):
         knows_version: _builtins.int | None = ...,
         clock_ahead_ms: _builtins.int | None = ...,
         pool: _builtins.str = ...,
+        serving: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_clock_ahead_ms", b"_clock_ahead_ms", "_heard_ms", b"_heard_ms", "_knows_version", b"_knows_version", "_lag", b"_lag", "clock_ahead_ms", b"clock_ahead_ms", "heard_ms", b"heard_ms", "knows_version", b"knows_version", "lag", b"lag", "sending", b"sending"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_clock_ahead_ms", b"_clock_ahead_ms", "_heard_ms", b"_heard_ms", "_knows_version", b"_knows_version", "_lag", b"_lag", "_serving", b"_serving", "clock_ahead_ms", b"clock_ahead_ms", "heard_ms", b"heard_ms", "knows_version", b"knows_version", "lag", b"lag", "sending", b"sending", "serving", b"serving"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_clock_ahead_ms", b"_clock_ahead_ms", "_heard_ms", b"_heard_ms", "_knows_version", b"_knows_version", "_lag", b"_lag", "api_address", b"api_address", "barred", b"barred", "check_only", b"check_only", "clock_ahead_ms", b"clock_ahead_ms", "heard_ms", b"heard_ms", "knows_version", b"knows_version", "lag", b"lag", "name", b"name", "number", b"number", "peer_address", b"peer_address", "peer_key_thumbprint", b"peer_key_thumbprint", "peer_public_key", b"peer_public_key", "pool", b"pool", "retiring", b"retiring", "sending", b"sending", "standing", b"standing"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_clock_ahead_ms", b"_clock_ahead_ms", "_heard_ms", b"_heard_ms", "_knows_version", b"_knows_version", "_lag", b"_lag", "_serving", b"_serving", "api_address", b"api_address", "barred", b"barred", "check_only", b"check_only", "clock_ahead_ms", b"clock_ahead_ms", "heard_ms", b"heard_ms", "knows_version", b"knows_version", "lag", b"lag", "name", b"name", "number", b"number", "peer_address", b"peer_address", "peer_key_thumbprint", b"peer_key_thumbprint", "peer_public_key", b"peer_public_key", "pool", b"pool", "retiring", b"retiring", "sending", b"sending", "serving", b"serving", "standing", b"standing"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__clock_ahead_ms: _TypeAlias = _typing.Literal["clock_ahead_ms"]  # noqa: Y015
     _WhichOneofArgType__clock_ahead_ms: _TypeAlias = _typing.Literal["_clock_ahead_ms", b"_clock_ahead_ms"]  # noqa: Y015
@@ -149,6 +155,8 @@ class Node(_message.Message):
     _WhichOneofArgType__knows_version: _TypeAlias = _typing.Literal["_knows_version", b"_knows_version"]  # noqa: Y015
     _WhichOneofReturnType__lag: _TypeAlias = _typing.Literal["lag"]  # noqa: Y015
     _WhichOneofArgType__lag: _TypeAlias = _typing.Literal["_lag", b"_lag"]  # noqa: Y015
+    _WhichOneofReturnType__serving: _TypeAlias = _typing.Literal["serving"]  # noqa: Y015
+    _WhichOneofArgType__serving: _TypeAlias = _typing.Literal["_serving", b"_serving"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__clock_ahead_ms) -> _WhichOneofReturnType__clock_ahead_ms | None: ...
     @_typing.overload
@@ -157,6 +165,8 @@ class Node(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__knows_version) -> _WhichOneofReturnType__knows_version | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__lag) -> _WhichOneofReturnType__lag | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__serving) -> _WhichOneofReturnType__serving | None: ...
 
 Global___Node: _TypeAlias = Node  # noqa: Y015
 
@@ -246,6 +256,8 @@ class StatusResponse(_message.Message):
     RECORDS_REACH_FIELD_NUMBER: _builtins.int
     RECORDS_KEEP_FIELD_NUMBER: _builtins.int
     OPEN_ALERTS_FIELD_NUMBER: _builtins.int
+    TOLERATED_FAILURES_FIELD_NUMBER: _builtins.int
+    DIVERGED_FIELD_NUMBER: _builtins.int
     consistency_token: _builtins.str
     """The consistency token of the state that this response reflects."""
     node: _builtins.int
@@ -300,6 +312,10 @@ class StatusResponse(_message.Message):
     """The cluster version, which `Upgrade` raises."""
     open_alerts: _builtins.int
     """The number of open anomaly detection findings that are alerts."""
+    tolerated_failures: _builtins.int
+    """How many of the serving voters can fail without an outage. Only the leader reports this."""
+    diverged: _builtins.bool
+    """Whether the node refuses requests because its state is from another history than the leader's."""
     @_builtins.property
     def nodes(self) -> _containers.RepeatedCompositeFieldContainer[Global___Node]:
         """The cluster's nodes."""
@@ -351,19 +367,25 @@ class StatusResponse(_message.Message):
         records_reach: _duration_pb2.Duration | None = ...,
         records_keep: _duration_pb2.Duration | None = ...,
         open_alerts: _builtins.int = ...,
+        tolerated_failures: _builtins.int | None = ...,
+        diverged: _builtins.bool = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_age_ms", b"_age_ms", "_issuer", b"_issuer", "age_ms", b"age_ms", "cpu_time", b"cpu_time", "issuer", b"issuer", "receiving", b"receiving", "records_keep", b"records_keep", "records_reach", b"records_reach"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_age_ms", b"_age_ms", "_issuer", b"_issuer", "_tolerated_failures", b"_tolerated_failures", "age_ms", b"age_ms", "cpu_time", b"cpu_time", "issuer", b"issuer", "receiving", b"receiving", "records_keep", b"records_keep", "records_reach", b"records_reach", "tolerated_failures", b"tolerated_failures"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_age_ms", b"_age_ms", "_issuer", b"_issuer", "age_ms", b"age_ms", "agents", b"agents", "behind", b"behind", "cluster_version", b"cluster_version", "consistency_token", b"consistency_token", "cpu_time", b"cpu_time", "draining", b"draining", "epoch", b"epoch", "fresh", b"fresh", "issuer", b"issuer", "leader", b"leader", "membership_changing", b"membership_changing", "node", b"node", "nodes", b"nodes", "open_alerts", b"open_alerts", "receiving", b"receiving", "records_behind", b"records_behind", "records_keep", b"records_keep", "records_reach", b"records_reach", "resident_bytes", b"resident_bytes", "revision", b"revision", "settling", b"settling", "state_digest", b"state_digest", "term", b"term", "trust_domain", b"trust_domain", "version", b"version"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_age_ms", b"_age_ms", "_issuer", b"_issuer", "_tolerated_failures", b"_tolerated_failures", "age_ms", b"age_ms", "agents", b"agents", "behind", b"behind", "cluster_version", b"cluster_version", "consistency_token", b"consistency_token", "cpu_time", b"cpu_time", "diverged", b"diverged", "draining", b"draining", "epoch", b"epoch", "fresh", b"fresh", "issuer", b"issuer", "leader", b"leader", "membership_changing", b"membership_changing", "node", b"node", "nodes", b"nodes", "open_alerts", b"open_alerts", "receiving", b"receiving", "records_behind", b"records_behind", "records_keep", b"records_keep", "records_reach", b"records_reach", "resident_bytes", b"resident_bytes", "revision", b"revision", "settling", b"settling", "state_digest", b"state_digest", "term", b"term", "tolerated_failures", b"tolerated_failures", "trust_domain", b"trust_domain", "version", b"version"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__age_ms: _TypeAlias = _typing.Literal["age_ms"]  # noqa: Y015
     _WhichOneofArgType__age_ms: _TypeAlias = _typing.Literal["_age_ms", b"_age_ms"]  # noqa: Y015
     _WhichOneofReturnType__issuer: _TypeAlias = _typing.Literal["issuer"]  # noqa: Y015
     _WhichOneofArgType__issuer: _TypeAlias = _typing.Literal["_issuer", b"_issuer"]  # noqa: Y015
+    _WhichOneofReturnType__tolerated_failures: _TypeAlias = _typing.Literal["tolerated_failures"]  # noqa: Y015
+    _WhichOneofArgType__tolerated_failures: _TypeAlias = _typing.Literal["_tolerated_failures", b"_tolerated_failures"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__age_ms) -> _WhichOneofReturnType__age_ms | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__issuer) -> _WhichOneofReturnType__issuer | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__tolerated_failures) -> _WhichOneofReturnType__tolerated_failures | None: ...
 
 Global___StatusResponse: _TypeAlias = StatusResponse  # noqa: Y015
 

@@ -1,6 +1,6 @@
 //! `chancery node list`.
 
-use chancery_admin::Failure;
+use chancery_admin::{Failure, membership::health};
 use chancery_client::v1;
 use clap::Args;
 use serde::Serialize;
@@ -37,17 +37,21 @@ struct NodeView {
     check_only: bool,
     /// The name of the node's replica pool; empty for a permanent node.
     pool: String,
-    /// How many Raft log entries the node is behind. Only the leader reports this.
+    /// Whether the node serves. This and the following fields are unknown without a leader.
+    serving: Option<bool>,
+    /// How many Raft log entries the node is behind.
     lag: Option<u64>,
-    /// Time since the leader last heard from the node; only the leader reports this.
+    /// Time since the leader last heard from the node.
     heard_ms: Option<u64>,
 }
 
-const COLUMNS: [Column; 10] = [
+const COLUMNS: [Column; 12] = [
     ("node", "/number"),
     ("name", "/name"),
     ("standing", "/standing"),
     ("leads", "/leads"),
+    ("serving", "/serving"),
+    ("heard ms ago", "/heard_ms"),
     ("api address", "/api_address"),
     ("peer address", "/peer_address"),
     ("barred", "/barred"),
@@ -61,7 +65,9 @@ pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
         min_revision: args.read.min_revision(),
         ..Default::default()
     };
-    let status = args.cluster.client()?.send(request).await?;
+    let client = args.cluster.client()?;
+    let status = health::at_leader(&client, client.send(request).await?).await;
+    let summary = health::summary(&status);
     if status.membership_changing {
         output.note(
             "the set of voters is changing; until the change completes, decisions need a \
@@ -81,6 +87,7 @@ pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
         retiring: node.retiring,
         check_only: node.check_only,
         pool: node.pool,
+        serving: node.serving,
         lag: node.lag,
         heard_ms: node.heard_ms,
     };
@@ -92,6 +99,9 @@ pub async fn run(args: &ListArgs, output: Output) -> Result<(), Failure> {
         .map(view)
         .collect();
     output.list(&shown, &COLUMNS)?;
+    if let Some(summary) = summary {
+        output.note(&summary);
+    }
     let left_out = all - shown.len();
     if left_out > 0 {
         output.note(&format!(

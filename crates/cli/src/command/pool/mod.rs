@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use chancery_admin::{
     Failure,
+    membership::{health, status},
     time::{DurationArg, instant},
 };
 use chancery_client::v1;
@@ -125,6 +126,8 @@ pub struct RemoveArgs {
 struct PoolView {
     name: String,
     replicas: u32,
+    /// How many of them serve; unknown without a leader.
+    serving: Option<usize>,
     max_size: u32,
     networks: Vec<String>,
     remove_after: String,
@@ -133,9 +136,10 @@ struct PoolView {
     certificate_expires: Option<String>,
 }
 
-const COLUMNS: [Column; 8] = [
+const COLUMNS: [Column; 9] = [
     ("name", "/name"),
     ("replicas", "/replicas"),
+    ("serving", "/serving"),
     ("max size", "/max_size"),
     ("networks", "/networks"),
     ("remove after", "/remove_after"),
@@ -149,6 +153,7 @@ impl From<v1::Pool> for PoolView {
         let secrets = pool.secrets.iter();
         Self {
             replicas: secrets.clone().map(|it| it.replicas).sum(),
+            serving: None,
             max_size: pool.max_size,
             remove_after: DurationArg(Duration::from_secs(pool.remove_after_seconds.into()))
                 .to_string(),
@@ -178,11 +183,14 @@ impl PoolCommand {
                 let request = v1::ListPoolsRequest {
                     min_revision: args.read.min_revision(),
                 };
-                let pools = args.cluster.client()?.send(request).await?.pools;
-                output.list(
-                    &Vec::from_iter(pools.into_iter().map(PoolView::from)),
-                    &COLUMNS,
-                )
+                let client = args.cluster.client()?;
+                let pools = client.send(request).await?.pools;
+                let leader = health::at_leader(&client, status(&client).await?).await;
+                let views = pools.into_iter().map(|pool| PoolView {
+                    serving: health::serving_replicas(&leader, &pool.name),
+                    ..pool.into()
+                });
+                output.list(&Vec::from_iter(views), &COLUMNS)
             }
             Self::Update(args) => {
                 put(

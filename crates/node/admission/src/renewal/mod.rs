@@ -236,6 +236,27 @@ impl Leaf {
     }
 }
 
+/// Whether one of `roots` has signed a certificate in `chain`. Both are in PEM. This finds a chain from
+/// another root CA, and does not validate it.
+#[must_use]
+pub fn leads_to_root(chain: &str, roots: &str) -> bool {
+    let [chain, roots] =
+        [chain, roots].map(|pem| chancery_files::certificates(pem).unwrap_or_default());
+    let [chain, roots] = [&chain, &roots].map(|all| {
+        Vec::from_iter(
+            all.iter()
+                .filter_map(|der| Some(parse_x509_certificate(der).ok()?.1)),
+        )
+    });
+    chain.iter().any(|certificate| {
+        (roots.iter()).any(|root| {
+            certificate
+                .verify_signature(Some(root.public_key()))
+                .is_ok()
+        })
+    })
+}
+
 /// The certificates that follow the node's own, in PEM.
 fn tail_of(chain: &str) -> Result<String, AdmissionError> {
     let certificates = pem::parse_many(chain).map_err(crypto)?;

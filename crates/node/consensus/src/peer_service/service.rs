@@ -373,8 +373,9 @@ impl PeerService for Peers {
         let heartbeat_wait = Duration::from_millis(request.get_ref().heartbeat_wait_ms.into());
         let answer = self
             .read_leases
-            .answer(from, report.process, wall_ms, heartbeat_wait);
-        match answer.await {
+            .answer_peer(received, wall_ms, heartbeat_wait);
+        let is_stale = request.get_ref().is_stale;
+        match (answer.await).inspect(|lease| self.read_leases.note_lease(from, lease, is_stale)) {
             Ok(answer) => Ok(Response::new(pb::ProveFreshResponse {
                 read_index: Some(raft_codec::log_id(&answer.read_index)),
                 state: (answer.state).map(|(at, digest)| peer_codec::state_digest(at, &digest)),

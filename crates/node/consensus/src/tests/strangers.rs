@@ -43,6 +43,7 @@ fn question(from: u64) -> pb::ProveFreshRequest {
         knows_version: chancery_authority::CLUSTER_VERSION,
         outdated_gateways: Vec::new(),
         heartbeat_wait_ms: 0,
+        is_stale: false,
         refused: None,
     }
 }

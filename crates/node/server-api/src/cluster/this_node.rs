@@ -90,6 +90,8 @@ impl ThisNode {
                 u32::try_from(open.count()).unwrap_or(u32::MAX)
             }),
             records_keep: self.status.records_keep.try_into().ok(),
+            tolerated_failures: raft.tolerated_failures,
+            diverged: raft.diverged_for.is_some(),
             membership_changing: raft.joint,
             cpu_time: cpu_time().try_into().ok(),
             resident_bytes: resident_bytes().unwrap_or(0),
@@ -197,6 +199,7 @@ fn node(record: &NodeRecord, raft: &chancery_consensus::Status) -> v1::Node {
             .as_ref()
             .map(|it| it.name.to_string())
             .unwrap_or_default(),
+        serving: member.and_then(|member| member.serving),
         lag: member.and_then(|member| member.lag),
         heard_ms: heard.map(|ago| u64::try_from(ago.as_millis()).unwrap_or(u64::MAX)),
         sending: member.and_then(|member| member.sending).map(progress),

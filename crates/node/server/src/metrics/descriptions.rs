@@ -201,6 +201,18 @@ const CLUSTER: &[Metric] = &[
     .by("standing", &[]),
     metric(
         Gauge,
+        "chancery_members_serving",
+        "Number of nodes that hold a read lease and that the leader can reach. The `standing` label \
+         is their role: `voter` or `learner`. NaN except on the leader.",
+    )
+    .by("standing", &[]),
+    metric(
+        Gauge,
+        "chancery_tolerated_failures",
+        "Number of serving voters that can fail without an outage. NaN except on the leader.",
+    ),
+    metric(
+        Gauge,
         "chancery_clock_step_seconds",
         "Size of a jump of this machine's wall clock in the last minute, in seconds; otherwise 0. \
          The node adopts the new time after that minute.",
@@ -491,7 +503,7 @@ const KEYS: &[Metric] = &[
     metric(
         Gauge,
         "chancery_shared_keys_sealed",
-        "1 if the node has stored the shared signing keys under its `sealing_key`, otherwise 0.",
+        "1 if the node has stored the shared signing keys on its disk, otherwise 0.",
     ),
     metric(
         Gauge,

@@ -140,6 +140,19 @@ impl Gauges {
         gauge!("chancery_members", "standing" => "learner").set(float(learners as u64));
         // Only the current leader knows these values, so other nodes report NaN.
         let unknown = f64::NAN;
+        let tolerated = status.tolerated_failures;
+        gauge!("chancery_tolerated_failures").set(tolerated.map_or(unknown, f64::from));
+        for (standing, is_voter) in [("voter", true), ("learner", false)] {
+            let members = status
+                .members
+                .iter()
+                .filter(|member| member.voter == is_voter);
+            let serving = members
+                .filter(|member| member.serving == Some(true))
+                .count();
+            gauge!("chancery_members_serving", "standing" => standing)
+                .set(tolerated.map_or(unknown, |_| serving as f64));
+        }
         for member in &status.members {
             // Skip pool replicas. They join and leave often, and the metrics recorder cannot delete
             // the time series of a replica that has left.

@@ -3,6 +3,7 @@
 pub mod deadline;
 pub mod dependents;
 pub mod handover;
+pub mod health;
 pub mod promotion;
 pub mod removal;
 
