@@ -111,18 +111,25 @@ impl Members {
     /// but too few voters can reach it to request read leases. Returns false if the heartbeats fail
     /// too, because Raft then elects another leader by itself.
     fn is_unreachable(&self, metrics: &Metrics) -> bool {
-        let settings = self.published.directory.settings();
-        let tick = Duration::from_millis(settings.map_or(0, |settings| settings.tick_ms));
-        let (within, now) = (CONNECTED_WITHIN.max(tick * 3), self.clocks.boot());
-        let is_connected = |voter: &NodeNumber| {
-            *voter == self.own
-                || self.skew.heard_within(*voter, within, now)
-                    && last_heard_from(metrics, *voter).is_some_and(|ago| ago <= within)
-        };
-        let connected = voters_of(&self.raft).filter(is_connected);
+        let within = self.connected_within();
+        let connected = voters_of(&self.raft).filter(|voter| self.is_connected(*voter, metrics));
         let connected = BTreeSet::from_iter(connected.map(|voter| voter.0));
         !is_quorum(metrics.membership_config.get_joint_config(), &connected)
             && (metrics.last_quorum_acked).is_some_and(|at| at.elapsed() <= within)
+    }
+
+    fn connected_within(&self) -> Duration {
+        let settings = self.published.directory.settings();
+        let tick = Duration::from_millis(settings.map_or(0, |settings| settings.tick_ms));
+        CONNECTED_WITHIN.max(tick * 3)
+    }
+
+    /// Whether `node` has both requested a read lease and answered this leader recently.
+    pub(super) fn is_connected(&self, node: NodeNumber, metrics: &Metrics) -> bool {
+        let (within, now) = (self.connected_within(), self.clocks.boot());
+        node == self.own
+            || self.skew.heard_within(node, within, now)
+                && last_heard_from(metrics, node).is_some_and(|ago| ago <= within)
     }
 
     /// The voters that could take over: those that have answered this leader recently and are not
@@ -144,7 +151,7 @@ impl Members {
     /// voters that this node cannot.
     pub(super) async fn successor(&self, metrics: &Metrics) -> Option<NodeNumber> {
         let ask = async |node| {
-            let reaches_majority = self.connections.ask_if_reaches_majority(node).await;
+            let reaches_majority = self.connections.probe(node, &[]).await.reaches_majority;
             reaches_majority.then_some(node)
         };
         let mut answers = FuturesOrdered::from_iter(self.candidates(metrics).into_iter().map(ask));

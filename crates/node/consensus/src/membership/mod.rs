@@ -28,6 +28,7 @@ mod forgetting;
 mod joint;
 mod messages;
 mod plan;
+mod reach;
 mod requested;
 mod stepping_down;
 mod transfer;

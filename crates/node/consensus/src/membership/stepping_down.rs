@@ -46,17 +46,17 @@ const LONGEST_RETRY_PAUSE: Duration = Duration::from_secs(300);
 /// Exponential backoff for failed leadership transfers. It is kept across Raft terms, because a
 /// failed transfer can end with this node's re-election.
 #[derive(Default)]
-struct Retries {
+pub(super) struct Retries {
     pause: Duration,
     not_before: Option<BootTime>,
 }
 
 impl Retries {
-    fn is_due(&self, now: BootTime) -> bool {
+    pub(super) fn is_due(&self, now: BootTime) -> bool {
         self.not_before <= Some(now)
     }
 
-    fn record_failure(&mut self, now: BootTime) {
+    pub(super) fn record_failure(&mut self, now: BootTime) {
         // Reset the backoff if the previous failure was long ago, because this failure then has a
         // different cause.
         let idle = self.not_before.and_then(|at| now.since(at));
@@ -92,7 +92,11 @@ impl Members {
     /// Monitors this node while it leads, and steps down if it is unfit. Runs until dropped.
     pub(crate) async fn step_down_when_unfit(self: Arc<Self>) {
         // Separate loops, so that a slow transfer does not delay the detection of a stall.
-        tokio::join!(self.pause_when_stalled(), self.transfer_when_unfit());
+        tokio::join!(
+            self.pause_when_stalled(),
+            self.transfer_when_unfit(),
+            self.transfer_to_better_connected()
+        );
     }
 
     async fn transfer_when_unfit(&self) {

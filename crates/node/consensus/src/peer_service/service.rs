@@ -628,8 +628,15 @@ impl PeerService for Peers {
         request: Request<pb::ProbeVotersRequest>,
     ) -> Result<Response<pb::ProbeVotersResponse>, Status> {
         sender(&self.book, &request, request.get_ref().from)?;
-        let reaches_majority = self.members.connections.reaches_majority().await;
-        Ok(Response::new(pb::ProbeVotersResponse { reaches_majority }))
+        let connections = &self.members.connections;
+        let (reaches_majority, reached) = tokio::join!(
+            connections.reaches_majority(),
+            connections.count_reached(&request.get_ref().members)
+        );
+        Ok(Response::new(pb::ProbeVotersResponse {
+            reaches_majority,
+            reached,
+        }))
     }
 
     async fn call_back(

@@ -86,16 +86,36 @@ impl VoterConnections {
         matches!(timeout(CALL_BACK_LIMIT, calling).await, Ok(Ok(_))).then_some(voter)
     }
 
-    /// Asks `voter` whether it [reaches a majority](Self::reaches_majority). Returns `false` if it
-    /// does not answer.
-    pub(crate) async fn ask_if_reaches_majority(&self, voter: NodeNumber) -> bool {
+    /// How many of `members` this node is connected with, in both directions.
+    pub(crate) async fn count_reached(&self, members: &[u64]) -> u32 {
+        let membership = metrics_of(&self.raft).membership_config;
+        let wanted = membership
+            .nodes()
+            .filter(|(node, _)| members.contains(node));
+        let probes = wanted.map(|(node, _)| NodeNumber(*node));
+        let probes = Vec::from_iter(probes).into_iter().map(|node| async move {
+            node == self.own || self.is_called_back(node).await.is_some()
+        });
+        join_all(probes).await.into_iter().map(u32::from).sum()
+    }
+
+    /// Asks `voter` whether it [reaches a majority](Self::reaches_majority), and how many of
+    /// `members` it [reaches](Self::count_reached). A voter that does not answer reaches nobody.
+    pub(crate) async fn probe(
+        &self,
+        voter: NodeNumber,
+        members: &[u64],
+    ) -> pb::ProbeVotersResponse {
         let Some(mut client) = self.client(voter, Lane::Control) else {
-            return false;
+            return pb::ProbeVotersResponse::default();
         };
-        let asking = client.probe_voters(pb::ProbeVotersRequest { from: self.own.0 });
+        let asking = client.probe_voters(pb::ProbeVotersRequest {
+            from: self.own.0,
+            members: members.to_vec(),
+        });
         match timeout(PROBE_LIMIT, asking).await {
-            Ok(Ok(response)) => response.into_inner().reaches_majority,
-            _ => false,
+            Ok(Ok(response)) => response.into_inner(),
+            _ => pb::ProbeVotersResponse::default(),
         }
     }
 

@@ -108,7 +108,10 @@ async fn every_call(client: &mut PeerClient, from: u64) -> Vec<(&'static str, St
         change: Some(pb::change_membership_request::Change::Promote(from)),
         look_only: false,
     };
-    let probe = pb::ProbeVotersRequest { from };
+    let probe = pb::ProbeVotersRequest {
+        from,
+        members: Vec::new(),
+    };
     let call_back = pb::CallBackRequest { from };
     let append = match client.append(append).await {
         Ok(answers) => match answers.into_inner().message().await {

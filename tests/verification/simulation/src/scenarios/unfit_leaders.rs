@@ -103,6 +103,31 @@ pub(super) fn the_leader_stays_if_no_voter_is_reachable(script: &mut Script) -> 
     script.mint_at(&followers, ENFORCED_WITHIN)
 }
 
+/// Only a learner is cut off from the leader, so no voter has a reason to hold an election. Then the
+/// learner dies, which no other leader can help.
+pub(super) fn the_leader_hands_over_once_to_a_voter_that_reaches_the_learner(
+    script: &mut Script,
+) -> Checked {
+    let voters = script.nodes();
+    let joining = script.spawn(|mut client| async move { client.join(40).await });
+    let learner = script.finish("a learner joins", EVENTUALLY, joining)?;
+    let learner = learner.ok_or("the learner was refused")?;
+    script.mint_at(&[learner], EVENTUALLY)?;
+    let first = script.leader(&voters, EVENTUALLY)?;
+    script.network().cut(first, learner);
+    script.network().cut(learner, first);
+    script.pass(STALE_WITHIN);
+    script.mint_at(&[learner], QUIET_PERIOD)?;
+    let second = script.leader(&voters, EVENTUALLY)?;
+    let leads = |script: &Script| {
+        let leader = script.status(second).and_then(|status| status.leader);
+        leader == Some(NodeNumber(second))
+    };
+    script.throughout("the new leader stays", QUIET_PERIOD, leads)?;
+    script.kill(learner);
+    script.throughout("a dead learner moves no leader", QUIET_PERIOD, leads)
+}
+
 pub(super) fn a_quarantined_leader_hands_over_until_no_other_voter_is_fit(
     script: &mut Script,
 ) -> Checked {
